@@ -1,4 +1,4 @@
-"""Reads at a follower whose replica is removed meanwhile."""
+"""Reads at a follower while replicas restart, change or are removed."""
 
 from __future__ import annotations
 
@@ -15,6 +15,8 @@ from pytikv.tools.simulation.disk import Disk
 
 from .wired_stores import REGION, Wire, member, run
 
+NOW_TS = 1 << 40
+
 
 async def follower(wire: Wire) -> tuple[Leaders, Peer]:
     """Return a follower's replica, in store 2."""
@@ -26,13 +28,17 @@ async def follower(wire: Wire) -> tuple[Leaders, Peer]:
     leader.propose_conf_change(pdpb.ChangePeer(peer=member(2), change_type=eraftpb.AddLearnerNode), lambda _: None)
     store.wake(leader)
     await wire.until(lambda: 1 in other.peers and other.peers[1].region.peers)
+    return leaders_of(wire, 2), other.peers[1]
 
+
+def leaders_of(wire: Wire, store_id: int, pd_delay_s: float = 0.0) -> Leaders:
     async def fetch(count: int) -> int:
-        return 1 << 40
+        await wire.rt.sleep(pd_delay_s)
+        return NOW_TS
 
-    clock = TimestampPool(wire.rt, fetch)
-    context = StoreContext(wire.rt, disks[1], 2, 1, ApiVersion.V1, clock, StoreMetrics(), Timers())
-    return Leaders(context, other), other.peers[1]
+    store, clock = wire.stores[store_id], TimestampPool(wire.rt, fetch)
+    context = StoreContext(wire.rt, store._engine, store_id, 1, ApiVersion.V1, clock, StoreMetrics(), Timers())
+    return Leaders(context, store)
 
 
 def test_a_read_that_was_confirmed_together_with_the_removal_fails() -> None:
@@ -76,5 +82,70 @@ def test_a_request_does_not_wake_a_replica_that_was_removed() -> None:
         new = store._replicas.create_empty(peer.region_id, member(2))
         leaders.ask(peer, lambda asked, index: None)
         assert store._activity.awake() == [new]
+
+    run(test)
+
+
+def test_an_answer_from_before_a_restart_confirms_no_read() -> None:
+    async def test(wire: Wire) -> None:
+        leaders, peer = await follower(wire)
+        await leaders.reading(peer, 0, wire.rt.now() + 1.0)
+        (late,) = [one for one in wire.sent if one.message.msg_type == eraftpb.MsgReadIndexResp]
+        disk = wire.stores[2]._engine
+        await wire.stop(2)
+        wire.deaf = 2
+        store = wire.start(2, disk)
+        wire.rt.call_at(wire.rt.now() + 0.01, lambda: store.receive(late))
+        with pytest.raises(TimeoutError):
+            await leaders_of(wire, 2).reading(store.peers[1], 0, wire.rt.now() + 1.0)
+
+    run(test)
+
+
+def test_a_read_counts_for_max_ts_while_the_leader_waits_for_pd() -> None:
+    """PD's timestamp is on its way, so it may be older than that of the read."""
+
+    async def test(wire: Wire) -> None:
+        leaders, peer = await follower(wire)
+        deadline = wire.rt.now() + 5.0
+
+        async def read() -> None:
+            await wire.rt.sleep(0.1)
+            await leaders.reading(peer, NOW_TS + 7, deadline)
+
+        async def serve():
+            own = leaders_of(wire, 1, pd_delay_s=0.5)
+            serving = await own.serving(wire.stores[1].peers[1], deadline)
+            await own.sync_max_ts(serving)
+            return serving
+
+        serving, _ = await wire.rt.gather(serve(), read())
+        assert serving.service.store.txn.concurrency.max_ts == NOW_TS + 7
+
+    run(test)
+
+
+def test_a_read_waits_for_the_writes_before_a_change_of_the_region() -> None:
+    """The leader has dropped its memory locks, and one of these writes may be a commit below the read's timestamp."""
+
+    async def test(wire: Wire) -> None:
+        leaders, peer = await follower(wire)
+        store, leader = wire.stores[1], wire.stores[1].peers[1]
+        serving = await leaders_of(wire, 1).serving(leader, wire.rt.now() + 1.0)
+        wire.rt.blocking_max_s = 0.05  # the question arrives while the leader flushes its log
+        serving.engine.put("default", b"a", b"1")
+        leader.propose_conf_change(pdpb.ChangePeer(peer=member(2), change_type=eraftpb.AddNode), lambda _: None)
+        store.wake(leader)
+        assert await leaders._index(peer, NOW_TS, wire.rt.now() + 5.0) == leader.node.raft.log.last_index()
+
+    run(test)
+
+
+def test_a_follower_asks_again_if_the_answer_is_lost() -> None:
+    async def test(wire: Wire) -> None:
+        leaders, peer = await follower(wire)
+        wire.deaf = 2
+        wire.rt.call_at(wire.rt.now() + 0.1, lambda: setattr(wire, "deaf", 0))
+        assert not (await leaders.reading(peer, 0, wire.rt.now() + 1.0)).is_over
 
     run(test)

@@ -190,7 +190,7 @@ def test_a_follower_reads_after_the_commits_below_its_timestamp() -> None:
             clock = TimestampPool(rt, pd_ts)
             now_ts = await clock.fresh(rt.now() + 1)
             context = StoreContext(rt, MemoryEngine(), 1, 1, ApiVersion.V1, clock, StoreMetrics(), Timers())
-            serving = Serving(context, region, 6, now_ts, lambda ticket, _: log.append(ticket))
+            serving = Serving(context, region, 6, lambda ticket, _: log.append(ticket))
             runner = serving.service.store.txn.runner
             go_on: list[str] = []
             serving.before_version(now_ts, lambda: go_on.append("nothing to wait for"))

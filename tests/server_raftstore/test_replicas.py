@@ -236,3 +236,30 @@ def test_a_snapshot_of_a_smaller_region_leaves_no_old_data() -> None:
         assert other_disk.get("default", b"a") is None
 
     run(test)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_late_heartbeat_does_not_bring_a_removed_replica_back(restarts: bool) -> None:
+    """The replica missed two changes of members, and the heartbeat was sent between them."""
+
+    async def test(wire: Wire) -> None:
+        _, store = await started(wire)
+        peer, disk = store.peers[1], Disk()
+        other = await joined(wire, peer, disk)
+        await wire.until(peer.is_settled)
+        wire.deaf = 2
+        await joined(wire, peer, Disk(), 3)
+        await wire.rt.sleep(0.3)
+        late = [one for one in wire.sent if (one.message.msg_type, one.to_peer.store_id) == (eraftpb.MsgHeartbeat, 2)]
+        await done(wire, store, lambda tell: peer.propose_conf_change(REMOVE, tell))
+        await wire.rt.sleep(0.1)
+        wire.deaf = 0
+        other.check_leader(other.peers[1])
+        await wire.until(lambda: not other.peers)
+        if restarts:
+            await wire.stop(2)
+            other = wire.start(2, disk)
+        other.receive(late[-1])
+        assert not other.peers
+
+    run(test)

@@ -98,3 +98,27 @@ def test_no_connection_opens_after_the_end() -> None:
             await port.close(there, there.now())
 
         world.run(main())
+
+
+def test_the_address_is_looked_up_again_if_another_store_answers_there() -> None:
+    with World(0) as world:
+        here, there = world.process("main"), world.process("other")
+        asked = []
+
+        async def resolve(store_id: int) -> str:
+            asked.append(store_id)
+            return "other:20160"
+
+        async def main() -> None:
+            port = await Port.open(there, "other", 20160, or_any=False, tls=None)
+            transport = Transport(here, resolve)
+            store = transport.receiver = RaftStore(here, MemoryEngine(), 3, transport)
+            port.serve(lambda: ServerConnection(there, raft_routes(store, transport.faults)))
+            for _ in range(2):
+                transport.send(2, raft_serverpb.RaftMessage(region_id=1, to_peer=metapb.Peer(id=12, store_id=2)))
+                await here.sleep(1.0)
+            assert asked == [2, 2]
+            transport.close()
+            await port.close(there, there.now())
+
+        world.run(main())

@@ -42,6 +42,7 @@ class Wire:
         self.stores: dict[int, RaftStore] = {}
         self.deaf = 0
         """The store that gets no messages."""
+        self.sent: list[raft_serverpb.RaftMessage] = []
         self._plugs: dict[int, _Plug] = {}
         self._held: list[Callable[[], None]] | None = None
 
@@ -67,6 +68,7 @@ class Wire:
         await self.stores.pop(store_id).stop()
 
     def send(self, store_id: int, message: raft_serverpb.RaftMessage) -> None:
+        self.sent.append(message)
         if self._held is None:
             self.rt.call_soon(lambda: self._deliver(store_id, message))
         else:

@@ -29,10 +29,10 @@ from pytikv.server.storage.raw import open_raw
 from pytikv.server.storage.raw_commands import RawStorage
 from pytikv.server.storage.txn_storage import TxnStorage
 
-__all__ = ["SplitChecker", "SplitLimits", "Store", "StorePd", "open_store"]
+__all__ = ["WATCH_SHARE", "SplitChecker", "SplitLimits", "Store", "StorePd", "open_store"]
 
 _CAUSAL_BLOCK: Final = 256
-_WATCH_SHARE: Final = 16
+WATCH_SHARE: Final = 16
 _STEP_KEYS: Final = 4096
 
 
@@ -163,8 +163,8 @@ class SplitChecker:
         limits = self._store.split_limits
         for entry in self._store.regions.entries:
             if (
-                entry.written_bytes * _WATCH_SHARE >= limits.size_bytes
-                or entry.written_keys * _WATCH_SHARE >= limits.keys
+                entry.written_bytes * WATCH_SHARE >= limits.size_bytes
+                or entry.written_keys * WATCH_SHARE >= limits.keys
             ):
                 return entry
         return None

@@ -57,8 +57,8 @@ class StoreServerConfig:
 
     insecure: bool = False
     sync: bool = True
-    region_split_size_bytes: int = 256 << 20
-    region_split_keys: int = 2_560_000
+    region_split_size_bytes: int = 96 << 20
+    region_split_keys: int = 960_000
     pd_timeout: float = 30.0
     """Seconds to wait for PD at the start."""
 

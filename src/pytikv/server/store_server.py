@@ -221,7 +221,7 @@ class StoreServer(BaseServer[StoreServerConfig]):
         self._worker.start()
         self._background = rt.create_future()
         growth = Growth(rt, admin, context.engine, store.split_limits)
-        rt.spawn(self._run_background(store, pd, context.clock, growth, self._background), name="store")
+        rt.spawn(self._run_background(store, raft, pd, context.clock, growth, self._background), name="store")
         _log.info("store %d on %s, status on %s", self.store_id, self.address, self.status_address)
 
     def _local_store(self, context: StoreContext) -> Store:
@@ -268,7 +268,7 @@ class StoreServer(BaseServer[StoreServerConfig]):
         return stats
 
     async def _run_background(
-        self, store: Store, pd: PdClient, clock: TimestampPool, growth: Growth, done: Future[None]
+        self, store: Store, raft: RaftStore, pd: PdClient, clock: TimestampPool, growth: Growth, done: Future[None]
     ) -> None:
         collector, cleaner = GcWorker(self.rt, store, self.metrics), Cleaner(self.rt, store, self.metrics)
         try:
@@ -276,8 +276,8 @@ class StoreServer(BaseServer[StoreServerConfig]):
                 with contextlib.suppress(RpcError, TikvError, OSError, TimeoutError):
                     await clock.fresh(self.rt.now() + _BACKGROUND_S)
                     self._known.gc_safe_point = await pd.get_gc_safe_point()
-                await collector.step()
-                await cleaner.step()
+                await raft.clean(collector.step)
+                await raft.clean(cleaner.step)
                 await growth.step()
         finally:
             done.set_result(None)

@@ -20,14 +20,14 @@ from pytikv.server.raftstore.neighbours import ELECTION_S
 from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.sizes import DataSize
 from pytikv.server.regions import RegionEntry, RegionError, RegionTable
-from pytikv.server.store import SplitChecker, SplitLimits, Store
+from pytikv.server.store import WATCH_SHARE, SplitChecker, SplitLimits, Store
 from pytikv.wire.errors import RpcError
 
 __all__ = ["Growth"]
 
 _PATIENCE_S = 10 * ELECTION_S
 _UNSURE_S = 30.0
-"""How often regions are measured because a range was deleted."""
+"""How often regions are measured because a range was deleted or a split has failed."""
 _log = logging.getLogger("pytikv.server")
 
 
@@ -61,6 +61,11 @@ class _Counted:
             yield key, value
 
 
+def _has_grown(estimate: int, measured: int, limit: int) -> bool:
+    """Return whether a region is worth measuring: it may have reached the limit, or PD's figure may be far off."""
+    return (estimate - measured) * WATCH_SHARE >= limit and estimate >= min(limit, 2 * measured)
+
+
 class Growth:
     """Call `step` about once a second."""
 
@@ -74,23 +79,35 @@ class Growth:
         if looks_at_unsure:
             self._unsure_at = self._rt.now() + _UNSURE_S
         for peer in list(self._admin.raft.peers.values()):
-            if peer.serving is None:
-                continue
-            regions, counted = peer.serving.service.store.regions, _Counted(self._engine)
-            if looks_at_unsure and peer.log.size.is_unsure:
-                regions.entries[0].written_bytes = self._limits.size_bytes  # `SplitChecker` measures it then
-            measured = _Measured(cast("Engine", counted), regions, self._limits)
-            checker = SplitChecker(cast("Store", measured))
-            if checker.due():
-                while checker.due():
-                    await self._rt.run_blocking(checker.step)
-                peer.log.size = counted.size
-            if measured.cuts:
-                await self._split(peer, measured.cuts)
+            size, limits = peer.log.size, self._limits
+            is_due = (
+                (looks_at_unsure and size.is_unsure)
+                or _has_grown(size.size_bytes, size.measured_bytes, limits.size_bytes)
+                or _has_grown(size.keys, size.measured_keys, limits.keys)
+            )
+            if is_due and peer.can_serve() and not peer.is_closed and (cuts := await self._measure(peer)):
+                await self._split(peer, cuts)
+
+    async def _measure(self, peer: Peer) -> list[bytes]:
+        """Correct the size of a region, and return the keys at which to split it."""
+        size, before = peer.log.size, dataclasses.replace(peer.log.size)
+        size.is_unsure = False
+        regions, counted = RegionTable(self._engine, peer.meta.store_id, [peer.region]), _Counted(self._engine)
+        regions.entries[0].written_bytes = self._limits.size_bytes  # `SplitChecker` measures it then
+        measured = _Measured(cast("Engine", counted), regions, self._limits)
+        checker = SplitChecker(cast("Store", measured))
+        while checker.due():
+            await self._rt.run_blocking(checker.step)
+        size.measured_bytes, size.measured_keys = counted.size.size_bytes, counted.size.keys
+        # What was written meanwhile counts for the next measurement.
+        size.size_bytes = size.measured_bytes + max(0, size.size_bytes - before.size_bytes)
+        size.keys = size.measured_keys + max(0, size.keys - before.keys)
+        return measured.cuts
 
     async def _split(self, peer: Peer, cuts: list[bytes]) -> None:
         try:
             parts = await self._admin.split(peer, cuts, self._rt.now() + _PATIENCE_S)
             _log.info("region %d has grown and was split in %d", peer.region_id, len(parts))
         except (RegionError, RpcError, TikvError, OSError, TimeoutError) as error:
+            peer.log.size.is_unsure = True
             _log.info("region %d has grown and was not split: %s", peer.region_id, error)

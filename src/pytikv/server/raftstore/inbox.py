@@ -82,11 +82,24 @@ class Inbox:
         raft = peer.node.raft
         if body.kind is MessageKind.PRE_VOTE and raft.leader == body.sender and body.term > raft.term:
             peer.node.forget_leader()  # the sender is not the leader any more, or this is a late request
-        if body.kind is MessageKind.READ_INDEX and peer.serving is not None:
-            # A follower reads at a timestamp, so everything that may commit below it must be in the log first.
-            peer.serving.before_version(int.from_bytes(body.context[8:16], "big"), lambda: self._step(peer, body))
+        if body.kind is MessageKind.READ_INDEX:
+            self._read_index(peer, body)
         else:
             self._step(peer, body)
+
+    def _read_index(self, peer: Peer, message: Message) -> None:
+        """Answer a follower that reads at a timestamp when all transactions that may commit below it are applied."""
+        version = int.from_bytes(message.context[8:16], "big")
+
+        def step() -> None:
+            # Entries before the barrier may be such transactions, and have no memory locks. The follower asks again.
+            if not version or peer.log.applied >= peer.barrier:
+                self._step(peer, message)
+
+        if peer.serving is None:
+            step()
+        else:
+            peer.serving.before_version(version, step)
 
     def _step(self, peer: Peer, message: Message) -> None:
         with contextlib.suppress(ProposalDropped):
@@ -106,7 +119,7 @@ class Inbox:
         to = message.to_peer
         peer = self._replicas.peers.get(message.region_id)
         if peer is not None and to.id > peer.meta.id:
-            self._replicas.delete(peer)  # it was removed and added again
+            self._replicas.delete(peer, message.region_epoch)  # it was removed and added again
             peer = None
         if peer is None:
             return self._begin(message)
@@ -165,4 +178,4 @@ class Inbox:
             and peer.meta.id == message.to_peer.id
             and message.region_epoch.conf_ver > peer.region.region_epoch.conf_ver
         ):
-            self._replicas.delete(peer)
+            self._replicas.delete(peer, message.region_epoch)

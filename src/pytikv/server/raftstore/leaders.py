@@ -1,10 +1,10 @@
 """Decides whether this replica can serve its region now, and creates its `Serving`.
 
 `serving` returns when all of these are true: this replica is the leader, it has applied everything that earlier leaders
-have confirmed, it has got a timestamp from PD after that, and a majority has just confirmed its leadership. The last
-one is the *lease*: followers do not vote for the duration of an election timeout after they have heard from a leader,
-so there can be no other leader for that long after the request was sent. This allows for clocks that differ by a tenth,
-and for a follower whose first tick comes at once. While a region is in use, its lease is renewed in time.
+have confirmed, and a majority has just confirmed its leadership. The last one is the *lease*: followers do not vote for
+the duration of an election timeout after they have heard from a leader, so there can be no other leader for that long
+after the request was sent. This allows for clocks that differ by a tenth, and for a follower whose first tick comes at
+once. While a region is in use, its lease is renewed in time.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class Leaders:
         self._context = context
         self._rt: Runtime = context.rt
         self._raft = raft
-        self._asked = 0
+        self._asked = self._rt.rng.getrandbits(63)  # answers from before a restart must match no question
         self._questions: dict[int, tuple[float, Callable[[int], None]]] = {}
         self._flights: dict[int, SharedFuture[None]] = {}
         raft.on_read = self._on_read
@@ -133,10 +133,7 @@ class Leaders:
         if peer.log.snapshot_source:
             raise TimeoutError("a snapshot is being installed")
         if peer.reading is None or peer.reading.region is not peer.region:
-            term = peer.node.raft.term
-            peer.reading = Serving(
-                self._context, peer.region, term, self._context.clock.current(), _refuse, self._neighbours
-            )
+            peer.reading = Serving(self._context, peer.region, peer.node.raft.term, _refuse, self._neighbours)
         return peer.reading
 
     # --- beginning to serve -------------------------------------------------------------------------------------------
@@ -154,6 +151,16 @@ class Leaders:
             await self._rt.wait(flight, deadline)
         return None
 
+    async def sync_max_ts(self, serving: Serving) -> bool:
+        """Raise max_ts above all reads and writes of earlier leaders. Return False if PD does not answer."""
+        try:
+            max_ts = await self._context.clock.fresh(self._rt.now() + ELECTION_S)
+        except (TimeoutError, RpcError, TikvError, OSError):
+            return False
+        serving.service.store.txn.concurrency.update_max_ts(max_ts)
+        serving.is_synced = True
+        return True
+
     async def _prepare(self, peer: Peer, flight: SharedFuture[None]) -> None:
         """Create the `Serving` or renew its lease."""
         try:
@@ -163,19 +170,15 @@ class Leaders:
                 told: Future[None] = self._rt.create_future()
                 self._confirm(peer, peer.serving, lambda: None if told.done() else told.set_result(None))
                 await self._rt.wait(told, self._rt.now() + _REPEAT_S)
-        except (TimeoutError, RpcError, TikvError, OSError):
+        except TimeoutError:
             await self._rt.sleep(_LOOK_S)  # the waiting callers retry until their deadlines
         finally:
             del self._flights[peer.region_id]
             flight.set_result(None)
 
     async def _begin(self, peer: Peer) -> None:
-        if not peer.can_serve():
+        if peer.can_serve():
+            peer.serve(Serving(self._context, peer.region, peer.node.raft.term, peer.write, self._neighbours))
+        else:
             self._raft.wake(peer)
             await self._rt.sleep(_LOOK_S)
-            return
-        barrier = peer.barrier
-        max_ts = await self._context.clock.fresh(self._rt.now() + ELECTION_S)
-        if peer.can_serve() and peer.barrier == barrier and peer.serving is None:
-            term = peer.node.raft.term
-            peer.serve(Serving(self._context, peer.region, term, max_ts, peer.write, self._neighbours))

@@ -6,6 +6,7 @@ has removed them. The store remembers that, so that late messages do not create 
 
 from __future__ import annotations
 
+import copy
 import dataclasses
 from collections.abc import Callable, Sequence
 
@@ -39,7 +40,7 @@ class Replicas:
         self._unused: dict[int, PeerLog] = {}
         """Logs of replicas that were empty before a restart. They may contain votes."""
         self._removed: dict[int, int] = {}
-        """For regions whose replica here was removed: the conf_ver that the replica knew."""
+        """For regions whose replica here was removed: the conf_ver up to which messages are outdated."""
 
     def load(self) -> bool:
         """Load the replicas from the engine. Return whether the store had any."""
@@ -114,15 +115,17 @@ class Replicas:
 
     # --- deleting -----------------------------------------------------------------------------------------------------
 
-    def delete(self, peer: Peer) -> None:
-        """Delete a replica and its data."""
+    def delete(self, peer: Peer, without: metapb.RegionEpoch | None = None) -> None:
+        """Delete a replica and its data. `without`: a later epoch than it knows, in which it is no member."""
         peer.close()
         self.peers.pop(peer.region_id, None)
         self._activity.forget(peer)
         batch = WriteBatch()
-        region = peer.region
+        region = peer.log.region = copy.deepcopy(peer.region)
         if region.peers:
             delete_data(region, batch)
+        if without is not None:  # late messages may be from any configuration before that one
+            region.region_epoch.conf_ver = max(region.region_epoch.conf_ver, without.conf_ver - 1)
         peer.log.destroy(batch)
         self._engine.write(batch)
         self._removed[peer.region_id] = region.region_epoch.conf_ver

@@ -51,6 +51,8 @@ _NEED_SPACE: Final = frozenset(
     ("RawPut", "RawBatchPut", "RawCompareAndSwap", "KvPrewrite", "KvFlush", "KvPessimisticLock")
 )
 """Requests that fail if the disk is full. Those that free space or end transactions still work, as in TiKV."""
+_RAW_VERSIONS: Final = frozenset(("RawPut", "RawBatchPut", "RawCompareAndSwap", "RawDelete", "RawBatchDelete"))
+"""Requests that write a version with a timestamp in API v2."""
 _READS: Final[dict[str, type[Message]]] = {
     "KvGet": kvrpcpb.GetRequest,
     "KvBatchGet": kvrpcpb.BatchGetRequest,
@@ -145,6 +147,8 @@ class ClusterService:
         self._raft, self._leaders, self._local = raft, leaders, local
         self.clock, self.metrics, self.answer_metrics = local.clock, local.metrics, local.answer_metrics
         self.gate = _Gate()
+        self.need_sync = {"KvPrewrite", *(_RAW_VERSIONS if local.store.api_version is ApiVersion.V2 else ())}
+        """The RPCs that only a synced `Serving` may execute."""
         self.handlers: dict[str, Handler] = {name: self._handler(name) for name in local.handlers}
         self.handlers |= {name: local.handlers[name] for name in _LOCAL}
         self.handlers |= {"BroadcastTxnStatus": self._broadcast_txn_status, "GetLockWaitInfo": self._get_lock_wait_info}
@@ -155,12 +159,13 @@ class ClusterService:
 
     def _handler(self, rpc: str) -> Handler:
         peers, now = self._raft.peers, self.clock.now
+        is_split, needs_sync = rpc == "SplitRegion", rpc in self.need_sync
 
         def handle(data: bytes) -> Any:
             region_id = _region_id(data)
             peer = peers.get(region_id)
             serving = None if peer is None else peer.serving
-            if serving is None or serving.lease_until <= now() or rpc == "SplitRegion":
+            if serving is None or serving.lease_until <= now() or is_split or (needs_sync and not serving.is_synced):
                 return Later(rpc, data, region_id, self.clock.arrived)
             assert peer is not None
             return self.decide(peer, serving, rpc, data, self.clock.arrived)
@@ -237,7 +242,6 @@ class ClusterOnLoop(AsyncKvService):
         self._local_gate = service.local_gate(context.rt)
         self.waits = ClusterWaits(context.rt, context.timers, deadlocks)
         self._cluster, self._leaders, self._admin = service, leaders, admin
-        self._api_version = context.api_version
         self._is_v2 = context.api_version is ApiVersion.V2
 
     async def complete(self, outcome: Any) -> bytes | Durable:
@@ -273,7 +277,10 @@ class ClusterOnLoop(AsyncKvService):
                 return await self._read_replica(peer, later, deadline)
             if later.rpc == "SplitRegion":
                 return await self._split_region(peer, later.request, deadline)
-            return self._cluster.decide(peer, serving, later.rpc, later.request, later.arrived)
+            if serving.is_synced or later.rpc not in self._cluster.need_sync:
+                return self._cluster.decide(peer, serving, later.rpc, later.request, later.arrived)
+            if not await self._leaders.sync_max_ts(serving):
+                return self._cluster.refused(later.rpc, _not_synced(peer))
 
     async def _read_replica(self, peer: Peer, later: Later, deadline: float) -> Any:
         """Read at this follower if the client allows it, otherwise answer with the leader."""
@@ -366,6 +373,12 @@ def _not_ready(peer: Peer, version: int) -> bytes:
     error.data_is_not_ready.region_id = peer.region_id
     error.data_is_not_ready.peer_id = peer.meta.id
     error.data_is_not_ready.safe_ts = peer.safe_ts
+    return region_error_body(error)
+
+
+def _not_synced(peer: Peer) -> bytes:
+    error = errorpb.Error(message=f"the leader of region {peer.region_id} has no timestamp from PD yet")
+    error.max_timestamp_not_synced.SetInParent()
     return region_error_body(error)
 
 

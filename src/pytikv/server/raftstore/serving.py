@@ -1,8 +1,10 @@
 """Executes a leader's requests: the store's commands, on an engine that proposes its writes.
 
-A `Serving` lasts until the leader or the region's epoch changes. It starts with a timestamp that PD returned after all
-earlier entries were applied, so that async commits get timestamps above all reads of earlier leaders. After its end it
-executes no commands, but still reports the outcome of pending writes.
+A `Serving` lasts until the leader or the region's epoch changes. After its end it executes no commands, but still
+reports the outcome of pending writes.
+
+Async commits, 1PC and raw writes of API v2 get their timestamps from the store. These must be above all that earlier
+leaders have used, so such writes wait until the `Serving` is *synced*: it has asked PD for a timestamp.
 
 Reads need a *lease*: before `lease_until`, no other leader can be elected. `leaders` renews it. If it has expired, a
 majority must confirm the leader again before the next read.
@@ -34,10 +36,10 @@ Tell = Callable[[StorageError | None], None]
 
 
 class ProposalLost(StorageError):
-    """Another leader's entry has replaced a write, so it will never be applied."""
+    """The leadership ended before a write was applied. The next leader may still commit it, as in TiKV."""
 
     def __init__(self) -> None:
-        super().__init__("the write was proposed, and lost with the leadership", outcome=Outcome.NOT_APPLIED)
+        super().__init__("the leadership ended before the write was applied", outcome=Outcome.UNDETERMINED)
 
 
 class Serving:
@@ -48,13 +50,13 @@ class Serving:
         context: StoreContext,
         region: metapb.Region,
         term: int,
-        max_ts: int,
         write: Callable[[int, Sequence[Modify]], None],
         neighbours: Callable[[bytes], Iterable[metapb.Region]] | None = None,
     ) -> None:
-        """`max_ts`: a timestamp from PD, taken after the leadership began. `neighbours`: see `RegionTable`."""
+        """`neighbours`: see `RegionTable`."""
         self.region = region
         self.lease_until = self.renewed = 0.0
+        self.is_synced = False
         self._context = context
         self.engine = RegionEngine(context.engine, write)
         self._waiting: deque[tuple[int, Tell]] = deque()
@@ -77,7 +79,7 @@ class Serving:
             cast("StorePd", None),  # not needed, because splits are proposed (`Admin`)
             SplitLimits(),
         )
-        store.txn.concurrency.update_max_ts(max_ts)
+        store.txn.concurrency.update_max_ts(context.clock.current())
         store.txn.use_timers(context.timers.call_later)
         self.service = KvService(store, now=context.rt.now, metrics=context.metrics, shows_pending=False)
 

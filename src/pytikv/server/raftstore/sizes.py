@@ -21,7 +21,10 @@ class DataSize:
     size_bytes: int = 0
     keys: int = 0
     is_unsure: bool = False
-    """Whether a range was deleted since the last measurement."""
+    """Whether a range was deleted since the last measurement, or the split after it has failed."""
+    measured_bytes: int = 0
+    measured_keys: int = 0
+    """The result of this replica's last measurement."""
 
     def add(self, modifies: Iterable[Modify]) -> None:
         """Count changes."""

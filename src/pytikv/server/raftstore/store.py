@@ -12,7 +12,7 @@ Sources: TiKV components/raftstore/src/store/fsm.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Coroutine, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from typing import Any, Final
 
 from pytikv.errors import StorageError
@@ -73,7 +73,7 @@ class RaftStore:
         """Called when the disk has failed and the store has stopped."""
         self._start = int(rt.time() * 1000)
         self._sync_s = 0.0
-        self._stopping = False
+        self._stopping = self._is_cleaning = False
         self._done: list[Future[None]] = []
 
     def _new_peer(self, log: PeerLog, meta: metapb.Peer) -> Peer:
@@ -125,6 +125,19 @@ class RaftStore:
             self._stopping = True
             self._activity.ring()
             self.on_failure()
+
+    async def clean(self, step: Callable[[], Awaitable[None]]) -> None:
+        """Run a step that removes garbage from the data, unless a snapshot is being installed. Snapshots wait for it.
+
+        In half a snapshot, it could remove the record of a delete before the older versions of the key have arrived.
+        """
+        if any(peer.log.snapshot_source for peer in self.peers.values()):
+            return
+        self._is_cleaning = True
+        try:
+            await step()
+        finally:
+            self._is_cleaning = False
 
     # --- replicas that change -----------------------------------------------------------------------------------------
 
@@ -256,6 +269,9 @@ class RaftStore:
         batches = install(self._engine, peer.log)
         try:
             while not self._stopping and self.peers.get(peer.region_id) is peer:
+                if self._is_cleaning:
+                    await self._rt.sleep(TICK_S)
+                    continue
                 batch = next(batches, None)
                 if batch is None:
                     self._finish(peer, ready)

@@ -1,7 +1,8 @@
 """Messages between stores, over one stream to each store and one for each snapshot.
 
 Messages that cannot be sent are lost and reported to Raft, which repeats them. Each new connection gets the store's
-address from PD. `Faults` can block or delay the traffic with other stores in both directions, for tests.
+address from PD, or uses the last one while PD is down. `Faults` can block or delay the traffic with other stores in
+both directions, for tests.
 
 Source: TiKV src/server/raft_client.rs; tikvpb.Tikv BatchRaft and Snapshot.
 """
@@ -17,7 +18,7 @@ from typing import Final, Protocol
 from google.protobuf.message import DecodeError
 
 from pytikv.codec.address import split_address
-from pytikv.errors import TikvError
+from pytikv.errors import StorageError, TikvError
 from pytikv.proto import eraftpb_pb2 as eraftpb
 from pytikv.proto import raft_serverpb_pb2 as raft_serverpb
 from pytikv.proto import tikvpb_pb2 as tikvpb
@@ -62,6 +63,7 @@ class Faults:
 class Receiver(Protocol):
     """The receiver of messages from other stores: `store.RaftStore`."""
 
+    store_id: int
     snapshots: SnapshotViews
 
     def receive(self, message: raft_serverpb.RaftMessage) -> None:
@@ -168,13 +170,22 @@ class Transport:
         self._resolve = resolve
         self._tls = tls
         self._links: dict[int, _Link] = {}
+        self._addresses: dict[int, str] = {}
+
+    async def _address(self, store_id: int) -> str:
+        deadline = self.rt.now() + _CONNECT_S
+        try:
+            self._addresses[store_id] = await self.rt.with_deadline(_as_coroutine(self._resolve(store_id)), deadline)
+        except (RpcError, OSError, TimeoutError):
+            if store_id not in self._addresses:
+                raise
+        return self._addresses[store_id]
 
     async def dial(self, store_id: int) -> ClientChannel:
         """Connect to a store. Raises RpcError, TikvError, OSError or TimeoutError."""
-        deadline = self.rt.now() + _CONNECT_S
-        address = await self.rt.with_deadline(_as_coroutine(self._resolve(store_id)), deadline)
+        address = await self._address(store_id)
         channel = ClientChannel(self.rt, address=address)
-        await channel.connect(*split_address(address), deadline, self._tls)
+        await channel.connect(*split_address(address), self.rt.now() + _CONNECT_S, self._tls)
         if self.is_closed:
             channel.abort("the store stops")
             raise TimeoutError
@@ -249,6 +260,8 @@ class _Messages(StreamHandler):
         except DecodeError:
             raise RpcError(Status.INTERNAL, "the request is not a BatchRaftMessage") from None
         for each in batch.msgs:
+            if each.to_peer.store_id not in (0, self._receiver.store_id):  # the sender then asks PD for the address
+                raise RpcError(Status.FAILED_PRECONDITION, f"this is not store {each.to_peer.store_id}")
             if not self._faults.cuts(each.from_peer.store_id):
                 self._receiver.receive(each)
 
@@ -271,7 +284,10 @@ class _Snapshot(StreamHandler):
             self._head = chunk.message
             self._arrival = self._receiver.begin_snapshot(chunk.message.region_id)
         elif self._arrival is not None:
-            self._arrival.add(chunk.data)
+            try:
+                self._arrival.add(chunk.data)
+            except StorageError as error:
+                raise RpcError(Status.RESOURCE_EXHAUSTED, f"could not store the snapshot: {error}") from None
 
     def on_half_close(self) -> None:
         head, arrival = self._head, self._arrival
