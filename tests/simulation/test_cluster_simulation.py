@@ -14,9 +14,12 @@ from pytikv.server.raft.messages import NO_ID, Message, Snapshot
 from pytikv.server.raft.state import Raft
 from pytikv.server.raftstore import leaders, replicas, snapshots
 from pytikv.server.raftstore.context import TimestampPool
+from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.peer_log import PeerLog, load_logs
 from pytikv.server.raftstore.serving import Serving
-from pytikv.tools.simulation.cluster_simulation import _ClusterNemesis, run_cluster_raw, run_cluster_txn
+from pytikv.server.raftstore.store import RaftStore
+from pytikv.tools.simulation.cluster_nemesis import ClusterNemesis
+from pytikv.tools.simulation.cluster_simulation import run_cluster_raw, run_cluster_txn
 from pytikv.tools.simulation.raw_simulation import RawOptions
 
 
@@ -28,17 +31,15 @@ def test_raw_histories_are_linearizable(first: int) -> None:
         assert outcome.counts()["ok"] > outcome.options.keys
 
 
-@pytest.mark.parametrize("seed", [1117, 1893, 5845])
-def test_reads_at_followers(seed: int) -> None:
-    """The leader does not show an older value than a follower that has applied an entry first (1117 and 1893).
-
-    If the leader's answer is lost, the follower asks again (5845).
-    """
-    outcome = run_cluster_raw(seed)
+@pytest.mark.parametrize("fault", ["_disorder_messages", "_turn_clock", "_slow_disk", "_fill_disk", "_drop_replica"])
+def test_each_fault_that_only_some_runs_have(fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(ClusterNemesis, "actions", lambda self: [(getattr(self, fault), 3), (self._move_leader, 1)])
+    outcome = run_cluster_raw(1, RawOptions.draw(1, fault_every_seconds=0.1, storm_seconds=10.0, pause_seconds=0.2))
     assert outcome.ok, outcome.describe()
+    assert outcome.faults.keys() - {"leader moved"}
 
 
-@pytest.mark.parametrize("seed", [0, 1, 789])  # 789: an old leader continues after a pause, with an old timestamp
+@pytest.mark.parametrize("seed", range(6))
 def test_transactions_keep_snapshot_isolation(seed: int) -> None:
     outcome = run_cluster_txn(seed)
     assert outcome.ok, outcome.describe()
@@ -65,7 +66,8 @@ def test_an_answer_before_the_group_commits_is_found(monkeypatch: pytest.MonkeyP
         self._context.rt.call_soon(lambda: tell(None))
 
     monkeypatch.setattr(Serving, "when_durable", at_once)
-    assert found("confirmed writes are lost", seeds=30)
+    monkeypatch.setattr(ClusterNemesis, "actions", lambda self: [(self._cut_off_store, 1)])
+    assert found("confirmed writes are lost", fault_every_seconds=3.0, fault_lasts_seconds=10.0)
 
 
 def test_two_votes_in_a_term_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -76,7 +78,7 @@ def test_two_votes_in_a_term_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
         answer(raft, message)
 
     monkeypatch.setattr("pytikv.server.raft.step.answer_vote", forgetful)
-    monkeypatch.setattr(_ClusterNemesis, "actions", lambda self: [(self._crash, 1), (self._move_leader, 2)])
+    monkeypatch.setattr(ClusterNemesis, "actions", lambda self: [(self._crash, 1), (self._move_leader, 2)])
     assert found("voted for", fault_every_seconds=0.1, fault_lasts_seconds=0.5, operations=40)
 
 
@@ -98,7 +100,7 @@ def test_an_old_terms_entry_committed_by_counting_is_found(monkeypatch: pytest.M
 
 def test_a_lease_that_outlasts_a_pause_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(leaders, "LEASE_S", 30.0)
-    monkeypatch.setattr(_ClusterNemesis, "actions", lambda self: [(self._pause, 1)])
+    monkeypatch.setattr(ClusterNemesis, "actions", lambda self: [(self._pause, 1)])
     assert found("both have a lease", fault_every_seconds=2.0, fault_lasts_seconds=4.0)
 
 
@@ -107,7 +109,20 @@ def test_a_new_leader_that_does_not_ask_pd_for_max_ts_is_found(monkeypatch: pyte
         return self.current() or await self._get()
 
     monkeypatch.setattr(TimestampPool, "fresh", known)
-    assert found("has max_ts")
+    assert found("has max_ts", api_version="2")
+
+
+def test_a_follower_that_applies_before_its_leader_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A client could read a value at the follower, and then an older one at the leader."""
+    stepped = RaftStore.stepped
+
+    def send_at_once(self: RaftStore, peer: Peer) -> None:
+        stepped(self, peer)
+        self._send(peer, peer.node.raft.messages)
+        peer.node.raft.messages = []
+
+    monkeypatch.setattr(RaftStore, "stepped", send_at_once)
+    assert found("before its leader", max_delay_seconds=0.002)
 
 
 def test_an_applied_entry_that_is_lost_by_a_restart_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -117,7 +132,7 @@ def test_an_applied_entry_that_is_lost_by_a_restart_is_found(monkeypatch: pytest
             yield log
 
     monkeypatch.setattr(replicas, "load_logs", hasty)
-    monkeypatch.setattr(_ClusterNemesis, "actions", lambda self: [(self._crash, 1)])
+    monkeypatch.setattr(ClusterNemesis, "actions", lambda self: [(self._crash, 1)])
     short = {"fault_every_seconds": 0.2, "fault_lasts_seconds": 0.2, "operations": 40}
     assert found("differ on stores", **short) or found("are lost", **short)
 

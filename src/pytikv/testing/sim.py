@@ -8,7 +8,7 @@ requires that the code takes time and random numbers from the runtime and never 
 `World.digest` of two runs to check this. Random numbers are split by name (`SeededRandom.child`).
 
 * Clocks: the monotonic clock of each process starts at a different value, so comparing them across processes fails
-  visibly. The wall clock can be skewed.
+  visibly. It can run fast or slow, and the wall clock can be skewed.
 * `crash` calls the hooks of `SimRuntime.on_crash` (a disk loses what was not synced), stops all tasks where they are
   and informs the peers through the network. The runtime cannot be used again; `restart` creates a new one.
 * `pause` suspends a process like SIGSTOP. Its callbacks wait for `resume`.
@@ -86,6 +86,8 @@ class SimRuntime(Loop):
         self.lost = False
         self.paused = False
         self.clock_skew = 0.0
+        self.clock_rate = 1.0
+        """The speed of the monotonic clock. Set it before the process runs."""
         self.clock_step_s = 0.0
         self.blocking_max_s = _BLOCKING_MAX_S
         self.rng: random.Random = world.rng.child(f"process {name} {incarnation}")
@@ -97,7 +99,7 @@ class SimRuntime(Loop):
 
     def now(self) -> float:
         """Each process starts at a different value."""
-        return self.world.now + self._origin
+        return self.world.now * self.clock_rate + self._origin
 
     def time(self) -> float:
         """Returns the world's time plus `clock_skew`, in steps of `clock_step_s`."""
@@ -146,7 +148,7 @@ class SimRuntime(Loop):
         if self.dead:
             raise self._crashed()
         over: LoopFuture[None] = LoopFuture()
-        self.world.at(self.now() + seconds - self._origin, self, partial(over.set_result, None))
+        self.world.at((self.now() + seconds - self._origin) / self.clock_rate, self, partial(over.set_result, None))
         await over
 
     async def gather(self, *coroutines: Coroutine[Any, Any, T]) -> list[T]:
@@ -176,7 +178,7 @@ class SimRuntime(Loop):
 
     def call_at(self, when: float, callback: Callable[[], None]) -> LoopTimer:
         timer = LoopTimer(self, callback)
-        self.world.at(when - self._origin, self, timer.fire)
+        self.world.at((when - self._origin) / self.clock_rate, self, timer.fire)
         return timer
 
     def timer_cancelled(self) -> None:

@@ -4,6 +4,7 @@
 
 * Raft's guarantees in every region (`raft_judge`);
 * at most one store has a lease for a key;
+* no follower shows newer data than a leader with a lease;
 * a new leader's max_ts is not below any timestamp that an earlier leader has read at;
 * at the end all replicas of a region have the same data.
 
@@ -13,7 +14,6 @@ The first violation ends the run.
 from __future__ import annotations
 
 import dataclasses
-from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, Protocol, cast
 
@@ -121,7 +121,9 @@ class ClusterJudge:
         self._cluster, self._fail = cluster, fail
         self._members: dict[int, dict[int, _Replica]] = {}
         self._groups: dict[int, RaftJudge] = {}
-        self._servings: deque[Serving] = deque(maxlen=_REMEMBERED)
+        self._applied: dict[int, int] = {}
+        self._servings: dict[Serving, tuple[int, bool]] = {}
+        """Recent leaders with a lease: their max_ts, and whether it was synced with PD."""
 
     def sent(self, message: raft_serverpb.RaftMessage) -> None:
         """Check a message that a replica sends."""
@@ -153,25 +155,41 @@ class ClusterJudge:
             member.node = peer.node
             group.look(member)
         self._check_serving(server, peer)
+        self._check_applied(peer)
+
+    def _check_applied(self, peer: Peer) -> None:
+        applied = peer.log.applied
+        if self._applied.get(peer.meta.id) == applied:
+            return
+        self._applied[peer.meta.id] = applied
+        for _, server, other in self._cluster.replicas(peer.region_id):
+            has_lease = other.serving is not None and other.serving.lease_until > server.rt.now()
+            if has_lease and other.node.raft.term == peer.node.raft.term and other.log.applied < applied:
+                raise BrokenPromise(f"{peer.meta.id} has applied entry {applied} before its leader {other.meta.id}")
 
     def _check_serving(self, server: StoreServer, peer: Peer) -> None:
         serving = peer.serving
         if serving is None or serving.lease_until <= server.rt.now():
             return  # without a lease, it executes nothing: there may be another leader
-        if serving not in self._servings:
-            self._check_max_ts(serving)
-            self._servings.append(serving)
+        self._check_max_ts(serving)
         for other_server in self._cluster.servers.values():
             if other_server is not server and _has_lease(other_server, peer.region):
                 stores = f"stores {server.store_id} and {other_server.store_id}"
                 raise BrokenPromise(f"{stores} both have a lease for region {peer.region_id}")
 
     def _check_max_ts(self, serving: Serving) -> None:
-        for earlier in self._servings:
-            if _overlap(earlier.region, serving.region) and _max_ts(earlier) > _max_ts(serving):
+        """Compare a leader that may commit with those before it, as they were at the end of their leases."""
+        _, was_synced = self._servings.get(serving, (0, False))
+        self._servings[serving] = _max_ts(serving), serving.is_synced
+        if len(self._servings) > _REMEMBERED:
+            del self._servings[next(iter(self._servings))]
+        if was_synced or not serving.is_synced:
+            return
+        for earlier, (max_ts, _) in self._servings.items():
+            if _overlap(earlier.region, serving.region) and max_ts > _max_ts(serving):
                 raise BrokenPromise(
                     f"a new leader of region {serving.region.id} has max_ts {_max_ts(serving)}, "
-                    f"and an earlier one has read at {_max_ts(earlier)}"
+                    f"and an earlier one has read at {max_ts}"
                 )
 
     # --- the end ------------------------------------------------------------------------------------------------------

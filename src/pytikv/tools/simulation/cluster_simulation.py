@@ -1,8 +1,8 @@
 """Simulate raw data and transactions on a replicated cluster with faults.
 
 These are `simulated.SimulatedRun`s with the workloads and checks of `raw_simulation` and `txn_simulation`, on a
-`RaftCluster`. PD and stores crash, pause and are partitioned in one or both directions, while regions split and leaders
-move. Raw histories must be linearizable, and transactions must have snapshot isolation.
+`RaftCluster` with the faults of `cluster_nemesis`. Raw histories must be linearizable, and transactions must have
+snapshot isolation.
 """
 
 from __future__ import annotations
@@ -19,12 +19,13 @@ from pytikv.server.mvcc.keys import split_data_key
 from pytikv.server.mvcc.records import WriteType, decode_write
 from pytikv.server.raftstore.snapshots import DATA_CFS
 from pytikv.testing.sim import SimRuntime
+from pytikv.tools.simulation.cluster_nemesis import ClusterNemesis
 from pytikv.tools.simulation.disk import Disk
-from pytikv.tools.simulation.nemesis import Action, Nemesis
+from pytikv.tools.simulation.nemesis import Nemesis
 from pytikv.tools.simulation.raft_cluster import PD, STORES, RaftCluster
 from pytikv.tools.simulation.raft_judge import BrokenPromise
 from pytikv.tools.simulation.raw_simulation import RawOptions, RawOutcome, RawRun
-from pytikv.tools.simulation.simulated import FaultInjector, SimulatedRun
+from pytikv.tools.simulation.simulated import FaultInjector
 from pytikv.tools.simulation.store_records import Commits, RecordingEngine, commit_records
 from pytikv.tools.simulation.txn_simulation import TxnOutcome, TxnRun, TxnRunOptions, judge
 
@@ -54,68 +55,6 @@ def _replica_read(seed: int) -> str:
     return ("leader", "mixed", "leader", "prefer_leader")[seed % 4]
 
 
-class _ClusterNemesis(Nemesis):
-    """Injects faults into PD and one or more stores."""
-
-    def __init__(self, run: SimulatedRun, cluster: RaftCluster) -> None:
-        super().__init__(run)
-        self._cluster = cluster
-
-    def actions(self) -> list[tuple[Action, int]]:
-        moves = [(self._drop_replica, 8)] if self.run.seed % 5 == 1 else []
-        return [
-            *moves,
-            (self._crash, 4),
-            (self._pause, 2),
-            (self._cut_off_store, 4),
-            (self._break_connections, 2),
-            (self._kill_client, 1),
-            (self._split_region, 2),
-            (self._move_leader, 2),
-        ]
-
-    def heal(self) -> None:
-        self.world.network.heal()
-        self._cluster.heal()
-
-    def _crash(self, here: SimRuntime) -> str:
-        name = self.rng.choice((PD, *STORES, *STORES))
-        if self.world.process(name).dead:
-            return ""
-        self.world.crash(name, silent=self.rng.random() < 0.3)
-        self.later(here, lambda: self._cluster.revive(name))
-        return "crash"
-
-    def _pause(self, here: SimRuntime) -> str:
-        name = self.rng.choice(STORES)
-        if self.world.process(name).dead or self.world.process(name).paused:
-            return ""
-        self.world.pause(name)
-        self.later(here, lambda: self.world.resume(name))
-        return "pause"
-
-    def _cut_off_store(self, here: SimRuntime) -> str:
-        alone, *others = self.rng.sample(STORES, len(STORES))
-        if self.rng.random() < 0.4:
-            others += sorted(self.run.names)
-        if self.rng.random() < 0.2:
-            others.append(PD)
-        sides = ([alone], others) if self.rng.random() < 0.5 else (others, [alone])
-        self.world.network.partition(*sides, one_way=self.rng.random() < 0.5)
-        self.later(here, self.world.network.heal)
-        return "partition"
-
-    def _split_region(self, here: SimRuntime) -> str:
-        return "split" if self._cluster.split(self.rng.choice(self.run.borders())) else ""
-
-    def _drop_replica(self, here: SimRuntime) -> str:
-        """Remove a replica. PD then adds another one to the same store."""
-        return "replica dropped" if self._cluster.drop_replica(self.rng.choice) else ""
-
-    def _move_leader(self, here: SimRuntime) -> str:
-        return "leader moved" if self._cluster.move_leader(self.rng.choice) else ""
-
-
 class _ClusterRaw(RawRun):
     pd_address = f"{PD}:2379"
 
@@ -124,7 +63,7 @@ class _ClusterRaw(RawRun):
 
     def make_nemesis(self) -> FaultInjector:
         self.cluster = RaftCluster(self, Disk)
-        return _ClusterNemesis(self, self.cluster)
+        return ClusterNemesis(self, self.cluster)
 
     def client_options(self) -> dict[str, Any]:
         return super().client_options() | {"replica_read": _replica_read(self.seed)}
@@ -205,7 +144,7 @@ class _ClusterTxn(TxnRun):
 
     def make_nemesis(self) -> Nemesis:
         self.cluster = RaftCluster(self, _ReplicaEngine)
-        return _ClusterNemesis(self, self.cluster)
+        return ClusterNemesis(self, self.cluster)
 
     def records(self) -> Commits:
         """Return the records of all replicas. Garbage collection may have removed some from single ones."""

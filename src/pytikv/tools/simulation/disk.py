@@ -2,35 +2,49 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 
+from pytikv.errors import Outcome, StorageError
 from pytikv.server.engine.interface import DELETE, PUT, Modify, WriteBatch
 from pytikv.server.engine.memory import MemoryEngine
 
-__all__ = ["Disk"]
+__all__ = ["Disk", "DiskFull"]
+
+
+class DiskFull(StorageError):
+    """A simulated disk has no space for a write."""
 
 
 class Disk(MemoryEngine):
     """A memory engine that can keep some of its unflushed writes in a crash, in their order.
 
     A killed process loses none of them, and a power cut any number of the last ones. Each batch is kept or lost as a
-    whole.
+    whole, because RocksDB discards a torn record at the end of its log.
     """
 
     def __init__(self, *, keep_durable: bool = True) -> None:
         super().__init__(keep_durable=keep_durable)
         self._unflushed: list[Sequence[Modify]] = []
+        self.writes_left = math.inf
+        """After this many writes, all others raise DiskFull."""
+
+    def _append(self, modifies: Sequence[Modify]) -> None:
+        self.writes_left -= 1
+        if self.writes_left < 0:
+            raise DiskFull("disk full", outcome=Outcome.NOT_APPLIED)
+        self._unflushed.append(modifies)
 
     def put(self, cf: str, key: bytes, value: bytes) -> int:
-        self._unflushed.append([(PUT, cf, key, value)])
+        self._append([(PUT, cf, key, value)])
         return super().put(cf, key, value)
 
     def delete(self, cf: str, key: bytes) -> int:
-        self._unflushed.append([(DELETE, cf, key, b"")])
+        self._append([(DELETE, cf, key, b"")])
         return super().delete(cf, key)
 
     def write(self, batch: WriteBatch, *, sync: bool = False) -> int:
-        self._unflushed.append(batch.modifies)
+        self._append(batch.modifies)
         return super().write(batch, sync=sync)
 
     def flush(self, ticket: int | None = None) -> None:

@@ -7,13 +7,15 @@ disk had not synced. Unlike in `fleet`, leaders are elected, and each store has 
 from __future__ import annotations
 
 import contextlib
+import math
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from pytikv.errors import TikvError
 from pytikv.proto import eraftpb_pb2 as eraftpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
+from pytikv.proto import raft_serverpb_pb2 as raft_serverpb
 from pytikv.server.engine.interface import Engine, Snapshot
 from pytikv.server.engine.meta import EngineMeta
 from pytikv.server.pd.cluster_view import DEFAULT_SCHEDULE
@@ -44,16 +46,45 @@ _URL: Final = "http://pd:2379"
 _PATIENCE_S: Final = 5.0
 _SETTLE_S: Final = 5.0
 _LOOK_S: Final = 0.1
+_CLOCK_DRIFT: Final = 0.05
+"""Leases allow for clocks whose speeds differ by a tenth."""
+_LATE_S: Final = (0.01, 0.1, 3.0)
+
+
+class _Disorder:
+    """A `Sender` that delays, repeats and drops messages while its store is among the `disordered`."""
+
+    def __init__(self, rt: SimRuntime, sender: Sender, disordered: set[str]) -> None:
+        self._rt, self._sender, self._disordered = rt, sender, disordered
+
+    def send(self, store_id: int, message: raft_serverpb.RaftMessage) -> None:
+        rt, rng = self._rt, self._rt.rng
+        if rt.name not in self._disordered:
+            self._sender.send(store_id, message)
+            return
+        is_snapshot = message.message.msg_type == eraftpb.MsgSnapshot  # the transport must report what became of it
+        for _ in range(1 if is_snapshot else rng.choice((0, 1, 1, 2, 2, 3))):
+            rt.call_at(rt.now() + rng.uniform(0, rng.choice(_LATE_S)), lambda: self._sender.send(store_id, message))
 
 
 class _Store(StoreServer):
-    """A store that the judge observes."""
+    """A store that the judge observes. If its disk fails, it stops and its process ends."""
 
-    judge: ClusterJudge
+    def __init__(self, rt: SimRuntime, config: StoreServerConfig, cluster: RaftCluster) -> None:
+        engine = cluster.engines[rt.name]
+        super().__init__(rt, config, engine=engine, on_failure=lambda: rt.spawn(self._exit(), name="failed store"))
+        self._process, self._cluster = rt, cluster
 
     def make_raft(self, engine: Engine, sender: Sender) -> RaftStore:
         """See `StoreServer.make_raft`."""
-        return WatchedStore(self.judge, self, engine, sender)
+        cluster = self._cluster
+        return WatchedStore(cluster.judge, self, engine, _Disorder(self._process, sender, cluster.disordered))
+
+    async def _exit(self) -> None:
+        rt = self._process
+        self.engine = None  # stays open: closing a memory engine would delete its data
+        await self.stop()
+        rt.call_soon(lambda: rt.world.crash(rt.name))
 
 
 class RaftCluster:
@@ -64,6 +95,8 @@ class RaftCluster:
         self._world = run.world
         self.engines = {PD: Disk(), **{name: make_engine() for name in STORES}}
         self.servers: dict[str, StoreServer] = {}
+        self.disordered: set[str] = set()
+        """The stores whose Raft messages arrive late, twice or never."""
         self._names: dict[int, str] = {}
         self.judge = ClusterJudge(self, run.failures.append)
 
@@ -77,11 +110,20 @@ class RaftCluster:
         if self._world.process(name).dead:
             self._start(name, self._world.restart(name))
 
+    def repair_disk(self, name: str) -> None:
+        """End the faults of a disk. After a failed write, the process needs a restart."""
+        if self.engines[name].writes_left < 0:
+            self._world.crash(name)
+        self.engines[name].writes_left = math.inf
+        self._world.process(name).blocking_max_s = self._run.options.disk_seconds
+        self.revive(name)
+
     def heal(self) -> None:
-        """Start all processes that are not running."""
+        """End all faults, and start the processes that are not running."""
+        self.disordered.clear()
         for name in (PD, *STORES):
             self._world.resume(name)
-            self.revive(name)
+            self.repair_disk(name)
 
     def _start(self, name: str, rt: SimRuntime) -> None:
         def lose() -> None:
@@ -91,6 +133,7 @@ class RaftCluster:
         self._learn_names()
         self.servers.pop(name, None)  # the one that ran before the restart
         rt.blocking_max_s = self._run.options.disk_seconds
+        rt.clock_rate = 1 + rt.rng.uniform(-_CLOCK_DRIFT, _CLOCK_DRIFT)
         self._run.spawn(rt, self._run_pd(rt) if name == PD else self._run_store(name, rt), name=name)
 
     async def _run_pd(self, rt: SimRuntime) -> None:
@@ -111,12 +154,11 @@ class RaftCluster:
             insecure=True,  # simulated host names are not loopback addresses
         )
         while True:
-            server = self.servers[name] = _Store(rt, config, engine=self.engines[name])
-            server.judge = self.judge
+            server = self.servers[name] = _Store(rt, config, self)
             try:
                 await server.start()
                 return
-            except (TikvError, RpcError, OSError, TimeoutError):  # PD was down for too long
+            except (TikvError, RpcError, OSError, TimeoutError):  # PD was down for too long, or the disk is full
                 if rt.dead:
                     return
                 await rt.sleep(1.0)
@@ -175,8 +217,7 @@ class RaftCluster:
         for server, peer in self.leaders():
             region = peer.region
             if region.start_key < border and (not region.end_key or border < region.end_key):
-                rt = self._world.process(server.address.partition(":")[0])
-                self._run.spawn(rt, self._split(server, peer, border), name="split")
+                self._run.spawn(cast("SimRuntime", server.rt), self._split(server, peer, border), name="split")
                 return True
         return False
 

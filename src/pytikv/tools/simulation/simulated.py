@@ -33,7 +33,7 @@ from pytikv.server.config import ServeConfig
 from pytikv.server.serve import Server
 from pytikv.testing.seeded import SeededRandom
 from pytikv.testing.sim import Link, SimRuntime, World
-from pytikv.tools.simulation.disk import Disk
+from pytikv.tools.simulation.disk import Disk, DiskFull
 
 SERVER: Final = "server"
 PD_ADDRESS: Final = "server:2379"
@@ -338,6 +338,8 @@ def errors_logged(failures: list[BaseException]) -> Iterator[None]:
 
     class Collector(logging.Handler):
         def emit(self, record: logging.LogRecord) -> None:
+            if any(isinstance(argument, DiskFull) for argument in record.args or ()):
+                return  # a store reports an injected fault
             error = record.exc_info[1] if record.exc_info else None
             failures.append(error or RuntimeError(record.getMessage()))
 

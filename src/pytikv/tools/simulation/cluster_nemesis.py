@@ -1,0 +1,116 @@
+"""Inject faults into a simulated cluster.
+
+Every run has crashes, pauses, partitions, splits and leader transfers. The other faults are each in some of the runs:
+with all of them at once, the cluster would rarely work long enough to make a mistake.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from pytikv.testing.sim import SimRuntime
+from pytikv.tools.simulation.nemesis import Action, Nemesis
+from pytikv.tools.simulation.raft_cluster import PD, STORES, RaftCluster
+from pytikv.tools.simulation.simulated import SimulatedRun
+
+__all__ = ["ClusterNemesis"]
+
+_SHARE_OF_RUNS: Final = 0.3
+_CLOCK_JUMP_S: Final = 2.0
+"""Much less than the time for which garbage collection keeps versions."""
+_SLOW_DISK_S: Final = 0.75
+"""A flush takes up to twice this time, which is more than an election timeout."""
+_LAST_WRITES: Final = 8
+
+
+class ClusterNemesis(Nemesis):
+    """Injects faults into PD and one or more stores."""
+
+    def __init__(self, run: SimulatedRun, cluster: RaftCluster) -> None:
+        super().__init__(run)
+        self._cluster = cluster
+        optional: list[tuple[Action, int]] = [
+            (self._drop_replica, 8),
+            (self._disorder_messages, 8),
+            (self._turn_clock, 2),
+            (self._slow_disk, 3),
+            (self._fill_disk, 3),
+        ]
+        self._chosen = [action for action in optional if self.rng.random() < _SHARE_OF_RUNS]
+
+    def actions(self) -> list[tuple[Action, int]]:
+        return [
+            *self._chosen,
+            (self._crash, 4),
+            (self._pause, 2),
+            (self._cut_off_store, 4),
+            (self._break_connections, 2),
+            (self._kill_client, 1),
+            (self._split_region, 2),
+            (self._move_leader, 2),
+        ]
+
+    def heal(self) -> None:
+        self.world.network.heal()
+        self._cluster.heal()
+
+    def _crash(self, here: SimRuntime) -> str:
+        name = self.rng.choice((PD, *STORES, *STORES))
+        if self.world.process(name).dead:
+            return ""
+        self.world.crash(name, silent=self.rng.random() < 0.3)
+        self.later(here, lambda: self._cluster.revive(name))
+        return "crash"
+
+    def _pause(self, here: SimRuntime) -> str:
+        name = self.rng.choice(STORES)
+        if self.world.process(name).dead or self.world.process(name).paused:
+            return ""
+        self.world.pause(name)
+        self.later(here, lambda: self.world.resume(name))
+        return "pause"
+
+    def _cut_off_store(self, here: SimRuntime) -> str:
+        alone, *others = self.rng.sample(STORES, len(STORES))
+        if self.rng.random() < 0.4:
+            others += sorted(self.run.names)
+        if self.rng.random() < 0.2:
+            others.append(PD)
+        sides = ([alone], others) if self.rng.random() < 0.5 else (others, [alone])
+        self.world.network.partition(*sides, one_way=self.rng.random() < 0.5)
+        self.later(here, self.world.network.heal)
+        return "partition"
+
+    def _split_region(self, here: SimRuntime) -> str:
+        return "split" if self._cluster.split(self.rng.choice(self.run.borders())) else ""
+
+    def _drop_replica(self, here: SimRuntime) -> str:
+        """Remove a replica. PD then adds another one to the same store."""
+        return "replica dropped" if self._cluster.drop_replica(self.rng.choice) else ""
+
+    def _move_leader(self, here: SimRuntime) -> str:
+        return "leader moved" if self._cluster.move_leader(self.rng.choice) else ""
+
+    def _disorder_messages(self, here: SimRuntime) -> str:
+        """Let a store's Raft messages arrive late, twice, out of order or never."""
+        name = self.rng.choice(STORES)
+        self._cluster.disordered.add(name)
+        self.later(here, lambda: self._cluster.disordered.discard(name))
+        return "messages out of order"
+
+    def _turn_clock(self, here: SimRuntime) -> str:
+        self.world.process(self.rng.choice((PD, *STORES))).clock_skew = self.rng.uniform(-_CLOCK_JUMP_S, _CLOCK_JUMP_S)
+        return "clock of a server"
+
+    def _slow_disk(self, here: SimRuntime) -> str:
+        name = self.rng.choice(STORES)
+        self.world.process(name).blocking_max_s = _SLOW_DISK_S
+        self.later(here, lambda: self._cluster.repair_disk(name))
+        return "slow disk"
+
+    def _fill_disk(self, here: SimRuntime) -> str:
+        """Let one of a store's next writes fail. The store stops then, and is restarted when there is space again."""
+        name = self.rng.choice(STORES)
+        self._cluster.engines[name].writes_left = self.rng.randrange(_LAST_WRITES)
+        self.later(here, lambda: self._cluster.repair_disk(name))
+        return "full disk"
