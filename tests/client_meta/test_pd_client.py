@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import socket
 import time
 
@@ -435,3 +436,20 @@ def test_identical_lookups_across_threads(fakes) -> None:
     rt.close()
     assert found == [1] * 8
     assert cluster.count("GetRegion") < 8
+
+
+@pytest.mark.parametrize("ask", [lambda pd, end: pd.get_region(b"k", end), lambda pd, end: pd.tso.get(end)])
+def test_a_leader_that_hangs_is_replaced_although_callers_cancel_early(fakes, with_pd, ask) -> None:
+    """They give up before a search for the leader turns to its second address."""
+    cluster = fakes.cluster(3)
+    cluster.regions = [fakes.region(1, b"", b"")]
+
+    async def main(pd, rt):
+        cluster.members[0].hangs = True
+        cluster.leader = 1
+        for _ in range(150):
+            with contextlib.suppress(TimeoutError):
+                return await rt.with_deadline(ask(pd, rt.now() + 30), rt.now() + 0.08)
+        return None
+
+    assert with_pd(cluster.endpoints, main)

@@ -17,7 +17,7 @@ from google.protobuf.message import DecodeError
 from pytikv.client.connections.connector import Address, PoolSettings
 from pytikv.client.connections.leases import LeasedChannels
 from pytikv.client.connections.shared_channels import SharedChannels
-from pytikv.errors import ConnectionFailed, Overloaded
+from pytikv.errors import ConnectionFailed, DeadlineExceeded, Overloaded
 from pytikv.observe.state import AddressStats
 from pytikv.proto import health_pb2 as health
 from pytikv.rt.interface import Runtime
@@ -129,7 +129,7 @@ class ConnectionPool(LeasedChannels, SharedChannels):
             answer = health.HealthCheckResponse.FromString(data)
         except RpcError as error:
             return error.status == Status.UNIMPLEMENTED
-        except (ConnectionFailed, Overloaded, DecodeError):
+        except (ConnectionFailed, DeadlineExceeded, Overloaded, DecodeError):
             return False
         return answer.status == health.HealthCheckResponse.SERVING
 

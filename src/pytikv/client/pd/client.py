@@ -176,8 +176,9 @@ class PdClient:
         backoffer = Backoffer(rt, deadline, self._rules)
         fair_at = rt.now() + (0.0 if grace_s else self._timeout_s)  # at connect, the user chose the time
         before: Round | None = None
+        turn = self._members.begin_search()
         while True:
-            addresses = self._members.candidates()
+            addresses = self._members.candidates(turn)
             found = await ask_members(rt, self._pool, addresses, deadline, timeout_s=self._timeout_s, grace_s=grace_s)
             if before is not None and rt.now() >= deadline and found.timeouts == len(addresses):
                 # The last round had too little time, and earlier reasons say more.
@@ -277,6 +278,10 @@ class PdClient:
                 cause = f"{leader}: {method}: {error}"
             except (ConnectionFailed, Overloaded) as error:
                 cause = error
+            except rt.Cancelled as error:
+                if accuses_leader(error, rt.now() - self._heard_at):
+                    self._members.leader_failed(leader)
+                raise
             except _NotNow as error:
                 await backoffer.backoff(error.kind, error)
                 continue

@@ -85,13 +85,24 @@ class Members:
         self.leader: str | None = None
         self.cluster_id = cluster_id
         """0 until the first answer."""
+        self._searches = 0
         self._last_leader: str | None = None
 
-    def candidates(self) -> list[str]:
-        """Return the addresses to ask for the leader: the last leader, then members, then endpoints."""
+    def begin_search(self) -> int:
+        """Return the `turn` for a search: how many others began since a leader was last found.
+
+        A caller may only have time for one address, so searches must not all begin with a member that hangs.
+        """
+        self._searches += 1
+        return self._searches - 1
+
+    def candidates(self, turn: int = 0) -> list[str]:
+        """Return the addresses to ask for the leader: the last leader, members, endpoints; rotated by `turn`."""
         leader = self.leader or self._last_leader
         first = (leader,) if leader is not None else ()
-        return list(dict.fromkeys((*first, *self.known, *self.endpoints)))
+        addresses = list(dict.fromkeys((*first, *self.known, *self.endpoints)))
+        turn %= len(addresses)
+        return addresses[turn:] + addresses[:turn]
 
     def take(self, answer: Answer) -> None:
         """Update the members from an answer. Raises ConfigError if it comes from another cluster."""
@@ -101,6 +112,7 @@ class Members:
             self.known = answer.members
         if answer.leader is not None:
             self.leader = self._last_leader = answer.leader
+            self._searches = 0
 
     def check_cluster(self, asked: str, cluster_id: int) -> None:
         """Raise ConfigError if `asked` belongs to another cluster than this client."""

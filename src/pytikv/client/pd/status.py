@@ -41,13 +41,13 @@ def reason_to_wait(error: RpcError | pdpb.Error) -> BackoffKind | None:
     return backoff.PD_NOT_READY if error.type == pdpb.NOT_BOOTSTRAPPED else None
 
 
-def accuses_leader(error: Exception, silent_s: float) -> bool:
+def accuses_leader(error: BaseException, silent_s: float) -> bool:
     """Return whether to look for another leader. `silent_s`: the time since this one last answered.
 
-    A timeout says little about a leader that has just answered another request.
+    A timeout or a cancellation says little about a leader that has just answered another request.
     """
     if not isinstance(error, RpcError):
-        return True
+        return isinstance(error, Exception) or silent_s >= _FAIR_S
     if error.status == Status.DEADLINE_EXCEEDED:
         return silent_s >= _FAIR_S
     return error.status != Status.UNIMPLEMENTED and reason_to_wait(error) is None

@@ -101,8 +101,8 @@ class PdStream:
         except BaseException as error:
             if opened is not None:
                 self._end(opened)
-            is_failure = isinstance(error, (RpcError, ConnectionFailed))
-            if is_failure and accuses_leader(error, self._rt.now() - self._heard_at):  # type: ignore[arg-type]  # as tested
+            is_failure = isinstance(error, (RpcError, ConnectionFailed, self._rt.Cancelled))
+            if is_failure and accuses_leader(error, self._rt.now() - self._heard_at):
                 self._source.leader_failed(leader)
             raise
         self._heard_at = self._rt.now()

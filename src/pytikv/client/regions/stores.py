@@ -11,6 +11,8 @@ once, and the fast path reads plain attributes.
 * **Unreachable.** `mark_unreachable` avoids a store for 0.5 s, doubled each time up to 15 s. Then the store is
   *suspect*, and the next caller starts a gRPC health check, which takes at most 1 s. It asks another replica meanwhile
   (`probe_soon`). If there is none, it waits for the result, at most half of its time (`probe`).
+* **Doubted.** A call that ends early, by a short deadline or a cancellation, cannot tell whether its store has frozen.
+  The next caller starts a health check, and still uses the store meanwhile.
 * **Slow.** `mark_slow` avoids a store for some seconds if there is another replica. There is no probe.
 
 If all replicas are avoided, callers still use one. Times are values of `rt.now()`.
@@ -52,10 +54,10 @@ class _Refresh(NamedTuple):
 
 
 class CachedStore:
-    """One store. Only `StoreCache` changes the attributes."""
+    """One store. Only `StoreCache` and these methods change the attributes."""
 
     __slots__ = (
-        *("address", "avoid_until", "failures", "git_hash", "id", "labels"),
+        *("address", "avoid_until", "failures", "git_hash", "id", "is_doubted", "labels"),
         *("resolved_at", "slow_until", "sound_until", "state", "version"),
     )
 
@@ -73,6 +75,7 @@ class CachedStore:
         self.resolved_at = float("-inf")
         self.failures = 0
         """How often in a row it was unreachable."""
+        self.is_doubted = False
         self.avoid_until = float("-inf")
         self.slow_until = float("-inf")
         self.sound_until = float("-inf")
@@ -89,8 +92,13 @@ class CachedStore:
 
     def changed(self) -> None:
         """Update `sound_until` after a change of the address or the health."""
-        is_sound = not self.failures and self.address != ""
+        is_sound = not self.failures and not self.is_doubted and self.address != ""
         self.sound_until = self.resolved_at + RE_RESOLVE_S if is_sound else float("-inf")
+
+    def doubt(self) -> None:
+        """Note that a call has given up before the store answered."""
+        self.is_doubted = True
+        self.changed()
 
     def needs_probe(self, now: float) -> bool:
         """Return whether the store was unreachable and has not answered since it was avoided."""
@@ -233,6 +241,14 @@ class StoreCache:
     async def probe(self, store_id: int, deadline: float) -> bool:
         """Check the store's health, mark it accordingly, and return whether it works."""
         return await self._loads.run(("probe", store_id), lambda: self._probe(store_id, deadline), deadline)
+
+    def settle_doubt(self, store: CachedStore, *, has_alternative: bool) -> None:
+        """Start the health check of a doubted store, unless it is avoided already or nothing could replace it."""
+        with self._lock:
+            store.is_doubted = False
+            store.changed()
+        if has_alternative and not store.failures:
+            self.probe_soon(store.id)
 
     def probe_soon(self, store_id: int) -> None:
         """Check the store's health in the background, unless this is going on already."""

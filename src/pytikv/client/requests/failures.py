@@ -105,6 +105,8 @@ class FailureHandler:
             return
         is_first = request.selector.attempts(peer) == 1
         is_timeout = error.status == Status.DEADLINE_EXCEEDED
+        if is_timeout:  # the call may end here
+            store.doubt()
         if not error.not_processed:
             self._on_lost_answer(request, cause, is_timeout=is_timeout)
         if self._rt.now() >= call.backoffer.deadline:
@@ -150,6 +152,7 @@ class FailureHandler:
                 return
             raise error  # a retry cannot help
         if self._rt.now() >= backoffer.deadline:  # too little time to blame the store
+            self._stores.entry(peer.store_id).doubt()
             raise backoffer.exhausted(error)
         self._stores.mark_unreachable(peer.store_id, self._rt.now())
         _prefer_others(request, peer)

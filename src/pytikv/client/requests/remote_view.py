@@ -120,6 +120,9 @@ class RemoteView:
                     result = await channel.batch(rpc.slot, context + body, deadline)
                 except (RpcError, ConnectionFailed) as error:
                     result = error
+                except self._cluster.rt.Cancelled:
+                    route.store.doubt()
+                    raise
                 if type(result) is bytes and (not result or result[0] > LAST_REFUSAL or not rpc.is_refused(result)):
                     return read(result)
                 asked = region, (route.peer, result)

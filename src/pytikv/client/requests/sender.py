@@ -192,6 +192,9 @@ class RequestSender(FailureHandler):
                 answer = await channel.unary(rpc.path, data, deadline=deadline, metadata=call.metadata)
         except (RpcError, ConnectionFailed) as error:
             return error
+        except self._rt.Cancelled:
+            store.doubt()
+            raise
         if store.failures:
             self._stores.mark_alive(store.id)
         return answer
@@ -275,6 +278,8 @@ class RequestSender(FailureHandler):
         # A new store was chosen before its labels were known.
         if not store.address or is_tiflash(store.labels):
             return False
+        if store.is_doubted:
+            self._stores.settle_doubt(store, has_alternative=len(request.region.meta.peers) > 1)
         is_suspect = store.needs_probe(self._rt.now()) and request.selector.attempts(choice.peer) == 1
         # A health check of a suspect store is cheaper than a request that hangs. It is skipped if the region has no
         # other replica, or a circuit breaker already tests the store.
