@@ -16,6 +16,9 @@ from hypothesis import HealthCheck, settings
 sys.dont_write_bytecode = False
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
+# Containers often set this. It would hide output that a command does not flush.
+os.environ.pop("PYTHONUNBUFFERED", None)
+
 # A shell ignores Ctrl-C in the commands that a script runs in the background, and so would every process of a test.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -23,5 +23,7 @@ def main() -> None:
         sys.stderr.write(f'error: the command line needs {error.name}: run pip install "pytikv[cli]"\n')
         raise SystemExit(2) from None
     if isinstance(sys.stdout, io.TextIOWrapper):
-        sys.stdout.reconfigure(errors="backslashreplace")  # print characters that the terminal's encoding lacks
+        # Print characters that the terminal's encoding lacks. Send each line at once, also into a pipe: scripts wait
+        # for the `ready` line of commands that keep running.
+        sys.stdout.reconfigure(errors="backslashreplace", line_buffering=True)
     app(prog_name="pytikv")
