@@ -12,6 +12,7 @@ BENCHMARKS = Path(__file__).resolve().parents[2] / "benchmarks"
 
 pytestmark = [
     pytest.mark.process,
+    pytest.mark.timeout(900),  # on a new machine, Go first downloads and compiles gRPC
     pytest.mark.skipif(shutil.which("go") is None, reason="no Go toolchain to build the neutral server with"),
 ]
 
