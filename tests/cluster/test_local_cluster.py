@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import json
+import os
 import socket
 import subprocess
 import sys
@@ -112,3 +114,22 @@ def test_a_named_cluster_from_the_command_line(binaries, home_of_clusters, tmp_p
         assert client.get(b"a") == b"1"
     assert cli("down", "shop", "--delete").stdout == "shop is deleted\n"
     assert not cli("ps").stdout
+
+
+def test_binaries_without_a_folder_are_searched_and_commands_print_json(binaries, tmp_path, monkeypatch):
+    up = "up", "--json", "--background", "--port-offset", "7100", "--stores", "1", "--binaries"
+    with monkeypatch.context() as patch:
+        patch.setenv("PATH", str(tmp_path))
+        patch.setenv("TIUP_HOME", str(tmp_path))
+        assert "tiup install pd tikv" in json.loads(cli(*up).stderr)["error"]["message"]
+    monkeypatch.setenv("PATH", str(binaries), prepend=os.pathsep)
+    started = json.loads(cli(*up, "--timeout", "90").stdout)
+    name = started["cluster"]
+    try:
+        assert started["ready"].startswith("tikv://127.0.0.1:")
+        assert len(json.loads(cli("split", "m", "--json").stdout)["regions"]) == 1
+        assert json.loads(cli("kill", "1", "--json").stdout) == {"cluster": name, "result": "store-1 is killed"}
+        logged = [json.loads(line) for line in cli("logs", "--json").stdout.splitlines()]
+        assert {record["server"] for record in logged} == {"pd", "store-1"}
+    finally:
+        assert json.loads(cli("down", "--json").stdout) == {"cluster": name, "state": "deleted"}

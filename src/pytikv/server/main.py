@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import sys
 from abc import ABC, abstractmethod
 from collections.abc import Callable
@@ -52,12 +53,18 @@ class BaseServer(ABC, Generic[_C]):
 _S = TypeVar("_S", bound="BaseServer[Any]")
 
 
-def run_server(command: str, create: Callable[[Runtime, Callable[[], None]], _S], address: Callable[[_S], str]) -> int:
+def run_server(
+    command: str,
+    create: Callable[[Runtime, Callable[[], None]], _S],
+    address: Callable[[_S], str],
+    *,
+    as_json: bool = False,
+) -> int:
     """Run a server until SIGINT or SIGTERM. Returns the exit code: 0 after a clean stop, 1 after a failure.
 
     A signal also ends a start that waits, for example for PD. `create(rt, fail)` creates the server, which calls `fail`
     when it cannot go on: it is stopped then. Prints one flushed line, ``ready ADDRESS``, when clients can connect.
-    Everything else goes to standard error.
+    With `as_json` it is ``{"ready": ADDRESS}``. Everything else goes to standard error.
     """
 
     async def serve(rt: Runtime, stop: StopRequest) -> int:
@@ -76,7 +83,7 @@ def run_server(command: str, create: Callable[[Runtime, Callable[[], None]], _S]
             return 1
         if not is_ready:
             return int(has_failed)
-        sys.stdout.write(f"ready {address(server)}\n")
+        sys.stdout.write((json.dumps({"ready": address(server)}) if as_json else f"ready {address(server)}") + "\n")
         sys.stdout.flush()
         await stop.wait()
         await server.stop()

@@ -95,6 +95,8 @@ class PdProcess(BaseServer[PdProcessConfig]):
             await self.rt.run_blocking(engine.close)
 
 
-def main_pd(config: PdProcessConfig) -> int:
+def main_pd(config: PdProcessConfig, *, as_json: bool = False) -> int:
     """Run PD until SIGINT or SIGTERM. See `run_server`."""
-    return run_server("pd-server", lambda rt, fail: PdProcess(rt, config), lambda process: process.urls[0])
+    return run_server(
+        "pd-server", lambda rt, fail: PdProcess(rt, config), lambda process: process.urls[0], as_json=as_json
+    )

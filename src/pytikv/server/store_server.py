@@ -16,7 +16,7 @@ import logging
 from collections.abc import Callable
 from typing import Final, cast
 
-from pytikv.errors import ConfigError, TikvError
+from pytikv.errors import ConfigError, StorageError, TikvError
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.interface import Future, Runtime
@@ -142,6 +142,8 @@ class StoreServer(BaseServer[StoreServerConfig]):
         await clock.fresh(pd.patient_until)
         await self._join(engine, pd, raft)
         pd.patient_until = 0.0
+        if raft.is_stopping:
+            raise StorageError("the store could not write to its disk while it started")
         self._serve(context, raft, transport, pd)
 
     def make_raft(self, engine: Engine, sender: Sender) -> RaftStore:
@@ -323,8 +325,11 @@ class StoreServer(BaseServer[StoreServerConfig]):
             await self.rt.sleep(0.01)
 
 
-def main_store_server(config: StoreServerConfig) -> int:
+def main_store_server(config: StoreServerConfig, *, as_json: bool = False) -> int:
     """Run a store until SIGINT or SIGTERM, or until it fails. See `run_server`."""
     return run_server(
-        "tikv-server", lambda rt, fail: StoreServer(rt, config, on_failure=fail), lambda server: server.address
+        "tikv-server",
+        lambda rt, fail: StoreServer(rt, config, on_failure=fail),
+        lambda server: server.address,
+        as_json=as_json,
     )

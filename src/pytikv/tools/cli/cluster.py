@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import itertools
 import sys
 import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
+from typer.core import TyperCommand
 
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import FAILED, Failure
@@ -32,7 +34,23 @@ _WATCH_S = 1.0
 _DOWN_S = 60.0
 
 
+def _say(text: str, as_json: bool, **record: object) -> None:
+    if as_json:
+        output.print_json(record)
+    else:
+        output.line(text)
+
+
 # --- start and stop ---------------------------------------------------------------------------------------------------
+
+
+class _UpCommand(TyperCommand):
+    """Reads `--binaries` without a folder as `--binaries auto`. Typer has no options with an optional value."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        pairs = itertools.pairwise([*args, "--"])
+        words = ["--binaries=auto" if word == "--binaries" and after.startswith("-") else word for word, after in pairs]
+        return super().parse_args(ctx, words)
 
 
 def up(
@@ -45,7 +63,7 @@ def up(
     ] = None,
     binaries: Annotated[
         str | None,
-        typer.Option(metavar="DIR|auto", help="Run the real pd-server and tikv-server from DIR; auto: find them."),
+        typer.Option(metavar="DIR|auto", help="Run the real pd-server and tikv-server. Without DIR: find them."),
     ] = None,
     pds: Annotated[int | None, typer.Option(min=1, max=9, help="Number of PDs, with real ones. Default: 1.")] = None,
     port_offset: Annotated[int, typer.Option(min=0, max=40000, help="Add this to the default ports.")] = 0,
@@ -58,6 +76,7 @@ def up(
     tls: Annotated[bool, typer.Option("--tls", help="Encrypt all connections, with generated certificates.")] = False,
     background: Annotated[bool, typer.Option("--background", help="Return when ready. Stop it with `down`.")] = False,
     timeout: Annotated[float, typer.Option(min=1.0, help="Seconds to wait until it is ready.")] = 60.0,
+    as_json: JsonOption = False,
 ) -> None:
     """Start PD and stores on this machine.
 
@@ -82,7 +101,7 @@ def up(
         store_config=_read_toml(config_store),
         timeout=timeout,
     )
-    run_cluster(cluster, lambda url: output.line(f"ready {url}"), output.note)
+    run_cluster(cluster, lambda url: _say(f"ready {url}", as_json, cluster=cluster.name, ready=url), output.note)
 
 
 def _read_toml(path: Path | None) -> dict[str, Any] | None:
@@ -114,8 +133,11 @@ def _start_in_background(timeout: float) -> None:
         notes.seek(0)
         said = notes.read().strip()
     if not line:
-        process.wait(timeout)
-        raise Failure(said.removeprefix("error: "))
+        code = process.wait(timeout)
+        if code <= 0 or not said:
+            raise Failure(f"the cluster was stopped before it was ready. {said}")
+        sys.stderr.write(said + "\n")  # the error, already formatted
+        raise typer.Exit(code)
     if said:
         output.note(said)
     output.line(line.strip())
@@ -124,6 +146,7 @@ def _start_in_background(timeout: float) -> None:
 def down(
     name: NameArgument = None,
     delete: Annotated[bool, typer.Option("--delete", help="Also delete the data of a named cluster.")] = False,
+    as_json: JsonOption = False,
 ) -> None:
     """Stop a cluster. Only the data of named clusters is kept."""
     from pytikv.cluster.home import clusters, running_cluster
@@ -135,7 +158,8 @@ def down(
         name = description.name
     if delete and name in found and found[name].path.exists():
         found[name].delete()
-    output.line(f"{name} is {'deleted' if name in found and not found[name].path.exists() else 'stopped'}")
+    state = "deleted" if name in found and not found[name].path.exists() else "stopped"
+    _say(f"{name} is {state}", as_json, cluster=name, state=state)
 
 
 def _stop(home: Any, launcher: int, control: str) -> None:
@@ -214,6 +238,7 @@ def logs(
     server: Annotated[str | None, typer.Argument(metavar="STORE|pd", help="The server. Default: all.")] = None,
     lines: Annotated[int, typer.Option("--lines", "-n", min=1, help="Number of lines.")] = 20,
     cluster: ClusterOption = None,
+    as_json: JsonOption = False,
 ) -> None:
     """Print the last lines of the servers' logs."""
     from pytikv.cluster.home import clusters, running_cluster
@@ -226,108 +251,114 @@ def logs(
         raise Failure(f"the cluster has no server {server!r}; it has {', '.join(names)}")
     for name in wanted:
         path = home.path / name / "log.txt"
-        if len(wanted) > 1:
+        if len(wanted) > 1 and not as_json:
             output.styled(f"==> {path}", "bold")
         for line in path.read_text("utf-8", "replace").splitlines()[-lines:]:
-            output.line(line)
+            _say(line, as_json, server=name, line=line)
 
 
 # --- faults and changes -----------------------------------------------------------------------------------------------
 
 
-def _do(cluster: str | None, command: str, **options: Any) -> None:
+def _do(cluster: str | None, as_json: bool, command: str, **options: Any) -> None:
     """Send a command to the launcher and print its answer."""
     from pytikv.cluster.control import command as send
     from pytikv.cluster.home import running_cluster
 
     _, description = running_cluster(cluster)
-    output.line(send(description.control, {"command": command, **options}))
+    result = send(description.control, {"command": command, **options})
+    _say(result, as_json, cluster=description.name, result=result)
 
 
-def kill(server: ServerArgument, cluster: ClusterOption = None) -> None:
+def kill(server: ServerArgument, cluster: ClusterOption = None, as_json: JsonOption = False) -> None:
     """Kill a server immediately (SIGKILL)."""
-    _do(cluster, "kill", server=server)
+    _do(cluster, as_json, "kill", server=server)
 
 
-def stop(server: ServerArgument, cluster: ClusterOption = None) -> None:
+def stop(server: ServerArgument, cluster: ClusterOption = None, as_json: JsonOption = False) -> None:
     """Stop a server normally (SIGTERM)."""
-    _do(cluster, "stop", server=server)
+    _do(cluster, as_json, "stop", server=server)
 
 
-def restart(server: ServerArgument, cluster: ClusterOption = None) -> None:
+def restart(server: ServerArgument, cluster: ClusterOption = None, as_json: JsonOption = False) -> None:
     """Restart a server and wait until it has caught up."""
-    _do(cluster, "restart", server=server)
+    _do(cluster, as_json, "restart", server=server)
 
 
-def pause(server: ServerArgument, cluster: ClusterOption = None) -> None:
+def pause(server: ServerArgument, cluster: ClusterOption = None, as_json: JsonOption = False) -> None:
     """Suspend a server (SIGSTOP). Its connections stay open, but it does not answer."""
-    _do(cluster, "pause", server=server)
+    _do(cluster, as_json, "pause", server=server)
 
 
-def resume(server: ServerArgument, cluster: ClusterOption = None) -> None:
+def resume(server: ServerArgument, cluster: ClusterOption = None, as_json: JsonOption = False) -> None:
     """Resume a paused server."""
-    _do(cluster, "resume", server=server)
+    _do(cluster, as_json, "resume", server=server)
 
 
-def isolate(store: StoreArgument, cluster: ClusterOption = None) -> None:
+def isolate(store: StoreArgument, cluster: ClusterOption = None, as_json: JsonOption = False) -> None:
     """Disconnect a store from the other stores. Clients and PD can still reach it."""
-    _do(cluster, "isolate", server=store)
+    _do(cluster, as_json, "isolate", server=store)
 
 
 def partition(
     one: Annotated[str, typer.Argument(metavar="STORE,...", help="The stores of one side.")],
     other: Annotated[str, typer.Argument(metavar="STORE,...", help="The stores of the other side.")],
     cluster: ClusterOption = None,
+    as_json: JsonOption = False,
 ) -> None:
     """Disconnect two groups of stores from each other."""
-    _do(cluster, "partition", one=one.split(","), other=other.split(","))
+    _do(cluster, as_json, "partition", one=one.split(","), other=other.split(","))
 
 
-def heal(cluster: ClusterOption = None) -> None:
+def heal(cluster: ClusterOption = None, as_json: JsonOption = False) -> None:
     """End all faults, and start servers that are paused or down."""
-    _do(cluster, "heal")
+    _do(cluster, as_json, "heal")
 
 
 def slow(
     store: StoreArgument,
     latency: Annotated[float, typer.Option(min=0.0, max=60.0, help="Delay in seconds. 0 ends it.")] = 0.05,
     cluster: ClusterOption = None,
+    as_json: JsonOption = False,
 ) -> None:
     """Delay the messages of a store to the other stores."""
-    _do(cluster, "slow", server=store, latency=latency)
+    _do(cluster, as_json, "slow", server=store, latency=latency)
 
 
 def fill_disk(
     store: StoreArgument,
     off: Annotated[bool, typer.Option("--off", help="End the fault.")] = False,
     cluster: ClusterOption = None,
+    as_json: JsonOption = False,
 ) -> None:
     """Make the writes of a store fail as if its disk were full."""
-    _do(cluster, "fill_disk", server=store, full=not off)
+    _do(cluster, as_json, "fill_disk", server=store, full=not off)
 
 
-def add_store(cluster: ClusterOption = None) -> None:
+def add_store(cluster: ClusterOption = None, as_json: JsonOption = False) -> None:
     """Add a store."""
-    _do(cluster, "add_store")
+    _do(cluster, as_json, "add_store")
 
 
-def remove_store(store: StoreArgument, cluster: ClusterOption = None) -> None:
+def remove_store(store: StoreArgument, cluster: ClusterOption = None, as_json: JsonOption = False) -> None:
     """Move all data off a store, then stop it. Refused if the remaining stores cannot hold all replicas."""
-    _do(cluster, "remove_store", server=store)
+    _do(cluster, as_json, "remove_store", server=store)
 
 
 def transfer_leader(
     region: Annotated[int, typer.Argument(help="Id of the region, from `pytikv regions`.")],
     store: StoreArgument,
     cluster: ClusterOption = None,
+    as_json: JsonOption = False,
 ) -> None:
     """Make a store the leader of a region."""
-    _do(cluster, "transfer_leader", region=region, server=store)
+    _do(cluster, as_json, "transfer_leader", region=region, server=store)
 
 
 def split(
     keys: Annotated[list[str], typer.Argument(metavar="KEY", help="Transactional keys (escaped).")],
     cluster: ClusterOption = None,
+    as_json: JsonOption = False,
 ) -> None:
     """Split regions at the given keys."""
     from pytikv.cluster.home import running_cluster
@@ -337,14 +368,16 @@ def split(
     _, description = running_cluster(cluster)
     with transaction_client(description.url) as client:
         made = client.split([unescape(key) for key in keys])
-    output.line(f"new regions: {' '.join(map(str, made)) or 'none'}")
+    _say(f"new regions: {' '.join(map(str, made)) or 'none'}", as_json, cluster=description.name, regions=made)
 
 
 def register(app: typer.Typer) -> None:
     """Add the commands of this module."""
     group = typer.Typer(no_args_is_help=True)
     first, faults, change = "Start here", "Faults", "Changes"
-    add_command(group, up, "pytikv cluster up", "pytikv cluster up shop --stores 5 --background", panel=first)
+    add_command(
+        group, up, "pytikv cluster up", "pytikv cluster up shop --stores 5 --background", panel=first, cls=_UpCommand
+    )
     add_command(group, down, "pytikv cluster down", "pytikv cluster down shop --delete", panel=first)
     add_command(group, ps, "pytikv cluster ps", panel=first)
     add_command(group, status, "pytikv cluster status --watch", panel=first)

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Annotated, Any, Final, Literal, get_args, get_origin, get_type_hints
 
 import typer
+from typer.core import TyperCommand
 from typer.models import ArgumentInfo, ParameterInfo
 
 from pytikv.tools.cli.failures import USAGE, Failure
@@ -57,11 +58,16 @@ EncodingOption = Annotated[
 
 
 def add_command(
-    app: typer.Typer, function: Callable[..., None], *examples: str, panel: str, name: str | None = None
+    app: typer.Typer,
+    function: Callable[..., None],
+    *examples: str,
+    panel: str,
+    name: str | None = None,
+    cls: type[TyperCommand] | None = None,
 ) -> None:
     """Add a command to `app`. The function's docstring and the examples become its help."""
     _name_values(function)
-    app.command(name, help=_help(function), epilog=_epilog(examples), rich_help_panel=panel)(function)
+    app.command(name, cls=cls, help=_help(function), epilog=_epilog(examples), rich_help_panel=panel)(function)
 
 
 def add_group(

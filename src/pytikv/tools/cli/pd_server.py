@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 
 from pytikv.tools.cli import tikv_server
-from pytikv.tools.cli.options import add_command
+from pytikv.tools.cli.options import JsonOption, add_command
 
 
 def pd_server(
@@ -43,6 +43,7 @@ def pd_server(
     insecure: Annotated[
         bool, typer.Option("--insecure", help="Allow unencrypted connections from other machines.")
     ] = False,
+    as_json: JsonOption = False,
 ) -> None:
     """Run only a PD, for `pytikv tikv-server` or real TiKV stores.
 
@@ -67,7 +68,7 @@ def pd_server(
     given = {option: value for option, value in flags.items() if value is not None}
     gathered = gather_config(config, given, insecure=insecure)
     gathered.check()
-    raise typer.Exit(main_pd(gathered))
+    raise typer.Exit(main_pd(gathered, as_json=as_json))
 
 
 def register(app: typer.Typer) -> None:

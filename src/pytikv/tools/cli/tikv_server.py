@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from pytikv.tools.cli.options import add_command
+from pytikv.tools.cli.options import JsonOption, add_command
 
 
 def tikv_server(
@@ -43,6 +43,7 @@ def tikv_server(
     insecure: Annotated[
         bool, typer.Option("--insecure", help="Allow unencrypted connections from other machines.")
     ] = False,
+    as_json: JsonOption = False,
 ) -> None:
     """Run one store of a cluster. Its regions are replicated to the other stores.
 
@@ -66,7 +67,7 @@ def tikv_server(
     given = {option: value for option, value in flags.items() if value is not None}
     gathered = gather_store_config(config, given, insecure=insecure)
     gathered.check()
-    raise typer.Exit(main_store_server(gathered))
+    raise typer.Exit(main_store_server(gathered, as_json=as_json))
 
 
 def register(app: typer.Typer) -> None:
