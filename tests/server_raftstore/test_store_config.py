@@ -63,3 +63,9 @@ def test_an_address_that_others_reach_needs_tls() -> None:
     with pytest.raises(ConfigError, match="other machines can reach"):
         config.check()
     gather_store_config(None, {"server.addr": "0.0.0.0:1", "server.advertise-addr": "here:1"}, insecure=True).check()
+
+
+def test_options_that_tikv_reads_but_does_not_show(tmp_path: Path) -> None:
+    path = tmp_path / "tikv.toml"
+    path.write_text('[raftstore]\nraft-base-tick-interval = "1s"\nraft-election-timeout-ticks = 10')
+    assert gather_store_config(str(path), {}) == gather_store_config(None, {})

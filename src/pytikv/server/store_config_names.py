@@ -282,5 +282,36 @@ _TABLES: Final = {
     "storage.max-ts": "action-on-invalid-update cache-sync-interval max-drift",
 }
 
-KNOWN: Final = frozenset(f"{table}.{name}".lstrip(".") for table, names in _TABLES.items() for name in names.split())
+_NOT_SHOWN: Final = {
+    "": "enable-io-snoop",
+    "raftdb": """
+        enable-snapshot-sequence-number-check info-log-keep-log-file-num info-log-level info-log-max-size
+        info-log-roll-time
+    """,
+    "raftstore": """
+        allow-remove-leader allow-unsafe-vote-after-start apply-yield-duration check-peers-availability-interval
+        check-request-snapshot-interval check-then-compact-force-bottommost-level check-then-compact-top-n
+        clean-stale-peer-delay compaction-filter-enabled dev-assert disk-hang-timeout
+        enable-v2-compatible-learner inspect-cpu-util-thd inspect-interval inspect-kvdb-interval
+        inspect-network-interval leader-transfer-max-log-lag max-manual-flush-rate merge-max-log-gap
+        min-pending-apply-region-count raft-base-tick-interval raft-election-timeout-ticks raft-heartbeat-ticks
+        raft-log-reserve-max-ticks raft-max-election-timeout-ticks raft-min-election-timeout-ticks
+        raft-msg-flush-interval raft-reject-transfer-leader-duration region-compact-check-interval
+        region-compact-check-step region-compact-min-redundant-rows region-compact-min-tombstones
+        region-compact-redundant-rows-percent region-compact-tombstones-percent region-max-size
+        region-split-size report-region-flow-interval right-derive-when-split slow-trend-network-io-factor
+        slow-trend-unsensitive-cause slow-trend-unsensitive-result unsafe-disable-check-quorum use-delete-range
+    """,
+    "rocksdb": """
+        enable-snapshot-sequence-number-check info-log-keep-log-file-num info-log-level info-log-max-size
+        info-log-roll-time
+    """,
+    "security": "cert-allowed-san",
+    "server": "end-point-max-bg-concurrency",
+}
+"""Options that TiKV also reads. Sources: its etc/config-template.toml and components/raftstore/src/store/config.rs."""
+
+KNOWN: Final = frozenset(
+    f"{table}.{name}".lstrip(".") for table, names in (*_TABLES.items(), *_NOT_SHOWN.items()) for name in names.split()
+)
 """All options that a file may contain, with or without effect here."""
