@@ -97,3 +97,9 @@ def test_seats_are_sold_through_an_outage(tikv_cluster, monkeypatch):
     slots = outage.slots(report.sale.moments, report.events)
     assert sum(slot.booked for slot in slots) == report.sale.sold
     assert sum(len(slot.events) for slot in slots) == 3
+
+
+def test_a_store_cannot_be_on_both_sides_of_a_partition(tikv_cluster):
+    with pytest.raises(ClusterError, match="store-2 cannot be on both sides"):
+        tikv_cluster.partition(tikv_cluster.stores[:2], tikv_cluster.stores[1:])
+    assert not tikv_cluster.launcher.has_faults

@@ -244,5 +244,5 @@ def running_cluster(name: str | None) -> tuple[Home, Description]:
     if name is not None:
         raise ClusterError(f"cluster {name} is not running" + (f"; running clusters: {names}" if names else ""))
     if names:
-        raise ClusterError(f"several clusters are running ({names}): choose one with --cluster")
+        raise ClusterError(f"several clusters are running ({names}): name one (NAME or --cluster NAME, see --help)")
     raise ClusterError("no cluster is running; start one with `pytikv cluster up`")

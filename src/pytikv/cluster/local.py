@@ -301,7 +301,10 @@ class LocalCluster:
     def partition(self, one: Iterable[LocalStore], other: Iterable[LocalStore]) -> None:
         """Block messages between two groups of stores until `heal`. Only for pytikv's own stores."""
         launcher = self.launcher
-        launcher.faults.separate([store.name for store in one], [store.name for store in other])
+        sides = {store.name for store in one}, {store.name for store in other}
+        if both := sides[0] & sides[1]:
+            raise ClusterError(f"{min(both)} cannot be on both sides of a partition")
+        launcher.faults.separate(*sides)
         launcher.tell_faults()
 
     def heal(self) -> None:
