@@ -127,7 +127,8 @@ def _idle(cluster: LocalCluster, seconds: float) -> Line:
     cluster.split([b"idle %06d" % number for number in range(_IDLE_REGIONS)])
     servers = [cluster.pd, *cluster.stores]
     pids = [server.pid for server in servers]
-    while _cpu_s(pids, 1.0) > 0.2 and time.monotonic():  # the new regions are still being distributed
+    end = time.monotonic() + 300
+    while _cpu_s(pids, 1.0) > 0.2 and time.monotonic() < end:  # the new regions are still being distributed
         continue
     used = _cpu_s(pids[1:], seconds) / seconds * 100
     memory = max(map(_memory_mb, pids[1:]))

@@ -263,3 +263,16 @@ def test_a_late_heartbeat_does_not_bring_a_removed_replica_back(restarts: bool) 
         assert not other.peers
 
     run(test)
+
+
+def test_a_log_of_few_large_entries_is_shortened() -> None:
+    async def test(wire: Wire) -> None:
+        _, store = await started(wire)
+        peer = store.peers[1]
+        for _ in range(10):
+            peer.node.propose(encode_writes([("put", "default", b"a", bytes(1 << 20))]))
+            store.wake(peer)
+            await wire.until(peer.is_settled)
+        assert sum(len(entry.data) for entry in peer.log.log) <= LogLimits().size_bytes
+
+    run(test)

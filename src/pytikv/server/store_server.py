@@ -22,7 +22,7 @@ from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.interface import Future, Runtime
 from pytikv.rt.tls import load_client_tls
 from pytikv.server.cleanup import Cleaner
-from pytikv.server.engine.interface import Engine
+from pytikv.server.engine.interface import Buffers, Engine
 from pytikv.server.engine.meta import CLUSTER_ID_KEY, STORE_ID_KEY, EngineMeta, check_format, stored_api_version
 from pytikv.server.engine.opening import open_engine
 from pytikv.server.gc_worker import GcWorker
@@ -63,6 +63,8 @@ __all__ = ["StoreServer", "StoreServerConfig", "main_store_server"]
 _FIRST_REGION_KEY: Final = b"store/first_region"
 _BACKGROUND_S: Final = 1.0
 _TRANSFER_S: Final = 1.0
+_BUFFERS: Final = Buffers(cache_bytes=4 << 20, write_bytes=3 << 20)
+"""Small, because several stores share a laptop. The system's page cache serves most reads."""
 _log = logging.getLogger("pytikv.server")
 
 
@@ -122,7 +124,7 @@ class StoreServer(BaseServer[StoreServerConfig]):
     async def _start(self) -> None:
         config, rt = self.config, self.rt
         if self.engine is None:
-            self.engine = await rt.run_blocking(open_engine, config.path, config.sync)
+            self.engine = await rt.run_blocking(open_engine, config.path, config.sync, _BUFFERS)
         engine = self.engine
         self._ports["store"] = await open_port(rt, config.addr, ("127.0.0.1", 20160), config.tls)
         self._ports["status"] = await open_port(rt, config.status_addr, ("127.0.0.1", 20180), config.tls)
@@ -219,7 +221,7 @@ class StoreServer(BaseServer[StoreServerConfig]):
         pages = store_pages(self._status_pages(store), catching_up, transport.faults)
         self._ports["store"].serve(lambda: ServerConnection(rt, routes))
         self._ports["status"].serve(lambda: HttpProtocol(rt, pages, writes=True))
-        self._worker = PdWorker(rt, pd, raft, admin, lambda: self._stats(store), raft.on_failure)
+        self._worker = PdWorker(rt, pd, raft, admin, lambda: self._stats(store, raft), raft.on_failure)
         self._worker.start()
         self._background = rt.create_future()
         growth = Growth(rt, admin, context.engine, store.split_limits)
@@ -262,10 +264,9 @@ class StoreServer(BaseServer[StoreServerConfig]):
             pd_endpoints=config.pd,
         )
 
-    def _stats(self, store: Store) -> pdpb.StoreStats:
-        assert self.raft is not None
+    def _stats(self, store: Store, raft: RaftStore) -> pdpb.StoreStats:
         stats = store_stats(store)
-        stats.region_count = len(self.raft.peers)
+        stats.region_count = len(raft.peers)
         stats.start_time = self._started_s
         return stats
 

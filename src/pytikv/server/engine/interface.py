@@ -25,7 +25,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 CF_DEFAULT: Final = "default"
 CF_LOCK: Final = "lock"
@@ -40,6 +40,13 @@ Modify = tuple[str, str, bytes, bytes]
 PUT: Final = "put"
 DELETE: Final = "delete"
 DELETE_RANGE: Final = "delete_range"
+
+
+class Buffers(NamedTuple):
+    """The memory of an engine on disk: one cache for reads, and up to two write buffers for each column family."""
+
+    cache_bytes: int = 64 << 20
+    write_bytes: int = 28 << 20
 
 
 class WriteBatch:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from pytikv.errors import ConfigError
-from pytikv.server.engine.interface import Engine
+from pytikv.server.engine.interface import Buffers, Engine
 from pytikv.server.engine.memory import MemoryEngine
 
 
-def open_engine(path: str | None, sync: bool) -> Engine:
+def open_engine(path: str | None, sync: bool, buffers: Buffers | None = None) -> Engine:
     """Open or create the engine at `path`; None: in memory. Raises ConfigError, StorageError."""
     if path is None:
         return MemoryEngine()
@@ -15,4 +15,4 @@ def open_engine(path: str | None, sync: bool) -> Engine:
         from pytikv.server.engine.rocks import RocksEngine  # only stores on disk need the package
     except ImportError:
         raise ConfigError("a store on disk needs the package rocksdict: pip install 'pytikv[server]'") from None
-    return RocksEngine(path, sync=sync)
+    return RocksEngine(path, sync=sync, buffers=buffers)

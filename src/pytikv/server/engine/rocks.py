@@ -39,7 +39,7 @@ from pytikv.rt.exit_guard import guarded
 from pytikv.rt.locks import mutex
 from pytikv.server.engine.durable_mark import DurableMark
 from pytikv.server.engine.group_commit import GroupCommit
-from pytikv.server.engine.interface import CF_LOCK, CFS, DELETE, PUT, Snapshot, WriteBatch
+from pytikv.server.engine.interface import CF_LOCK, CFS, DELETE, PUT, Buffers, Snapshot, WriteBatch
 from pytikv.server.engine.lock_keys import LockKeys
 from pytikv.server.engine.path_lock import PathLock
 from pytikv.server.engine.rocks_errors import is_foreign, mapped
@@ -55,7 +55,7 @@ _UNCACHED.fill_cache(False)  # type: ignore[call-arg]  # the annotation of rocks
 class RocksEngine:
     """The engine on disk. See the module's docstring, and `Engine` for the methods."""
 
-    def __init__(self, path: str, *, sync: bool = True) -> None:
+    def __init__(self, path: str, *, sync: bool = True, buffers: Buffers | None = None) -> None:
         """Open or create the store at `path`. `sync=False`: open it even if durable writes are lost.
 
         Raises StorageError if the store is in use, damaged, not writable, not a directory, or written by a newer
@@ -73,7 +73,7 @@ class RocksEngine:
             try:
                 self._mark = DurableMark(path)
                 opened.callback(self._mark.close)
-                self._db = open_rocks(path, self._mark, sync=sync)
+                self._db = open_rocks(path, self._mark, buffers or Buffers(), sync=sync)
                 self._cfs = {cf: self._db.get_column_family(cf) for cf in CFS}
                 self._handles: dict[str, Any] = {cf: self._db.get_column_family_handle(cf) for cf in CFS}
             except Exception as error:

@@ -14,29 +14,27 @@ before the damage (`DurableMark`):
 from __future__ import annotations
 
 import logging
-from typing import Any, Final
+from typing import Any
 
 from rocksdict import AccessType, BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, Options, Rdict
 
 from pytikv.errors import StorageError
 from pytikv.server.engine.durable_mark import DurableMark
-from pytikv.server.engine.interface import CFS
+from pytikv.server.engine.interface import CFS, Buffers
 from pytikv.server.engine.rocks_errors import is_damage, with_file_names
 
-_BLOCK_CACHE_BYTES: Final = 64 << 20
-_WRITE_BUFFER_BYTES: Final = 28 << 20
 _log = logging.getLogger("pytikv.server.engine")
 
 
-def _options(cache: Cache, recovery: DBRecoveryMode) -> Options:
+def _options(cache: Cache, recovery: DBRecoveryMode, buffers: Buffers) -> Options:
     options = Options(raw_mode=True)
     options.create_if_missing(True)
     options.create_missing_column_families(True)
     options.set_wal_recovery_mode(recovery)
     options.set_paranoid_checks(True)
     options.set_compression_type(DBCompressionType.lz4())
-    options.set_write_buffer_size(_WRITE_BUFFER_BYTES)
-    options.set_max_total_wal_size(4 * _WRITE_BUFFER_BYTES)
+    options.set_write_buffer_size(buffers.write_bytes)
+    options.set_max_total_wal_size(4 * buffers.write_bytes)
     options.set_keep_log_file_num(2)
     options.set_max_background_jobs(2)
     options.add_compact_on_deletion_collector_factory(0, 0, 0.5)  # deletions slow down scans: compact them early
@@ -47,27 +45,29 @@ def _options(cache: Cache, recovery: DBRecoveryMode) -> Options:
     return options
 
 
-def _open(path: str, recovery: DBRecoveryMode, **access: Any) -> Rdict:
-    cache = Cache(_BLOCK_CACHE_BYTES)
-    return Rdict(path, _options(cache, recovery), {cf: _options(cache, recovery) for cf in CFS}, **access)
+def _open(path: str, recovery: DBRecoveryMode, buffers: Buffers, **access: Any) -> Rdict:
+    cache = Cache(buffers.cache_bytes)
+    return Rdict(
+        path, _options(cache, recovery, buffers), {cf: _options(cache, recovery, buffers) for cf in CFS}, **access
+    )
 
 
 def _last_sequence(path: str, recovery: DBRecoveryMode) -> int:
     """Return the last write that this recovery mode would keep, without changing the store. Raises like RocksDB."""
-    return _open(path, recovery, access_type=AccessType.read_only()).latest_sequence_number()
+    return _open(path, recovery, Buffers(), access_type=AccessType.read_only()).latest_sequence_number()
 
 
-def open_rocks(path: str, mark: DurableMark, *, sync: bool) -> Rdict:
+def open_rocks(path: str, mark: DurableMark, buffers: Buffers, *, sync: bool) -> Rdict:
     """Open or create the database at `path`, and update its mark.
 
     Raises StorageError if the damage must not be ignored (see the module's docstring), or rocksdict's exceptions.
     """
     try:
-        db = _open(path, DBRecoveryMode.absolute_consistency())
+        db = _open(path, DBRecoveryMode.absolute_consistency(), buffers)
     except Exception as error:
         if not is_damage(error):
             raise
-        db = _open_damaged(path, mark.found, str(error), sync=sync)
+        db = _open_damaged(path, mark.found, str(error), buffers, sync=sync)
     else:
         if mark.found is not None and db.latest_sequence_number() < mark.found:
             _log.warning("%s", _loss(path, "the log ends early"))
@@ -75,7 +75,7 @@ def open_rocks(path: str, mark: DurableMark, *, sync: bool) -> Rdict:
     return db
 
 
-def _open_damaged(path: str, durable: int | None, damage: str, *, sync: bool) -> Rdict:
+def _open_damaged(path: str, durable: int | None, damage: str, buffers: Buffers, *, sync: bool) -> Rdict:
     point_in_time = DBRecoveryMode.point_in_time()
     reached = _last_sequence(path, point_in_time)
     if durable is None or reached < durable:
@@ -86,7 +86,7 @@ def _open_damaged(path: str, durable: int | None, damage: str, *, sync: bool) ->
             )
         if durable is not None:
             _log.warning("%s", _loss(path, damage))
-    return _open(path, point_in_time)
+    return _open(path, point_in_time, buffers)
 
 
 def _ends_at(path: str, reached: int) -> bool:

@@ -44,7 +44,7 @@ class LogLimits:
     """When a replica drops entries that it has applied."""
 
     kept: int = 256
-    """Number of applied entries that stay."""
+    """Number of applied entries that stay, but at most half of the log."""
     entries: int = 2048
     size_bytes: int = 2 << 20
     """The log is shortened at this many entries or bytes. A leader waits for slow members up to four times as many."""
@@ -392,9 +392,9 @@ class Peer:
     def drop_log(self) -> None:
         """Drop log entries that are no longer needed. A member that is far behind gets a snapshot."""
         log, raft, limits = self.log, self.node.raft, self._limits
-        if len(log.log) <= limits.kept or (len(log.log) < limits.entries and log.size_bytes < limits.size_bytes):
+        if len(log.log) < limits.entries and log.size_bytes < limits.size_bytes:
             return
-        index = log.applied - limits.kept
+        index = log.applied - min(limits.kept, len(log.log) // 2)
         if self.is_leader and len(log.log) < 4 * limits.entries and log.size_bytes < 4 * limits.size_bytes:
             needed = [progress.match for progress in raft.members.progress.values() if progress.is_active]
             index = min([index, *needed])
