@@ -166,10 +166,15 @@ def check_figures(prom: Prometheus) -> None:
         'tikv_request_duration_seconds_count{status!="ok"}',
     ):
         prom.wait_until(lambda name=name: bool(prom.query(f"sum({name}) > 0")), 60, lambda name=name: f"{name} is 0")
-    # The server may also have served requests that the client had given up. Scrapes are up to 0.5 s apart.
+    # The server may also have served requests that the client had given up. Scrapes are up to 0.5 s apart,
+    # which matters less as the counts grow.
     sent = 'tikv_rpc_duration_seconds_count{rpc="RawGet"}'
     answered = 'tikv_rpc_duration_seconds_count{rpc="RawGet",status="ok"}'
     served = 'tikv_grpc_msg_duration_seconds_count{type="raw_get"}'
-    counts = [float(prom.query(f"sum({name})")[0]["value"][1]) for name in (answered, served, sent)]
-    assert counts[0] < 1.2 * counts[1], f"answered, served, sent: {counts}"
-    assert counts[1] < 1.2 * counts[2], f"answered, served, sent: {counts}"
+    counts: list[float] = []
+
+    def agree() -> bool:
+        counts[:] = [float(prom.query(f"sum({name})")[0]["value"][1]) for name in (answered, served, sent)]
+        return counts[0] < 1.2 * counts[1] and counts[1] < 1.2 * counts[2]
+
+    prom.wait_until(agree, 60, lambda: f"answered, served, sent: {counts}")

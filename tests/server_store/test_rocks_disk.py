@@ -284,7 +284,7 @@ def test_disk_full_makes_it_read_only(tmp_path: Path) -> None:
         try:
             engine.put("default", b"x", b"")
         except StorageError as error:
-            print(error)
+            print(error, flush=True)
         os._exit(0)
         """,
         str(tmp_path / "db"),

@@ -20,6 +20,7 @@ from pytikv.server.raftstore.serving import Serving
 from pytikv.server.raftstore.store import RaftStore
 from pytikv.tools.simulation.cluster_nemesis import ClusterNemesis
 from pytikv.tools.simulation.cluster_simulation import run_cluster_raw, run_cluster_txn
+from pytikv.tools.simulation.raft_cluster import STORES
 from pytikv.tools.simulation.raw_simulation import RawOptions
 
 
@@ -65,9 +66,15 @@ def test_an_answer_before_the_group_commits_is_found(monkeypatch: pytest.MonkeyP
     def at_once(self: Serving, ticket: int, tell: Callable[[StorageError | None], None]) -> None:
         self._context.rt.call_soon(lambda: tell(None))
 
+    def isolate_leader(nemesis: ClusterNemesis) -> str:
+        leaders = sorted({server.rt.name for server, _ in nemesis._cluster.leaders()})
+        nemesis.world.network.heal()
+        nemesis.world.network.partition(leaders, [name for name in STORES if name not in leaders])
+        return "partition"
+
     monkeypatch.setattr(Serving, "when_durable", at_once)
-    monkeypatch.setattr(ClusterNemesis, "actions", lambda self: [(self._cut_off_store, 1)])
-    assert found("confirmed writes are lost", fault_every_seconds=3.0, fault_lasts_seconds=10.0)
+    monkeypatch.setattr(ClusterNemesis, "actions", lambda self: [(lambda here: isolate_leader(self), 1)])
+    assert found("confirmed writes are lost", fault_every_seconds=3.0, max_delay_seconds=0.002)
 
 
 def test_two_votes_in_a_term_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
