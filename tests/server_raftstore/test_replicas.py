@@ -276,3 +276,22 @@ def test_a_log_of_few_large_entries_is_shortened() -> None:
         assert sum(len(entry.data) for entry in peer.log.log) <= LogLimits().size_bytes
 
     run(test)
+
+
+@pytest.mark.parametrize("is_new", [False, True])
+def test_a_member_that_heard_nothing_for_a_while_catches_up(is_new: bool) -> None:
+    """The leader cannot see its store return: either it was heard all the time, or it has no replica and is silent."""
+
+    async def test(wire: Wire) -> None:
+        _, store = await started(wire)
+        peer = store.peers[1]
+        other = wire.start(2, Disk()) if is_new else await joined(wire, peer, Disk())
+        await wire.rt.sleep(1.0)
+        wire.deaf = 2
+        add = pdpb.ChangePeer(peer=member(2), change_type=eraftpb.AddLearnerNode)
+        await done(wire, store, lambda tell: peer.propose_conf_change(add, tell))
+        await wire.rt.sleep(5.0)
+        wire.deaf = 0
+        await wire.until(lambda: 1 in other.peers and other.peers[1].log.applied == peer.log.applied)
+
+    run(test)

@@ -87,9 +87,22 @@ class Activity:
 
     def _may_rest(self, peer: Peer, now: float) -> bool:
         if peer.is_leader:
-            return peer.is_settled()
+            return peer.is_settled() and not self._must_reach_someone(peer, now)
         leader = peer.leader()
         return leader is not None and not peer.doubts_leader and self._neighbours.is_alive(leader.store_id, now)
+
+    def _must_reach_someone(self, leader: Peer, now: float) -> bool:
+        """Return whether a silent member is behind, and `wake_for_returned` would not notice its return.
+
+        That is so if messages are lost only on their way to its store, or if the store has no replica yet.
+        """
+        raft = leader.node.raft
+        for member in leader.region.peers:
+            progress = raft.members.progress[member.id]
+            is_behind = progress.match < raft.log.last_index()
+            if is_behind and (progress.is_learner or self._neighbours.is_alive(member.store_id, now)):
+                return True
+        return False
 
     def wake_for_returned(self, peers: Iterable[Peer], now: float) -> None:
         """Wake the leaders that have members in stores that were away: these may have missed something."""

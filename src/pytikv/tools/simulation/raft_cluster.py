@@ -30,6 +30,7 @@ from pytikv.server.store_config import StoreServerConfig
 from pytikv.server.store_server import StoreServer
 from pytikv.tools.simulation.cluster_judge import ClusterJudge, WatchedStore
 from pytikv.tools.simulation.disk import Disk
+from pytikv.tools.simulation.raft_judge import BrokenPromise
 from pytikv.wire.errors import RpcError
 from pytikv.wire.server import ServerConnection
 
@@ -44,7 +45,8 @@ STORES: Final[tuple[str, ...]] = ("store-1", "store-2", "store-3")
 _ALL_VOTERS: Final = [metapb.Voter] * len(STORES)
 _URL: Final = "http://pd:2379"
 _PATIENCE_S: Final = 5.0
-_SETTLE_S: Final = 5.0
+_SETTLE_S: Final = 60.0
+"""A dead connection is noticed after 13 s, and PD repeats a lost order after 10 s."""
 _LOOK_S: Final = 0.1
 _CLOCK_DRIFT: Final = 0.05
 """Leases allow for clocks whose speeds differ by a tenth."""
@@ -165,9 +167,11 @@ class RaftCluster:
                 self.engines[name] = self.engines[name].after_crash()
 
     async def settle(self, here: SimRuntime) -> None:
-        """Wait until every region has all replicas with the same data, but for at most `_SETTLE_S`."""
+        """Wait until every region has all replicas with the same data. Raises BrokenPromise after `_SETTLE_S`."""
         end = here.now() + _SETTLE_S
-        while not self._is_settled() and here.now() < end:
+        while not self._is_settled():
+            if here.now() >= end:
+                raise BrokenPromise(f"replicas are missing or behind after {_SETTLE_S:g} s without faults")
             await here.sleep(_LOOK_S)
 
     def _is_settled(self) -> bool:
