@@ -295,3 +295,24 @@ def test_a_member_that_heard_nothing_for_a_while_catches_up(is_new: bool) -> Non
         await wire.until(lambda: 1 in other.peers and other.peers[1].log.applied == peer.log.applied)
 
     run(test)
+
+
+def test_a_follower_that_missed_only_the_commit_applies_its_entry() -> None:
+    async def test(wire: Wire) -> None:
+        _, store = await started(wire)
+        peer, disk = store.peers[1], Disk()
+        follower = (await joined(wire, peer, disk)).peers[1]
+        promote = pdpb.ChangePeer(peer=member(2), change_type=eraftpb.AddNode)
+        await done(wire, store, lambda tell: peer.propose_conf_change(promote, tell))
+        await wire.rt.sleep(1.0)
+        wire.rt.blocking_max_s = 0.1
+        peer.node.propose(encode_writes([("put", "default", b"a", b"1")]))
+        store.wake(peer)
+        await wire.until(lambda: follower.log.last_index() > follower.log.applied)
+        wire.deaf = 2
+        await wire.rt.sleep(0.7)
+        assert disk.get("default", b"a") is None
+        wire.deaf = 0
+        await wire.until(lambda: disk.get("default", b"a"))
+
+    run(test)

@@ -88,6 +88,9 @@ class Activity:
     def _may_rest(self, peer: Peer, now: float) -> bool:
         if peer.is_leader:
             return peer.is_settled() and not self._must_reach_someone(peer, now)
+        log = peer.node.raft.log
+        if log.committed < log.last_index():  # if the news of the commit is lost, its pre-vote will wake the leader
+            return False
         leader = peer.leader()
         return leader is not None and not peer.doubts_leader and self._neighbours.is_alive(leader.store_id, now)
 

@@ -57,6 +57,7 @@ def _replica_read(seed: int) -> str:
 
 class _ClusterRaw(RawRun):
     pd_address = f"{PD}:2379"
+    last_read_s = _PATIENCE_S
 
     def start_servers(self) -> None:
         self.cluster.start()

@@ -65,6 +65,9 @@ def run_raw(seed: int, options: RawOptions | None = None) -> RawOutcome:
 
 
 class RawRun(SimulatedRun):
+    last_read_s = 2.0
+    """The time for each read at the end."""
+
     def __init__(self, seed: int, options: RawOptions) -> None:
         self.history = History()
         self._retry_lost_writes = options.retry_lost_writes
@@ -90,7 +93,8 @@ class RawRun(SimulatedRun):
 
     async def finish(self, here: SimRuntime) -> None:
         client = await self.open(here)
-        await RawProcess(-1, client, here, self.history, self._workload, self.world.rng.child("last")).read_all()
+        patient = client.with_options(timeout=self.last_read_s)
+        await RawProcess(-1, patient, here, self.history, self._workload, self.world.rng.child("last")).read_all()
         await client.close()
 
     def borders(self) -> list[bytes]:
