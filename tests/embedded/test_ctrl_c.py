@@ -36,9 +36,11 @@ class Interrupt:
     def __exit__(self, *_: object) -> None:
         sys.setprofile(None)
 
-    def _profile(self, frame: FrameType, event: str, _: Any) -> None:
+    def _profile(self, frame: FrameType, event: str, function: Any) -> None:
         if event not in ("call", "c_return") or "pytikv" not in frame.f_code.co_filename:
             return
+        if getattr(function, "__name__", "") == "__enter__":
+            return  # here Python 3.14 leaks the lock of any `with` statement; see docs/reference/versions.md
         self._left -= 1
         if self._left < 0:
             sys.setprofile(None)
