@@ -149,3 +149,25 @@ def test_a_follower_asks_again_if_the_answer_is_lost() -> None:
         assert not (await leaders.reading(peer, 0, wire.rt.now() + 1.0)).is_over
 
     run(test)
+
+
+def test_a_store_that_failed_to_apply_an_entry_serves_no_read() -> None:
+    """It has already counted the entry as applied, and its ports are open until it has stopped."""
+
+    async def test(wire: Wire) -> None:
+        leaders, peer = await follower(wire)
+        await leaders.stale_reading(peer, NOW_TS)
+        store, leader = wire.stores[1], wire.stores[1].peers[1]
+        own = leaders_of(wire, 1)
+        serving = await own.serving(leader, wire.rt.now() + 1.0)
+        for number in (2, 1):
+            wire.stores[number]._engine.writes_left = 1
+            serving.engine.put("default", b"a", b"1")
+            store.wake(leader)
+            await wire.until(lambda number=number: wire.stores[number].is_stopping)
+        with pytest.raises(TimeoutError):
+            await leaders.stale_reading(peer, NOW_TS)
+        assert serving.is_over
+        assert await own.serving(leader, wire.rt.now() + 1.0) is None
+
+    run(test)

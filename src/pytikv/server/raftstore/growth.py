@@ -85,7 +85,7 @@ class Growth:
                 or _has_grown(size.size_bytes, size.measured_bytes, limits.size_bytes)
                 or _has_grown(size.keys, size.measured_keys, limits.keys)
             )
-            if is_due and peer.can_serve() and not peer.is_closed and (cuts := await self._measure(peer)):
+            if is_due and peer.can_serve() and (cuts := await self._measure(peer)):
                 await self._split(peer, cuts)
 
     async def _measure(self, peer: Peer) -> list[bytes]:

@@ -128,8 +128,8 @@ class Leaders:
         return self._reading(peer)
 
     def _reading(self, peer: Peer) -> Serving:
-        if self._raft.peers.get(peer.region_id) is not peer:
-            raise TimeoutError("the replica was removed meanwhile, with its data")
+        if peer.is_closed:
+            raise TimeoutError("the replica was removed meanwhile, or its disk has failed")
         if peer.log.snapshot_source:
             raise TimeoutError("a snapshot is being installed")
         if peer.reading is None or peer.reading.region is not peer.region:
@@ -140,7 +140,7 @@ class Leaders:
 
     async def serving(self, peer: Peer, deadline: float) -> Serving | None:
         """Return the region's `Serving`, or None if this replica is not the leader. Raises TimeoutError."""
-        while peer.is_leader:
+        while peer.is_leader and not peer.is_closed:
             serving = peer.serving
             if serving is not None and serving.lease_until > self._rt.now():
                 return serving

@@ -152,7 +152,9 @@ class Peer:
     def can_serve(self) -> bool:
         """Return whether the leader has applied all entries that it needs to serve requests."""
         raft = self.node.raft
-        return self.is_leader and raft.transferee == NO_ID and self.log.applied >= self.barrier > 0
+        return (
+            self.is_leader and not self.is_closed and raft.transferee == NO_ID and self.log.applied >= self.barrier > 0
+        )
 
     def serve(self, serving: Serving) -> None:
         """Start to serve. `serving` must have been created after `can_serve` became true, and it must still be true."""

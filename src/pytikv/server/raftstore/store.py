@@ -124,6 +124,8 @@ class RaftStore:
             _log.error("the store cannot write any more and leaves its groups: %s", error)
             self._stopping = True
             self._activity.ring()
+            for peer in self.peers.values():  # they may count entries as applied that are not in the data
+                peer.close()
             self.on_failure()
 
     async def clean(self, step: Callable[[], Awaitable[None]]) -> None:

@@ -83,10 +83,16 @@ class _Store(StoreServer):
         return WatchedStore(cluster.judge, self, engine, _Disorder(self._process, sender, cluster.disordered))
 
     async def _exit(self) -> None:
-        rt = self._process
         self.engine = None  # stays open: closing a memory engine would delete its data
         await self.stop()
-        rt.call_soon(lambda: rt.world.crash(rt.name))
+        self.rt.call_soon(self._end_process)
+
+    def _end_process(self) -> None:
+        name = self._process.name
+        is_repaired = self._cluster.engines[name].writes_left >= 0
+        self._process.world.crash(name)
+        if is_repaired:  # meanwhile, so nothing else would restart it
+            self._cluster.revive(name)
 
 
 class RaftCluster:
