@@ -40,6 +40,12 @@ def test_each_fault_that_only_some_runs_have(fault: str, monkeypatch: pytest.Mon
     assert outcome.faults.keys() - {"leader moved"}
 
 
+def test_a_learner_whose_connection_broke_is_promoted() -> None:
+    """It has all entries, but PD waits until the leader has heard from it again."""
+    outcome = run_cluster_raw(6669)
+    assert outcome.ok, outcome.describe()
+
+
 @pytest.mark.parametrize("seed", range(6))
 def test_transactions_keep_snapshot_isolation(seed: int) -> None:
     outcome = run_cluster_txn(seed)

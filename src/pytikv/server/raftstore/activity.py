@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from pytikv.rt.interface import Future, Runtime
+from pytikv.server.raft.progress import ProgressState
 from pytikv.server.raftstore.neighbours import ELECTION_TICKS, Neighbours
 from pytikv.server.raftstore.peer import Peer
 
@@ -102,7 +103,7 @@ class Activity:
         raft = leader.node.raft
         for member in leader.region.peers:
             progress = raft.members.progress[member.id]
-            is_behind = progress.match < raft.log.last_index()
+            is_behind = progress.match < raft.log.last_index() or progress.state is not ProgressState.REPLICATE
             if is_behind and (progress.is_learner or self._neighbours.is_alive(member.store_id, now)):
                 return True
         return False
