@@ -125,7 +125,7 @@ def test_pd_learns_sizes_and_a_member_far_behind_gets_a_snapshot(tmp_path: Path)
 
             def has_all() -> bool:
                 replica = late.raft and late.raft.peers.get(peer.region_id)
-                return bool(replica) and replica.log.size.keys == 400
+                return bool(replica) and replica.log.size.keys == 400 and not replica.log.snapshot_source
 
             await until(has_all)
             assert late.engine is not None
