@@ -323,12 +323,13 @@ class _Run:
         self.asleep.clear()
         self.options = dataclasses.replace(self.options, loss_chance=0.0, repeat_chance=0.0)
         start = self.judge.last
-        latest = max(self.members.values(), key=lambda member: member.applied).conf
-        for removed in self.members.keys() - {*latest.voters, *latest.learners}:
-            del self.members[removed]  # it does not learn of its removal, and would start elections without pre-vote
         for _ in range(_CALM_ROUNDS):
+            latest = max(self.members.values(), key=lambda member: member.applied).conf
             for member in list(self.members.values()):
-                member.node.tick()
+                # A removed member does not learn of it, and would start elections without pre-vote. It keeps its disk,
+                # because a pending change may add it again.
+                if member.id in (*latest.voters, *latest.learners):
+                    member.node.tick()
                 for _ in range(30):
                     member.work()
                     self.judge.look(member)
