@@ -12,15 +12,14 @@ import pytest
 import pytikv
 
 PROGRAM = """
-import asyncio, sys, threading
+import asyncio, os, sys, threading
 import pytikv
 
 url = "embedded://" + sys.argv[1]
 busy = threading.Semaphore(0)
 
 def acknowledged(key):
-    sys.stdout.write(key.decode() + "\\n")
-    sys.stdout.flush()
+    os.write(1, key + b"\\n")  # Python aborts at exit if a daemon thread holds the lock of sys.stdout
     busy.release()
 
 def raw():
