@@ -1,10 +1,9 @@
-"""A program that ends while daemon threads use a store on disk exits with 0 and keeps acknowledged writes."""
+"""A program that ends while other threads use a client exits quietly with 0 and keeps acknowledged writes."""
 
 from __future__ import annotations
 
 import subprocess
 import sys
-import textwrap
 from pathlib import Path
 
 import pytest
@@ -15,7 +14,7 @@ PROGRAM = """
 import asyncio, os, sys, threading
 import pytikv
 
-url = "embedded://" + sys.argv[1]
+url = sys.argv[1]
 busy = threading.Semaphore(0)
 
 def acknowledged(key):
@@ -57,14 +56,40 @@ for _ in range(40):
 """
 
 
+# Registered before pytikv's handlers, so it runs after them.
+SLOW_EXIT = """
+import atexit, threading
+atexit.register(lambda: [thread.join(30) for thread in threading.enumerate() if thread.name.startswith("Thread-")])
+"""
+
+AFTER_THE_MAIN_THREAD = """
+import asyncio, atexit, sys, threading
+import pytikv
+
+async def work():
+    async with pytikv.AsyncTransactionClient.connect(sys.argv[1]) as db:
+        async def write(n):
+            async with db.begin() as txn:
+                for k in range(600):
+                    await txn.put(b"%d/%d" % (n, k), b"v")
+        await asyncio.gather(*map(write, range(3)))
+
+def late():
+    threading.main_thread().join()
+    asyncio.run(work())
+"""
+
+
+def run(code: str, url: str) -> str:
+    program = subprocess.run([sys.executable, "-c", code, url], capture_output=True, text=True, timeout=60, check=False)
+    assert (program.returncode, program.stderr) == (0, "")
+    return program.stdout
+
+
 @pytest.mark.parametrize("kind", ["raw", "transactions", "tasks"])
 def test_daemon_threads_at_the_end(tmp_path: Path, kind: str) -> None:
     for _ in range(3):
-        code = textwrap.dedent(PROGRAM).replace("{kind}", kind)
-        command = [sys.executable, "-c", code, str(tmp_path / "db")]
-        program = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
-        assert program.returncode == 0, program.stderr
-        keys = [line.encode() for line in program.stdout.split("\n")[:-1]]
+        keys = run(PROGRAM.replace("{kind}", kind), f"embedded://{tmp_path}/db").encode().split()
         assert len(keys) >= 40
         if kind == "transactions":
             with pytikv.TransactionClient.connect(f"embedded://{tmp_path}/db") as db:
@@ -72,3 +97,20 @@ def test_daemon_threads_at_the_end(tmp_path: Path, kind: str) -> None:
         else:
             with pytikv.RawClient.connect(f"embedded://{tmp_path}/db") as kv:
                 assert len(kv.batch_get(keys)) == len(keys)
+
+
+@pytest.mark.parametrize("kind", ["raw", "transactions", "tasks"])
+def test_daemon_threads_end_without_a_traceback(tmp_path: Path, kind: str) -> None:
+    run(SLOW_EXIT + PROGRAM.replace("{kind}", kind), f"embedded://{tmp_path}/db")
+
+
+@pytest.mark.parametrize("kind", ["raw", "transactions"])
+def test_daemon_threads_that_use_a_server_end_without_a_traceback(clean_tikv_server, kind: str) -> None:
+    run(SLOW_EXIT + PROGRAM.replace("{kind}", kind), clean_tikv_server.url)
+
+
+@pytest.mark.parametrize("start", ["threading.Thread(target=late).start()", "atexit.register(asyncio.run, work())"])
+def test_asyncio_after_the_main_thread_has_ended(tmp_path: Path, start: str) -> None:
+    run(AFTER_THE_MAIN_THREAD + start, f"embedded://{tmp_path}/db")
+    with pytikv.TransactionClient.connect(f"embedded://{tmp_path}/db") as db:
+        assert db.snapshot().get(b"2/599") == b"v"

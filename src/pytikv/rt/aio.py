@@ -19,7 +19,7 @@ import socket
 import time
 import weakref
 from collections.abc import Callable, Coroutine
-from concurrent.futures import ThreadPoolExecutor
+from concurrent import futures
 from functools import partial
 from typing import Any, Final, TypeVar, cast
 
@@ -191,7 +191,7 @@ class AioRuntime:
         self._own_loop = loop
         self._spawned: set[asyncio.Task[Any]] = set()
         self._blocking_threads = blocking_threads
-        self._executor: ThreadPoolExecutor | None = None
+        self._executor: futures.Executor | None = None
         self._connected: weakref.WeakSet[AioTransport] = weakref.WeakSet()
 
     @property
@@ -339,7 +339,7 @@ class AioRuntime:
 
     def _spawned_done(self, task: asyncio.Task[Any]) -> None:
         self._spawned.discard(task)
-        if not task.cancelled() and (error := task.exception()) is not None:
+        if not task.cancelled() and (error := task.exception()) is not None and not isinstance(error, SystemExit):
             logger.error("background task %s failed", task.get_name(), exc_info=error)
 
     def is_alone(self) -> bool:
@@ -352,10 +352,24 @@ class AioRuntime:
 
     async def run_blocking(self, function: Callable[..., T], *args: Any) -> T:
         """See `Runtime.run_blocking`."""
-        if self._executor is None:
-            self._executor = ThreadPoolExecutor(self._blocking_threads, thread_name_prefix="pytikv-blocking")
-        context = contextvars.copy_context()
-        return await self._loop.run_in_executor(self._executor, partial(context.run, function, *args))
+        work = partial(contextvars.copy_context().run, function, *args)
+        started = self._submit(work)
+        if started is not None:
+            return await started
+        await asyncio.sleep(0)  # a caller that loops must not keep other tasks from running
+        return work()
+
+    def _submit(self, work: Callable[[], T]) -> asyncio.Future[T] | None:
+        """Start `work` in another thread. Return None if Python refuses that because the main thread has ended."""
+        try:
+            if self._executor is None:
+                self._executor = futures.ThreadPoolExecutor(self._blocking_threads, "pytikv-blocking")
+            return self._loop.run_in_executor(self._executor, work)
+        except RuntimeError as error:
+            # After other errors, such as "can't start new thread", the work is queued and must not run twice.
+            if str(error).endswith(("after shutdown", "after interpreter shutdown")):
+                return None
+            raise
 
     async def connect(
         self, host: str, port: int, protocol: StreamProtocol, *, deadline: float, tls: TlsContext | None = None

@@ -383,6 +383,14 @@ def _after_fork_in_child() -> None:
 
 
 def _at_exit() -> None:
+    report = threading.excepthook
+
+    def report_unless_closed(failure: threading.ExceptHookArgs) -> None:
+        if not isinstance(failure.exc_value, ClientClosed):
+            report(failure)
+
+    # Daemon threads are about to get ClientClosed. Python aborts if it exits while one of them prints a traceback.
+    threading.excepthook = report_unless_closed
     for runtime in list(_runtimes):
         if runtime._pid == os.getpid():
             runtime.close()

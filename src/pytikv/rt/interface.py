@@ -229,7 +229,10 @@ class Runtime(Protocol):
         ...
 
     async def run_blocking(self, function: Callable[..., T], *args: Any) -> T:
-        """Run a blocking function in another thread (in `rt.caller`: in the calling thread)."""
+        """Run a blocking function in another thread.
+
+        It runs in the calling thread in `rt.caller`, and in `rt.aio` after the main thread has ended.
+        """
         ...
 
     async def connect(
