@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 
 from pytikv.errors import ConfigError
+from pytikv.server.raftstore.peer import LogLimits
+from pytikv.server.raftstore.timing import Timing
 from pytikv.server.store_config import gather_store_config
 
 FILE = """
@@ -49,13 +51,16 @@ def test_flags_win_over_the_file(tmp_path: Path, caplog: pytest.LogCaptureFixtur
         ("[storage]\napi-version = 2\nenable-ttl = false", "enable-ttl must be true"),
         ('[server]\naddr = "nowhere"', "server.addr"),
         ('[coprocessor]\nregion-split-size = "many"', "a size such as"),
+        ("raftstore.raft-base-tick-interval = 1", "a duration such as"),
+        ("raftstore.raft-base-tick-interval = '0s'", "must be from 0.01s to 5s, not 0s"),
+        ("raftstore.raft-heartbeat-ticks = 10", r"timeout-ticks \(10\) must be greater"),
     ],
 )
 def test_bad_input_is_named(tmp_path: Path, text: str, message: str) -> None:
     path = tmp_path / "tikv.toml"
     path.write_text(text)
     with pytest.raises(ConfigError, match=message):
-        gather_store_config(str(path), {})
+        gather_store_config(str(path), {}).check()
 
 
 def test_an_address_that_others_reach_needs_tls() -> None:
@@ -67,5 +72,19 @@ def test_an_address_that_others_reach_needs_tls() -> None:
 
 def test_options_that_tikv_reads_but_does_not_show(tmp_path: Path) -> None:
     path = tmp_path / "tikv.toml"
-    path.write_text('[raftstore]\nraft-base-tick-interval = "1s"\nraft-election-timeout-ticks = 10')
+    path.write_text("[raftstore]\nraft-log-reserve-max-ticks = 6")
     assert gather_store_config(str(path), {}) == gather_store_config(None, {})
+
+
+@pytest.mark.parametrize("table", ["raftstore", "raft-store"])
+def test_options_of_raft(tmp_path: Path, table: str) -> None:
+    path = tmp_path / "tikv.toml"
+    path.write_text(f"""[{table}]
+        raft-base-tick-interval = "1s"
+        raft-election-timeout-ticks = 20
+        raft-heartbeat-ticks = 3
+        raft-log-gc-count-limit = 50
+        raft-log-gc-size-limit = "1MiB"
+    """)
+    config = gather_store_config(str(path), {})
+    assert (config.timing, config.log_limits) == (Timing(1.0, 20, 3), LogLimits(entries=50, size_bytes=1 << 20))

@@ -11,6 +11,7 @@ from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import raft_serverpb_pb2 as raft_serverpb
 from pytikv.server.raftstore.peer import LogLimits
 from pytikv.server.raftstore.store import RaftStore
+from pytikv.server.raftstore.timing import Timing
 from pytikv.testing.sim import SimRuntime, World
 from pytikv.tools.simulation.disk import Disk
 
@@ -50,9 +51,11 @@ class Wire:
         """Create the first replica of a region in a store that is not started yet."""
         RaftStore(self.rt, disk, store_id, self).create(region)
 
-    def start(self, store_id: int, disk: Disk, limits: LogLimits | None = None) -> RaftStore:
+    def start(
+        self, store_id: int, disk: Disk, limits: LogLimits | None = None, timing: Timing | None = None
+    ) -> RaftStore:
         plug = self._plugs[store_id] = _Plug(self)
-        store = self.stores[store_id] = RaftStore(self.rt, disk, store_id, plug, limits)
+        store = self.stores[store_id] = RaftStore(self.rt, disk, store_id, plug, limits, timing=timing)
         store.start()
         return store
 

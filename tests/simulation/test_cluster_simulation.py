@@ -12,12 +12,13 @@ from pytikv.server.engine.interface import Engine
 from pytikv.server.raft import election, following, members, node, replication, step
 from pytikv.server.raft.messages import NO_ID, Message, Snapshot
 from pytikv.server.raft.state import Raft
-from pytikv.server.raftstore import leaders, replicas, snapshots
+from pytikv.server.raftstore import replicas, snapshots
 from pytikv.server.raftstore.context import TimestampPool
 from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.peer_log import PeerLog, load_logs
 from pytikv.server.raftstore.serving import Serving
 from pytikv.server.raftstore.store import RaftStore
+from pytikv.server.raftstore.timing import Timing
 from pytikv.tools.simulation.cluster_nemesis import ClusterNemesis
 from pytikv.tools.simulation.cluster_simulation import run_cluster_raw, run_cluster_txn
 from pytikv.tools.simulation.raft_cluster import STORES
@@ -112,7 +113,7 @@ def test_an_old_terms_entry_committed_by_counting_is_found(monkeypatch: pytest.M
 
 
 def test_a_lease_that_outlasts_a_pause_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(leaders, "LEASE_S", 30.0)
+    monkeypatch.setattr(Timing, "lease_s", 30.0)
     monkeypatch.setattr(ClusterNemesis, "actions", lambda self: [(self._pause, 1)])
     assert found("both have a lease", fault_every_seconds=2.0, fault_lasts_seconds=4.0)
 

@@ -17,11 +17,13 @@ from pytikv.errors import ConfigError
 from pytikv.rt.tls import TLS
 from pytikv.server.config import API_VERSIONS
 from pytikv.server.ports import check_exposure
+from pytikv.server.raftstore.peer import LogLimits
+from pytikv.server.raftstore.timing import Timing
 from pytikv.server.store_config_names import KNOWN
-from pytikv.server.toml_file import read_toml, size_bytes
+from pytikv.server.toml_file import duration_s, read_toml, size_bytes
 from pytikv.settings.kinds import fail
 
-__all__ = ["StoreServerConfig", "gather_store_config"]
+__all__ = ["OPTIONS", "StoreServerConfig", "gather_store_config"]
 
 _log = logging.getLogger("pytikv.server")
 
@@ -59,6 +61,8 @@ class StoreServerConfig:
     sync: bool = True
     region_split_size_bytes: int = 96 << 20
     region_split_keys: int = 960_000
+    timing: Timing = dataclasses.field(default_factory=Timing)
+    log_limits: LogLimits = dataclasses.field(default_factory=LogLimits)
     pd_timeout: float = 30.0
     """Seconds to wait for PD at the start."""
 
@@ -74,6 +78,7 @@ class StoreServerConfig:
             raise ConfigError("pd-endpoints is empty: name PD's address")
         if self.region_split_size_bytes < 1 or self.region_split_keys < 1:
             raise ConfigError("region-split-size and region-split-keys must be positive")
+        self.timing.check()
         is_safe = self.tls is not None or self.insecure
         told = {"addr": self.advertise_addr, "status_addr": self.advertise_status_addr}
         for option, advertised in told.items():
@@ -123,7 +128,10 @@ def _count(name: str, value: object) -> int:
     return value
 
 
-_PLACES: Final[Mapping[str, tuple[str, Callable[[str, Any], Any]]]] = {
+_Places = Mapping[str, tuple[str, Callable[[str, Any], Any]]]
+"""For each option, its field and the function that checks its value."""
+
+_PLACES: Final[_Places] = {
     "pd.endpoints": ("pd", _texts),
     "storage.data-dir": ("path", _text),
     "server.addr": ("addr", _address),
@@ -134,30 +142,43 @@ _PLACES: Final[Mapping[str, tuple[str, Callable[[str, Any], Any]]]] = {
     "coprocessor.region-split-size": ("region_split_size_bytes", size_bytes),
     "coprocessor.region-split-keys": ("region_split_keys", _count),
 }
+_OF_TIMING: Final[_Places] = {
+    "raftstore.raft-base-tick-interval": ("tick_s", duration_s),
+    "raftstore.raft-election-timeout-ticks": ("election_ticks", _count),
+    "raftstore.raft-heartbeat-ticks": ("heartbeat_ticks", _count),
+}
+_OF_LOG: Final[_Places] = {
+    "raftstore.raft-log-gc-count-limit": ("entries", _count),
+    "raftstore.raft-log-gc-size-limit": ("size_bytes", size_bytes),
+}
 _OF_TLS: Final = {"security.ca-path": "ca", "security.cert-path": "cert", "security.key-path": "key"}
 _API: Final = frozenset(("storage.api-version", "storage.enable-ttl"))
 _OLD: Final = "raft-store."
+OPTIONS: Final = KNOWN | {_OLD + name.partition(".")[2] for name in KNOWN if name.startswith("raftstore.")}
+"""The names that a configuration file may contain."""
 
 
 def gather_store_config(path: str | None, flags: Mapping[str, object], *, insecure: bool = False) -> StoreServerConfig:
     """Return the configuration from a file and from flags, which have the same names. Raises ConfigError, OSError."""
-    old_names = {_OLD + name.partition(".")[2] for name in KNOWN if name.startswith("raftstore.")}
-    found = {} if path is None else read_toml(path, KNOWN | old_names)
+    found = {} if path is None else read_toml(path, OPTIONS)
     values = {name.replace(_OLD, "raftstore.", 1) if name.startswith(_OLD) else name: found[name] for name in found}
-    unused = sorted(set(values) - {*_PLACES, *_OF_TLS, *_API})
+    unused = sorted(set(values) - {*_PLACES, *_OF_TIMING, *_OF_LOG, *_OF_TLS, *_API})
     if unused:
         _log.warning("%s: these options have no effect here: %s", path, ", ".join(unused))
     values |= flags
-    fields: dict[str, Any] = {
-        place: read(name, values[name]) for name, (place, read) in _PLACES.items() if name in values
-    }
     files = {place: _text(name, values[name]) or None for name, place in _OF_TLS.items() if name in values}
     return StoreServerConfig(
-        **{name: value for name, value in fields.items() if value != ""},
+        **{name: value for name, value in _fields(values, _PLACES).items() if value != ""},
+        timing=Timing(**_fields(values, _OF_TIMING)),
+        log_limits=LogLimits(**_fields(values, _OF_LOG)),
         api_version=_api_version(values),
         tls=TLS(**files) if any(files.values()) else None,
         insecure=insecure,
     )
+
+
+def _fields(values: Mapping[str, object], places: _Places) -> dict[str, Any]:
+    return {place: read(name, values[name]) for name, (place, read) in places.items() if name in values}
 
 
 def _api_version(values: Mapping[str, object]) -> str | None:

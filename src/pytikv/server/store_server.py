@@ -150,7 +150,7 @@ class StoreServer(BaseServer[StoreServerConfig]):
 
     def make_raft(self, engine: Engine, sender: Sender) -> RaftStore:
         """Create the store's replicas. Simulations override this to observe them."""
-        return RaftStore(self.rt, engine, self.store_id, sender)
+        return RaftStore(self.rt, engine, self.store_id, sender, self.config.log_limits, timing=self.config.timing)
 
     async def _identify(self, engine: Engine, pd: PdClient) -> int:
         """Return the store's id. A new store gets one from PD."""

@@ -13,7 +13,7 @@ from pytikv.server.raft.reads import broadcast_heartbeat
 from pytikv.server.raft.replication import append_entries, broadcast_append
 from pytikv.server.raft.state import Raft, Role, become_follower, reset, send
 
-__all__ = ["Election", "answer_vote", "campaign", "check_quorum", "count_vote", "ignores_vote", "tick"]
+__all__ = ["Election", "answer_vote", "campaign", "check_quorum", "count_vote", "ignores_vote", "is_transfer", "tick"]
 
 _TRANSFER = b"CampaignTransfer"
 _RESPONSES = {MessageKind.VOTE: MessageKind.VOTE_RESPONSE, MessageKind.PRE_VOTE: MessageKind.PRE_VOTE_RESPONSE}
@@ -89,7 +89,12 @@ def _ask_for_votes(raft: Raft, election: Election) -> None:
 def ignores_vote(raft: Raft, message: Message) -> bool:
     """Return whether to ignore a vote request from a later term because there is a leader."""
     is_in_lease = raft.leader != NO_ID and raft.ticks_since_heard < raft.settings.election_ticks
-    return raft.settings.check_quorum and is_in_lease and message.context != _TRANSFER
+    return raft.settings.check_quorum and is_in_lease and not is_transfer(message)
+
+
+def is_transfer(request: Message) -> bool:
+    """Return whether the leader has asked for this election. Then it has given up its lease."""
+    return request.context == _TRANSFER
 
 
 def answer_vote(raft: Raft, message: Message) -> None:

@@ -8,23 +8,21 @@ and elect new leaders. When it returns, the groups with a member there wake up a
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
 
 from pytikv.rt.interface import Future, Runtime
 from pytikv.server.raft.progress import ProgressState
-from pytikv.server.raftstore.neighbours import ELECTION_TICKS, Neighbours
+from pytikv.server.raftstore.neighbours import Neighbours
 from pytikv.server.raftstore.peer import Peer
+from pytikv.server.raftstore.timing import Timing
 
 __all__ = ["Activity"]
-
-_REST_AFTER_S: Final = 0.3
 
 
 class Activity:
     """One per store; runs on the store's event loop."""
 
-    def __init__(self, rt: Runtime, neighbours: Neighbours) -> None:
-        self._rt, self._neighbours = rt, neighbours
+    def __init__(self, rt: Runtime, neighbours: Neighbours, timing: Timing) -> None:
+        self._rt, self._neighbours, self._timing = rt, neighbours, timing
         self._with_work: dict[int, Peer] = {}
         self._awake: dict[int, Peer] = {}
         self._bell: Future[None] | None = None
@@ -81,7 +79,7 @@ class Activity:
 
     def rests(self, peer: Peer, now: float) -> bool:
         """Return whether an awake replica rests from now on."""
-        if now - peer.last_busy <= _REST_AFTER_S or not self._may_rest(peer, now):
+        if now - peer.last_busy <= self._timing.rest_after_s or not self._may_rest(peer, now):
             return False
         del self._awake[peer.region_id]
         return True
@@ -96,15 +94,17 @@ class Activity:
         return leader is not None and not peer.doubts_leader and self._neighbours.is_alive(leader.store_id, now)
 
     def _must_reach_someone(self, leader: Peer, now: float) -> bool:
-        """Return whether a silent member is behind, and `wake_for_returned` would not notice its return.
+        """Return whether a member is behind and the leader must keep trying to update it.
 
-        That is so if messages are lost only on their way to its store, or if the store has no replica yet.
+        A silent voter on a dead store can wait for `wake_for_returned`. That would not notice a store that is alive and
+        only misses messages, or that of a learner, which may have no replica yet.
         """
         raft = leader.node.raft
         for member in leader.region.peers:
             progress = raft.members.progress[member.id]
             is_behind = progress.match < raft.log.last_index() or progress.state is not ProgressState.REPLICATE
-            if is_behind and (progress.is_learner or self._neighbours.is_alive(member.store_id, now)):
+            is_reachable = progress.is_active or self._neighbours.is_alive(member.store_id, now)
+            if is_behind and (is_reachable or progress.is_learner):
                 return True
         return False
 
@@ -123,5 +123,5 @@ class Activity:
             if peer.region_id not in self._awake and not peer.is_leader:
                 leader = peer.leader()
                 if leader is None or not self._neighbours.is_alive(leader.store_id, now):
-                    peer.node.raft.ticks_since_heard = ELECTION_TICKS
+                    peer.node.raft.ticks_since_heard = self._timing.election_ticks
                     self.wake(peer)

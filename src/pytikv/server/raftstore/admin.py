@@ -13,14 +13,13 @@ from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.interface import Future, Runtime
-from pytikv.server.raftstore.neighbours import ELECTION_S
 from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.store import RaftStore
 from pytikv.server.regions import RegionEntry, RegionError, split_borders, split_parts
 
 __all__ = ["Admin", "SplitIds"]
 
-_PATIENCE_S: Final = 5 * ELECTION_S
+_PATIENCE_S: Final = 5.0
 
 
 class SplitIds(Protocol):

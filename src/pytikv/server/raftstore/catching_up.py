@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from pytikv.rt.interface import Runtime
 from pytikv.server.raftstore.leaders import Leaders
-from pytikv.server.raftstore.neighbours import ELECTION_S
 from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.store import RaftStore
 
 __all__ = ["CatchingUp"]
 
 _LOOK_S = 0.1
+_REPEAT_S = 1.0
 
 
 class CatchingUp:
@@ -39,7 +39,7 @@ class CatchingUp:
             for region_id, peer in list(self._behind.items()):
                 if self._raft.peers.get(region_id) is not peer or self._is_there(peer):
                     del self._behind[region_id]
-                elif peer.leader() is not None and now - self._asked.get(region_id, 0.0) > ELECTION_S:
+                elif peer.leader() is not None and now - self._asked.get(region_id, 0.0) > _REPEAT_S:
                     self._asked[region_id] = now
                     self._ask(peer)
             await self._rt.sleep(_LOOK_S)

@@ -16,7 +16,6 @@ from pytikv.proto import metapb_pb2 as metapb
 from pytikv.rt.interface import Runtime
 from pytikv.server.engine.interface import Engine
 from pytikv.server.raftstore.admin import Admin
-from pytikv.server.raftstore.neighbours import ELECTION_S
 from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.sizes import DataSize
 from pytikv.server.regions import RegionEntry, RegionError, RegionTable
@@ -25,7 +24,7 @@ from pytikv.wire.errors import RpcError
 
 __all__ = ["Growth"]
 
-_PATIENCE_S = 10 * ELECTION_S
+_PATIENCE_S = 10.0
 _UNSURE_S = 30.0
 """How often regions are measured because a range was deleted or a split has failed."""
 _log = logging.getLogger("pytikv.server")

@@ -15,13 +15,14 @@ from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import raft_serverpb_pb2 as raft_serverpb
 from pytikv.rt.interface import Runtime
 from pytikv.server.engine.interface import Engine
+from pytikv.server.raft.election import is_transfer
 from pytikv.server.raft.messages import Message, MessageKind
 from pytikv.server.raft.step import ProposalDropped
 from pytikv.server.raftstore.activity import Activity
-from pytikv.server.raftstore.neighbours import ELECTION_S
 from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.replicas import Replicas
 from pytikv.server.raftstore.snapshots import has_arrived, snapshot_region, snapshot_source
+from pytikv.server.raftstore.timing import Timing
 from pytikv.server.raftstore.wire import decode_message
 
 __all__ = ["Inbox", "Sender"]
@@ -62,7 +63,7 @@ class Inbox:
 
     def respect_leases(self) -> None:
         """Ignore vote requests for a while: leaders may rely on leases that the store granted before its restart."""
-        self._votes_from = self._rt.now() + ELECTION_S
+        self._votes_from = self._rt.now() + Timing().election_s  # no options make a lease longer
 
     def receive(self, message: raft_serverpb.RaftMessage) -> None:
         """Pass a message to its replica."""
@@ -75,7 +76,7 @@ class Inbox:
         body = decode_message(message.message)
         if body.kind is MessageKind.SNAPSHOT and not self._may_install(message):
             return
-        if body.kind in (MessageKind.VOTE, MessageKind.PRE_VOTE) and self._rt.now() < self._votes_from:
+        if message.message.msg_type in _VOTES and self._rt.now() < self._votes_from and not is_transfer(body):
             return
         if peer.doubts_leader and body.kind in _FROM_LEADER:
             peer.doubts_leader = False

@@ -3,8 +3,7 @@
 `serving` returns when all of these are true: this replica is the leader, it has applied everything that earlier leaders
 have confirmed, and a majority has just confirmed its leadership. The last one is the *lease*: followers do not vote for
 the duration of an election timeout after they have heard from a leader, so there can be no other leader for that long
-after the request was sent. This allows for clocks that differ by a tenth, and for a follower whose first tick comes at
-once. While a region is in use, its lease is renewed in time.
+after the request was sent (`Timing.lease_s`). While a region is in use, its lease is renewed in time.
 """
 
 from __future__ import annotations
@@ -20,7 +19,6 @@ from pytikv.rt.shared import SharedFuture
 from pytikv.server.engine.interface import Modify
 from pytikv.server.mvcc.keys import TS_MAX
 from pytikv.server.raftstore.context import StoreContext
-from pytikv.server.raftstore.neighbours import ELECTION_S, TICK_S
 from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.serving import Serving
 from pytikv.server.raftstore.store import RaftStore
@@ -29,10 +27,10 @@ from pytikv.wire.errors import RpcError
 
 __all__ = ["Leaders"]
 
-LEASE_S: Final = (ELECTION_S - TICK_S) * 0.9
-_RENEW_S: Final = LEASE_S / 2
+_ANSWER_S: Final = 1.0
+"""How long a request may wait for the leader or for PD."""
 _LOOK_S: Final = 0.02
-_REPEAT_S: Final = ELECTION_S / 4
+_REPEAT_S: Final = _ANSWER_S / 4
 """When members are asked again. A message is lost if a connection breaks."""
 _STALE_S: Final = 0.1
 """How long a stale read may wait for the leader, before its client asks another replica."""
@@ -49,6 +47,7 @@ class Leaders:
         self._context = context
         self._rt: Runtime = context.rt
         self._raft = raft
+        self._lease_s = raft.timing.lease_s
         self._asked = self._rt.rng.getrandbits(63)  # answers from before a restart must match no question
         self._questions: dict[int, tuple[float, Callable[[int], None]]] = {}
         self._flights: dict[int, SharedFuture[None]] = {}
@@ -72,7 +71,7 @@ class Leaders:
         self._questions[self._asked] = now, lambda index: tell(now, index)
         peer.node.read_index(self._asked.to_bytes(8, "big") + version.to_bytes(8, "big"))
         self._raft.wake(peer)
-        for number in [number for number, (asked, _) in self._questions.items() if now - asked > 10 * ELECTION_S]:
+        for number in [number for number, (asked, _) in self._questions.items() if now - asked > 10 * _ANSWER_S]:
             del self._questions[number]
 
     def _on_read(self, peer: Peer, context: bytes, index: int) -> None:
@@ -82,14 +81,14 @@ class Leaders:
 
     def renew(self, peer: Peer, serving: Serving) -> None:
         """Renew the lease if it ends soon. Call this whenever the region is used."""
-        now = self._rt.now()
-        if serving is peer.serving and serving.lease_until - now < _RENEW_S and now - serving.renewed > _RENEW_S / 2:
+        now, half_s = self._rt.now(), self._lease_s / 2
+        if serving is peer.serving and serving.lease_until - now < half_s and now - serving.renewed > half_s / 2:
             serving.renewed = now
             self._confirm(peer, serving, lambda: None)
 
     def _confirm(self, peer: Peer, serving: Serving, done: Callable[[], None]) -> None:
         def tell(asked: float, index: int) -> None:
-            serving.lease_until = max(serving.lease_until, asked + LEASE_S)
+            serving.lease_until = max(serving.lease_until, asked + self._lease_s)
             done()
 
         self.ask(peer, tell)
@@ -98,7 +97,7 @@ class Leaders:
 
     async def reading(self, peer: Peer, version: int, deadline: float) -> Serving:
         """Return a `Serving` for reads at this follower, when it has all data up to `version`. Raises TimeoutError."""
-        index = await self._index(peer, version, min(deadline, self._rt.now() + ELECTION_S))
+        index = await self._index(peer, version, min(deadline, self._rt.now() + _ANSWER_S))
         while peer.log.applied < index:
             if self._rt.now() >= deadline:
                 raise TimeoutError
@@ -154,7 +153,7 @@ class Leaders:
     async def sync_max_ts(self, serving: Serving) -> bool:
         """Raise max_ts above all reads and writes of earlier leaders. Return False if PD does not answer."""
         try:
-            max_ts = await self._context.clock.fresh(self._rt.now() + ELECTION_S)
+            max_ts = await self._context.clock.fresh(self._rt.now() + _ANSWER_S)
         except (TimeoutError, RpcError, TikvError, OSError):
             return False
         serving.service.store.txn.concurrency.update_max_ts(max_ts)

@@ -7,18 +7,16 @@ from typing import Final
 
 from pytikv.proto import metapb_pb2 as metapb
 
-__all__ = ["ELECTION_S", "ELECTION_TICKS", "TICK_S", "Neighbours"]
+__all__ = ["Neighbours"]
 
-TICK_S: Final = 0.1
-ELECTION_TICKS: Final = 10
-ELECTION_S: Final = TICK_S * ELECTION_TICKS
-_MET_S: Final = 10 * ELECTION_S
+_MET_S: Final = 10.0
 
 
 class Neighbours:
     """The other stores as one store sees them."""
 
-    def __init__(self, own_id: int, now: float) -> None:
+    def __init__(self, own_id: int, now: float, election_s: float) -> None:
+        self._election_s = election_s
         self._own_id = own_id
         self._started_s = now
         self._heard: dict[int, float] = {}
@@ -53,7 +51,7 @@ class Neighbours:
 
     def is_alive(self, store_id: int, now: float) -> bool:
         """Return whether a store has sent a message within the election timeout."""
-        return store_id == self._own_id or now - self.last_heard(store_id) < ELECTION_S
+        return store_id == self._own_id or now - self.last_heard(store_id) < self._election_s
 
     def are_alive(self, now: float) -> bool:
         """Return whether all of them are alive."""

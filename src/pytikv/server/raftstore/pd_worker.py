@@ -20,7 +20,6 @@ from pytikv.rt.interface import Runtime
 from pytikv.server.pd_client import PdClient, PdRefusal
 from pytikv.server.raft.progress import ProgressState
 from pytikv.server.raftstore.admin import Admin
-from pytikv.server.raftstore.neighbours import ELECTION_S
 from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.store import RaftStore
 from pytikv.server.regions import RegionError
@@ -33,6 +32,7 @@ _STORE_S: Final = 3.0
 _ALL_S: Final = 10.0
 _LOOK_S: Final = 0.1
 _QUICK_S: Final = 1.0
+_PARTS_S: Final = 1.0
 _RETRY_S: Final = 0.5
 _FINAL: Final = (pdpb.STORE_TOMBSTONE, pdpb.INVALID_VALUE)
 """The store was removed, or another process uses its id."""
@@ -120,7 +120,7 @@ class PdWorker:
     @staticmethod
     def _waits_for_parts(peer: Peer, now: float) -> bool:
         """Return whether another part of a split region has no leader yet. Alone, this one would leave a gap in PD."""
-        if any(not part.is_leader for part in peer.split_from) and now - peer.split_at < ELECTION_S:
+        if any(not part.is_leader for part in peer.split_from) and now - peer.split_at < _PARTS_S:
             return True
         peer.split_from = []
         return False

@@ -18,7 +18,6 @@ from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.server.engine.interface import Engine, Modify, WriteBatch
 from pytikv.server.raft.messages import NO_ID, ConfChangeKind, Entry, EntryKind, Snapshot
 from pytikv.server.raft.node import RaftNode, Ready
-from pytikv.server.raft.progress import ProgressState
 from pytikv.server.raft.state import Role, Settings
 from pytikv.server.raft.step import ProposalDropped
 from pytikv.server.raftstore.entries import (
@@ -406,15 +405,11 @@ class Peer:
             self._engine.write(batch)
 
     def is_settled(self) -> bool:
-        """Return whether the group can rest: all reachable members have all entries, and all are committed."""
+        """Return whether this replica has applied all its entries and waits for nothing."""
         raft = self.node.raft
         if self._proposals or self._written or raft.reads.waiting or raft.early_reads or raft.transferee != NO_ID:
             return False
-        last = raft.log.last_index()
-        return raft.log.applied == last and all(
-            (progress.match == last and progress.state is ProgressState.REPLICATE) or not progress.is_active
-            for progress in raft.members.progress.values()
-        )
+        return raft.log.applied == raft.log.last_index()
 
     def close(self) -> None:
         """Stop the replica. The outcome of writes that are not known to be committed stays unknown."""

@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.server.engine.interface import Engine, WriteBatch
 from pytikv.server.raftstore.activity import Activity
-from pytikv.server.raftstore.neighbours import ELECTION_TICKS, Neighbours
+from pytikv.server.raftstore.neighbours import Neighbours
 from pytikv.server.raftstore.peer import Peer, Split
 from pytikv.server.raftstore.peer_log import PeerLog, load_logs
 from pytikv.server.raftstore.snapshots import complete_install, delete_data
@@ -99,7 +99,7 @@ class Replicas:
             if split.leader_store == self._store_id:
                 peer.node.take_over()
             else:
-                peer.node.raft.ticks_since_heard = -ELECTION_TICKS
+                peer.node.raft.ticks_since_heard = -peer.node.raft.settings.election_ticks
             created.append(peer)
         return created
 

@@ -27,7 +27,6 @@ from pytikv.server.raftstore.admin import Admin
 from pytikv.server.raftstore.context import StoreContext
 from pytikv.server.raftstore.deadlocks import ClusterWaits, Deadlocks
 from pytikv.server.raftstore.leaders import Leaders
-from pytikv.server.raftstore.neighbours import ELECTION_S
 from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.serving import ProposalLost, Serving
 from pytikv.server.raftstore.store import RaftStore
@@ -46,7 +45,7 @@ from pytikv.wire.errors import RpcError
 
 __all__ = ["ClusterOnLoop", "ClusterService", "region_error_body"]
 
-_PATIENCE_S: Final = 3 * ELECTION_S
+_PATIENCE_S: Final = 3.0
 _NEED_SPACE: Final = frozenset(
     ("RawPut", "RawBatchPut", "RawCompareAndSwap", "KvPrewrite", "KvFlush", "KvPessimisticLock")
 )

@@ -11,6 +11,7 @@ Sources: TiKV components/raftstore/src/store/fsm.
 
 from __future__ import annotations
 
+import dataclasses
 import logging
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from typing import Any, Final
@@ -25,18 +26,18 @@ from pytikv.server.raft.node import Ready
 from pytikv.server.raft.state import Settings
 from pytikv.server.raftstore.activity import Activity
 from pytikv.server.raftstore.inbox import Inbox, Sender
-from pytikv.server.raftstore.neighbours import ELECTION_TICKS, TICK_S, Neighbours
+from pytikv.server.raftstore.neighbours import Neighbours
 from pytikv.server.raftstore.peer import LogLimits, Peer, Split
 from pytikv.server.raftstore.peer_log import PeerLog
 from pytikv.server.raftstore.replicas import Replicas
 from pytikv.server.raftstore.snapshots import Arrival, SnapshotViews, install
+from pytikv.server.raftstore.timing import Timing
 from pytikv.server.raftstore.wire import encode_message
 
 __all__ = ["SETTINGS", "RaftStore", "Sender"]
 
-SETTINGS: Final = Settings(
-    election_ticks=ELECTION_TICKS, heartbeat_ticks=2, max_applied_size=8 << 20, max_inflight_messages=64
-)
+SETTINGS: Final = Settings(max_applied_size=8 << 20, max_inflight_messages=64)
+_LOOK_S: Final = 0.1
 _QUICK_S: Final = 0.003
 _log = logging.getLogger("pytikv.server")
 
@@ -52,15 +53,21 @@ class RaftStore:
         sender: Sender,
         limits: LogLimits | None = None,
         settings: Settings = SETTINGS,
+        timing: Timing | None = None,
     ) -> None:
+        """The ticks of `timing` replace those of `settings`."""
         self._rt = rt
         self._engine = engine
         self.store_id = store_id
         self._sender = sender
-        self._limits, self._settings = limits or LogLimits(), settings
+        self._limits = limits or LogLimits()
+        timing = self.timing = timing or Timing()
+        self._settings = dataclasses.replace(
+            settings, election_ticks=timing.election_ticks, heartbeat_ticks=timing.heartbeat_ticks
+        )
         self.snapshots = SnapshotViews(engine)
-        self.neighbours = Neighbours(store_id, rt.now())
-        self._activity = Activity(rt, self.neighbours)
+        self.neighbours = Neighbours(store_id, rt.now(), timing.election_s)
+        self._activity = Activity(rt, self.neighbours, timing)
         self._replicas = Replicas(engine, store_id, self._activity, self.neighbours, self._new_peer)
         self._inbox = Inbox(rt, engine, self._replicas, sender, self._activity, self.stepped)
         self.peers = self._replicas.peers
@@ -162,10 +169,10 @@ class RaftStore:
     async def _tick_all(self) -> None:
         now = self._rt.now()
         while not self._stopping:
-            await self._rt.sleep(TICK_S)
+            await self._rt.sleep(self.timing.tick_s)
             later = self._rt.now()
             # After a pause, only one tick counts, so that waiting messages are handled before elections start.
-            if later - now < 2 * ELECTION_TICKS * TICK_S:
+            if later - now < 2 * self.timing.election_s:
                 self._activity.wake_orphans(self.peers.values(), later)
             now = later
             self._activity.wake_for_returned(self.peers.values(), now)
@@ -272,7 +279,7 @@ class RaftStore:
         try:
             while not self._stopping and self.peers.get(peer.region_id) is peer:
                 if self._is_cleaning:
-                    await self._rt.sleep(TICK_S)
+                    await self._rt.sleep(_LOOK_S)
                     continue
                 batch = next(batches, None)
                 if batch is None:
