@@ -35,6 +35,10 @@ def test_a_new_leader_refuses_only_writes_that_need_a_timestamp(tmp_path: Path, 
             )
             got = await call("RawGet", kvrpcpb.RawGetRequest(context=context, key=key), kvrpcpb.RawGetResponse)
             prewritten = await call("KvPrewrite", prewrite, kvrpcpb.PrewriteResponse)
+            prewrite.try_one_pc = False
+            locked = await call("KvPrewrite", prewrite, kvrpcpb.PrewriteResponse)
+        assert not locked.HasField("region_error")
+        assert not locked.errors
         assert prewritten.region_error.HasField("max_timestamp_not_synced")
         assert put.region_error.HasField("max_timestamp_not_synced") == (api_version == "2")
         assert (got.value, got.not_found) == ((b"", True) if api_version == "2" else (b"1", False))

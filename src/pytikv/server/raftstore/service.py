@@ -147,7 +147,7 @@ class ClusterService:
         self.clock, self.metrics, self.answer_metrics = local.clock, local.metrics, local.answer_metrics
         self.gate = _Gate()
         self.need_sync = {"KvPrewrite", *(_RAW_VERSIONS if local.store.api_version is ApiVersion.V2 else ())}
-        """The RPCs that only a synced `Serving` may execute."""
+        """The RPCs before which a `Serving` is synced."""
         self.handlers: dict[str, Handler] = {name: self._handler(name) for name in local.handlers}
         self.handlers |= {name: local.handlers[name] for name in _LOCAL}
         self.handlers |= {"BroadcastTxnStatus": self._broadcast_txn_status, "GetLockWaitInfo": self._get_lock_wait_info}
@@ -264,6 +264,7 @@ class ClusterOnLoop(AsyncKvService):
 
     async def _serve_late(self, later: Later) -> Any:
         deadline = self.rt.now() + _PATIENCE_S
+        wants_sync = later.rpc in self._cluster.need_sync
         while True:
             peer = self._admin.raft.peers.get(later.region_id)
             if peer is None or not peer.region.peers:
@@ -276,10 +277,12 @@ class ClusterOnLoop(AsyncKvService):
                 return await self._read_replica(peer, later, deadline)
             if later.rpc == "SplitRegion":
                 return await self._split_region(peer, later.request, deadline)
-            if serving.is_synced or later.rpc not in self._cluster.need_sync:
+            if serving.is_synced or not wants_sync:
                 return self._cluster.decide(peer, serving, later.rpc, later.request, later.arrived)
             if not await self._leaders.sync_max_ts(serving):
-                return self._cluster.refused(later.rpc, _not_synced(peer))
+                if not _is_two_phase(later):
+                    return self._cluster.refused(later.rpc, _not_synced(peer))
+                wants_sync = False
 
     async def _read_replica(self, peer: Peer, later: Later, deadline: float) -> Any:
         """Read at this follower if the client allows it, otherwise answer with the leader."""
@@ -373,6 +376,14 @@ def _not_ready(peer: Peer, version: int) -> bytes:
     error.data_is_not_ready.peer_id = peer.meta.id
     error.data_is_not_ready.safe_ts = peer.safe_ts
     return region_error_body(error)
+
+
+def _is_two_phase(later: Later) -> bool:
+    """Return whether this is a prewrite whose commit timestamp comes from the client, so max_ts does not matter."""
+    if later.rpc != "KvPrewrite":
+        return False
+    request = decode(kvrpcpb.PrewriteRequest, later.request)
+    return not (request.use_async_commit or request.try_one_pc)
 
 
 def _not_synced(peer: Peer) -> bytes:
