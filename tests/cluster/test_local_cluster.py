@@ -133,3 +133,32 @@ def test_binaries_without_a_folder_are_searched_and_commands_print_json(binaries
         assert {record["server"] for record in logged} == {"pd", "store-1"}
     finally:
         assert json.loads(cli("down", "--json").stdout) == {"cluster": name, "state": "deleted"}
+
+
+@pytest.mark.parametrize("flag", ["--config-store", "--config-pd"])
+def test_an_unknown_option_is_named_with_its_file_and_line(home_of_clusters, tmp_path, flag):
+    config = tmp_path / "mine.toml"
+    config.write_text("# a comment\n[log]\nlevl = 'warn'")
+    refused = cli("up", "--json", "--port-offset", "7200", flag, str(config))
+    assert f"{config}:3: there is no option 'log.levl'" in json.loads(refused.stderr)["error"]["message"]
+
+
+def test_status_lists_simulated_faults(home_of_clusters):
+    def problems():
+        return json.loads(cli("status", "--json").stdout)["problems"]
+
+    with LocalCluster(2, name="hurt") as cluster:
+        first, second = cluster.stores
+        first.isolate()
+        first.slow(0.25)
+        second.fill_disk()
+        assert problems()[:3] == [
+            "store-1 and store-2 are disconnected",
+            "store-1 delays its messages by 0.25 s",
+            "store-2 simulates a full disk",
+        ]
+        cluster.heal()
+        assert problems() == []
+        second.fill_disk()
+    with LocalCluster(name="hurt"):
+        assert problems() == []

@@ -39,6 +39,14 @@ class Faults:
         """End all faults."""
         self.cut, self.latency_s, self.full = set(), {}, set()
 
+    def describe(self) -> list[str]:
+        """Return one sentence for each fault."""
+        return [
+            *sorted(f"{min(pair)} and {max(pair)} are disconnected" for pair in self.cut),
+            *(f"{name} delays its messages by {delay:g} s" for name, delay in sorted(self.latency_s.items()) if delay),
+            *(f"{name} simulates a full disk" for name in sorted(self.full)),
+        ]
+
     def cut_ids(self, ids: Mapping[str, int]) -> set[frozenset[int]]:
         """Return `cut` with the ids of the stores."""
         return {frozenset(ids[name] for name in pair) for pair in self.cut if pair <= ids.keys()}

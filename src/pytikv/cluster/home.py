@@ -58,6 +58,8 @@ class Description:
     control: str = ""
     """The socket for commands to the launcher, or empty if it accepts none."""
     members: list[Member] = dataclasses.field(default_factory=list)
+    faults: list[str] = dataclasses.field(default_factory=list)
+    """The simulated faults of the running cluster, as sentences."""
 
     @property
     def pds(self) -> list[Member]:

@@ -119,6 +119,7 @@ class Launcher:
     def save(self) -> None:
         """Write the description, which other processes read. If the disk is full, the cluster runs on without it."""
         with self._changing, contextlib.suppress(ClusterError):
+            self.description.faults = self._faults.describe()
             self.home.write(self.description)
 
     def log_tail(self, member: Member) -> str:
@@ -252,9 +253,11 @@ class Launcher:
     def clear_faults(self) -> None:
         """End all faults. Call `tell_faults` or wait for `missing` afterwards."""
         self._faults.clear()
+        self.save()
 
     def tell_faults(self) -> None:
         """Send the faults to all running stores. The others get them when they run again. Raises ClusterError."""
+        self.save()
         self.wait(lambda: self._untold(self.description.stores))
 
     def _untold(self, stores: Iterable[Member]) -> str | None:

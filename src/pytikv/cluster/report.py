@@ -44,6 +44,7 @@ def report(description: Description) -> Report:
     """Return the state of a cluster. If PD is down, only the state of the processes is known."""
     pages, addresses = pages_of(description), [pd.address for pd in description.pds]
     problems = [f"{one.name} is {one.state}" for one in description.members if one.state != "running"]
+    problems += description.faults
     try:
         stores, regions = pages.pd(addresses, "stores"), pages.pd(addresses, "regions")
         wanted = min(pages.pd(addresses, "config/replicate")["max-replicas"], stores["count"])

@@ -89,6 +89,8 @@ def up(
     if background:
         _start_in_background(timeout)
         return
+    if binaries is None:
+        _check_options(name, config_pd, config_store)
     cluster = LocalCluster(
         stores,
         None if api_version is None else api_version.value,
@@ -102,6 +104,21 @@ def up(
         timeout=timeout,
     )
     run_cluster(cluster, lambda url: _say(f"ready {url}", as_json, cluster=cluster.name, ready=url), output.note)
+
+
+def _check_options(name: str | None, of_pd: Path | None, of_stores: Path | None) -> None:
+    """Refuse unknown options with their file and line. The servers only see a merged copy of the user's file."""
+    from pytikv.cluster.home import clusters
+    from pytikv.server.toml_file import read_toml
+
+    if (of_pd or of_stores) is None or any(one.name == name and one.is_real for _, one in clusters()):
+        return  # real servers may have newer options
+    from pytikv.server.pd.config_defaults import KNOWN
+    from pytikv.server.store_config import OPTIONS
+
+    for path, known in ((of_pd, KNOWN), (of_stores, OPTIONS)):
+        if path is not None:
+            read_toml(str(path), known)
 
 
 def _read_toml(path: Path | None) -> dict[str, Any] | None:
