@@ -1,6 +1,6 @@
 """Figures of a local cluster: PD, three stores and the client share this machine.
 
-Start, throughput, latency, writes after the death of a leader, and what idle regions cost.
+Start, throughput, latency, writes after the death of a leader, and what idle regions and bulk loads cost.
 
     python benchmarks/run.py --only cluster
 """
@@ -41,7 +41,21 @@ def measure(effort: contest.Effort) -> list[Line]:
         lines.append(Line("cluster: memory of the largest store", "MB", memory, goal=80.0))
         lines += _failover(cluster, 3 if is_quick else 10)
         lines.append(_idle(cluster, seconds))
+    with LocalCluster() as cluster:
+        lines += _bulk_load(cluster, 50 if is_quick else 200)
     return lines
+
+
+def _bulk_load(cluster: LocalCluster, batches: int) -> list[Line]:
+    with cluster.client() as db:
+        for batch in range(batches):
+            db.batch_put({_key(batch * _KEYS + number): os.urandom(1000) for number in range(_KEYS)})
+    time.sleep(3.0)
+    what, pids = f"cluster: largest store with {batches} batches of 1 MB", [store.pid for store in cluster.stores]
+    return [
+        Line(f"{what}, peak", "MB", max(_memory_mb(pid, "VmHWM") for pid in pids), goal=80.0),
+        Line(f"{what}, 3 s later", "MB", max(map(_memory_mb, pids)), goal=80.0),
+    ]
 
 
 async def _throughput(url: str, seconds: float) -> list[Line]:
@@ -153,9 +167,9 @@ def _cpu_s(pids: Iterable[int], seconds: float) -> float:
     return used() - before
 
 
-def _memory_mb(pid: int) -> float:
+def _memory_mb(pid: int, field: str = "VmRSS") -> float:
     with open(f"/proc/{pid}/status", encoding="ascii") as file:
-        return next(int(line.split()[1]) / 1024 for line in file if line.startswith("VmRSS"))
+        return next(int(line.split()[1]) / 1024 for line in file if line.startswith(field))
 
 
 def _key(number: int) -> bytes:

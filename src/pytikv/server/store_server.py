@@ -21,6 +21,7 @@ from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.interface import Future, Runtime
 from pytikv.rt.tls import load_client_tls
+from pytikv.server.allocator import release_free_memory, use_one_heap
 from pytikv.server.cleanup import Cleaner
 from pytikv.server.engine.interface import Buffers, Engine
 from pytikv.server.engine.meta import CLUSTER_ID_KEY, STORE_ID_KEY, EngineMeta, check_format, stored_api_version
@@ -328,9 +329,16 @@ class StoreServer(BaseServer[StoreServerConfig]):
 
 def main_store_server(config: StoreServerConfig, *, as_json: bool = False) -> int:
     """Run a store until SIGINT or SIGTERM, or until it fails. See `run_server`."""
-    return run_server(
-        "tikv-server",
-        lambda rt, fail: StoreServer(rt, config, on_failure=fail),
-        lambda server: server.address,
-        as_json=as_json,
-    )
+
+    def create(rt: Runtime, fail: Callable[[], None]) -> StoreServer:
+        rt.spawn(_stay_small(rt), name="release memory")
+        return StoreServer(rt, config, on_failure=fail)
+
+    use_one_heap()
+    return run_server("tikv-server", create, lambda server: server.address, as_json=as_json)
+
+
+async def _stay_small(rt: Runtime) -> None:
+    while True:
+        await rt.sleep(_BACKGROUND_S)
+        release_free_memory()

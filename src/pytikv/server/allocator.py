@@ -1,0 +1,31 @@
+"""Keeps a store's process small after a burst of writes. No effect with a C library other than glibc.
+
+glibc keeps freed memory, in a separate heap for each thread. Source: mallopt(3), malloc_trim(3).
+"""
+
+from __future__ import annotations
+
+import ctypes
+import sys
+from typing import Final
+
+__all__ = ["release_free_memory", "use_one_heap"]
+
+_M_ARENA_MAX: Final = -8
+_LIBC: Final = ctypes.CDLL(None) if sys.platform == "linux" else None
+
+
+def use_one_heap() -> None:
+    """Let all threads reuse what others have freed. Call this before any thread starts."""
+    _call("mallopt", _M_ARENA_MAX, 1)
+
+
+def release_free_memory() -> None:
+    """Return freed memory to the operating system."""
+    _call("malloc_trim", ctypes.c_size_t(0))
+
+
+def _call(name: str, *args: object) -> None:
+    function = getattr(_LIBC, name, None)
+    if function is not None:
+        function(*args)
