@@ -352,12 +352,12 @@ class AioRuntime:
 
     async def run_blocking(self, function: Callable[..., T], *args: Any) -> T:
         """See `Runtime.run_blocking`."""
-        work = partial(contextvars.copy_context().run, function, *args)
-        started = self._submit(work)
+        work: Callable[[], Any] = partial(contextvars.copy_context().run, function, *args)
+        started: asyncio.Future[T] | None = self._submit(work)
         if started is not None:
             return await started
         await asyncio.sleep(0)  # a caller that loops must not keep other tasks from running
-        return work()
+        return cast("T", work())
 
     def _submit(self, work: Callable[[], T]) -> asyncio.Future[T] | None:
         """Start `work` in another thread. Return None if Python refuses that because the main thread has ended."""
