@@ -7,7 +7,7 @@ import itertools
 from collections import Counter
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from pytikv.proto import metapb_pb2 as metapb
@@ -172,6 +172,29 @@ def test_replicas_reach_the_wished_stores(old, new, leader):
     world.scheduler.wish(Wish(region.meta.id, frozenset(new[:3]), "admin-move-region"), world.now)
     world.settle()
     assert set(world.replicas()) == set(new[:3])
+
+
+@given(wishes=st.lists(st.tuples(st.permutations([1, 2, 3, 4, 5]), st.integers(0, 3)), min_size=2, max_size=5))
+@example(wishes=[([2, 3, 4], 1), ([3, 4, 5], 0)])
+def test_a_wish_replaces_one_that_is_half_done(wishes):
+    world = World(5)
+    world.add(1, 1)
+    for stores, rounds in wishes:
+        world.scheduler.wish(Wish(1, frozenset(stores[:3]), "admin-move-region"), world.now)
+        for _ in range(rounds):
+            for order in world.round():
+                world.carry_out(order)
+    world.settle()
+    assert set(world.replicas()) == set(wishes[-1][0][:3])
+
+
+def test_a_wish_for_a_lost_store_does_not_prevent_repairs():
+    world = World(5)
+    world.add(1, 1, 2, 3)
+    world.states |= {3: "Down", 4: "Offline"}
+    world.scheduler.wish(Wish(1, frozenset((1, 2, 4)), "admin-move-region"), world.now)
+    world.settle()
+    assert set(world.replicas()) == {1, 2, 5}
 
 
 def test_a_learner_gets_time_to_catch_up():

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Container
+from typing import Final
 
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.server.pd.cluster_view import ClusterView
@@ -23,6 +24,8 @@ from pytikv.server.pd.orders import Order, Step
 from pytikv.server.pd.regions import RegionInfo
 
 __all__ = ["Wish", "next_leader", "replica_step", "wish_step"]
+
+_LOST_LEARNER: Final = "remove-lost-learner"
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -42,12 +45,16 @@ class Wish:
 def wish_step(region: RegionInfo, wish: Wish, view: ClusterView) -> Order | None:
     """Return the next step towards a wish, or None if it is fulfilled or must wait.
 
-    Replicas are replaced one by one: first a new one is added, then an old one removed.
+    Replicas are replaced one by one: first a new one is added, then an old one removed. While one of the wished stores
+    is lost, the region is repaired as if there were no wish.
     """
+    if any(store_id not in view.stores or view.stores[store_id].is_lost for store_id in wish.stores):
+        return replica_step(region, view)
     peers = region.meta.peers
     learner = next((peer for peer in peers if peer.role != metapb.Voter), None)
-    if learner is not None and learner.store_id in wish.stores:
-        return _learner_step(region, learner, view)
+    if learner is not None:
+        is_wished = learner.store_id in wish.stores
+        return _learner_step(region, learner, view) if is_wished else _remove(region, learner, wish.why)
     missing = sorted(wish.stores - {peer.store_id for peer in peers})
     if missing and len(peers) <= len(wish.stores):
         return Order(wish.region_id, Step.ADD_LEARNER, wish.why, missing[0])
@@ -55,7 +62,7 @@ def wish_step(region: RegionInfo, wish: Wish, view: ClusterView) -> Order | None
     if surplus is None:
         return None
     if not _leads(region, surplus):
-        return Order(wish.region_id, Step.REMOVE, wish.why, surplus.store_id, surplus.id)
+        return _remove(region, surplus, wish.why)
     successor = next_leader(region, view, wish.stores)
     return None if successor is None else _to_leader(region, successor, wish.why)
 
@@ -69,7 +76,7 @@ def replica_step(region: RegionInfo, view: ClusterView) -> Order | None:
     if learners:
         learner = learners[0]
         if not view.is_up(learner) and view.best_store([peer.store_id for peer in peers]) is not None:
-            return _remove_learner(region, learner)
+            return _remove(region, learner, _LOST_LEARNER)
         return _learner_step(region, learner, view)
     living = sum(not view.is_lost(peer) for peer in peers)
     if living < view.schedule.max_replicas:
@@ -86,14 +93,14 @@ def replica_step(region: RegionInfo, view: ClusterView) -> Order | None:
 
 def _learner_step(region: RegionInfo, learner: metapb.Peer, view: ClusterView) -> Order | None:
     if view.is_lost(learner):
-        return _remove_learner(region, learner)
+        return _remove(region, learner, _LOST_LEARNER)
     if _is_behind(region, learner):
         return None
     return Order(region.meta.id, Step.PROMOTE, "promote-learner", learner.store_id, learner.id)
 
 
-def _remove_learner(region: RegionInfo, learner: metapb.Peer) -> Order:
-    return Order(region.meta.id, Step.REMOVE, "remove-lost-learner", learner.store_id, learner.id)
+def _remove(region: RegionInfo, peer: metapb.Peer, why: str) -> Order:
+    return Order(region.meta.id, Step.REMOVE, why, peer.store_id, peer.id)
 
 
 def _is_behind(region: RegionInfo, peer: metapb.Peer) -> bool:
@@ -118,7 +125,7 @@ def _removal(region: RegionInfo, view: ClusterView) -> Order | None:
         return None if successor is None else _to_leader(region, successor, "remove-extra-replica")
     if victim.store_id in view.stores:
         view.stores[victim.store_id].remove(region)
-    return Order(region.meta.id, Step.REMOVE, "remove-extra-replica", victim.store_id, victim.id)
+    return _remove(region, victim, "remove-extra-replica")
 
 
 def _to_leader(region: RegionInfo, peer: metapb.Peer, why: str) -> Order:
