@@ -46,6 +46,23 @@ def test_a_cluster_survives_the_loss_of_servers(binaries, home_of_clusters):
         cluster.url  # noqa: B018
 
 
+def test_a_store_deletes_a_replica_whose_group_has_moved_away_completely(home_of_clusters):
+    """No member that the replica knows is left to tell it."""
+    with LocalCluster(6, timeout=30) as cluster:
+        launcher, late = cluster.launcher, cluster.leader()
+
+        def holders():
+            return {peer["store_id"] for peer in launcher.pd("regions")["regions"][0]["peers"]}
+
+        others = {store.id for store in cluster.stores} - holders()
+        late.kill()
+        move = {"name": "transfer-region", "region_id": launcher.pd("regions")["regions"][0]["id"]}
+        launcher.pd("operators", "POST", move | {"to_store_ids": sorted(others)})
+        launcher.wait(lambda: None if holders() == others else "the region has not moved")
+        late.restart()
+        assert "deleting the replica" in launcher.log_tail(late._member)
+
+
 def test_clients_find_out_the_api_version(home_of_clusters, monkeypatch):
     taken = []
 

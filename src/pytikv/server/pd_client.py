@@ -169,6 +169,11 @@ class PdClient:
         )
         return response.leader.store_id
 
+    async def scan_regions(self, start_key: bytes, limit: int) -> Sequence[metapb.Region]:
+        """Return up to `limit` regions in order, from the one that contains `start_key`."""
+        request = pdpb.ScanRegionsRequest(start_key=start_key, limit=limit)
+        return (await self._call(b"/pdpb.PD/ScanRegions", request, pdpb.ScanRegionsResponse)).region_metas
+
     async def ask_batch_split(self, region: metapb.Region, count: int) -> Sequence[pdpb.SplitID]:
         """Return ids for `count` new regions and their peers."""
         request = pdpb.AskBatchSplitRequest(region=region, split_count=count)

@@ -44,6 +44,7 @@ from pytikv.server.raftstore.growth import Growth
 from pytikv.server.raftstore.leaders import Leaders
 from pytikv.server.raftstore.pd_worker import PdWorker, first_region
 from pytikv.server.raftstore.service import ClusterOnLoop, ClusterService
+from pytikv.server.raftstore.stale_replicas import remove_stale_replicas
 from pytikv.server.raftstore.store import RaftStore, Sender
 from pytikv.server.raftstore.store_pages import store_pages
 from pytikv.server.raftstore.transport import Transport, raft_routes
@@ -224,6 +225,7 @@ class StoreServer(BaseServer[StoreServerConfig]):
         self._ports["status"].serve(lambda: HttpProtocol(rt, pages, writes=True))
         self._worker = PdWorker(rt, pd, raft, admin, lambda: self._stats(store, raft), raft.on_failure)
         self._worker.start()
+        rt.spawn(remove_stale_replicas(rt, pd, raft), name="stale replicas")
         self._background = rt.create_future()
         growth = Growth(rt, admin, context.engine, store.split_limits)
         rt.spawn(self._run_background(store, raft, pd, context.clock, growth, self._background), name="store")

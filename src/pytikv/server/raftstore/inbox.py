@@ -145,6 +145,7 @@ class Inbox:
             return None
         self._early.pop(region_id, None)
         peer = self._replicas.create_empty(region_id, message.to_peer)
+        peer.joined_by = message.region_epoch.conf_ver
         peer.correspondents[message.from_peer.id] = message.from_peer
         return peer
 
@@ -174,9 +175,5 @@ class Inbox:
 
     def _end_stale(self, message: raft_serverpb.RaftMessage) -> None:
         peer = self._replicas.peers.get(message.region_id)
-        if (
-            peer is not None
-            and peer.meta.id == message.to_peer.id
-            and message.region_epoch.conf_ver > peer.region.region_epoch.conf_ver
-        ):
+        if peer is not None and peer.meta.id == message.to_peer.id and message.region_epoch.conf_ver > peer.conf_ver:
             self._replicas.delete(peer, message.region_epoch)

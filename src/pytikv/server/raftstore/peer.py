@@ -108,6 +108,8 @@ class Peer:
         self.is_closed = False
         self.correspondents: dict[int, metapb.Peer] = {}
         """Members that have sent messages but are not in this replica's version of the region."""
+        self.joined_by = 0
+        """For an empty replica: the conf_ver of the message that created it."""
         self.last_busy = 0.0
         self.doubts_leader = False
         """Whether another member has no leader, and this one has not heard from its leader since it learned that."""
@@ -129,6 +131,11 @@ class Peer:
     def region_id(self) -> int:
         """The region's id, also of an empty replica."""
         return self.log.region_id
+
+    @property
+    def conf_ver(self) -> int:
+        """The latest configuration that this replica knows to be a member of."""
+        return self.region.region_epoch.conf_ver or self.joined_by
 
     @property
     def is_leader(self) -> bool:

@@ -158,6 +158,13 @@ class RaftStore:
         """Find out whether the leader that a follower knows still leads, because a client may not have found it."""
         self._activity.check_leader(peer)
 
+    def delete(self, peer: Peer, without: metapb.RegionEpoch) -> None:
+        """Delete a replica and its data, because it is no member in the later epoch `without`."""
+        try:
+            self._replicas.delete(peer, without)
+        except StorageError as error:
+            self._fail(error)
+
     def stepped(self, peer: Peer) -> None:
         """Follow up on a change of a replica's state. Called after each one."""
         peer.note_role()
