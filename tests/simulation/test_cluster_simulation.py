@@ -21,7 +21,6 @@ from pytikv.server.raftstore.store import RaftStore
 from pytikv.server.raftstore.timing import Timing
 from pytikv.tools.simulation.cluster_nemesis import ClusterNemesis
 from pytikv.tools.simulation.cluster_simulation import run_cluster_raw, run_cluster_txn
-from pytikv.tools.simulation.raft_cluster import STORES
 from pytikv.tools.simulation.raw_simulation import RawOptions
 
 
@@ -39,6 +38,12 @@ def test_each_fault_that_only_some_runs_have(fault: str, monkeypatch: pytest.Mon
     outcome = run_cluster_raw(1, RawOptions.draw(1, fault_every_seconds=0.1, storm_seconds=10.0, pause_seconds=0.2))
     assert outcome.ok, outcome.describe()
     assert outcome.faults.keys() - {"leader moved"}
+
+
+def test_replicas_move_between_five_stores() -> None:
+    outcome = run_cluster_raw(4, RawOptions.draw(4, fault_every_seconds=0.1, storm_seconds=10.0, pause_seconds=0.2))
+    assert outcome.ok, outcome.describe()
+    assert {"replicas moved", "store lost"} <= outcome.faults.keys()
 
 
 def test_a_learner_whose_connection_broke_is_promoted() -> None:
@@ -76,7 +81,7 @@ def test_an_answer_before_the_group_commits_is_found(monkeypatch: pytest.MonkeyP
     def isolate_leader(nemesis: ClusterNemesis) -> str:
         leaders = sorted({server.rt.name for server, _ in nemesis._cluster.leaders()})
         nemesis.world.network.heal()
-        nemesis.world.network.partition(leaders, [name for name in STORES if name not in leaders])
+        nemesis.world.network.partition(leaders, [name for name in nemesis._stores if name not in leaders])
         return "partition"
 
     monkeypatch.setattr(Serving, "when_durable", at_once)

@@ -6,7 +6,7 @@
 * at most one store has a lease for a key;
 * no follower shows newer data than a leader with a lease;
 * a new leader's max_ts is not below any timestamp that an earlier leader has read at;
-* at the end all replicas of a region have the same data.
+* at the end all replicas of a region have the same data, and no store has other data.
 
 The first violation ends the run.
 """
@@ -195,7 +195,7 @@ class ClusterJudge:
     # --- the end ------------------------------------------------------------------------------------------------------
 
     def compare_replicas(self, data: Callable[[MemoryEngine, metapb.Region], object]) -> None:
-        """Check that all replicas have the same `data(engine, region)`. Raises BrokenPromise."""
+        """Check that all replicas have the same `data(engine, region)`, and other stores none. Raises BrokenPromise."""
         for _, leader in self._cluster.leaders():
             region, applied = leader.region, leader.log.applied
             found = {
@@ -206,6 +206,10 @@ class ClusterJudge:
             first, *others = found.values()
             if any(other != first for other in others):
                 raise BrokenPromise(f"the replicas of region {region.id} differ on stores {sorted(found)}")
+            holders = {member.store_id for member in region.peers}
+            for name, server in self._cluster.servers.items():
+                if server.store_id not in holders and data(self._cluster.engines[name], region):
+                    raise BrokenPromise(f"store {server.store_id} has data of region {region.id}, but no replica")
 
 
 def _has_lease(server: StoreServer, region: metapb.Region) -> bool:

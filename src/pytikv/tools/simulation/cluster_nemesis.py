@@ -1,7 +1,8 @@
 """Inject faults into a simulated cluster.
 
 Every run has crashes, pauses, partitions, splits and leader transfers. The other faults are each in some of the runs:
-with all of them at once, the cluster would rarely work long enough to make a mistake.
+with all of them at once, the cluster would rarely work long enough to make a mistake. If there are spare stores, replicas
+move between them, and stores stay down until PD replaces their replicas.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from typing import Final
 
 from pytikv.testing.sim import SimRuntime
 from pytikv.tools.simulation.nemesis import Action, Nemesis
-from pytikv.tools.simulation.raft_cluster import PD, STORES, RaftCluster
+from pytikv.tools.simulation.raft_cluster import PD, RaftCluster
 from pytikv.tools.simulation.simulated import SimulatedRun
 
 __all__ = ["ClusterNemesis"]
@@ -28,7 +29,7 @@ class ClusterNemesis(Nemesis):
 
     def __init__(self, run: SimulatedRun, cluster: RaftCluster) -> None:
         super().__init__(run)
-        self._cluster = cluster
+        self._cluster, self._stores = cluster, cluster.stores
         optional: list[tuple[Action, int]] = [
             (self._drop_replica, 8),
             (self._disorder_messages, 8),
@@ -37,6 +38,8 @@ class ClusterNemesis(Nemesis):
             (self._fill_disk, 3),
         ]
         self._chosen = [action for action in optional if self.rng.random() < _SHARE_OF_RUNS]
+        if cluster.has_spare_stores:
+            self._chosen += [(self._move_replicas, 12), (self._lose_store, 1)]
 
     def actions(self) -> list[tuple[Action, int]]:
         return [
@@ -55,15 +58,22 @@ class ClusterNemesis(Nemesis):
         self._cluster.heal()
 
     def _crash(self, here: SimRuntime) -> str:
-        name = self.rng.choice((PD, *STORES, *STORES))
+        name = self.rng.choice((PD, *self._stores, *self._stores))
         if self.world.process(name).dead:
             return ""
         self.world.crash(name, silent=self.rng.random() < 0.3)
         self.later(here, lambda: self._cluster.revive(name))
         return "crash"
 
+    def _lose_store(self, here: SimRuntime) -> str:
+        """Crash a store, which stays down until `heal`."""
+        if any(self.world.process(name).dead for name in self._stores):
+            return ""
+        self.world.crash(self.rng.choice(self._stores))
+        return "store lost"
+
     def _pause(self, here: SimRuntime) -> str:
-        name = self.rng.choice(STORES)
+        name = self.rng.choice(self._stores)
         if self.world.process(name).dead or self.world.process(name).paused:
             return ""
         self.world.pause(name)
@@ -71,7 +81,7 @@ class ClusterNemesis(Nemesis):
         return "pause"
 
     def _cut_off_store(self, here: SimRuntime) -> str:
-        alone, *others = self.rng.sample(STORES, len(STORES))
+        alone, *others = self.rng.sample(self._stores, len(self._stores))
         if self.rng.random() < 0.4:
             others += sorted(self.run.names)
         if self.rng.random() < 0.2:
@@ -88,29 +98,34 @@ class ClusterNemesis(Nemesis):
         """Remove a replica. PD then adds another one to the same store."""
         return "replica dropped" if self._cluster.drop_replica(self.rng.choice) else ""
 
+    def _move_replicas(self, here: SimRuntime) -> str:
+        return "replicas moved" if self._cluster.move_replicas(self.rng) else ""
+
     def _move_leader(self, here: SimRuntime) -> str:
         return "leader moved" if self._cluster.move_leader(self.rng.choice) else ""
 
     def _disorder_messages(self, here: SimRuntime) -> str:
         """Let a store's Raft messages arrive late, twice, out of order or never."""
-        name = self.rng.choice(STORES)
+        name = self.rng.choice(self._stores)
         self._cluster.disordered.add(name)
         self.later(here, lambda: self._cluster.disordered.discard(name))
         return "messages out of order"
 
     def _turn_clock(self, here: SimRuntime) -> str:
-        self.world.process(self.rng.choice((PD, *STORES))).clock_skew = self.rng.uniform(-_CLOCK_JUMP_S, _CLOCK_JUMP_S)
+        self.world.process(self.rng.choice((PD, *self._stores))).clock_skew = self.rng.uniform(
+            -_CLOCK_JUMP_S, _CLOCK_JUMP_S
+        )
         return "clock of a server"
 
     def _slow_disk(self, here: SimRuntime) -> str:
-        name = self.rng.choice(STORES)
+        name = self.rng.choice(self._stores)
         self.world.process(name).blocking_max_s = _SLOW_DISK_S
         self.later(here, lambda: self._cluster.repair_disk(name))
         return "slow disk"
 
     def _fill_disk(self, here: SimRuntime) -> str:
         """Let one of a store's next writes fail. The store stops then, and is restarted when there is space again."""
-        name = self.rng.choice(STORES)
+        name = self.rng.choice(self._stores)
         self._cluster.engines[name].writes_left = self.rng.randrange(_LAST_WRITES)
         self.later(here, lambda: self._cluster.repair_disk(name))
         return "full disk"

@@ -22,7 +22,7 @@ from pytikv.testing.sim import SimRuntime
 from pytikv.tools.simulation.cluster_nemesis import ClusterNemesis
 from pytikv.tools.simulation.disk import Disk
 from pytikv.tools.simulation.nemesis import Nemesis
-from pytikv.tools.simulation.raft_cluster import PD, STORES, RaftCluster
+from pytikv.tools.simulation.raft_cluster import PD, RaftCluster
 from pytikv.tools.simulation.raft_judge import BrokenPromise
 from pytikv.tools.simulation.raw_simulation import RawOptions, RawOutcome, RawRun
 from pytikv.tools.simulation.simulated import FaultInjector
@@ -150,7 +150,7 @@ class _ClusterTxn(TxnRun):
     def records(self) -> Commits:
         """Return the records of all replicas. Garbage collection may have removed some from single ones."""
         known: dict[int, dict[bytes, int]] = {}
-        for name in STORES:
+        for name in self.cluster.stores:
             engine = self.cluster.engines[name]
             assert isinstance(engine, RecordingEngine)
             for start_ts, keys in commit_records(engine, self.codec.decode_key).items():
@@ -181,7 +181,7 @@ class _ClusterTxn(TxnRun):
         """Check the column families of every replica."""
         from pytikv.server.mvcc.consistency import check_consistency
 
-        for name in STORES:
+        for name in self.cluster.stores:
             check_consistency(self.cluster.engines[name]).raise_for_damage()
 
 

@@ -1,4 +1,6 @@
-"""A simulated cluster of PD and three stores with Raft, each in its own process with its own disk.
+"""A simulated cluster of PD and stores with Raft, each in its own process with its own disk.
+
+Most runs have three stores. Every fifth has five, so that PD moves replicas between them.
 
 PD, scheduling, stores and the wire protocol are the real code; only the machines are simulated. A crash loses what a
 disk had not synced. Unlike in `fleet`, leaders are elected, and each store has its own data.
@@ -7,7 +9,9 @@ disk had not synced. Unlike in `fleet`, leaders are elected, and each store has 
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import math
+import random
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, cast
 
@@ -20,6 +24,7 @@ from pytikv.server.engine.interface import Engine, Snapshot
 from pytikv.server.engine.meta import EngineMeta
 from pytikv.server.pd.cluster_view import DEFAULT_SCHEDULE
 from pytikv.server.pd.coordinator import Coordinator
+from pytikv.server.pd.replicas import Wish
 from pytikv.server.pd.server import PdConfig, PdServer
 from pytikv.server.pd.services import pd_routes
 from pytikv.server.ports import Port
@@ -38,11 +43,12 @@ if TYPE_CHECKING:
     from pytikv.testing.sim import SimRuntime
     from pytikv.tools.simulation.simulated import SimulatedRun
 
-__all__ = ["PD", "STORES", "RaftCluster"]
+__all__ = ["PD", "REPLICAS", "RaftCluster"]
 
 PD: Final = "pd"
-STORES: Final[tuple[str, ...]] = ("store-1", "store-2", "store-3")
-_ALL_VOTERS: Final = [metapb.Voter] * len(STORES)
+REPLICAS: Final = DEFAULT_SCHEDULE.max_replicas
+_ALL_VOTERS: Final = [metapb.Voter] * REPLICAS
+_SOON_DOWN: Final = dataclasses.replace(DEFAULT_SCHEDULE, max_store_down_s=5.0)
 _URL: Final = "http://pd:2379"
 _PATIENCE_S: Final = 5.0
 _SETTLE_S: Final = 60.0
@@ -101,16 +107,20 @@ class RaftCluster:
     def __init__(self, run: SimulatedRun, make_engine: Callable[[], Disk]) -> None:
         self._run = run
         self._world = run.world
-        self.engines = {PD: Disk(), **{name: make_engine() for name in STORES}}
+        self.stores = tuple(f"store-{number + 1}" for number in range(5 if run.seed % 5 == 4 else REPLICAS))
+        """The names of the stores' processes."""
+        self.has_spare_stores = len(self.stores) > REPLICAS
+        self.engines = {PD: Disk(), **{name: make_engine() for name in self.stores}}
         self.servers: dict[str, StoreServer] = {}
         self.disordered: set[str] = set()
         """The stores whose Raft messages arrive late, twice or never."""
         self._names: dict[int, str] = {}
+        self._coordinator: Coordinator | None = None
         self.judge = ClusterJudge(self, run.failures.append)
 
     def start(self) -> None:
         """Start PD and the stores."""
-        for name in (PD, *STORES):
+        for name in (PD, *self.stores):
             self._start(name, self._world.process(name))
 
     def revive(self, name: str) -> None:
@@ -129,7 +139,7 @@ class RaftCluster:
     def heal(self) -> None:
         """End all faults, and start the processes that are not running."""
         self.disordered.clear()
-        for name in (PD, *STORES):
+        for name in (PD, *self.stores):
             self._world.resume(name)
             self.repair_disk(name)
 
@@ -146,9 +156,10 @@ class RaftCluster:
 
     async def _run_pd(self, rt: SimRuntime) -> None:
         port = await Port.open(rt, PD, 2379, or_any=False, tls=None)
-        config = PdConfig(client_urls=(_URL,), peer_urls=(_URL,), schedule=DEFAULT_SCHEDULE)
+        schedule = _SOON_DOWN if self.has_spare_stores else DEFAULT_SCHEDULE
+        config = PdConfig(client_urls=(_URL,), peer_urls=(_URL,), schedule=schedule)
         pd = PdServer(EngineMeta(self.engines[PD]), config, time=rt.time, getrandbits=rt.rng.getrandbits)
-        coordinator = Coordinator(rt, pd)
+        coordinator = self._coordinator = Coordinator(rt, pd)
         rt.spawn(coordinator.run(), name="pd-coordinator")
         routes = pd_routes(rt, pd, coordinator=coordinator)
         port.serve(lambda: ServerConnection(rt, routes))
@@ -173,22 +184,20 @@ class RaftCluster:
                 self.engines[name] = self.engines[name].after_crash()
 
     async def settle(self, here: SimRuntime) -> None:
-        """Wait until every region has all replicas with the same data. Raises BrokenPromise after `_SETTLE_S`."""
+        """Wait until every region has its replicas, and no others, with the same entries. Raises BrokenPromise."""
         end = here.now() + _SETTLE_S
         while not self._is_settled():
             if here.now() >= end:
-                raise BrokenPromise(f"replicas are missing or behind after {_SETTLE_S:g} s without faults")
+                raise BrokenPromise(f"replicas are missing, stale or behind after {_SETTLE_S:g} s without faults")
             await here.sleep(_LOOK_S)
 
     def _is_settled(self) -> bool:
         stores = [raft for _, _, raft in self.running()]
-        ends = {peer.region_id: peer.node.raft.log.last_index() for _, peer in self.leaders()}
-        return (
-            len(stores) == len(STORES)
-            and bool(ends)
-            and all(raft.peers.keys() == ends.keys() for raft in stores)
-            and all(peer.log.applied == ends[region_id] for raft in stores for region_id, peer in raft.peers.items())
-        )
+        leaders = [peer for _, peer in self.leaders()]
+        if len(stores) < len(self.stores) or {len(leader.region.peers) for leader in leaders} != {REPLICAS}:
+            return False
+        wanted = {one.id: leader.node.raft.log.last_index() for leader in leaders for one in leader.region.peers}
+        return wanted == {peer.meta.id: peer.log.applied for raft in stores for peer in raft.peers.values()}
 
     def durable(self, store_id: int) -> Snapshot | None:
         """Return the synced data of a store, or None if no store has this id."""
@@ -256,6 +265,18 @@ class RaftCluster:
         assert server.admin is not None
         with contextlib.suppress(TimeoutError):  # the leader changed
             await server.admin.change_peer(peer, change)
+
+    def move_replicas(self, rng: random.Random) -> bool:
+        """Ask PD to move the replicas of a region to any stores. Return False if PD is down or knows too few."""
+        coordinator = self._coordinator
+        if coordinator is None or self._world.process(PD).dead:
+            return False
+        regions = [region.meta.id for region in coordinator.pd.regions]
+        stores = [store.meta.id for store in coordinator.pd.stores.all()]
+        if len(stores) <= REPLICAS:
+            return False
+        coordinator.wish(Wish(rng.choice(regions), frozenset(rng.sample(stores, REPLICAS)), "admin-move-region"))
+        return True
 
     def move_leader(self, choose: Callable[[list[tuple[StoreServer, Peer]]], tuple[StoreServer, Peer]]) -> bool:
         """Transfer the leadership of a region. Return False if there is no leader."""

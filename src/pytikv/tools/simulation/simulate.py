@@ -6,7 +6,7 @@
     python -m pytikv.tools.simulation.simulate --kind overload --svg goodput.svg  # a chart of goodput under overload
 
 Kinds: `raw` data and `txn` (transactions) on one server; `fleet`: raw data on several stores, with protected clients;
-`raft`: one Raft group; `cluster-raw` and `cluster-txn`: data on three replicated stores; `overload`
+`raft`: one Raft group; `cluster-raw` and `cluster-txn`: data on stores that replicate; `overload`
 (`overload_report`).
 
 Seeds run in parallel processes (`--jobs`), on all cores by default. The exit code is 1 if a seed failed. Ctrl-C stops
