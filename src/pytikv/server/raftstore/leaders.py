@@ -9,6 +9,7 @@ after the request was sent (`Timing.lease_s`). While a region is in use, its lea
 from __future__ import annotations
 
 import heapq
+from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from typing import Final
 
@@ -29,6 +30,7 @@ __all__ = ["Leaders"]
 
 _ANSWER_S: Final = 1.0
 """How long a request may wait for the leader or for PD."""
+_FORGET_S: Final = 10 * _ANSWER_S
 _LOOK_S: Final = 0.02
 _REPEAT_S: Final = _ANSWER_S / 4
 """When members are asked again. A message is lost if a connection breaks."""
@@ -49,7 +51,7 @@ class Leaders:
         self._raft = raft
         self._lease_s = raft.timing.lease_s
         self._asked = self._rt.rng.getrandbits(63)  # answers from before a restart must match no question
-        self._questions: dict[int, tuple[float, Callable[[int], None]]] = {}
+        self._questions: OrderedDict[int, tuple[float, Callable[[int], None]]] = OrderedDict()
         self._flights: dict[int, SharedFuture[None]] = {}
         raft.on_read = self._on_read
 
@@ -71,8 +73,8 @@ class Leaders:
         self._questions[self._asked] = now, lambda index: tell(now, index)
         peer.node.read_index(self._asked.to_bytes(8, "big") + version.to_bytes(8, "big"))
         self._raft.wake(peer)
-        for number in [number for number, (asked, _) in self._questions.items() if now - asked > 10 * _ANSWER_S]:
-            del self._questions[number]
+        while now - next(iter(self._questions.values()))[0] > _FORGET_S:
+            self._questions.popitem(last=False)
 
     def _on_read(self, peer: Peer, context: bytes, index: int) -> None:
         question = self._questions.pop(int.from_bytes(context[:8], "big"), None)

@@ -36,6 +36,11 @@ _PARTS_S: Final = 1.0
 _RETRY_S: Final = 0.5
 _FINAL: Final = (pdpb.STORE_TOMBSTONE, pdpb.INVALID_VALUE)
 """The store was removed, or another process uses its id."""
+_CHANGED: Final = {
+    eraftpb.AddLearnerNode: "added a learner",
+    eraftpb.AddNode: "added a voter",
+    eraftpb.RemoveNode: "removed the replica",
+}
 _log = logging.getLogger("pytikv.server")
 
 
@@ -158,9 +163,9 @@ class PdWorker:
     async def _carry_out(self, peer: Peer, order: pdpb.RegionHeartbeatResponse) -> None:
         try:
             for change in _changes(order):
-                kind = eraftpb.ConfChangeType.Name(change.change_type)
-                done = await self._admin.change_peer(peer, change)
-                _log.info("region %d: %s on store %d: %s", peer.region_id, kind, change.peer.store_id, done)
+                if await self._admin.change_peer(peer, change):
+                    what = _CHANGED[change.change_type]
+                    _log.info("region %d: %s on store %d", peer.region_id, what, change.peer.store_id)
             if order.HasField("transfer_leader"):
                 self._admin.transfer_leader(peer, order.transfer_leader.peer.id)
             elif order.HasField("split_region"):

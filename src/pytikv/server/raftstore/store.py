@@ -174,9 +174,10 @@ class RaftStore:
             self._activity.add(peer)
 
     async def _tick_all(self) -> None:
-        now = self._rt.now()
+        now, ticks = self._rt.now(), 0
         while not self._stopping:
             await self._rt.sleep(self.timing.tick_s)
+            ticks += 1
             later = self._rt.now()
             # After a pause, only one tick counts, so that waiting messages are handled before elections start.
             if later - now < 2 * self.timing.election_s:
@@ -187,7 +188,8 @@ class RaftStore:
                 if not self._activity.rests(peer, now):
                     peer.node.tick()
                     self.stepped(peer)
-            self._greet()
+            if ticks % self.timing.greeting_ticks == 0:
+                self._greet()
             self._inbox.receive_overdue()
 
     # --- messages -----------------------------------------------------------------------------------------------------

@@ -41,6 +41,11 @@ class Timing:
         """How long a group stays awake after its last work: long enough for a heartbeat."""
         return self.tick_s * (self.heartbeat_ticks + 1)
 
+    @property
+    def greeting_ticks(self) -> int:
+        """How often a store tells the others that it is alive: three times in an election timeout."""
+        return max(1, self.election_ticks // 3)
+
     def check(self) -> None:
         """Raise ConfigError if groups cannot work at this pace."""
         if not _MIN_TICK_S <= self.tick_s <= _MAX_TICK_S:

@@ -39,7 +39,6 @@ __all__ = ["ClusterJudge", "WatchedStore"]
 
 _REMEMBERED: Final = 64
 _REPEATED: Final = 0.5
-_GREET_TICKS: Final = 3
 _SHORT_LOG: Final = LogLimits(kept=4, entries=16)
 """Members that miss a few entries need a snapshot."""
 _ONE_AT_A_TIME: Final = dataclasses.replace(SETTINGS, max_message_size=1)
@@ -87,13 +86,6 @@ class WatchedStore(RaftStore):
     def __init__(self, judge: ClusterJudge, server: StoreServer, engine: Engine, sender: Sender) -> None:
         super().__init__(server.rt, engine, server.store_id, self, _SHORT_LOG, _ONE_AT_A_TIME)
         self._judge, self._server, self._wire = judge, server, sender
-        self._ticks = 0
-
-    def _greet(self) -> None:
-        """Greet other stores at every third tick, because these heartbeats are most messages of a quiet cluster."""
-        self._ticks += 1
-        if self._ticks % _GREET_TICKS == 0:
-            super()._greet()
 
     def stepped(self, peer: Peer) -> None:
         """See `RaftStore.stepped`."""

@@ -1,8 +1,8 @@
 """Inject faults into a simulated cluster.
 
 Every run has crashes, pauses, partitions, splits and leader transfers. The other faults are each in some of the runs:
-with all of them at once, the cluster would rarely work long enough to make a mistake. If there are spare stores, replicas
-move between them, and stores stay down until PD replaces their replicas.
+with all of them at once, the cluster would rarely work long enough to make a mistake. If there are spare stores,
+replicas move between them, and stores stay down until PD replaces their replicas.
 """
 
 from __future__ import annotations
