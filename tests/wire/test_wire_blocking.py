@@ -241,6 +241,16 @@ def test_a_connection_that_ends_during_a_call(kind: str, kind_of_call: str) -> N
         run_on(kind, server.port, body)
 
 
+@both
+def test_a_command_that_is_larger_than_any_frame(kind: str) -> None:
+    async def body(rt: Any, channel: ClientChannel) -> None:
+        assert await channel.batch(13, b"open", rt.now() + 5) == b"nepo"
+        assert await channel.batch(13, bytes(1 << 24), rt.now() + 30) == bytes(1 << 24)
+
+    with serving() as server:
+        run_on(kind, server.port, body)
+
+
 def test_parts_of_one_blocking_call_are_written_at_once() -> None:
     async def body(rt: Any, channel: ClientChannel) -> None:
         written: list[bytes] = []

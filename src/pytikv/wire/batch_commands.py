@@ -226,6 +226,8 @@ class BatchStream:
         entry = b"\x0a" + envelope.varint(length + len(opening)) + opening
         message_size = len(entry) + length + end_size
         size = message_size + 5
+        if size > self._engine.peer_max_frame_size:  # the command is queued; from 16 MiB on, its size fits no header
+            return b"", tag, size
         frame = _FRAME.pack(size << 8, 0, self.stream.id, 0, message_size)
         head = self._heads[length << 8 | slot] = (frame + entry, tag, size)
         return head
