@@ -185,7 +185,7 @@ class LocalCluster:
             return find_binaries(description.binaries or None)
         if len(description.pds) > 1:
             raise ClusterError("pytikv's PD has a single member; several PDs need the real servers (binaries)")
-        own = own_command()
+        own = own_command("pytikv.server")
         return Programs((*own, "pd-server"), (*own, "tikv-server"))
 
     def _refused_write(self) -> str | None:
