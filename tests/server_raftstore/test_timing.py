@@ -48,6 +48,19 @@ def test_slower_stores_take_no_longer_leases_than_others_grant_by_default() -> N
     assert Timing(0.05).lease_s < Timing().lease_s == Timing(1.0).lease_s
 
 
+def test_a_leader_serves_although_its_lease_ends_before_it_is_confirmed(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(Timing, "lease_s", 0.02)
+
+    async def test(cluster: served_stores.Cluster) -> None:
+        for store in cluster.stores:
+            store.transport.faults.delay_s = 0.03
+        async with pytikv.AsyncRawClient.connect(cluster.url, timeout=5) as db:
+            await db.put(b"a", b"1")
+            assert await db.get(b"a") == b"1"
+
+    served_stores.run(test, tmp_path)
+
+
 def test_a_server_uses_its_options(tmp_path: Path) -> None:
     async def test(cluster: served_stores.Cluster) -> None:
         async with pytikv.AsyncRawClient.connect(cluster.url) as kv:

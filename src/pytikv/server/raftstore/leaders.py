@@ -140,10 +140,15 @@ class Leaders:
     # --- beginning to serve -------------------------------------------------------------------------------------------
 
     async def serving(self, peer: Peer, deadline: float) -> Serving | None:
-        """Return the region's `Serving`, or None if this replica is not the leader. Raises TimeoutError."""
+        """Return the region's `Serving`, or None if this replica is not the leader. Raises TimeoutError.
+
+        It may execute the caller's request, because it had the lease at some time during this call. The lease may be
+        over again: on a slow network, the confirmation takes longer than a lease lasts.
+        """
+        began = self._rt.now()
         while peer.is_leader and not peer.is_closed:
             serving = peer.serving
-            if serving is not None and serving.lease_until > self._rt.now():
+            if serving is not None and serving.lease_until > began:
                 return serving
             flight = self._flights.get(peer.region_id)
             if flight is None:
