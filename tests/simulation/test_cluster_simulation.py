@@ -32,7 +32,9 @@ def test_raw_histories_are_linearizable(first: int) -> None:
         assert outcome.counts()["ok"] > outcome.options.keys
 
 
-@pytest.mark.parametrize("fault", ["_disorder_messages", "_turn_clock", "_slow_disk", "_fill_disk", "_drop_replica"])
+@pytest.mark.parametrize(
+    "fault", ["_disorder_messages", "_turn_clock", "_slow_disk", "_fill_disk", "_drop_replica", "_slow_network"]
+)
 def test_each_fault_that_only_some_runs_have(fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ClusterNemesis, "actions", lambda self: [(getattr(self, fault), 3), (self._move_leader, 1)])
     outcome = run_cluster_raw(1, RawOptions.draw(1, fault_every_seconds=0.1, storm_seconds=10.0, pause_seconds=0.2))

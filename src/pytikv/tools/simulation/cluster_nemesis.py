@@ -21,6 +21,8 @@ _CLOCK_JUMP_S: Final = 2.0
 """Much less than the time for which garbage collection keeps versions."""
 _SLOW_DISK_S: Final = 0.75
 """A flush takes up to twice this time, which is more than an election timeout."""
+_SLOW_NETWORK_S: Final = 1.2
+"""More than a lease lasts."""
 _LAST_WRITES: Final = 8
 
 
@@ -36,6 +38,7 @@ class ClusterNemesis(Nemesis):
             (self._turn_clock, 2),
             (self._slow_disk, 3),
             (self._fill_disk, 3),
+            (self._slow_network, 3),
         ]
         self._chosen = [action for action in optional if self.rng.random() < _SHARE_OF_RUNS]
         if cluster.has_spare_stores:
@@ -110,6 +113,12 @@ class ClusterNemesis(Nemesis):
         self._cluster.disordered.add(name)
         self.later(here, lambda: self._cluster.disordered.discard(name))
         return "messages out of order"
+
+    def _slow_network(self, here: SimRuntime) -> str:
+        name = self.rng.choice(self._stores)
+        self._cluster.delay_messages(name, self.rng.uniform(0, _SLOW_NETWORK_S))
+        self.later(here, lambda: self._cluster.delay_messages(name, 0.0))
+        return "slow network"
 
     def _turn_clock(self, here: SimRuntime) -> str:
         self.world.process(self.rng.choice((PD, *self._stores))).clock_skew = self.rng.uniform(

@@ -136,11 +136,18 @@ class RaftCluster:
         self._world.process(name).blocking_max_s = self._run.options.disk_seconds
         self.revive(name)
 
+    def delay_messages(self, name: str, seconds: float) -> None:
+        """Delay the messages of a store to the others until it restarts, as `pytikv cluster slow` does."""
+        server = self.servers.get(name)
+        if server is not None and server.transport is not None:
+            server.transport.faults.delay_s = seconds
+
     def heal(self) -> None:
         """End all faults, and start the processes that are not running."""
         self.disordered.clear()
         for name in (PD, *self.stores):
             self._world.resume(name)
+            self.delay_messages(name, 0.0)
             self.repair_disk(name)
 
     def _start(self, name: str, rt: SimRuntime) -> None:
