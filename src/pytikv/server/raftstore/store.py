@@ -19,7 +19,8 @@ from typing import Any, Final
 from pytikv.errors import StorageError
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import raft_serverpb_pb2 as raft_serverpb
-from pytikv.rt.interface import Future, Runtime
+from pytikv.rt.interface import Runtime
+from pytikv.rt.shared import SharedFuture
 from pytikv.server.engine.interface import Engine, WriteBatch
 from pytikv.server.raft.messages import Message
 from pytikv.server.raft.node import Ready
@@ -81,7 +82,7 @@ class RaftStore:
         self._start = int(rt.time() * 1000)
         self._sync_s = 0.0
         self._stopping = self._is_cleaning = False
-        self._done: list[Future[None]] = []
+        self._done: list[SharedFuture[None]] = []  # shared: a cancelled `stop` must not cancel them
 
     def _new_peer(self, log: PeerLog, meta: metapb.Peer) -> Peer:
         log.make_snapshot = lambda: self.snapshots.take(log)
@@ -99,7 +100,7 @@ class RaftStore:
         if self._replicas.load():
             self._inbox.respect_leases()
         for loop, name in ((self._run(), "raftstore"), (self._tick_all(), "raftstore-ticks")):
-            done: Future[None] = self._rt.create_future()
+            done: SharedFuture[None] = SharedFuture()
             self._done.append(done)
             self._rt.spawn(self._until_end(loop, done), name=name)
 
@@ -108,7 +109,7 @@ class RaftStore:
         """Whether the store is stopping or has stopped."""
         return self._stopping
 
-    async def _until_end(self, loop: Coroutine[Any, Any, None], done: Future[None]) -> None:
+    async def _until_end(self, loop: Coroutine[Any, Any, None], done: SharedFuture[None]) -> None:
         try:
             await loop
         except StorageError as error:
