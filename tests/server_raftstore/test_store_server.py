@@ -202,6 +202,32 @@ def test_a_store_joins_if_another_one_bootstraps_the_cluster_at_the_same_time(tm
     run(test)
 
 
+def test_of_two_stores_with_different_api_versions_that_start_together_one_joins(tmp_path: Path) -> None:
+    async def test(rt: AioRuntime) -> None:
+        async with running_pd(rt, tmp_path) as pd:
+            starts = (start_store(rt, pd, api_version=version) for version in ("1", "1ttl"))
+            results = await asyncio.gather(*starts, return_exceptions=True)
+            assert {type(result) for result in results} == {StoreServer, ConfigError}
+            await next(result for result in results if isinstance(result, StoreServer)).stop()
+
+    run(test)
+
+
+def test_a_stop_can_be_cancelled(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    """A second signal does this."""
+
+    async def test(rt: AioRuntime) -> None:
+        async with running_pd(rt, tmp_path) as pd:
+            store = await start_store(rt, pd)
+            stopping = asyncio.ensure_future(store.raft.stop())
+            await asyncio.sleep(0)
+            stopping.cancel()
+            await store.stop()
+
+    run(test)
+    assert "failed" not in caplog.text
+
+
 def test_a_store_is_refused_where_it_does_not_belong(tmp_path: Path) -> None:
     async def test(rt: AioRuntime) -> None:
         engine = KeptEngine()
@@ -209,6 +235,10 @@ def test_a_store_is_refused_where_it_does_not_belong(tmp_path: Path) -> None:
             await (await start_store(rt, pd, engine)).stop()
             with pytest.raises(ConfigError, match="created with api_version 1"):
                 await start_store(rt, pd, engine, api_version="2")
+            with pytest.raises(ConfigError, match=r"has api_version 2, but the cluster's store at \S+ has 1"):
+                await start_store(rt, pd, api_version="2")
+            assert len(pd.pd.stores.all()) == 1
+            await (await start_store(rt, pd)).stop()
             again = await start_store(rt, pd, engine)
             assert again.store_id == 1
             await again.stop()

@@ -96,15 +96,19 @@ class PdClient:
                     _log.info("waiting for PD at %s: %s", ", ".join(self._endpoints), error)
             await self._rt.sleep(_RETRY_S)
 
-    async def _call(self, path: bytes, request: Any, response_type: type[R]) -> R:
-        """Make a call. Raises RpcError, OSError, TimeoutError and PdRefusal."""
-        request.header.cluster_id = self.cluster_id
+    async def _unary(self, path: bytes, request: Message, response_type: type[R]) -> R:
+        """Make a call. Raises RpcError, OSError and TimeoutError."""
         data = request.SerializeToString()
 
         async def work(channel: ClientChannel) -> R:
             return response_type.FromString(await channel.unary(path, data, deadline=self._rt.now() + _CALL_S))
 
-        response: Any = await self._try(work)
+        return await self._try(work)
+
+    async def _call(self, path: bytes, request: Any, response_type: type[R]) -> R:
+        """Make a call whose messages have headers. Also raises PdRefusal."""
+        request.header.cluster_id = self.cluster_id
+        response: Any = await self._unary(path, request, response_type)
         if response.header.error.type:
             raise PdRefusal(response.header.error)
         return response  # type: ignore[no-any-return]
@@ -156,6 +160,22 @@ class PdClient:
         """Return a store."""
         request = pdpb.GetStoreRequest(store_id=store_id)
         return (await self._call(b"/pdpb.PD/GetStore", request, pdpb.GetStoreResponse)).store
+
+    async def get_all_stores(self) -> Sequence[metapb.Store]:
+        """Return the stores that were not removed."""
+        request = pdpb.GetAllStoresRequest(exclude_tombstone_stores=True)
+        return (await self._call(b"/pdpb.PD/GetAllStores", request, pdpb.GetAllStoresResponse)).stores
+
+    async def store_global_config(self, name: str, value: str) -> None:
+        """Set an item of the global configuration."""
+        request = pdpb.StoreGlobalConfigRequest(changes=[pdpb.GlobalConfigItem(name=name, value=value)])
+        await self._unary(b"/pdpb.PD/StoreGlobalConfig", request, pdpb.StoreGlobalConfigResponse)
+
+    async def load_global_config(self, names: Sequence[str]) -> dict[str, str]:
+        """Return those of these items of the global configuration that exist."""
+        request = pdpb.LoadGlobalConfigRequest(names=names)
+        items = (await self._unary(b"/pdpb.PD/LoadGlobalConfig", request, pdpb.LoadGlobalConfigResponse)).items
+        return {item.name: item.payload.decode(errors="replace") for item in items if item.payload}
 
     async def store_heartbeat(self, stats: pdpb.StoreStats) -> None:
         """Report the store's statistics."""

@@ -5,7 +5,7 @@ necessary, register the store, start its replicas, serve. Stop: transfer leaders
 groups, close the engine. A kill at any moment loses nothing that was answered.
 
 A store belongs to one cluster and has one id. Both are stored in its directory. The directory of a store from another
-cluster is an error.
+cluster is an error, and so is another API version than that of the cluster.
 """
 
 from __future__ import annotations
@@ -51,6 +51,7 @@ from pytikv.server.raftstore.transport import Transport, raft_routes
 from pytikv.server.regions import RegionTable
 from pytikv.server.services.kv_service import KvService
 from pytikv.server.services.tikv import routes_of
+from pytikv.server.shared_api_version import check_api_version, publish_api_version
 from pytikv.server.status import StoreSettings, status_handler, timed
 from pytikv.server.storage.api_version import ApiVersion
 from pytikv.server.storage.raw import open_raw
@@ -144,7 +145,7 @@ class StoreServer(BaseServer[StoreServerConfig]):
         transport.receiver = raft
         raft.on_failure = self._on_failure
         await clock.fresh(pd.patient_until)
-        await self._join(engine, pd, raft)
+        await self._join(engine, pd, raft, api)
         pd.patient_until = 0.0
         if raft.is_stopping:
             raise StorageError("the store could not write to its disk while it started")
@@ -172,12 +173,13 @@ class StoreServer(BaseServer[StoreServerConfig]):
         ident.write({STORE_ID_KEY: b"%d" % store_id, CLUSTER_ID_KEY: b"%d" % pd.cluster_id}, sync=True)
         return store_id
 
-    async def _join(self, engine: Engine, pd: PdClient, raft: RaftStore) -> None:
+    async def _join(self, engine: Engine, pd: PdClient, raft: RaftStore, api: ApiVersion) -> None:
         """Bootstrap the cluster or join it, and start the replicas.
 
         The first region is written to disk before it is sent to PD. After a crash in between, it is sent again.
         """
         ident, meta = EngineMeta(engine), self._meta()
+        await publish_api_version(pd, self.store_id, api)
         mark = ident.get(_FIRST_REGION_KEY)
         if mark is None and not await pd.is_bootstrapped():
             region = first_region(await pd.alloc_id(), await pd.alloc_id(), self.store_id)
@@ -188,6 +190,7 @@ class StoreServer(BaseServer[StoreServerConfig]):
             if await pd.bootstrap(meta, region):
                 raft.create(region)
             ident.write({_FIRST_REGION_KEY: None}, sync=True)
+        await check_api_version(pd, api)
         raft.start()
         await pd.put_store(meta)
 
