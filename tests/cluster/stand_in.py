@@ -2,12 +2,17 @@
 server.
 
 Run as `python stand_in.py pd-server ...`. It accepts only flags and configuration keys that the real programs have.
+Of several PDs, the last one is pytikv's, and the others pass their connections on to it.
 """
 
 from __future__ import annotations
 
 import argparse
+import asyncio
+import contextlib
 import sys
+import time
+from pathlib import Path
 
 from pytikv.rt.main import log_to_stderr
 from pytikv.server.toml_file import read_toml
@@ -16,6 +21,25 @@ STORE_KEYS = {
     *("storage.api-version", "storage.enable-ttl", "storage.reserve-space", "storage.reserve-raft-space"),
     *("storage.block-cache.capacity", "rocksdb.max-open-files", "raftdb.max-open-files", "log.level"),
 }
+
+
+async def follow(url: str, leader: Path) -> None:
+    async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.closing(writer):
+            while data := await reader.read(1 << 16):
+                writer.write(data)
+
+    async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.closing(writer), contextlib.suppress(OSError, ValueError):
+            answers, requests = await asyncio.open_connection("127.0.0.1", port(leader.read_text()))  # noqa: ASYNC240
+            await asyncio.gather(copy(reader, requests), copy(answers, writer))
+
+    server = await asyncio.start_server(relay, "127.0.0.1", port(url))
+    await server.serve_forever()
+
+
+def port(url: str) -> int:
+    return int(url.rpartition(":")[2])
 
 
 def pd_server(arguments: list[str]) -> int:
@@ -27,7 +51,13 @@ def pd_server(arguments: list[str]) -> int:
     for flag in ("name", "data-dir", "config", "initial-cluster", *urls):
         parser.add_argument(f"--{flag}", required=True)
     given = {name.replace("_", "-"): value for name, value in vars(parser.parse_args(arguments)).items()}
-    assert given["initial-cluster"] == f"{given['name']}={given['advertise-peer-urls']}", given
+    members = dict(member.split("=") for member in given["initial-cluster"].split(","))
+    assert members[given["name"]] == given["advertise-peer-urls"], given
+    leader = Path(given["config"]).parents[1] / "leader of the stand-ins"
+    if given["name"] != list(members)[-1]:
+        time.sleep(0.5)  # a real PD also needs a while until it answers
+        asyncio.run(follow(given["client-urls"], leader))
+    leader.write_text(given["client-urls"])
     wanted = {name: given[name] for name in ("name", "data-dir", *urls[:3])}
     config = gather_config(given["config"], wanted)
     assert config.schedule.max_replicas in (1, 3)

@@ -25,6 +25,7 @@ from pytikv.cluster.faults import Faults
 from pytikv.cluster.home import Description, Home, choosing_ports, clusters, running_cluster
 from pytikv.cluster.launcher import Launcher
 from pytikv.cluster.members import Member, Programs, pd_command, pd_settings, store_command, store_settings
+from pytikv.cluster.pages import Pages
 from pytikv.cluster.ports import choose_ports, place, reserved_ports
 from pytikv.cluster.readiness import can_catch_up, missing_replicas, missing_stores
 from pytikv.cluster.running import _signals
@@ -48,6 +49,17 @@ def test_commands_are_those_of_the_real_servers():
     words = store_command(REAL, STORE, [PD, second], "/d")
     assert words[words.index("--pd") + 1] == "127.0.0.1:2379,127.0.0.1:2381"
     assert "https://127.0.0.1:2379" in pd_command(Programs(), PD, [PD], "/d", is_encrypted=True)
+
+
+@pytest.mark.parametrize(
+    ("answer", "is_retryable"),
+    [("[PD:apiutil:ErrRedirect]redirect failed", True), ("[PD:region:ErrRegionNotFound]region 9 not found", False)],
+)
+def test_a_pd_that_cannot_reach_its_leader_is_asked_again(answer, is_retryable, monkeypatch):
+    monkeypatch.setattr(Pages, "ask", lambda *_: (500, answer))
+    with pytest.raises(ClusterError, match="PD:") as caught:
+        Pages().pd([PD.address], "regions")
+    assert caught.value.retryable == is_retryable
 
 
 def test_configuration_fits_a_laptop():

@@ -46,6 +46,24 @@ def test_a_cluster_survives_the_loss_of_servers(binaries, home_of_clusters):
         cluster.url  # noqa: B018
 
 
+def test_three_pds(binaries, home_of_clusters, monkeypatch):
+    with LocalCluster(1, binaries=str(binaries), pds=3) as cluster:
+        first, second, _ = cluster.pds
+        assert cluster.url == "tikv://" + ",".join(pd.address for pd in cluster.pds)
+        first.kill()
+        with cluster.client() as client:
+            client.put(b"a", b"1")
+        first.restart()
+        assert cluster.launcher.pages.ask(first.address, "/pd/api/v1/members")[0] == 200
+        first.pause()
+        asked, ask = [], cluster.launcher.pages.ask
+        monkeypatch.setattr(
+            cluster.launcher.pages, "ask", lambda address, *rest: asked.append(address) or ask(address, *rest)
+        )
+        assert cluster.leader().name == "store-1"
+        assert set(asked) == {second.address}
+
+
 def test_a_store_deletes_a_replica_whose_group_has_moved_away_completely(home_of_clusters):
     """No member that the replica knows is left to tell it."""
     with LocalCluster(6, timeout=30) as cluster:

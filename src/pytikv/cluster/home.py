@@ -67,6 +67,11 @@ class Description:
         return [member for member in self.members if member.is_pd]
 
     @property
+    def pd_addresses(self) -> list[str]:
+        """The addresses of the PDs, running ones first: a request to a paused one waits until its timeout."""
+        return [pd.address for pd in sorted(self.pds, key=lambda pd: pd.state != "running")]
+
+    @property
     def stores(self) -> list[Member]:
         """The stores."""
         return [member for member in self.members if not member.is_pd]

@@ -180,6 +180,9 @@ class Launcher:
         if why is not None:
             return why
         try:
+            for member in members:
+                if member.is_pd:  # with several, another one may answer first
+                    self.pages.pd([member.address], "members")
             shown = self.pd("stores")
             self._learn_ids(shown)
             why = missing_stores(stores, shown, self._started)
@@ -211,7 +214,7 @@ class Launcher:
 
     def pd(self, path: str, method: str = "GET", body: object = None) -> Any:
         """Return a page of PD's API. Raises ClusterError."""
-        return self.pages.pd([pd.address for pd in self.description.pds], path, method, body)
+        return self.pages.pd(self.description.pd_addresses, path, method, body)
 
     def store_ids(self) -> dict[str, int]:
         """Return the store ids by name. Raises ClusterError."""

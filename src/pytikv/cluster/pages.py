@@ -16,6 +16,8 @@ from pytikv.codec.address import split_address
 __all__ = ["Pages", "pages_of"]
 
 _TIMEOUT_S = 3.0
+_NO_LEADER = "ErrRedirect"
+"""In the errors of a real PD that cannot pass a request on to its leader. Source: PD pkg/errs/errno.go."""
 
 
 class Pages:
@@ -62,7 +64,7 @@ class Pages:
                     raise ClusterError(f"PD refused the request: {answer}")
                 return answer
             why = f"{address} answered {status}: {answer}"
-            if status == 500:  # PD also says so about requests that it cannot fulfil
+            if status == 500 and _NO_LEADER not in str(answer):  # PD also says so about requests that it cannot fulfil
                 refusal = answer
         if refusal is not None:
             raise ClusterError(f"PD refused the request: {refusal}")

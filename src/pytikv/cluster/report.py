@@ -42,7 +42,7 @@ class Report:
 
 def report(description: Description) -> Report:
     """Return the state of a cluster. If PD is down, only the state of the processes is known."""
-    pages, addresses = pages_of(description), [pd.address for pd in description.pds]
+    pages, addresses = pages_of(description), description.pd_addresses
     problems = [f"{one.name} is {one.state}" for one in description.members if one.state != "running"]
     problems += description.faults
     try:
