@@ -38,7 +38,7 @@ def measure() -> list[Line]:
     if shutil.which("valgrind") is None:
         return [Line("everything off: instructions of a get", skipped="valgrind is not installed")]
     try:
-        with source_before() as before:
+        with source_at(BEFORE) as before:
             return [_case(*case, before) for case in _CASES]
     except harness.Unavailable as error:
         return [Line("everything off: instructions of a get", skipped=str(error))]
@@ -49,7 +49,7 @@ def _case(name: str, kind: str, over_network: bool, before: Path) -> Line:
         url = "embedded://:memory:"
         if over_network:
             url = stack.enter_context(harness.neutral_server(txn=kind == "snapshot")).url
-        then, now = (_instructions_a_get(source, kind, url) for source in (before, harness.ROOT / "src"))
+        then, now = (of_a_call(source, kind, url) for source in (before, harness.ROOT / "src"))
     return Line(
         f"everything off: {name}, instructions more than before",
         unit="%",
@@ -59,7 +59,8 @@ def _case(name: str, kind: str, over_network: bool, before: Path) -> Line:
     )
 
 
-def _instructions_a_get(source: Path, kind: str, url: str) -> float:
+def of_a_call(source: Path, kind: str, url: str) -> float:
+    """Return the instructions of one call with the package at `source`."""
     few, many = (count(source, "instructions.py", kind, url, str(number)) for number in (_FEW, _MANY))
     return (many - few) / (_MANY - _FEW)
 
@@ -77,11 +78,11 @@ def count(source: Path, worker: str, *arguments: str) -> int:
 
 
 @contextlib.contextmanager
-def source_before() -> Iterator[Path]:
-    """Extract the package at `BEFORE` into a temporary directory."""
-    packed = subprocess.run(["git", "archive", BEFORE, "src"], cwd=harness.ROOT, capture_output=True, check=False)
+def source_at(commit: str) -> Iterator[Path]:
+    """Extract the package of a commit into a temporary directory."""
+    packed = subprocess.run(["git", "archive", commit, "src"], cwd=harness.ROOT, capture_output=True, check=False)
     if packed.returncode:
-        raise harness.Unavailable(f"the commit {BEFORE} is not in this clone")
+        raise harness.Unavailable(f"the commit {commit} is not in this clone")
     with tempfile.TemporaryDirectory() as directory:
         with tarfile.open(fileobj=io.BytesIO(packed.stdout)) as archive:
             archive.extractall(directory, filter="data")

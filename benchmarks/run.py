@@ -22,6 +22,7 @@ import model_contention
 import model_measures
 import observe_measures
 import observing
+import release_instructions
 import report
 import resilience_measures
 import server_instructions
@@ -131,6 +132,7 @@ def _plan(effort: contest.Effort, versions: dict[str, str]) -> dict[str, Callabl
         "load": lambda: load_measures.measure(effort),
         "everything off": instructions.measure,
         "costs told": server_instructions.measure,
+        "since the release": release_instructions.measure,
         "guards": guard_measures.measure,
         "resilience": resilience_measures.measure,
         "cluster": lambda: cluster_measures.measure(effort),

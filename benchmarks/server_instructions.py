@@ -39,14 +39,14 @@ def measure(cases: tuple[str, ...] = tuple(_CASES)) -> list[Line]:
     if shutil.which("valgrind") is None:
         return [Line("costs told: instructions of a store", skipped="valgrind is not installed")]
     try:
-        with instructions.source_before() as before:
+        with instructions.source_at(instructions.BEFORE) as before:
             return [_case(case, before) for case in cases]
     except harness.Unavailable as error:
         return [Line("costs told: instructions of a store", skipped=str(error))]
 
 
 def _case(case: str, before: Path) -> Line:
-    then, now = (_of_a_message(source, case) for source in (before, harness.ROOT / "src"))
+    then, now = (of_a_message(source, case) for source in (before, harness.ROOT / "src"))
     return Line(
         f"costs told: {_CASES[case]}, instructions more than before",
         unit="%",
@@ -56,7 +56,8 @@ def _case(case: str, before: Path) -> Line:
     )
 
 
-def _of_a_message(source: Path, case: str) -> float:
+def of_a_message(source: Path, case: str) -> float:
+    """Return the instructions for one message with the package at `source`."""
     count = functools.partial(instructions.count, source, "server_instructions.py")
     each = (count(case, str(_MANY)) - count(case, str(_FEW))) / (_MANY - _FEW)
     if case.startswith("write"):  # writes need a new message each time, so subtract the cost of creating them

@@ -1,14 +1,15 @@
-"""Worker for `benchmarks/instructions.py`: `instructions.py KIND URL N` creates a client, warms it up, and gets N
-times.
+"""Worker for `benchmarks/instructions.py`: `instructions.py KIND URL N` creates a client, warms it up, and makes N
+calls.
 
-The difference between two runs with different N is the cost of the gets. KIND is `raw` or `snapshot`. Garbage
-collection is off, so that both runs do the same.
+The difference between two runs with different N is the cost of the calls. KIND is `raw` or `snapshot` for a get, `put`,
+or `txn` for a transaction that reads and writes a key. Garbage collection is off, so that both runs do the same.
 """
 
 from __future__ import annotations
 
 import gc
 import sys
+from collections.abc import Callable
 
 import pytikv
 
@@ -16,26 +17,28 @@ _WARM = 50
 
 
 def main() -> None:
-    """Get N times."""
+    """Make N calls."""
     kind, url, count = sys.argv[1], sys.argv[2], int(sys.argv[3])
     gc.disable()
-    if kind == "raw":
+    if kind in ("raw", "put"):
         with pytikv.RawClient.connect(url) as client:
             client.put(b"key", b"value")
-            _get(client.get, _WARM)
-            _get(client.get, count)
-    else:
-        with pytikv.TransactionClient.connect(url) as db:
+            _repeat(client.get if kind == "raw" else lambda key: client.put(key, b"value"), count)
+        return
+    with pytikv.TransactionClient.connect(url) as db:
+
+        def change(key: bytes) -> None:
             with db.begin() as txn:
-                txn.put(b"key", b"value")
-            snapshot = db.snapshot(cache=False)  # every get sends a request
-            _get(snapshot.get, _WARM)
-            _get(snapshot.get, count)
+                txn.get(key)
+                txn.put(key, b"value")
+
+        change(b"key")
+        _repeat(change if kind == "txn" else db.snapshot(cache=False).get, count)  # every get sends a request
 
 
-def _get(get, count: int) -> None:  # type: ignore[no-untyped-def]
-    for _ in range(count):
-        get(b"key")
+def _repeat(call: Callable[[bytes], object], count: int) -> None:
+    for _ in range(_WARM + count):
+        call(b"key")
 
 
 if __name__ == "__main__":
