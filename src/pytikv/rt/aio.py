@@ -436,7 +436,7 @@ class AioRuntime:
             )
         except (OSError, EOFError) as error:  # SSLError and TimeoutError are OSErrors
             connection.close()
-            logger.info("a TLS handshake failed: %s", error)
+            logger.info("a TLS handshake failed: %s", str(error) or "the other side closed the connection")
 
     def attach(self, transport: object) -> None:
         """See `Runtime.attach`: connections are shared here."""
