@@ -14,6 +14,7 @@ from collections.abc import Callable
 import pytikv
 
 _WARM = 50
+_KEY, _VALUE = b"bench_00000001", b"v" * 100
 
 
 def main() -> None:
@@ -22,23 +23,23 @@ def main() -> None:
     gc.disable()
     if kind in ("raw", "put"):
         with pytikv.RawClient.connect(url) as client:
-            client.put(b"key", b"value")
-            _repeat(client.get if kind == "raw" else lambda key: client.put(key, b"value"), count)
+            client.put(_KEY, _VALUE)
+            _repeat(client.get if kind == "raw" else lambda key: client.put(key, _VALUE), count)
         return
     with pytikv.TransactionClient.connect(url) as db:
 
         def change(key: bytes) -> None:
             with db.begin() as txn:
                 txn.get(key)
-                txn.put(key, b"value")
+                txn.put(key, _VALUE)
 
-        change(b"key")
+        change(_KEY)
         _repeat(change if kind == "txn" else db.snapshot(cache=False).get, count)  # every get sends a request
 
 
 def _repeat(call: Callable[[bytes], object], count: int) -> None:
     for _ in range(_WARM + count):
-        call(b"key")
+        call(_KEY)
 
 
 if __name__ == "__main__":
