@@ -21,7 +21,7 @@ from pytikv.server.pd.coordinator import Coordinator
 from pytikv.server.pd.orders import Order, Step
 from pytikv.server.pd.regions import RegionInfo
 from pytikv.server.raft.messages import NO_ID
-from pytikv.server.raftstore import service
+from pytikv.server.raftstore import refusals
 from pytikv.server.raftstore.leaders import Leaders
 from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.serving import Serving
@@ -91,7 +91,7 @@ def test_followers_answer_stale_reads_by_themselves(tmp_path: Path, monkeypatch:
 
             refused: list[tuple[Peer, int]] = []
             monkeypatch.setattr(Leaders, "reading", unreachable)
-            monkeypatch.setattr(service, "_not_ready", lambda *peer: refused.append(peer) or not_ready(*peer))
+            monkeypatch.setattr(refusals, "data_is_not_ready", lambda *peer: refused.append(peer) or not_ready(*peer))
             for _ in range(12):  # clients may ask one follower or both
                 assert await stale(past).get(b"a") == b"1"
             assert len(refused) < 12
@@ -101,7 +101,7 @@ def test_followers_answer_stale_reads_by_themselves(tmp_path: Path, monkeypatch:
             assert await stale(now).get(b"a") == b"1", "the leader answers what the follower cannot"
             assert refused
 
-    not_ready = service._not_ready
+    not_ready = refusals.data_is_not_ready
     run(test, tmp_path)
 
 

@@ -17,12 +17,11 @@ from typing import Any, Final, cast
 from google.protobuf.message import Message
 
 from pytikv.codec import memcomparable
-from pytikv.codec.envelope import varint
 from pytikv.errors import StorageError, TikvError
-from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import tikvpb_pb2 as tikvpb
 from pytikv.rt.interface import Runtime
+from pytikv.server.raftstore import refusals
 from pytikv.server.raftstore.admin import Admin
 from pytikv.server.raftstore.context import StoreContext
 from pytikv.server.raftstore.deadlocks import ClusterWaits, Deadlocks
@@ -43,7 +42,7 @@ from pytikv.server.services.txn import DETAILS
 from pytikv.server.storage.api_version import ApiVersion
 from pytikv.wire.errors import RpcError
 
-__all__ = ["ClusterOnLoop", "ClusterService", "region_error_body"]
+__all__ = ["ClusterOnLoop", "ClusterService"]
 
 _PATIENCE_S: Final = 3.0
 _NEED_SPACE: Final = frozenset(
@@ -75,12 +74,6 @@ def _ends(slots: Mapping[int, str], details: Collection[str]) -> dict[str, bytes
             assert response is not None
             ends[rpc] = opened(b"", response.fields_by_name["exec_details_v2"].number, b"", is_get=rpc == "KvGet")
     return ends
-
-
-def region_error_body(error: errorpb.Error) -> bytes:
-    """Return the serialized answer with a region error, which is field 1 in the answers of all RPCs."""
-    data = error.SerializeToString()
-    return b"\x0a" + varint(len(data)) + data
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -174,7 +167,7 @@ class ClusterService:
     def decide(self, peer: Peer, serving: Serving, rpc: str, data: bytes, arrived: float) -> Any:
         """Execute a request on the `Serving` of its region."""
         if self._faults.is_disk_full and rpc in _NEED_SPACE:
-            return self.refused(rpc, _disk_full(self._raft.store_id))
+            return self.refused(rpc, refusals.disk_full(self._raft.store_id))
         service = serving.service
         service.clock.arrived = arrived
         outcome = service.handlers[rpc](data)
@@ -206,7 +199,7 @@ class ClusterService:
         return self._local.handlers[later.rpc](later.request)
 
     def refused(self, rpc: str, error: bytes) -> bytes:
-        """Return the answer for a region error from `region_error_body`."""
+        """Return the answer for a region error from `refusals`."""
         return error + self._ends.get(rpc, b"")
 
     def committed(self, source: Serving | DurableGate, answer: Durable) -> Durable:
@@ -220,7 +213,7 @@ class ClusterService:
     def not_durable(self, error: StorageError) -> bytes:
         """Return the answer for a write that was not committed."""
         if isinstance(error, ProposalLost):
-            return _stale(str(error))
+            return refusals.stale_command(str(error))
         return not_durable_body(error)
 
 
@@ -259,7 +252,7 @@ class ClusterOnLoop(AsyncKvService):
             return self._cluster.committed(outcome.serving, result)
         # The leader changed during the read, so the result may be wrong.
         if outcome.serving.is_over:
-            return self._cluster.refused(outcome.rpc, _stale("the region's leader has changed"))
+            return self._cluster.refused(outcome.rpc, refusals.stale_command("the region's leader has changed"))
         return result
 
     async def _serve_late(self, later: Later) -> Any:
@@ -272,7 +265,8 @@ class ClusterOnLoop(AsyncKvService):
             try:
                 serving = await self._leaders.serving(peer, deadline)
             except TimeoutError:
-                return self._cluster.refused(later.rpc, _busy("the region's leader is not confirmed by a majority"))
+                busy = refusals.server_is_busy("the region's leader is not confirmed by a majority")
+                return self._cluster.refused(later.rpc, busy)
             if serving is None:
                 return await self._read_replica(peer, later, deadline)
             if later.rpc == "SplitRegion":
@@ -281,7 +275,7 @@ class ClusterOnLoop(AsyncKvService):
                 return self._cluster.decide(peer, serving, later.rpc, later.request, later.arrived)
             if not await self._leaders.sync_max_ts(serving):
                 if not _is_two_phase(later):
-                    return self._cluster.refused(later.rpc, _not_synced(peer))
+                    return self._cluster.refused(later.rpc, refusals.max_timestamp_not_synced(peer))
                 wants_sync = False
 
     async def _read_replica(self, peer: Peer, later: Later, deadline: float) -> Any:
@@ -299,9 +293,10 @@ class ClusterOnLoop(AsyncKvService):
         except TimeoutError:
             if later.region_id not in self._admin.raft.peers:
                 return self._cluster.without_region(later)
-            is_stale = request.context.stale_read
-            error = _not_ready(peer, version) if is_stale else _busy("the region's leader did not answer a follower")
-            return self._cluster.refused(later.rpc, error)
+            if request.context.stale_read:
+                return self._cluster.refused(later.rpc, refusals.data_is_not_ready(peer, version))
+            busy = refusals.server_is_busy("the region's leader did not answer a follower")
+            return self._cluster.refused(later.rpc, busy)
         return self._cluster.decide(peer, reading, later.rpc, later.request, later.arrived)
 
     def _not_served(self, peer: Peer, later: Later) -> bytes:
@@ -315,9 +310,9 @@ class ClusterOnLoop(AsyncKvService):
                 check_store(context, self._admin.raft.store_id)
                 check_peer(context, peer.meta.id)
         except RegionError as refusal:
-            return region_error_body(refusal.error)
+            return refusals.serialized(refusal.error)
         self._admin.raft.check_leader(peer)
-        return _not_leader(peer)
+        return refusals.not_leader(peer)
 
     async def _split_region(self, peer: Peer, data: bytes, deadline: float) -> bytes:
         request = decode(kvrpcpb.SplitRegionRequest, data)
@@ -358,51 +353,9 @@ def _region_id(data: bytes) -> int:
     return 0
 
 
-def _stale(text: str) -> bytes:
-    error = errorpb.Error(message=text)
-    error.stale_command.SetInParent()
-    return region_error_body(error)
-
-
-def _busy(text: str) -> bytes:
-    error = errorpb.Error(message=text)
-    error.server_is_busy.reason = text
-    return region_error_body(error)
-
-
-def _not_ready(peer: Peer, version: int) -> bytes:
-    error = errorpb.Error(message=f"data of region {peer.region_id} is not ready at {version}")
-    error.data_is_not_ready.region_id = peer.region_id
-    error.data_is_not_ready.peer_id = peer.meta.id
-    error.data_is_not_ready.safe_ts = peer.safe_ts
-    return region_error_body(error)
-
-
 def _is_two_phase(later: Later) -> bool:
     """Return whether this is a prewrite whose commit timestamp comes from the client, so max_ts does not matter."""
     if later.rpc != "KvPrewrite":
         return False
     request = decode(kvrpcpb.PrewriteRequest, later.request)
     return not (request.use_async_commit or request.try_one_pc)
-
-
-def _not_synced(peer: Peer) -> bytes:
-    error = errorpb.Error(message=f"the leader of region {peer.region_id} has no timestamp from PD yet")
-    error.max_timestamp_not_synced.SetInParent()
-    return region_error_body(error)
-
-
-def _disk_full(store_id: int) -> bytes:
-    error = errorpb.Error(message=f"the disk of store {store_id} is full")
-    error.disk_full.store_id.append(store_id)
-    error.disk_full.reason = error.message
-    return region_error_body(error)
-
-
-def _not_leader(peer: Peer) -> bytes:
-    error = errorpb.Error(message=f"peer is not leader for region {peer.region_id}")
-    error.not_leader.region_id = peer.region_id
-    leader = peer.leader()
-    if leader is not None and not peer.is_leader:
-        error.not_leader.leader.CopyFrom(leader)
-    return region_error_body(error)
