@@ -12,10 +12,12 @@ from pytikv.errors import StorageError
 from pytikv.proto import eraftpb_pb2 as eraftpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
+from pytikv.server.pd_client import PdClient
+from pytikv.server.raftstore.admin import Admin
 from pytikv.server.raftstore.entries import encode_writes
 from pytikv.server.raftstore.peer import LogLimits, Peer
 from pytikv.server.raftstore.store import RaftStore
-from pytikv.server.regions import split_parts
+from pytikv.server.regions import RegionError, split_parts
 from pytikv.tools.simulation.disk import Disk
 
 from .wired_stores import REGION, Wire, member, run
@@ -198,6 +200,23 @@ def test_the_log_of_a_removed_replica_is_released() -> None:
         await wire.rt.sleep(1.0)
         gc.collect()
         assert log() is None
+
+    run(test)
+
+
+def test_a_replica_that_was_removed_refuses_a_split() -> None:
+    """It may have been the leader when the store began to measure its size."""
+
+    async def test(wire: Wire) -> None:
+        _, store = await started(wire)
+        peer = store.peers[1]
+        other = await joined(wire, peer, Disk())
+        removed = other.peers[1]
+        await done(wire, store, lambda tell: peer.propose_conf_change(REMOVE, tell))
+        await wire.until(lambda: not other.peers)
+        with pytest.raises(RegionError) as caught:
+            await Admin(wire.rt, other, PdClient(wire.rt, [])).split(removed, [b"m"], wire.rt.now() + 1)
+        assert caught.value.error.HasField("stale_command")
 
     run(test)
 

@@ -30,6 +30,10 @@ class SplitIds(Protocol):
         ...
 
 
+def _changed() -> RegionError:
+    return RegionError(errorpb.Error(message="the region has changed", stale_command=errorpb.StaleCommand()))
+
+
 class Admin:
     """One per store; runs on the store's event loop."""
 
@@ -43,13 +47,15 @@ class Admin:
 
         Raises RegionError for invalid keys or if the leader changes, RpcError, TikvError and TimeoutError.
         """
+        if peer.is_closed:  # the region may not list this store any more
+            raise _changed()
         region = peer.region
         borders = split_borders(RegionEntry(region, self.raft.store_id), keys)
         ids = await self._ids.ask_batch_split(region, len(borders))
         parts = split_parts(region, borders, [(each.new_region_id, each.new_peer_ids) for each in ids])
         if peer.region is region and await self._propose(peer, lambda tell: peer.propose_split(parts, tell), deadline):
             return parts
-        raise RegionError(errorpb.Error(message="the region has changed", stale_command=errorpb.StaleCommand()))
+        raise _changed()
 
     async def _propose(self, peer: Peer, propose: Callable[[Callable[[bool], None]], None], deadline: float) -> bool:
         told: Future[bool] = self._rt.create_future()
