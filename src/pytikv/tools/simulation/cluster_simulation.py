@@ -96,13 +96,13 @@ class _ClusterRaw(RawRun):
     async def finish(self, here: SimRuntime) -> None:
         await self.cluster.settle(here)
         await super().finish(here)
-        await self.cluster.settle(here)
         client = await self.open(here)
         marks = list(self._marks)  # the last write may still be on its way
         found = await client.with_options(timeout=_PATIENCE_S).batch_get(marks)
         await client.close()
         if lost := [mark for mark in marks if mark not in found]:
             raise BrokenPromise(f"confirmed writes are lost: {lost}")
+        await self.cluster.settle(here)  # PD may have moved replicas meanwhile
         self.cluster.judge.compare_replicas(_pairs)
 
 
