@@ -154,8 +154,8 @@ def test_an_applied_entry_that_is_lost_by_a_restart_is_found(monkeypatch: pytest
 
     monkeypatch.setattr(replicas, "load_logs", hasty)
     monkeypatch.setattr(ClusterNemesis, "actions", lambda self: [(self._crash, 1)])
-    short = {"fault_every_seconds": 0.2, "fault_lasts_seconds": 0.2, "operations": 40}
-    assert found("differ on stores", **short) or found("are lost", **short)
+    quick = {"fault_every_seconds": 0.7, "fault_lasts_seconds": 0.05, "max_delay_seconds": 0.002, "break_chance": 0.0}
+    assert found("differ on stores", **quick)
 
 
 def test_a_snapshot_that_overwrites_newer_data_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
