@@ -316,6 +316,39 @@ def test_a_member_that_heard_nothing_for_a_while_catches_up(is_new: bool) -> Non
     run(test)
 
 
+def test_a_member_catches_up_although_it_knows_none_of_the_present_ones() -> None:
+    """Its store greets only the stores of former members, so the leader's store could take it for dead."""
+
+    async def test(wire: Wire) -> None:
+        wire.deaf = 2
+        for store_id, conf_ver, members in ((2, 1, (2, 8, 9)), (4, 5, (2, 4, 5)), (5, 5, (2, 4, 5))):
+            epoch = metapb.RegionEpoch(conf_ver=conf_ver, version=1)
+            wire.create(store_id, disk := Disk(), metapb.Region(id=1, region_epoch=epoch, peers=map(member, members)))
+            wire.start(store_id, disk)
+        await wire.rt.sleep(10.0)
+        late, present = wire.stores[2].peers[1], wire.stores[4].peers[1]
+        assert late.log.applied < present.log.applied
+        wire.deaf = 0
+        await wire.until(lambda: late.log.applied == present.log.applied)
+
+    run(test)
+
+
+def test_stores_without_common_regions_do_not_keep_greeting_each_other() -> None:
+    async def test(wire: Wire) -> None:
+        _, store = await started(wire)
+        peer = store.peers[1]
+        other = await joined(wire, peer, Disk())
+        await done(wire, store, lambda tell: peer.propose_conf_change(REMOVE, tell))
+        await wire.until(lambda: not other.peers)
+        await wire.rt.sleep(15.0)
+        wire.sent.clear()
+        await wire.rt.sleep(2.0)
+        assert not wire.sent
+
+    run(test)
+
+
 def test_a_follower_that_missed_only_the_commit_applies_its_entry() -> None:
     async def test(wire: Wire) -> None:
         _, store = await started(wire)

@@ -57,6 +57,10 @@ class Neighbours:
         """Return whether all of them are alive."""
         return all(self.is_alive(store_id, now) for store_id in self._ids)
 
+    def has(self, store_id: int) -> bool:
+        """Return whether a store was in the last result of `ids`."""
+        return store_id in self._ids
+
     def members_changed(self) -> None:
         """Let the next `ids` look at the regions again."""
         self._met_s = float("-inf")

@@ -79,7 +79,8 @@ class RaftStore:
         """Called with the answers to `read_index`."""
         self.on_failure: Callable[[], object] = lambda: None
         """Called when the disk has failed and the store has stopped."""
-        self._start = int(rt.time() * 1000)
+        self._own = metapb.Peer(id=int(rt.time() * 1000), store_id=store_id)
+        """The sender of this store's heartbeats. Its id differs after each start."""
         self._sync_s = 0.0
         self._stopping = self._is_cleaning = False
         self._done: list[SharedFuture[None]] = []  # shared: a cancelled `stop` must not cancel them
@@ -199,7 +200,7 @@ class RaftStore:
         """Handle a message from another store."""
         self.neighbours.heard(message.from_peer.store_id, self._rt.now())
         if not message.region_id:
-            self.neighbours.greeted(message.from_peer.store_id, message.from_peer.id)
+            self._greeted(message)
         elif message.to_peer.store_id == self.store_id:
             try:
                 self._inbox.receive(message)
@@ -236,9 +237,18 @@ class RaftStore:
     def _greet(self) -> None:
         """Send heartbeats to the stores with replicas of the same regions."""
         regions = (peer.region for peer in self.peers.values())
-        own = metapb.Peer(id=self._start, store_id=self.store_id)
         for store_id in self.neighbours.ids(regions, self._rt.now()):
-            self._sender.send(store_id, raft_serverpb.RaftMessage(from_peer=own))
+            self._sender.send(store_id, raft_serverpb.RaftMessage(from_peer=self._own))
+
+    def _greeted(self, message: raft_serverpb.RaftMessage) -> None:
+        """Record a heartbeat, and answer it if its store gets none from here. Only answers name their receiver.
+
+        A replica that is behind may not know its leader's store, which waits for this store to come back.
+        """
+        sender = message.from_peer
+        self.neighbours.greeted(sender.store_id, sender.id)
+        if not message.HasField("to_peer") and not self.neighbours.has(sender.store_id):
+            self._sender.send(sender.store_id, raft_serverpb.RaftMessage(from_peer=self._own, to_peer=sender))
 
     def _send(self, peer: Peer, messages: Iterable[Message]) -> None:
         for message in messages:
