@@ -31,7 +31,8 @@ async def follow(url: str, leader: Path) -> None:
 
     async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer), contextlib.suppress(OSError, ValueError):
-            answers, requests = await asyncio.open_connection("127.0.0.1", port(leader.read_text()))  # noqa: ASYNC240
+            leader_url = leader.read_text()  # noqa: ASYNC240 - a few bytes, once per connection
+            answers, requests = await asyncio.open_connection("127.0.0.1", port(leader_url))
             await asyncio.gather(copy(reader, requests), copy(answers, writer))
 
     server = await asyncio.start_server(relay, "127.0.0.1", port(url))

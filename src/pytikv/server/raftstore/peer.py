@@ -134,7 +134,7 @@ class Peer:
 
     @property
     def conf_ver(self) -> int:
-        """The latest configuration that this replica knows to be a member of."""
+        """The version of the latest configuration in which this replica knows it is a member."""
         return self.region.region_epoch.conf_ver or self.joined_by
 
     @property

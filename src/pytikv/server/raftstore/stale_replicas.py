@@ -1,4 +1,4 @@
-"""Finds the replicas that their groups have removed without their knowledge, by asking PD.
+"""Deletes replicas that missed their own removal. PD tells which ones these are.
 
 Usually a replica applies its own removal, or a member answers its vote request with the news (`inbox`). Neither happens
 if all members that it knows are gone too, if it is a learner, or if it rests. It would keep its data for ever, and

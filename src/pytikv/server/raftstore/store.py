@@ -241,9 +241,10 @@ class RaftStore:
             self._sender.send(store_id, raft_serverpb.RaftMessage(from_peer=self._own))
 
     def _greeted(self, message: raft_serverpb.RaftMessage) -> None:
-        """Record a heartbeat, and answer it if its store gets none from here. Only answers name their receiver.
+        """Record a heartbeat. Answer it if this store does not send heartbeats to the sender anyway.
 
-        A replica that is behind may not know its leader's store, which waits for this store to come back.
+        A replica that is behind may not know its leader's store, which would take this store for dead. An answer has
+        a `to_peer` and is not answered again.
         """
         sender = message.from_peer
         self.neighbours.greeted(sender.store_id, sender.id)
