@@ -235,6 +235,8 @@ WRITES: dict[str, list[Write]] = {
         Write(lambda kv: kv.compare_and_swap(b"a", b"old", None)),
     ],
     "RawClient.put_if_absent": [Write(lambda kv: kv.put_if_absent(b"b", b"new"))],
+    "RawClient.increment": [Write(lambda kv: kv.increment(b"b"), lambda kv: kv.put(b"b", b"7", ttl=100))],
+    "RawClient.expire": [Write(lambda kv: kv.expire(b"a", 1))],
     "RawClient.batch_put": [Write(lambda kv: kv.batch_put(dict.fromkeys(KEYS, b"new")))],
     "RawClient.batch_delete": [Write(lambda kv: kv.batch_delete(KEYS))],
     "RawClient.batch": [Write(raw_batch), Write(raw_batch, options=ONCE)],

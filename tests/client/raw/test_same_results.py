@@ -193,3 +193,41 @@ def test_atomic_mode(kv) -> None:
     for worker in workers:
         worker.join(60)
     assert kv.get(b"n") == b"%d" % (threads * rounds)
+
+
+def has_ttl(kv) -> bool:
+    try:
+        kv.get_ttl(b"k")
+    except UnsupportedByServer:
+        return False
+    return True
+
+
+def test_increment(kv) -> None:
+    assert [kv.increment(b"n", by) for by in (1, 41, 0, -50)] == [1, 42, 42, -8]
+    assert kv.get(b"n") == b"-8"
+    kv.delete(b"n")
+    assert kv.increment(b"n") == 1
+    if not has_ttl(kv):
+        with pytest.raises(UnsupportedByServer):
+            kv.increment(b"n", ttl=100)
+        assert kv.get(b"n") == b"1"
+        return
+    assert kv.get_ttl(b"n") is None
+    assert [kv.increment(b"n", ttl=ttl) for ttl in (100, None, 5000)] == [2, 3, 4]
+    assert 80 < kv.get_ttl(b"n") <= 102
+
+
+def test_expire(kv) -> None:
+    assert kv.expire(b"k", 100) is False
+    assert kv.get(b"k") is None
+    kv.put(b"k", b"")
+    if has_ttl(kv):
+        assert kv.expire(b"k", 100) is True
+        assert 80 < kv.get_ttl(b"k") <= 100
+        assert kv.expire(b"k", None) is True
+        assert kv.get_ttl(b"k") is None
+    else:
+        with pytest.raises(UnsupportedByServer):
+            kv.expire(b"k", 100)
+    assert kv.get(b"k") == b""

@@ -117,6 +117,27 @@ class RawClient(BlockingBase[AsyncRawClient]):
         """
         return self._rt.run(self._core.put_if_absent(key, value, ttl))
 
+    def increment(self, key: bytes, by: int = 1, *, ttl: int | None = None) -> int:
+        """Add `by` to the integer at `key`, and return the sum. A missing key counts as 0.
+
+        The value is decimal text, such as `b"-12"`, within the signed 64-bit range; otherwise InvalidArgument is
+        raised. The key keeps its expiry, to about a second. If it has none, it expires after `ttl` seconds.
+
+        The call repeats a compare-and-swap until no other client interferes, or raises DeadlineExceeded. Plain writes
+        to the same key need `atomic=True`. After a lost response the outcome is UNDETERMINED: the sum was written once
+        or not at all.
+        """
+        return self._rt.run(self._core.increment(key, by, ttl=ttl))
+
+    def expire(self, key: bytes, ttl: int | None) -> bool:
+        """Let `key` expire after `ttl` seconds (at least 1; None: never). Return whether the key exists.
+
+        The value is read and written again by compare-and-swap, with the retries and outcomes of `increment`. Plain
+        writes to the same key need `atomic=True`. An `increment` that runs at the same time can restore the earlier
+        expiry, so give a counter its expiry with `increment(key, ttl=...)`.
+        """
+        return self._rt.run(self._core.expire(key, ttl))
+
     def batch(
         self, *, max_items: int | None = None, max_bytes: int = MAX_BYTES, concurrency: int | None = None
     ) -> RawBatchWriter:

@@ -8,8 +8,8 @@ Any number of tasks of one event loop may share a client. Besides the errors in 
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable, Mapping
-from typing import TYPE_CHECKING, TypeVar, cast
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Mapping
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from pytikv.calls.outcome import settle
 from pytikv.client.arguments import (
@@ -27,6 +27,7 @@ from pytikv.client.base import AsyncBase
 from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.observed import recorded
 from pytikv.client.pages import Pair, drain, iterate
+from pytikv.client.raw import updates
 from pytikv.client.raw.backend import RawBackend, open_backend
 from pytikv.client.raw.batch_writer import AsyncRawBatchWriter
 from pytikv.client.raw.scan import RawScan
@@ -51,6 +52,7 @@ PairsArgument = (
 )
 """Pairs of a batch_put: a mapping, or an iterable of (key, value) and (key, value, ttl)."""
 
+T = TypeVar("T")
 _Self = TypeVar("_Self", bound="AsyncRawClient")
 
 
@@ -193,6 +195,38 @@ class AsyncRawClient(AsyncBase[RawBackend]):
         check_value(value)
         done = await self._backend.compare_and_swap(key, None, value, check_ttl(ttl))
         return None if done.swapped else done.previous if done.previous is not None else b""
+
+    async def increment(self, key: bytes, by: int = 1, *, ttl: int | None = None) -> int:
+        """Add `by` to the integer at `key`, and return the sum. A missing key counts as 0.
+
+        The value is decimal text, such as `b"-12"`, within the signed 64-bit range; otherwise InvalidArgument is
+        raised. The key keeps its expiry, to about a second. If it has none, it expires after `ttl` seconds.
+
+        The call repeats a compare-and-swap until no other client interferes, or raises DeadlineExceeded. Plain writes
+        to the same key need `atomic=True`. After a lost response the outcome is UNDETERMINED: the sum was written once
+        or not at all.
+        """
+        check_key(key)
+        check_count("by", by, low=updates.MIN_INTEGER, high=updates.MAX_INTEGER)
+        return await self._update("raw_increment", updates.increment, key, by, check_ttl(ttl))
+
+    async def expire(self, key: bytes, ttl: int | None) -> bool:
+        """Let `key` expire after `ttl` seconds (at least 1; None: never). Return whether the key exists.
+
+        The value is read and written again by compare-and-swap, with the retries and outcomes of `increment`. Plain
+        writes to the same key need `atomic=True`. An `increment` that runs at the same time can restore the earlier
+        expiry, so give a counter its expiry with `increment(key, ttl=...)`.
+        """
+        check_key(key)
+        if not (seconds := check_ttl(ttl)) and ttl is not None:
+            raise InvalidArgument("ttl must be at least 1 second: pass None to remove the expiry, or delete the key")
+        return await self._update("raw_expire", updates.expire, key, seconds)
+
+    def _update(self, method: str, update: Callable[..., Coroutine[Any, Any, T]], *args: Any) -> Awaitable[T]:
+        """Run an update, which is recorded as one call however many requests it takes."""
+        telemetry = self._connection.telemetry
+        work = update(self._connection.rt, getattr(self._backend, "inner", self._backend), *args)
+        return work if telemetry is None else telemetry.run(method, work)
 
     def batch(
         self, *, max_items: int | None = None, max_bytes: int = MAX_BYTES, concurrency: int | None = None

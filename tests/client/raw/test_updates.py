@@ -1,0 +1,191 @@
+"""`increment` and `expire` under contention, with lost responses and with bad input."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import json
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import pytikv
+from pytikv import AsyncRawClient, DeadlineExceeded, InvalidArgument, Outcome, TikvError, WrongType
+from pytikv.server.config import ServeConfig
+from pytikv.server.serve import Server
+from pytikv.testing.sim import World
+from pytikv.wire.errors import ConnectionLost
+
+LARGEST = 2**63 - 1
+
+
+@pytest.fixture
+def kv():
+    with pytikv.RawClient.connect("embedded://:memory:") as client:
+        yield client
+
+
+def simulate(scenario, *, clock_skew=0.0):
+    """Run `scenario(rt, connect)` against a server in virtual time."""
+
+    async def main(world):
+        addresses = {"pd_addr": "main:2379", "addr": "main:20160", "status_addr": "main:20180"}
+        server = Server(world.process("main"), ServeConfig(**addresses, api_version="2", insecure=True, sync=False))
+        await server.start()
+        rt = server.rt
+        async with contextlib.AsyncExitStack() as stack:
+            stack.push_async_callback(server.stop)
+
+            async def connect(**options):
+                client = await AsyncRawClient._open(rt, "tikv://main:2379", options)
+                stack.push_async_callback(client.close)
+                if clock_skew:
+                    client._connection.rt = Skewed(rt, clock_skew)
+                    stack.callback(setattr, client._connection, "rt", rt)
+                return client
+
+            await scenario(rt, connect)
+
+    with World(1) as world:
+        world.run(main(world), 1000)
+
+
+class Skewed:
+    """A runtime whose wall clock is ahead of the store's."""
+
+    def __init__(self, rt, skew):
+        self._rt, self._skew = rt, skew
+
+    def time(self):
+        return self._rt.time() + self._skew
+
+    def __getattr__(self, name):
+        return getattr(self._rt, name)
+
+
+@pytest.mark.parametrize("value", [b"", b"x", b"1.0", b" 1", b"1\n", b"+1", b"01", b"-0", b"1_0", b"%d" % 2**63])
+def test_other_values_are_refused_and_kept(kv, value):
+    kv.put(b"n", value)
+    with pytest.raises(InvalidArgument, match="cannot increment b'n': its value is not a 64-bit integer"):
+        kv.increment(b"n", -1)
+    assert kv.get(b"n") == value
+
+
+@pytest.mark.parametrize(("limit", "step"), [(LARGEST, 1), (-LARGEST - 1, -1)])
+def test_an_overflow_is_refused(kv, limit, step):
+    assert kv.increment(b"n", limit) == limit
+    with pytest.raises(InvalidArgument, match="does not fit"):
+        kv.increment(b"n", step)
+    assert kv.increment(b"n", -step) == limit - step
+
+
+def test_bad_arguments(kv):
+    for by in (1.0, True, "1", None):
+        with pytest.raises(WrongType, match="by must be an int"):
+            kv.increment(b"n", by)
+    with pytest.raises(InvalidArgument, match="by must be between"):
+        kv.increment(b"n", LARGEST + 1)
+    for ttl in (0, -1, 1.5):
+        with pytest.raises(InvalidArgument, match="ttl must be"):
+            kv.expire(b"n", ttl)
+    assert kv.get(b"n") is None
+
+
+def test_threads_get_distinct_sums(kv):
+    with ThreadPoolExecutor(4) as pool:
+        assert sorted(pool.map(lambda _: kv.increment(b"n"), range(400))) == list(range(1, 401))
+
+
+def test_tasks_get_distinct_sums():
+    async def scenario(rt, connect):
+        kv = await connect()
+        assert sorted(await rt.gather(*(kv.increment(b"n", ttl=500) for _ in range(40)))) == list(range(1, 41))
+        assert 495 < await kv.get_ttl(b"n") <= 500
+
+    simulate(scenario)
+
+
+def test_a_lost_response_never_counts_twice():
+    async def lose(rpc, proceed):
+        response = await proceed(rpc)
+        if rpc.name == "RawCompareAndSwap":
+            raise ConnectionLost("the response is lost")
+        return response
+
+    async def scenario(rt, connect):
+        kv = await connect(interceptors=(lose,))
+        for call in (kv.increment(b"n"), kv.expire(b"n", 100)):
+            with pytest.raises(TikvError) as caught:
+                await call
+            assert caught.value.outcome is Outcome.UNDETERMINED
+        assert await kv.get(b"n") == b"1"
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("call", [lambda kv: kv.increment(b"n", 10**6), lambda kv: kv.expire(b"n", 100)])
+def test_endless_contention_ends_at_the_deadline_without_a_write(call):
+    async def scenario(rt, connect):
+        rival = await connect()
+
+        async def overtake(rpc, proceed):
+            if rpc.name == "RawCompareAndSwap":
+                await rival.increment(b"n")
+            return await proceed(rpc)
+
+        kv = await connect(interceptors=(overtake,), timeout=0.5)
+        await rival.increment(b"n")
+        began = rt.now()
+        with pytest.raises(DeadlineExceeded, match="other clients changed b'n'") as caught:
+            await call(kv)
+        assert caught.value.outcome is Outcome.NOT_APPLIED
+        assert 0.4 < rt.now() - began <= 0.5
+        assert int(await rival.get(b"n")) < 10**6
+        assert await rival.get_ttl(b"n") is None
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("clock_skew", [0.0, 0.43])
+def test_a_counter_expires_although_it_is_incremented_all_the_time(clock_skew):
+    async def scenario(rt, connect):
+        async def slow(rpc, proceed):
+            await rt.sleep(0.06)
+            response = await proceed(rpc)
+            await rt.sleep(0.06)
+            return response
+
+        kv = await connect(interceptors=(slow,))
+        await kv.increment(b"n", ttl=30)
+        began = rt.now()
+        while await kv.increment(b"n") > 1:
+            pass
+        assert 27 < rt.now() - began < 33
+
+    simulate(scenario, clock_skew=clock_skew)
+
+
+@pytest.mark.parametrize("before", ["RawGetKeyTTL", "RawCompareAndSwap"])
+def test_a_key_that_expires_during_the_call_starts_again(before):
+    async def scenario(rt, connect):
+        async def delay(rpc, proceed):
+            if rpc.name == before:
+                await rt.sleep(2.5)
+            return await proceed(rpc)
+
+        kv = await connect(interceptors=(delay,), rpc_timeout=5)
+        await kv.put(b"n", b"7", ttl=2)
+        assert await kv.increment(b"n", ttl=100) == 1
+        assert await (await connect()).get_ttl(b"n") > 90
+
+    simulate(scenario)
+
+
+def test_an_update_is_recorded_as_one_call():
+    stream = io.StringIO()
+    with pytikv.logging.json(stream, calls="all"), pytikv.RawClient.connect("embedded://:memory:", api_version=1) as kv:
+        kv.increment(b"n")
+        kv.increment(b"n")
+        kv.expire(b"n", None)
+    lines = [json.loads(line)["message"] for line in stream.getvalue().splitlines()]
+    assert lines == ["raw_increment", "raw_increment", "raw_expire"]
