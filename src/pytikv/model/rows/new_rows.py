@@ -1,0 +1,143 @@
+"""Encode the rows that a put or an update will write, with their index entries. No I/O."""
+
+from __future__ import annotations
+
+import dataclasses
+import types
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, TypeVar
+
+from pytikv.client.txn.buffer import MAX_KEY_BYTES
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.catalog.duties import Duty
+from pytikv.model.errors import RowError, shown
+from pytikv.model.rows.changes import NewRow
+from pytikv.model.rows.reads import RowReads
+from pytikv.model.storage.layout import Entry, Layout, given_key
+
+__all__ = ["NewRows"]
+
+R = TypeVar("R")
+
+_MAX_KEY: Final = MAX_KEY_BYTES - 256
+"""Size limit of stored keys. The difference leaves room for the name of a group and the shard."""
+
+
+class NewRows(RowReads[R]):
+    """The part of `Rows` that prepares writes."""
+
+    def new_row(self, record: R) -> NewRow[R]:
+        """Check a record and encode it with the entries of the declared indexes. Raises RowError."""
+        record, value = self.codec.settled(record)
+        layout, schema = self.layout, self.schema
+        key = layout.key_of(record)
+        encoded = layout.encoded_key(key)
+        row_key = layout.row_key(encoded)
+        if schema.groups:
+            puts = {row_key: self.codec.encode(record, schema.main_fields)}
+            for group, fields in schema.groups.items():
+                puts[layout.group_key(encoded, group)] = self.codec.encode(record, fields, is_group=True)
+        else:
+            puts = {row_key: value or self.codec.encode(record)}
+        entries = layout.entries(record, encoded, key) if schema.indexes else []
+        for entry in entries:
+            puts[entry.key] = entry.value
+        if max(map(len, puts)) > _MAX_KEY:
+            self._check_lengths(key, row_key, entries)
+        return NewRow(record, key, encoded, row_key, puts, entries)
+
+    def _for_duty(self, txn: AsyncTransaction, duty: Duty, rows: Sequence[NewRow[R]]) -> Sequence[NewRow[R]]:
+        """Return prepared rows with the entries and notes that a duty asks for."""
+        if duty.layout is not self.layout:
+            rows = self._with_entries(duty.layout, rows)
+        if duty.leaves_notes:
+            note, note_key = txn.start_ts.to_bytes(8), self.layout.note_key
+            rows = [dataclasses.replace(row, puts=row.puts | {note_key(row.row_key): note}) for row in rows]
+        return rows
+
+    def _with_entries(self, layout: Layout, rows: Sequence[NewRow[R]]) -> Sequence[NewRow[R]]:
+        """Return prepared rows with the entries of a layout, instead of the declared ones."""
+        changed = []
+        for row in rows:
+            entries = layout.entries(row.record, row.encoded_key, row.key)
+            self._check_lengths(row.key, row.row_key, entries)
+            puts = {place: row.puts[place] for place in self.stored.places(row.encoded_key)}
+            puts.update((entry.key, entry.value) for entry in entries)
+            changed.append(NewRow(row.record, row.key, row.encoded_key, row.row_key, puts, entries))
+        return changed
+
+    def _check_lengths(self, key: tuple[Any, ...], row_key: bytes, entries: Sequence[Entry]) -> None:
+        """Raise RowError if the key of the row or of an entry is too long."""
+        keys = [(row_key, key, "its key"), *((one.key, one.values, f"index {one.index_name!r}") for one in entries)]
+        for stored, values, what in keys:
+            if len(stored) > _MAX_KEY:
+                raise self.records.error(
+                    f"cannot store {shown(given_key(values))} in {what}: "
+                    f"the stored key would have {len(stored)} bytes, the limit is {_MAX_KEY}"
+                )
+
+    def _mirror(self, row: NewRow[R], seen: Mapping[bytes, bytes], duty: Duty) -> None:
+        """Keep the old names of fields current that only other releases declare as renamed."""
+        for place in row.puts.keys() & seen.keys():
+            row.puts[place] = self.codec.mirrored(seen[place], row.puts[place], duty.renamed)
+
+    def _changed(
+        self,
+        encoded: bytes,
+        places: Sequence[bytes],
+        stored: list[bytes | None],
+        changes: Mapping[str, Any],
+        version: int,
+    ) -> tuple[NewRow[R], R | None]:
+        """Return a row after a change, and its old record if that is the stored one.
+
+        `stored` has the values at the row's `places`, with None for a group that it lacks.
+        """
+        try:
+            old, values = self._readable(stored, changes)
+        except RowError as error:
+            raise self.stored.named(error, places[0]) from error.__cause__
+        row = self.new_row(self.records.replace(old, changes))
+        if row.encoded_key != encoded:
+            raise self.records.error(self._no_key_change(old, row.record), self._changed_key_field(changes))
+        # If this class would have stored the same bytes, the row has nothing else to keep.
+        if len(values) > 1 or values[0] != self.codec.encode(old):
+            row.puts.update(self._merged(places, values, old, row.record, version))
+        return row, old if values is stored else None
+
+    def _merged(
+        self, places: Sequence[bytes], values: list[bytes | None], old: R, new: R, version: int
+    ) -> dict[bytes, bytes]:
+        """Return the values of a changed row by their keys. They keep their version, unless `version` is higher."""
+        parts = [self.schema.main_fields, *self.schema.groups.values(), ()][: len(values)]
+        version = max(version, self.codec.version_of(values[0] or b""))
+        return dict(zip(places, self.codec.updated(values, old, new, parts, version), strict=False))
+
+    def _readable(self, values: list[bytes | None], changes: Mapping[str, Any]) -> tuple[R, list[bytes | None]]:
+        """Return the record of a row that is about to change, and the values that it was decoded from.
+
+        They are upgraded. If the row does not fit its class, the changes are added as a further value, which overrides
+        the others. So an update can correct the field that does not fit.
+        """
+        held: Sequence[bytes] = [value for value in values if value is not None]
+        if self.stored.is_old(held[0]):
+            held = self.stored.upgraded(held)
+            values = [*held, *[None] * len(self.schema.groups)]
+        try:
+            return self.codec.decode(held), values
+        except RowError:
+            if not changes or self.records.kind == "protobuf":
+                raise
+        patch = self.codec.encode(types.SimpleNamespace(**changes), changes, is_group=True)
+        return self.codec.decode([*held, patch]), [*values, patch]
+
+    def _changed_key_field(self, changes: Mapping[str, Any]) -> str:
+        return next((name for name in self.schema.key_fields if name in changes), "")
+
+    def _no_key_change(self, old: R, new: R) -> str:
+        was, wish = (shown(given_key(self.layout.key_of(one))) for one in (old, new))
+        return f"is part of the key, which cannot change from {was} to {wish}: delete the row and insert a new one"
+
+    def encoded_of(self, record: R) -> bytes:
+        """Return the encoded key of a record."""
+        return self.layout.encoded_key(self.layout.key_of(record))

@@ -1,0 +1,245 @@
+"""Read rows by their key or by a unique value, in a transaction or snapshot."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, Generic, TypeVar
+
+from pytikv.client.txn.reads.snapshot import AsyncSnapshot
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import WrongType
+from pytikv.model.catalog.duties import Declaration
+from pytikv.model.catalog.table_catalog import Catalog, reads_newest
+from pytikv.model.errors import RowError, SchemaError, shown
+from pytikv.model.records.classes import Records
+from pytikv.model.records.codecs import RowCodec
+from pytikv.model.rows.other_versions import OtherVersions
+from pytikv.model.storage.layout import Layout
+from pytikv.model.storage.stored_rows import StoredRows
+from pytikv.model.storage.table_schema import IndexSchema, TableSchema
+from pytikv.model.storage.upgrades import Upgrades
+
+__all__ = ["Reader", "RowReads"]
+
+R = TypeVar("R")
+
+Reader = AsyncTransaction | AsyncSnapshot
+"""What rows can be read from."""
+
+
+class RowReads(Generic[R]):
+    """The part of `Rows` that reads."""
+
+    def __init__(
+        self,
+        schema: TableSchema,
+        records: Records[R],
+        codec: RowCodec[R],
+        layout: Layout,
+        upgrades: Upgrades | None = None,
+    ) -> None:
+        self.schema = schema
+        self.records = records
+        self.codec = codec
+        self.layout = layout
+        self.stored = StoredRows(layout, records, codec, upgrades)
+        upgrades_to = upgrades.version if upgrades else 0
+        self.catalog = Catalog(Declaration(layout, records, codec, upgrades_to), self.stored)
+        self.other_versions = OtherVersions(schema.name, codec, upgrades_to)
+        self._head = b"" if schema.is_text else codec._head
+        """How the values of this version begin. With text keys, values have no version."""
+
+    async def get(self, txn: Reader, key: Any) -> R | None:
+        """Return the row, or None."""
+        encoded = self.layout.encoded(key)
+        if self.schema.groups:
+            return (await self.load(txn, [encoded]))[0]
+        row_key = self.layout.row_key(encoded)
+        value = await txn.get(row_key)
+        if value is None:
+            return None
+        if value.startswith(self._head):
+            try:
+                return self.codec.decode_one(value)
+            except RowError:
+                pass  # the call below names the row
+        return self.record(txn, row_key, (value,))
+
+    def record(self, txn: Reader, row_key: bytes, values: Sequence[bytes]) -> R:
+        """Return the record of a row that the program reads, and may put back. Raises RowError."""
+        if not values[0].startswith(self._head):
+            self.other_versions.note(txn, row_key, values[0])
+        return self.stored.record(row_key, values)
+
+    async def get_many(self, txn: Reader, keys: Iterable[Any]) -> list[R | None]:
+        """Return rows in the order of their keys, None if missing."""
+        return await self.load(txn, [self.layout.encoded(key) for key in keys])
+
+    async def load(self, txn: Reader, encoded_keys: Sequence[bytes]) -> list[R | None]:
+        """Return the rows of encoded keys, None if missing."""
+        if not encoded_keys:
+            return []
+        places = [self.stored.places(key) for key in encoded_keys]
+        return self._records_at(txn, places, await txn.batch_get([place for row in places for place in row]))
+
+    def _records_at(
+        self, txn: Reader, places: Sequence[Sequence[bytes]], found: Mapping[bytes, bytes]
+    ) -> list[R | None]:
+        record = self.record
+        return [
+            record(txn, row[0], [found[place] for place in row if place in found]) if row[0] in found else None
+            for row in places
+        ]
+
+    async def _values(self, txn: Reader, encoded_keys: Sequence[bytes]) -> list[Sequence[bytes]]:
+        """Return the values of rows, the main one first. A missing row has none."""
+        if not encoded_keys:
+            return []
+        places = [self.stored.places(key) for key in encoded_keys]
+        found = await txn.batch_get([place for row in places for place in row])
+        return [[found[place] for place in row if place in found] if row[0] in found else [] for row in places]
+
+    async def get_for_update(self, txn: AsyncTransaction, keys: Sequence[Any]) -> list[R | None]:
+        """Return rows that the transaction will change, None if missing.
+
+        A pessimistic transaction locks them and reads their newest version. An optimistic one fails to commit if one of
+        them changes meanwhile.
+        """
+        encoded = [self.layout.encoded(key) for key in keys]
+        if not txn.is_pessimistic:
+            rows = await self.load(txn, encoded)
+            await txn.lock_keys([self.layout.row_key(key) for key in encoded])
+            return rows
+        places = [self.stored.places(key) for key in encoded]
+        found = await txn.batch_get_for_update([place for row in places for place in row])
+        return self._records_at(txn, places, found)
+
+    async def get_fields(self, txn: Reader, keys: Sequence[Any], fields: Sequence[str]) -> list[dict[str, Any] | None]:
+        """Return some fields of rows, and read only the values that contain them."""
+        self.check_fields(fields)
+        return await self.load_fields(txn, [self.layout.encoded(key) for key in keys], fields)
+
+    async def load_fields(
+        self, txn: Reader, encoded: Sequence[bytes], fields: Sequence[str]
+    ) -> list[dict[str, Any] | None]:
+        """Like `get_fields`, by encoded keys."""
+        groups = self.groups_of(fields)
+        places = [self._places_of(key, groups) for key in encoded]
+        found = await txn.batch_get([place for row in places for place in row]) if places else {}
+        values = [[found[place] for place in row if place in found] for row in places]
+        return await self.fields_of(txn, encoded.__getitem__, values, fields, has_main=None in groups)
+
+    async def fields_of(
+        self,
+        txn: Reader,
+        encoded_key: Callable[[int], bytes],
+        values: Sequence[list[bytes]],
+        fields: Sequence[str],
+        *,
+        has_main: bool,
+    ) -> list[dict[str, Any] | None]:
+        """Return some fields of rows from the values that should hold them. None for missing rows.
+
+        All values of a row are read if it needs an upgrade, or if a field is not there: the row may have been stored
+        when the field belonged to another group or to none. `encoded_key` returns the key of the nth row, `has_main`
+        tells whether the main values were read.
+        """
+        read, defaults, stored = self.codec.stored_fields, self.codec.with_defaults, self.stored
+        groups, count = len(self.schema.groups), len(set(fields))
+        rows: list[dict[str, Any] | None] = [None] * len(values)
+        lacking = []
+        at = 0
+        try:
+            for at, held in enumerate(values):
+                if not held:
+                    if groups and not has_main:
+                        lacking.append(at)
+                elif len(held) > groups:
+                    rows[at] = defaults(read(stored.upgraded(held) if stored.upgrades else held, fields), fields)
+                elif not stored.is_old(held[0]) and len(row := read(held, fields)) == count:
+                    rows[at] = row
+                else:
+                    lacking.append(at)
+            for at, whole in zip(lacking, await self._values(txn, list(map(encoded_key, lacking))), strict=True):
+                rows[at] = defaults(read(stored.upgraded(whole), fields), fields) if whole else None
+        except RowError as error:
+            raise stored.named(error, self.layout.row_key(encoded_key(at))) from error.__cause__
+        return rows
+
+    def check_fields(self, fields: Any) -> None:
+        """Raise WrongType or RowError if `fields` does not name fields of the table."""
+        if isinstance(fields, (str, bytes)) or not isinstance(fields, Iterable):
+            raise WrongType(f"fields must be a list of names, not {shown(fields)}")
+        for field in fields:
+            if field not in self.records.fields:
+                raise self.records.error(f"has no field {field!r}; it has {', '.join(self.records.fields)}")
+
+    def groups_of(self, fields: Sequence[str]) -> list[str | None]:
+        """Return the groups that contain some fields. None stands for the main value."""
+        self.check_fields(fields)
+        owner = {field: group for group, listed in self.schema.groups.items() for field in listed}
+        return list(dict.fromkeys(owner.get(field) for field in fields)) or [None]
+
+    def _places_of(self, encoded_key: bytes, groups: Sequence[str | None]) -> list[bytes]:
+        layout = self.layout
+        return [
+            layout.row_key(encoded_key) if group is None else layout.group_key(encoded_key, group) for group in groups
+        ]
+
+    def fields_of_entry(
+        self, index: IndexSchema, key: bytes, value: bytes, covered_too: Sequence[str]
+    ) -> dict[str, Any]:
+        """Return fields from an index entry alone (see `planner.held_by_entries`): those of the index, those of the
+        row's key, and `covered_too`."""
+        parts, named = self.layout.entry_parts(index, key)
+        row_key, covered = self.layout.read_entry(index, key, value, named)
+        held = dict(zip(index.fields, parts, strict=True))
+        held.update(zip(self.schema.key_fields, row_key, strict=True))
+        if covered_too:
+            try:
+                held.update(self.codec.decode_fields(() if covered is None else (covered,), covered_too))
+            except RowError as error:
+                raise self.stored.named(error, self.layout.row_key(self.layout.encoded_key(row_key))) from error
+        return held
+
+    async def exists(self, txn: Reader, key: Any) -> bool:
+        """Tell whether the row exists."""
+        return await txn.get(self.layout.row_key(self.layout.encoded(key))) is not None
+
+    async def _unique_index(self, txn: Reader, fields: Mapping[str, Any]) -> IndexSchema:
+        """Return a unique index with exactly these fields that is built. Raises RowError, SchemaError."""
+        found = [one for one in self.schema.indexes.values() if one.is_unique and set(one.fields) == set(fields)]
+        for index in found[:-1]:
+            with contextlib.suppress(SchemaError):
+                await self.catalog.require(txn, index.name)
+                return index
+        if found:
+            await self.catalog.require(txn, found[-1].name)
+            return found[-1]
+        unique = [" and ".join(one.fields) for one in self.schema.indexes.values() if one.is_unique]
+        known = f"its unique indexes are: {'; '.join(unique)}" if unique else "it has no unique index"
+        raise self.records.error(f"has no unique index over {', '.join(fields) or 'no fields'}; {known}")
+
+    async def by(self, txn: Reader, fields: Mapping[str, Any]) -> R | None:
+        """Return the row with these values in a unique index or in the key."""
+        if fields.keys() == set(self.schema.key_fields):
+            parts = [fields[name] for name in self.schema.key_fields]
+            return await self.get(txn, tuple(parts) if len(parts) > 1 else parts[0])
+        index = await self._unique_index(txn, fields)
+        values = [self.records.asked_part(part.field, fields[part.field]) for part in index.parts]
+        if None in values:
+            raise self.records.error(f"may have several rows with None in index {index.name!r}: use query")
+        entry_key = self.layout.unique_key(index, values)
+        value = await txn.get(entry_key)
+        if reads_newest(txn):
+            await self.catalog.require(txn, index.name)  # the index may have been dropped meanwhile
+        if value is None:
+            return None
+        key, _ = self.layout.read_entry(index, entry_key, value)
+        encoded = self.layout.encoded_key(key)
+        (row,) = await self.load(txn, [encoded])
+        if row is not None and entry_key not in self.layout.entry_keys(index.name, row, encoded, key):
+            await self.catalog.doubt(txn, index.name)
+            return None
+        return row
