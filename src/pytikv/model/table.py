@@ -72,6 +72,8 @@ class Table(TableUpkeep[R]):
         upgrade: Maps a version to a function that converts rows of that version or earlier ones whenever they are read.
             It takes the stored fields as a dict (for protobuf: the message) and returns those of the next version.
             For a large table with indexes, wrap the function in `Upgrade`.
+        expires: A datetime field with the time at which a row expires, or None in it for never. No read returns an
+            expired row, and `sweep` deletes it. The table gets an index over the field.
         compress: Whether values are compressed with zstd.
         prefix: Bytes before all keys of the table, to separate programs that share a key space.
         secret: Signs the cursors of pages. Without it, only accidental changes are detected; see `cursors`.
@@ -96,13 +98,23 @@ class Table(TableUpkeep[R]):
         version: int = 0,
         renamed: Mapping[str, str] | None = None,
         upgrade: Mapping[int, UpgradeFunction] | None = None,
+        expires: str | None = None,
         compress: bool = False,
         prefix: bytes = b"",
         secret: bytes = b"",
     ) -> None:
         records = records_of(cls, name)
         self.schema: TableSchema = table_schema(
-            name, records, key=key, unique=unique, index=index, groups=groups, shards=shards, keys=keys, prefix=prefix
+            name,
+            records,
+            key=key,
+            unique=unique,
+            index=index,
+            groups=groups,
+            shards=shards,
+            keys=keys,
+            prefix=prefix,
+            expires=expires,
         )
         self.cls = cls
         chosen = records.default_codec if codec is None else codec

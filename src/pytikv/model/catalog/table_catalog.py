@@ -29,7 +29,7 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.storage.stored_rows import StoredRows
 from pytikv.types import MAX_TIMESTAMP
 
-__all__ = ["BUILDING", "MISSING", "READY", "Catalog", "CatalogRow", "reads_newest"]
+__all__ = ["BUILDING", "MISSING", "READY", "Catalog", "CatalogRow", "read_ts", "reads_newest"]
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -134,7 +134,7 @@ class Catalog:
 
     async def require(self, txn: Any, index: str, *, asks_again: bool = True) -> None:
         """Raise SchemaError unless a reader may use an index. `asks_again`: read the catalog before raising."""
-        backend, moment = txn._backend, await _moment(txn)
+        backend, moment = txn._backend, await read_ts(txn)
         view = await self._view(backend, moment)
         error = await self._refusal(backend, view, index, moment)
         if error is not None and asks_again:
@@ -144,7 +144,7 @@ class Catalog:
 
     async def require_table(self, txn: Any) -> None:
         """Raise SchemaError if the rows were stored with another key or other shards."""
-        await self._view(txn._backend, await _moment(txn))
+        await self._view(txn._backend, await read_ts(txn))
 
     async def _refusal(self, backend: TxnBackend, view: View, index: str, moment: int) -> SchemaError | None:
         since = self._duty_of(view).usable.get(index)
@@ -172,7 +172,7 @@ class Catalog:
         """Report an entry that does not match its row. Raises SchemaError if an upgrade may be the reason."""
         if reads_newest(txn) or (isinstance(txn, AsyncTransaction) and len(txn._buffer)):
             return  # the row may have changed since the entry was read
-        backend, moment = txn._backend, await _moment(txn)
+        backend, moment = txn._backend, await read_ts(txn)
         row = (await self._view(backend, moment)).row
         if self._proofs.is_open(row, index, moment):
             self._proofs.note_change(backend, index)
@@ -280,7 +280,7 @@ def reads_newest(txn: Any) -> bool:
     return txn._options.isolation == "RC" if isinstance(txn, AsyncTransaction) else txn._ts == MAX_TIMESTAMP
 
 
-async def _moment(txn: Any) -> int:
+async def read_ts(txn: Any) -> int:
     """Return the timestamp at which a transaction or snapshot reads."""
     if reads_newest(txn):
         return await now_ts(txn._backend)

@@ -122,6 +122,10 @@ class TableSchema:
     shards: int
     is_text: bool
     prefix: bytes
+    expires: str | None = None
+    """The field with the time at which a row expires (`rows.expiry`). It is in the main value."""
+    expiry_index: str | None = None
+    """The name of the index over that field."""
 
     @property
     def key_fields(self) -> tuple[str, ...]:
@@ -152,6 +156,7 @@ def table_schema(
     shards: int = 0,
     keys: str = "tuple",
     prefix: bytes = b"",
+    expires: str | None = None,
 ) -> TableSchema:
     """Check a declaration. Raises SchemaError."""
     if not isinstance(name, str) or not _NAME.fullmatch(name):
@@ -165,10 +170,11 @@ def table_schema(
         raise SchemaError(f"table {name!r}: prefix must be bytes, not {type(prefix).__name__}")
     key_parts = checker.parts(key, "the key", is_key=True)
     indexes = checker.indexes([(one, True) for one in _listed(unique)] + [(one, False) for one in _listed(index)])
+    by_time = None if expires is None else checker.expiry_index(expires, indexes, is_text=keys == "text")
     kept = checker.groups(groups or {}, key_parts, indexes)
     grouped = {field for fields in kept.values() for field in fields}
     main = tuple(field for field in records.fields if field not in grouped)
-    return TableSchema(name, key_parts, indexes, kept, main, shards, keys == "text", prefix)
+    return TableSchema(name, key_parts, indexes, kept, main, shards, keys == "text", prefix, expires, by_time)
 
 
 def _listed(specs: Iterable[Any]) -> list[Any]:
@@ -236,6 +242,26 @@ class _Checker:
         for covered in spec.covering:
             self.field(covered, what)
         return IndexSchema(name, parts, spec.unique or is_unique, spec.covering, spec.where, spec.each)
+
+    def expiry_index(self, field: str, indexes: dict[str, IndexSchema], *, is_text: bool) -> str:
+        """Return the name of the index that has all rows in the order of their times. Add it if none is declared."""
+        if not isinstance(field, str):
+            raise self.error(f"expires must be the name of a datetime field, not {field!r}")
+        self.field(field, "expires")
+        if set(self._records.classes_of(field) or ()) - {type(None)} != {datetime.datetime}:
+            raise self.error(f"expires={field!r} needs a field of the type datetime or datetime | None")
+        for one in indexes.values():
+            if one.parts == (Part(field),) and not one.is_unique and one.where is None:
+                return one.name
+        # The text keys of an index do not name its table.
+        name = f"{self._table}-{field}" if is_text else field
+        if name in indexes:
+            raise self.error(
+                f"expires={field!r} needs a plain index over this field, and another index has its name: declare "
+                f"index=[Index({field!r}, name='expiry')]"
+            )
+        indexes[name] = self._index(Index(field, name=name), False)
+        return name
 
     def groups(
         self, groups: Mapping[str, Sequence[str]], key: tuple[Part, ...], indexes: Mapping[str, IndexSchema]
