@@ -8,6 +8,9 @@ the handler is added to the root logger and handles all records of the program.
 `suppressed` counts the others. ``calls="all"`` logs every call (INFO if it succeeds), without a limit. For slow calls
 and their phases, see `observe.slow_log`.
 
+A conflict within `run` or `attempts` is no failure, because the transaction is repeated. Only the conflict at which
+they give up is a warning.
+
 Each line has the trace id and the tenant of its call, or of the surrounding `pytikv.context` or OpenTelemetry span.
 """
 
@@ -15,14 +18,16 @@ from __future__ import annotations
 
 import logging
 import sys
+from collections.abc import Callable
 from typing import Any, Final, Literal, TextIO
 
 from pytikv.calls.current import current_context
-from pytikv.errors import ConfigError, WrongType
+from pytikv.errors import ConfigError, TransactionError, WrongType
 from pytikv.observe import telemetry
-from pytikv.observe.log_lines import FACTS, call_facts, error_text, line
+from pytikv.observe.log_lines import FACTS, call_facts, error_facts, error_text, line
 from pytikv.observe.rate_limit import RateLimit
 from pytikv.observe.telemetry import CallRecord, Sink, current_record, span_id_of, trace_id_of
+from pytikv.rt.clock import ambient_clock
 
 MAX_ERRORS_PER_SECOND: Final = 10
 Calls = Literal["none", "errors", "all"]
@@ -66,17 +71,27 @@ class CallLog(Sink):
 
     def on_end(self, record: CallRecord) -> None:
         """Log a call."""
-        if record.error is None:
-            if self._every and logger.isEnabledFor(logging.INFO):
-                logger.info("%s", record.method, extra={FACTS: call_facts(record)})
-            return
-        suppressed = 0 if self._every else self._limit.take(record.ended or record.began)
-        if suppressed is None or not logger.isEnabledFor(logging.WARNING):
-            return
-        extra: dict[str, Any] = {FACTS: call_facts(record)}
-        if suppressed:
-            extra["suppressed"] = suppressed
-        logger.warning("%s failed: %s", record.method, error_text(record.error), extra=extra)
+        error = record.error
+        if error is not None and not (_is_conflict(error) and "retries_conflicts" in (record.attributes or ())):
+            self._warn(record.method, error, lambda: call_facts(record), record.ended or record.began)
+        elif self._every and logger.isEnabledFor(logging.INFO):
+            text = record.method if error is None else f"{record.method} met a conflict: {error_text(error)}"
+            logger.info("%s", text, extra={FACTS: call_facts(record)})
+
+    def on_give_up(self, error: BaseException) -> None:
+        """Log the conflict that ends a transaction. Other errors were logged with their calls."""
+        if _is_conflict(error):
+            self._warn("transaction", error, lambda: error_facts(error), ambient_clock.get()())
+
+    def _warn(self, what: str, error: BaseException, facts: Callable[[], dict[str, Any]], now: float) -> None:
+        suppressed = 0 if self._every else self._limit.take(now)
+        if suppressed is not None:
+            extra = {FACTS: facts(), "suppressed": suppressed} if suppressed else {FACTS: facts()}
+            logger.warning("%s failed: %s", what, error_text(error), extra=extra)
+
+
+def _is_conflict(error: BaseException) -> bool:
+    return isinstance(error, TransactionError) and error.retryable
 
 
 class JsonLogging:

@@ -83,6 +83,9 @@ class Sink:
     def on_end(self, record: CallRecord) -> None:
         """The call has ended. `status`, `error`, `ended` and the steps are set."""
 
+    def on_give_up(self, error: BaseException) -> None:
+        """`run` or `attempts` raises an error that it would have retried if it could."""
+
     def on_frame(self, size: int) -> None:
         """A message with `size` commands, perhaps of several calls, is sent to a store."""
 
@@ -343,6 +346,15 @@ def frame(size: int) -> None:
             on_frame(size)
         except Exception as error:
             _on_fault(on_frame, error)
+
+
+def gave_up(error: BaseException) -> None:
+    """Tell the sinks that a transaction is not retried again."""
+    for sink in _sinks:
+        try:
+            sink.on_give_up(error)
+        except Exception as fault:
+            _on_fault(sink.on_give_up, fault)
 
 
 def forget_record() -> None:

@@ -24,6 +24,7 @@ from typing import Final
 from pytikv.calls.current import Timed, current_deadline, end_of_call
 from pytikv.client.arguments import check_count
 from pytikv.errors import InvalidArgument, Outcome, TikvError, WriteConflict
+from pytikv.observe.telemetry import gave_up
 from pytikv.rt.interface import Runtime
 
 BASE_S: Final = 0.004
@@ -93,6 +94,7 @@ class Attempts:
         left_s = CAP_S * 2 if until is None else until - now
         if self._made == self._limit or left_s < BASE_S:
             self._explain(error, now)
+            gave_up(error)
             return False
         longest = min(CAP_S, BASE_S * (1 << min(self._made - 1, 20)))
         self.wait_s = min(self._rt.rng.uniform(0, longest), left_s / 2)
@@ -114,6 +116,7 @@ class Attempts:
             return True
         self._wants_more = False
         error.add_note(_LEFT)
+        gave_up(error)
         return False
 
 

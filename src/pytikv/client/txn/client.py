@@ -132,7 +132,7 @@ class AsyncTransactionClient(AsyncAdministration):
         backend = self._backend
         while True:
             tries.begin()
-            txn = self._factories.transaction(backend, options())
+            txn = self._factories.retried(backend, options())
             try:
                 async with txn:
                     result = fn(txn, *args)

@@ -46,6 +46,8 @@ class Factories(NamedTuple):
     transaction: type[AsyncTransaction]
     attempt: type[AsyncAttempt]
     snapshot: type[AsyncSnapshot]
+    retried: type[AsyncTransaction]
+    """The transactions of `run` and of a blocking loop."""
 
 
-PLAIN: Final = Factories(AsyncTransaction, AsyncAttempt, AsyncSnapshot)
+PLAIN: Final = Factories(AsyncTransaction, AsyncAttempt, AsyncSnapshot, AsyncTransaction)

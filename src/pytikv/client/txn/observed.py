@@ -6,7 +6,7 @@ a lock), `txn_flush` (pipelined, before the commit), `txn_commit`, `txn_rollback
 
 Every record has `start_ts`. Those of transactions have `mode` (optimistic, pessimistic, pipelined), and calls on
 several keys `keys`, their number. A commit has `outcome` (not_applied, applied, undetermined), also after a
-cancellation, and `commit_ts`.
+cancellation, and `commit_ts`. The calls within `run` and `attempts` have `retries_conflicts`.
 """
 
 # ruff: noqa: D102 (see the base classes)
@@ -94,7 +94,16 @@ class ObservedTransaction(AsyncTransaction):
         return self._record("txn_rollback", partial(super()._abandon, waits=waits))
 
 
-class ObservedAttempt(ObservedTransaction, AsyncAttempt):
+class ObservedRetried(ObservedTransaction):
+    """A transaction that records its calls, and that its caller repeats after a conflict."""
+
+    __slots__ = ()
+
+    def _facts(self) -> dict[str, Any]:
+        return super()._facts() | {"retries_conflicts": True}
+
+
+class ObservedAttempt(ObservedRetried, AsyncAttempt):
     """A transaction of `attempts` that records its calls."""
 
     __slots__ = ()
@@ -138,4 +147,4 @@ class ObservedSnapshot(AsyncSnapshot):
         )
 
 
-OBSERVED: Final = Factories(ObservedTransaction, ObservedAttempt, ObservedSnapshot)
+OBSERVED: Final = Factories(ObservedTransaction, ObservedAttempt, ObservedSnapshot, ObservedRetried)
