@@ -39,7 +39,8 @@ class Contender:
     def start(self, url: str, arrangement: str) -> Worker:
         """Start the worker for a server. Raises Unavailable."""
         python = harness.peers_python() if self.of_peers else sys.executable
-        target = url.removeprefix("tikv://") if self.of_peers or self.script == "floor.py" else url
+        wants_address = self.of_peers or self.script in ("floor.py", "client_go.go")
+        target = url.removeprefix("tikv://") if wants_address else url
         return Worker(self.name, self.script, target, *self.arguments, python=python, arrangement=arrangement)
 
 

@@ -41,19 +41,18 @@ class Unavailable(Exception):
     """A contender cannot run on this machine. The message says why."""
 
 
-def goserver_binary() -> Path:
-    """Build the neutral server. Raises Unavailable if Go is not installed."""
-    binary = BENCHMARKS / "bin" / "goserver"
+def go_binary(name: str, module: Path, source: Path) -> Path:
+    """Build a Go package or file with the dependencies of `module`. Raises Unavailable if Go is not installed."""
+    binary = BENCHMARKS / "bin" / name
     go = shutil.which("go")
     if go is None:
         if binary.exists():
             return binary
-        raise Unavailable("no Go toolchain to build the neutral server with")
-    built = subprocess.run(
-        [go, "build", "-o", str(binary), "."], cwd=BENCHMARKS / "goserver", capture_output=True, text=True, check=False
-    )
+        raise Unavailable(f"no Go toolchain to build {name} with")
+    command = [go, "build", "-o", str(binary), str(source)]
+    built = subprocess.run(command, cwd=module, capture_output=True, text=True, check=False)
     if built.returncode:
-        raise Unavailable(f"the neutral server does not build: {built.stderr.strip()[-500:]}")
+        raise Unavailable(f"{name} does not build: {built.stderr.strip()[-500:]}")
     return binary
 
 
@@ -114,7 +113,8 @@ def neutral_server(
     arrangement: str = ALL_CORES, *, regions: int = 1, txn: bool = False, delay_ms: int = 0
 ) -> contextlib.AbstractContextManager[Server]:
     """Run the neutral server. `txn` splits its regions for transactional keys, `delay_ms` delays all answers."""
-    command = [str(goserver_binary()), "-regions", str(regions), f"-txn={txn}", f"-delay={delay_ms}ms", "-until-eof"]
+    binary = go_binary("goserver", BENCHMARKS / "goserver", BENCHMARKS / "goserver")
+    command = [str(binary), "-regions", str(regions), f"-txn={txn}", f"-delay={delay_ms}ms", "-until-eof"]
     return server(command, arrangement)
 
 
@@ -160,7 +160,7 @@ def _line(process: subprocess.Popen[str], timeout: float) -> str:
 
 
 class Worker:
-    """A contender in a child process. workers/loop.py describes the protocol."""
+    """A contender in a child process. workers/loop.py describes the protocol. `script` is Python or Go."""
 
     def __init__(
         self, name: str, script: str, *arguments: str, python: str = sys.executable, arrangement: str = ALL_CORES
@@ -168,9 +168,12 @@ class Worker:
         self.name = name
         self.errors = (ROOT / ".cache" / "bench-errors").with_suffix(f".{name.replace(' ', '_')}")
         self.errors.parent.mkdir(exist_ok=True)
+        source = WORKERS / script
+        is_go = source.suffix == ".go"
+        program = [str(go_binary(source.stem, ROOT / "interop" / "go", source))] if is_go else [python, str(source)]
         with self.errors.open("wb") as errors:
             self._process = subprocess.Popen(
-                placed([python, str(WORKERS / script), *arguments], arrangement),
+                placed([*program, *arguments], arrangement),
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=errors,

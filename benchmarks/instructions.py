@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import contextlib
 import io
+import json
 import os
 import re
 import shutil
@@ -18,9 +19,9 @@ import subprocess
 import sys
 import tarfile
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import harness
 import report
@@ -35,8 +36,6 @@ _CASES: Final = (("raw get, embedded", "raw", False), ("raw get", "raw", True), 
 
 def measure() -> list[Line]:
     """Return one line for each kind of get: additional instructions in percent."""
-    if shutil.which("valgrind") is None:
-        return [Line("everything off: instructions of a get", skipped="valgrind is not installed")]
     try:
         with source_at(BEFORE) as before:
             return [_case(*case, before) for case in _CASES]
@@ -65,16 +64,41 @@ def of_a_call(source: Path, kind: str, url: str) -> float:
     return (many - few) / (_MANY - _FEW)
 
 
+class Cost(NamedTuple):
+    """The cost of one operation: machine instructions, and calls of Python and C functions."""
+
+    instructions: float
+    calls: float
+
+
+def of_cases(source: Path, worker: str, url: str, sizes: Mapping[str, int]) -> dict[str, Cost]:
+    """Return the cost of an operation in each of a worker's cases. `sizes` says how many operations are counted."""
+    wanted = (f"{case}={size}" for case, size in sizes.items())
+    marks, output = _counted(source, "counted.py", Path(worker).stem, url, *wanted)
+    calls = {line["case"]: line["calls"] for line in map(json.loads, output.splitlines())}
+    return {
+        case: Cost((marks[2 * i + 1] - marks[2 * i]) / size, calls[case] / size)
+        for i, (case, size) in enumerate(sizes.items())
+    }
+
+
 def count(source: Path, worker: str, *arguments: str) -> int:
     """Count the user-space instructions of a worker that uses the package at `source`."""
+    return _counted(source, worker, *arguments)[0][-1]
+
+
+def _counted(source: Path, worker: str, *arguments: str) -> tuple[list[int], str]:
+    """Run a worker. Return the instructions of each of its processes in the order of their ends, and its output."""
+    if shutil.which("valgrind") is None:
+        raise harness.Unavailable("valgrind is not installed")
     command = ["valgrind", "--tool=cachegrind", "--cache-sim=no", "--cachegrind-out-file=/dev/null"]
     command += [sys.executable, str(harness.WORKERS / worker), *arguments]
     environment = {**os.environ, "PYTHONPATH": str(source), "PYTHONHASHSEED": "0", "PYTHONDONTWRITEBYTECODE": "1"}
     done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=600, check=False)
-    found = re.search(r"I\s+refs:\s+([\d,]+)", done.stderr)
-    if done.returncode or found is None:
+    found = re.findall(r"I\s+refs:\s+([\d,]+)", done.stderr)
+    if done.returncode or not found:
         raise harness.Unavailable(f"the counted run failed: {done.stderr[-300:]}")
-    return int(found[1].replace(",", ""))
+    return [int(number.replace(",", "")) for number in found], done.stdout
 
 
 @contextlib.contextmanager

@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable
 
 import backup_measures
+import client_go_measures
 import cluster_measures
 import contest
 import guard_measures
@@ -38,17 +39,25 @@ def main() -> int:
     if arguments.huge:
         effort = dataclasses.replace(effort, largest_store=10**7)
     versions: dict[str, str] = {}
+
+    def is_chosen(title: str) -> bool:
+        return not arguments.only or any(word in title for word in arguments.only)
+
     plan = _plan(effort, versions)
-    chosen = [title for title in plan if not arguments.only or any(word in title for word in arguments.only)]
+    chosen = {title: run for title, run in plan.items() if is_chosen(title)}
+    # The rows of this comparison are chosen one by one, and share their server and workers.
+    if rows := [row for row in client_go_measures.ROWS if is_chosen(row.name)]:
+        chosen["client-go"] = lambda: client_go_measures.measure(effort, rows, versions)
     if not chosen:
-        print(f"no measure has {' or '.join(arguments.only)} in its title; there are: {'; '.join(plan)}")
+        titles = [*plan, *(row.name for row in client_go_measures.ROWS)]
+        print(f"no measure has {' or '.join(arguments.only)} in its title; there are: {'; '.join(titles)}")
         return 2
     harness.wait_for_quiet(arguments.quiet_load, arguments.quiet_wait)
     started, load_before, commit = time.monotonic(), harness.load(), harness.commit()
     lines: list[Line] = []
-    for title in chosen:
+    for title, run in chosen.items():
         print(f"{title} ...", flush=True)
-        lines += plan[title]()
+        lines += run()
     report.show(lines)
     about = {
         "commit": commit,

@@ -1,0 +1,98 @@
+"""Compares pytikv with client-go. Both do the same work on the neutral server with two regions, and check the results.
+
+Each row gives the time as a multiple of client-go's, and the CPU time of both clients. With `valgrind` it also gives
+pytikv's calls and instructions, which do not depend on the load of the machine.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import statistics
+from collections.abc import Iterator, Sequence
+
+import harness
+import instructions
+from contest import Contender, Effort, Network
+from harness import Unavailable
+from report import Line
+
+
+@dataclasses.dataclass(frozen=True)
+class Row:
+    """A case of both workers. `sample` operations are enough to estimate its time and to count its cost."""
+
+    title: str
+    case: str
+    sample: int
+    goal: float | None = None
+
+    @property
+    def name(self) -> str:
+        """The text that `run.py --only` searches."""
+        return f"client-go: {self.title}"
+
+
+ROWS = (
+    Row("raw get", "raw_get", 300),
+    Row("raw put", "raw_put", 300),
+    Row("1PC", "1pc", 100),
+    Row("2PC over two regions", "2pc", 50),
+    Row("1,000 keys in a transaction", "large", 3),
+    Row("64 raw gets in flight", "raw_in_flight", 1280),
+    Row("64 transactions in flight", "txns_in_flight", 320, goal=1.0),
+    Row("raw batch_get of 100 keys", "raw_batch_get", 100, goal=1.0),
+    Row("snapshot batch_get of 100 keys", "batch_get", 100),
+    Row("raw scan of 100,000 pairs", "raw_scan", 1, goal=0.9),
+    Row("snapshot scan of 100,000 pairs", "scan", 1, goal=0.9),
+)
+_OURS = Contender("ours", "ours_like_go.py")
+_THEIRS = Contender("client-go", "client_go.go")
+
+
+@contextlib.contextmanager
+def network(effort: Effort, arrangement: str) -> Iterator[Network]:
+    """Run the server and both workers, with the keys written. Raises Unavailable."""
+    with (
+        harness.neutral_server(arrangement, regions=2, txn=True) as server,
+        contextlib.closing(Network(server, [_OURS, _THEIRS], effort, arrangement)) as net,
+    ):
+        if net.missing:
+            raise Unavailable("; ".join(net.missing.values()))
+        net.workers[_OURS.name].run("load", 1)
+        yield net
+
+
+def measure(effort: Effort, rows: Sequence[Row], versions: dict[str, str]) -> list[Line]:
+    """Return the lines of each row: its time on all cores and on one core, and its instructions."""
+    try:
+        with network(effort, harness.ONE_CORE) as net:
+            versions[_THEIRS.name] = net.workers[_THEIRS.name].about["version"]
+            on_one_core = [_time(net, row) for row in rows]
+        with network(effort, harness.ALL_CORES) as net:
+            return [*(_time(net, row) for row in rows), *on_one_core, *_costs(net.server.url, rows)]
+    except Unavailable as error:
+        return [Line("client-go", skipped=str(error))]
+
+
+def _time(net: Network, row: Row) -> Line:
+    entries = net.compare((_OURS.name, row.case), (_THEIRS.name, row.case), probe=row.sample)
+    keys = f"{_OURS.name}/{row.case}", f"{_THEIRS.name}/{row.case}"
+    line = net.against(entries, f"{row.title}, times client-go's time", *keys, goal=row.goal, lower=True)
+    if not line.skipped:
+        line.detail = ", ".join(
+            f"{entry.worker.name} {entry.median_us:,.1f} us (CPU {statistics.median(entry.cpu_seconds) * 1e6:,.1f})"
+            for entry in entries.values()
+        )
+    return line
+
+
+def _costs(url: str, rows: Sequence[Row]) -> list[Line]:
+    try:
+        costs = instructions.of_cases(harness.ROOT / "src", _OURS.script, url, {row.case: row.sample for row in rows})
+    except Unavailable as error:
+        return [Line("client-go: pytikv's instructions", skipped=str(error))]
+    return [
+        Line(f"{row.title}, instructions", value=cost.instructions, detail=f"{cost.calls:,.0f} calls")
+        for row, cost in zip(rows, costs.values(), strict=True)
+    ]

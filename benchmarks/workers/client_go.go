@@ -1,0 +1,252 @@
+// Worker for client-go. The argument is PD's address. It has the cases of `ours_like_go.py`, which writes the keys, and
+// follows the protocol of `loop.py`. It is built in the module interop/go, which pins the version of client-go.
+package main
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"runtime"
+	"runtime/debug"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/pingcap/log"
+	"github.com/tikv/client-go/v2/rawkv"
+	"github.com/tikv/client-go/v2/txnkv"
+	"github.com/tikv/client-go/v2/util"
+)
+
+const (
+	keyCount  = 10_000
+	scanPairs = 100_000
+	scanPage  = 10_000
+	batchKeys = 100
+	txnKeys   = 1_000
+	inFlight  = 64
+)
+
+var (
+	value     = bytes.Repeat([]byte("v"), 100)
+	keys      = makeKeys("point_")
+	otherKeys = makeKeys("apart_") // in another region than keys
+	scanStart = []byte("scan_")
+	scanEnd   = []byte("scan`")
+
+	// client-go uses async commit and 1PC only with a session id.
+	ctx = util.SetSessionID(context.Background(), 1)
+
+	errWrongResult = errors.New("wrong result")
+)
+
+// makeKeys returns keys in a scattered order.
+func makeKeys(prefix string) [][]byte {
+	made := make([][]byte, keyCount)
+	for i := range made {
+		made[i] = fmt.Appendf(nil, "%s%08d", prefix, i*7919%keyCount)
+	}
+	return made
+}
+
+// An operation gets its number within the round.
+type operation func(i int) error
+
+type clients struct {
+	raw *rawkv.Client
+	db  *txnkv.Client
+}
+
+func (c clients) rawGet(i int) error {
+	found, err := c.raw.Get(ctx, keys[i%keyCount])
+	return checked(err, bytes.Equal(found, value))
+}
+
+func (c clients) rawPut(i int) error {
+	return c.raw.Put(ctx, keys[i%keyCount], value)
+}
+
+func (c clients) rawBatchGet(i int) error {
+	found, err := c.raw.BatchGet(ctx, part(i, batchKeys))
+	return checked(err, len(found) == batchKeys && bytes.Equal(found[batchKeys-1], value))
+}
+
+func (c clients) batchGet(i int) error {
+	txn, err := c.db.Begin()
+	if err != nil {
+		return err
+	}
+	wanted := part(i, batchKeys)
+	found, err := txn.GetSnapshot().BatchGet(ctx, wanted)
+	return checked(err, len(found) == batchKeys && bytes.Equal(found[string(wanted[batchKeys-1])], value))
+}
+
+func (c clients) rawScan(int) error {
+	size := 0
+	for start := scanStart; ; {
+		found, values, err := c.raw.Scan(ctx, start, scanEnd, scanPage)
+		for _, each := range values {
+			size += len(each)
+		}
+		if err != nil || len(found) < scanPage {
+			return checked(err, size == scanPairs*len(value))
+		}
+		start = append(found[scanPage-1], 0)
+	}
+}
+
+func (c clients) scan(int) error {
+	txn, err := c.db.Begin()
+	if err != nil {
+		return err
+	}
+	snapshot := txn.GetSnapshot()
+	snapshot.SetScanBatchSize(scanPage)
+	size := 0
+	pairs, err := snapshot.Iter(scanStart, scanEnd)
+	for ; err == nil && pairs.Valid(); err = pairs.Next() {
+		size += len(pairs.Value())
+	}
+	return checked(err, size == scanPairs*len(value))
+}
+
+func (c clients) onePhase(i int) error { return c.write(true, keys[i%keyCount]) }
+
+func (c clients) twoPhases(i int) error {
+	return c.write(false, keys[i%keyCount], otherKeys[i%keyCount])
+}
+
+func (c clients) large(i int) error { return c.write(true, part(i, txnKeys)...) }
+
+// write commits keys in one transaction. With fast, it may use 1PC and async commit, as pytikv does by default.
+func (c clients) write(fast bool, written ...[]byte) error {
+	txn, err := c.db.Begin()
+	if err != nil {
+		return err
+	}
+	txn.SetEnable1PC(fast)
+	txn.SetEnableAsyncCommit(fast)
+	for _, key := range written {
+		if err = txn.Set(key, value); err != nil {
+			return err
+		}
+	}
+	return txn.Commit(ctx)
+}
+
+// part returns the i-th slice of size keys.
+func part(i, size int) [][]byte {
+	start := i * size % keyCount
+	return keys[start : start+size]
+}
+
+func checked(err error, right bool) error {
+	if err == nil && !right {
+		return errWrongResult
+	}
+	return err
+}
+
+func oneByOne(run operation) func(n int) error {
+	return func(n int) error {
+		for i := 0; i < n; i++ {
+			if err := run(i); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+}
+
+func manyInFlight(run operation) func(n int) error {
+	return func(n int) error {
+		var taken atomic.Int64
+		var running sync.WaitGroup
+		failures := make([]error, inFlight)
+		for slot := range failures {
+			running.Add(1)
+			go func(failure *error) {
+				defer running.Done()
+				for i := int(taken.Add(1)); i <= n && *failure == nil; i = int(taken.Add(1)) {
+					*failure = run(i - 1)
+				}
+			}(&failures[slot])
+		}
+		running.Wait()
+		return errors.Join(failures...)
+	}
+}
+
+func main() {
+	quiet, properties, err := log.InitLogger(&log.Config{Level: "fatal"})
+	must(err)
+	log.ReplaceGlobals(quiet, properties)
+	var c clients
+	c.raw, err = rawkv.NewClientWithOpts(ctx, []string{os.Args[1]})
+	must(err)
+	c.db, err = txnkv.NewClient([]string{os.Args[1]})
+	must(err)
+	serve(map[string]func(int) error{
+		"raw_get":        oneByOne(c.rawGet),
+		"raw_put":        oneByOne(c.rawPut),
+		"raw_batch_get":  oneByOne(c.rawBatchGet),
+		"raw_scan":       oneByOne(c.rawScan),
+		"raw_in_flight":  manyInFlight(c.rawGet),
+		"1pc":            oneByOne(c.onePhase),
+		"2pc":            oneByOne(c.twoPhases),
+		"large":          oneByOne(c.large),
+		"batch_get":      oneByOne(c.batchGet),
+		"scan":           oneByOne(c.scan),
+		"txns_in_flight": manyInFlight(c.onePhase),
+	})
+}
+
+// serve runs rounds until standard input ends.
+func serve(cases map[string]func(int) error) {
+	output := json.NewEncoder(os.Stdout)
+	must(output.Encode(map[string]any{"ready": true, "version": version()}))
+	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
+		var request struct {
+			Case string
+			N    int
+		}
+		must(json.Unmarshal(lines.Bytes(), &request))
+		runtime.GC()
+		cpu, started := cpuSeconds(), time.Now()
+		err := cases[request.Case](request.N)
+		response := map[string]any{"n": request.N, "seconds": time.Since(started).Seconds(), "cpu_seconds": cpuSeconds() - cpu}
+		if err != nil {
+			response = map[string]any{"error": err.Error()}
+		}
+		must(output.Encode(response))
+	}
+}
+
+func cpuSeconds() float64 {
+	var usage syscall.Rusage
+	must(syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano()).Seconds()
+}
+
+func version() string {
+	if info, ok := debug.ReadBuildInfo(); ok {
+		for _, module := range info.Deps {
+			if module.Path == "github.com/tikv/client-go/v2" {
+				return module.Version
+			}
+		}
+	}
+	return "unknown"
+}
+
+func must(err error) {
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+}

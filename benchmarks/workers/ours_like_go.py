@@ -1,0 +1,114 @@
+"""Worker for pytikv with the cases of `client_go.go`: the same keys, calls and checks. The argument is the URL.
+
+Calls that run one after the other use the blocking clients, and calls in flight use asyncio. All options are defaults,
+except in 2PC.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import Awaitable, Callable, Iterable
+from typing import Any
+
+import loop
+
+import pytikv
+
+SCAN_PAIRS = 100_000
+VALUE = b"v" * 100
+KEYS, OTHER_KEYS = (
+    [b"%s%08d" % (prefix, i * 7919 % loop.KEY_COUNT) for i in range(loop.KEY_COUNT)]
+    for prefix in (b"point_", b"apart_")
+)
+"""Keys in a scattered order. The two lists are in different regions."""
+
+
+def cases(url: str) -> dict[str, loop.Case]:
+    """Connect, and return the cases. `load` writes the keys that both workers read."""
+    raw, db = pytikv.RawClient.connect(url), pytikv.TransactionClient.connect(url)
+
+    def load(_: int) -> None:
+        raw.batch_put(dict.fromkeys([*KEYS, *(b"scan_%08d" % i for i in range(SCAN_PAIRS))], VALUE))
+
+    def raw_get(i: int) -> None:
+        assert raw.get(KEYS[i % loop.KEY_COUNT]) == VALUE
+
+    def write(keys: Iterable[bytes], **options: Any) -> None:
+        with db.begin(**options) as txn:
+            for key in keys:
+                txn.put(key, VALUE)
+
+    def two_phases(i: int) -> None:
+        write((KEYS[i % loop.KEY_COUNT], OTHER_KEYS[i % loop.KEY_COUNT]), async_commit=False, one_pc=False)
+
+    operations: dict[str, Callable[[int], None]] = {
+        "load": load,
+        "raw_get": raw_get,
+        "raw_put": lambda i: raw.put(KEYS[i % loop.KEY_COUNT], VALUE),
+        "raw_batch_get": lambda i: _batch_get(raw, _part(i, loop.BATCH)),
+        "raw_scan": lambda _: _scan(raw),
+        "1pc": lambda i: write(_part(i, 1)),
+        "2pc": two_phases,
+        "large": lambda i: write(_part(i, loop.TXN_KEYS)),
+        "batch_get": lambda i: _batch_get(db.snapshot(), _part(i, loop.BATCH)),
+        "scan": lambda _: _scan(db.snapshot()),
+    }
+    return {name: _one_by_one(operation) for name, operation in operations.items()} | _asyncio_cases(url)
+
+
+def _asyncio_cases(url: str) -> dict[str, loop.Case]:
+    run = asyncio.new_event_loop().run_until_complete
+    raw, db = run(pytikv.AsyncRawClient.connect(url)), run(pytikv.AsyncTransactionClient.connect(url))
+
+    async def raw_get(i: int) -> None:
+        assert await raw.get(KEYS[i % loop.KEY_COUNT]) == VALUE
+
+    async def one_phase(i: int) -> None:
+        async with db.begin() as txn:
+            await txn.put(KEYS[i % loop.KEY_COUNT], VALUE)
+
+    return {
+        "raw_in_flight": lambda n: run(_many_in_flight(raw_get, n)),
+        "txns_in_flight": lambda n: run(_many_in_flight(one_phase, n)),
+    }
+
+
+def _part(i: int, size: int) -> list[bytes]:
+    start = i * size % loop.KEY_COUNT
+    return KEYS[start : start + size]
+
+
+def _batch_get(reader: pytikv.RawClient | pytikv.Snapshot, keys: list[bytes]) -> None:
+    found = reader.batch_get(keys)
+    assert len(found) == len(keys)
+    assert found[keys[-1]] == VALUE
+
+
+def _scan(reader: pytikv.RawClient | pytikv.Snapshot) -> None:
+    size = 0
+    for _, value in reader.scan(b"scan_", b"scan`"):
+        size += len(value)
+    assert size == SCAN_PAIRS * len(VALUE)
+
+
+def _one_by_one(operation: Callable[[int], None]) -> loop.Case:
+    def run(n: int) -> None:
+        for i in range(n):
+            operation(i)
+
+    return run
+
+
+async def _many_in_flight(operation: Callable[[int], Awaitable[None]], n: int) -> None:
+    numbers = iter(range(n))
+
+    async def body() -> None:
+        for i in numbers:
+            await operation(i)
+
+    await asyncio.gather(*(body() for _ in range(loop.IN_FLIGHT)))
+
+
+if __name__ == "__main__":
+    loop.serve(cases(sys.argv[1]), version=pytikv.__version__)

@@ -1,0 +1,46 @@
+"""The comparison with client-go is fair: in each row, both workers send the same commands and get right results."""
+
+from __future__ import annotations
+
+import shutil
+
+import pytest
+
+from tests.support.paths import ROOT
+
+pytestmark = [
+    pytest.mark.process,
+    pytest.mark.timeout(900),  # on a new machine, Go first downloads and compiles client-go
+    pytest.mark.skipif(shutil.which("go") is None, reason="no Go toolchain to build client-go with"),
+]
+
+# The number of pages and of large prewrites is each client's choice. Secondary keys are committed in the background.
+COMMANDS = {
+    "raw_get": {"RawGet": 2},
+    "raw_put": {"RawPut": 2},
+    "1pc": {"KvPrewrite": 2, "KvCommit": 0},
+    "raw_in_flight": {"RawGet": 2},
+    "txns_in_flight": {"KvPrewrite": 2, "KvCommit": 0},
+    "raw_batch_get": {"RawBatchGet": 2},
+    "batch_get": {"KvBatchGet": 2},
+    "raw_scan": {},
+    "scan": {},
+    "2pc": {"KvPrewrite": 4},
+    "large": {},
+}
+
+
+def test_both_workers_do_the_same_work(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.syspath_prepend(str(ROOT / "benchmarks"))
+    import client_go_measures
+    import contest
+    import harness
+
+    assert {row.case for row in client_go_measures.ROWS} == set(COMMANDS)
+    with client_go_measures.network(contest.QUICK, harness.ALL_CORES) as net:
+        for case, expected in COMMANDS.items():
+            for worker in net.workers.values():
+                net.server.requests()
+                worker.run(case, 2)
+                requests = net.server.requests()
+                assert {kind: requests.get(kind, 0) for kind in expected} == expected, (worker.name, case)
