@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
-
 import pytest
 
 import pytikv
@@ -33,23 +30,6 @@ def test_public_names() -> None:
     assert pytikv.AsyncTransactionClient is AsyncTransactionClient
     assert pytikv.Transaction is Transaction
     assert pytikv.Snapshot is Snapshot
-
-
-def loaded_after(code: str) -> set[str]:
-    command = f"{code}\nimport sys; print('\\n'.join(sys.modules))"
-    done = subprocess.run([sys.executable, "-c", command], capture_output=True, text=True, check=True)
-    return set(done.stdout.split())
-
-
-def test_imports_are_light() -> None:
-    bare = loaded_after("import pytikv")
-    assert not bare & {"asyncio", "rocksdict", "typer", "rich", "uvloop", "hpack", "google.protobuf", "pytikv.server"}
-    blocking = loaded_after("import pytikv; pytikv.RawClient")
-    assert not blocking & {"rocksdict", "typer", "uvloop", "pytikv.server", "pytikv.embedded.raw"}
-    transactions = loaded_after("import pytikv; pytikv.TransactionClient")
-    assert not transactions & {"rocksdict", "typer", "uvloop", "asyncio", "pytikv.server", "pytikv.embedded.store"}
-    embedded = loaded_after("import pytikv; pytikv.RawClient.connect('embedded://:memory:').close()")
-    assert not embedded & {"rocksdict", "typer", "uvloop", "grpc"}
 
 
 def test_connect_refuses_bad_arguments_before_connecting() -> None:

@@ -28,7 +28,6 @@ from pytikv.observe.telemetry import Telemetry
 from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
-from pytikv.wire.batch_commands import watch_frames
 
 __all__ = ["Backend", "Closed", "Connection", "View", "open_connections"]
 
@@ -222,14 +221,11 @@ state.provide(_stats)
 
 
 def _on_sinks(is_observed: bool) -> None:
-    watch_frames(telemetry.frame if is_observed else None)
     for connection in open_connections():
         connection.observe()
 
 
 telemetry.on_change(_on_sinks)
-# Metrics may be installed before this module is imported.
-_on_sinks(bool(telemetry.sinks()))
 
 
 def _after_fork_in_child() -> None:

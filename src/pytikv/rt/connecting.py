@@ -7,17 +7,20 @@ import os
 import socket
 import time
 from functools import partial
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from pytikv.codec.address import join_address
 from pytikv.rt.interface import StreamProtocol
 from pytikv.rt.names import connect_to_name
 from pytikv.rt.polling import Connecting, SocketLoop
 from pytikv.rt.shared import SharedFuture
-from pytikv.rt.sockets import SocketTransport, TlsSocketTransport
+from pytikv.rt.sockets import SocketTransport
 from pytikv.rt.tasks import LoopFuture
 from pytikv.rt.tls import TlsContext
 from pytikv.rt.waits import wait_shared
+
+if TYPE_CHECKING:
+    from pytikv.rt.tls_sockets import TlsSocketTransport
 
 __all__ = ["open_connection"]
 
@@ -40,6 +43,8 @@ async def open_connection(
         protocol.connection_made(transport)
         return transport
     try:
+        from pytikv.rt.tls_sockets import TlsSocketTransport
+
         encrypted = TlsSocketTransport(raw, protocol, peer_name, tls.context(), tls.server_name or host)
     except BaseException:
         raw.close()

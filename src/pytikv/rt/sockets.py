@@ -20,7 +20,6 @@ from __future__ import annotations
 import _socket
 import logging
 import socket
-import ssl
 import struct
 from collections import deque
 from collections.abc import Callable
@@ -28,13 +27,13 @@ from typing import Any, Final, Protocol
 
 from pytikv.rt.interface import StreamProtocol
 
-__all__ = ["DIRECT_FROM_S", "SocketTransport", "TlsSocketTransport", "TransportOwner"]
+__all__ = ["DIRECT_FROM_S", "READ_BYTES", "SocketTransport", "TransportOwner"]
 
 logger: Final = logging.getLogger("pytikv")
 
 _HIGH_WATER_BYTES: Final = 1 << 20
 _LOW_WATER_BYTES: Final = 1 << 18
-_READ_BYTES: Final = 1 << 16
+READ_BYTES: Final = 1 << 16
 _NOW: Final = socket.MSG_DONTWAIT | getattr(socket, "MSG_NOSIGNAL", 0)
 _SLICE_S: Final = 1.0
 _TIMEVAL: Final = struct.Struct("ll")
@@ -145,7 +144,7 @@ class SocketTransport:
             # Less than the remaining time, so that the next call with the same timeout need not change it again.
             self._set_slice(min(0.75 * timeout, _SLICE_S))
         try:
-            data = self._recv(_READ_BYTES)
+            data = self._recv(READ_BYTES)
         except (BlockingIOError, InterruptedError):
             return b""
         except OSError as error:
@@ -167,7 +166,7 @@ class SocketTransport:
         if self.closed:
             return False
         try:
-            data = self._recv(_READ_BYTES, socket.MSG_DONTWAIT)
+            data = self._recv(READ_BYTES, socket.MSG_DONTWAIT)
         except (BlockingIOError, InterruptedError):
             return False
         except OSError as error:
@@ -275,110 +274,3 @@ class SocketTransport:
         value = _TIMEVAL.pack(micros // 1_000_000, micros % 1_000_000)
         self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, value)
         self._slice_s = seconds
-
-
-class TlsSocketTransport(SocketTransport):
-    """A TLS connection. Call `do_handshake` first; the protocol gets nothing until the handshake has ended.
-
-    `on_handshake` is called once, with None or the error.
-    """
-
-    def __init__(
-        self, raw: socket.socket, protocol: StreamProtocol, peer_name: str, context: ssl.SSLContext, server_name: str
-    ) -> None:
-        super().__init__(raw, protocol, peer_name)
-        self._in = ssl.MemoryBIO()
-        self._out = ssl.MemoryBIO()
-        self._tls = context.wrap_bio(self._in, self._out, server_side=False, server_hostname=server_name)
-        self._established = False
-        self.on_handshake: Callable[[BaseException | None], None] | None = None
-
-    @property
-    def alpn(self) -> str | None:
-        """See `Transport.alpn`."""
-        return self._tls.selected_alpn_protocol()
-
-    def do_handshake(self) -> None:
-        """Continue the handshake as far as the received bytes allow."""
-        try:
-            self._tls.do_handshake()
-        except ssl.SSLWantReadError:
-            self._pump()
-            return
-        except (ssl.SSLError, OSError) as error:
-            # Send the TLS alert, so that the server can log the reason.
-            self._pump()
-            self._lose(error)
-            return
-        self._pump()
-        self._established = True
-        self._handshake_over(None)
-
-    def write(self, data: bytes) -> bool:
-        """See `Transport.write`."""
-        if self.closed or self._closing:
-            return True
-        self._tls.write(data)
-        return super().write(self._out.read())
-
-    def close(self) -> None:
-        """See `Transport.close`."""
-        if self._established and not self.closed and not self._closing:
-            try:
-                self._tls.unwrap()
-            except (ssl.SSLError, OSError):
-                # TLS wants the peer's response, but we do not wait for it.
-                self._pump()
-        super().close()
-
-    def take(self, timeout: float) -> bytes:
-        """See `SocketTransport.take`."""
-        data = super().take(timeout)
-        return self._plain(data) if data else data
-
-    def _plain(self, data: bytes) -> bytes:
-        self._in.write(data)
-        if not self._established:
-            self.do_handshake()
-            if not self._established:
-                return b""
-        parts: list[bytes] = []
-        ended: BaseException | None = None
-        over = False
-        try:
-            while part := self._tls.read(_READ_BYTES):
-                parts.append(part)
-            over = True
-        except ssl.SSLWantReadError:
-            pass
-        except ssl.SSLZeroReturnError:
-            over = True
-        except ssl.SSLError as error:
-            over, ended = True, error
-        self._pump()
-        if over and parts:
-            # The end must be reported after these parts.
-            self._soon(lambda: self._lose(ended))
-        elif over:
-            self._lose(ended)
-        return parts[0] if len(parts) == 1 else b"".join(parts)
-
-    def _pump(self) -> None:
-        out = self._out.read()
-        if out:
-            super().write(out)
-
-    def _lose(self, error: BaseException | None) -> None:
-        if self.on_handshake is None:
-            super()._lose(error)
-        elif not self.closed:
-            # The protocol does not know the transport yet, so the error goes to `open_connection`.
-            self.closed = True
-            self._interest_changed()
-            self.socket.close()
-            self._handshake_over(error or ConnectionResetError("the peer closed the connection during the handshake"))
-
-    def _handshake_over(self, error: BaseException | None) -> None:
-        callback, self.on_handshake = self.on_handshake, None
-        if callback is not None:
-            callback(error)

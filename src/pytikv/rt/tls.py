@@ -16,11 +16,13 @@ from __future__ import annotations
 import dataclasses
 import logging
 import os
-import ssl
 import threading
-from typing import Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from pytikv.errors import ConfigError
+
+if TYPE_CHECKING:
+    import ssl
 
 __all__ = ["TLS", "FileTlsContext", "TlsContext", "load_client_tls", "load_server_tls"]
 
@@ -88,6 +90,8 @@ class FileTlsContext:
         return tuple(_stat(path) for path in (self._files.ca, self._files.cert, self._files.key))
 
     def _build(self) -> ssl.SSLContext:
+        import ssl
+
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if self._server_side else ssl.PROTOCOL_TLS_CLIENT)
         context.minimum_version = ssl.TLSVersion.TLSv1_2
         context.set_alpn_protocols(_ALPN)
@@ -146,7 +150,7 @@ def _load_ca(context: ssl.SSLContext, path: str | None, *, system: bool) -> None
     _check_readable("ca", path)
     try:
         context.load_verify_locations(cafile=path)
-    except (ssl.SSLError, OSError) as error:
+    except OSError as error:
         raise ConfigError(f"TLS ca {path} contains no PEM certificate ({_reason(error)})") from error
 
 
@@ -158,7 +162,7 @@ def _load_pair(context: ssl.SSLContext, cert: str | None, key: str | None) -> No
     try:
         # Without a password callback, OpenSSL would ask for the password of an encrypted key on the terminal.
         context.load_cert_chain(cert, key, password=_no_password)
-    except (ssl.SSLError, OSError, ValueError) as error:
+    except (OSError, ValueError) as error:
         if "KEY_VALUES_MISMATCH" in str(error).upper().replace(" ", "_"):
             raise ConfigError(f"TLS key {key} does not belong to cert {cert}") from error
         raise ConfigError(f"TLS cert {cert} with key {key} cannot be loaded ({_reason(error)})") from error

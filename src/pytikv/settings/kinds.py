@@ -11,7 +11,6 @@ Messages repeat a wrong value only if it is short and the option's name does not
 from __future__ import annotations
 
 import dataclasses
-import difflib
 import re
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, Literal
@@ -66,6 +65,8 @@ def is_secret(name: str) -> bool:
 
 def relatives(name: str, known: Iterable[str]) -> str:
     """Return a suggestion of similar names, for the end of a message about an unknown name."""
+    import difflib
+
     near = difflib.get_close_matches(name, sorted(known), n=3, cutoff=0.6)
     return f"; did you mean {' or '.join(repr(one) for one in near)}?" if near else ""
 

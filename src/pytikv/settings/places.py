@@ -12,17 +12,13 @@ TLS (`ca`, `cert`, `key`) also have short names. `-` and `_` are equivalent in n
 from __future__ import annotations
 
 import dataclasses
-import difflib
 import os
-import pathlib
 import re
-import tomllib
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
 from pytikv.errors import ConfigError
 from pytikv.settings.kinds import fail, option_name, relatives
-from pytikv.settings.toml_lines import key_lines
 
 _ENVIRONMENT_PREFIX: Final = "PYTIKV_"
 _NOT_OPTIONS: Final = frozenset({"url", "config"})  # the target of the command line, and the name of the file
@@ -142,14 +138,22 @@ def from_environment(schema: Schema, environment: Mapping[str, str]) -> Place:
         if name in names - {"config"}:
             given = Given(value, f"environment {variable}", f"environment variable {variable}: ")
             reader.add(variable, name, given, field)
-        elif name not in _NOT_OPTIONS and (near := difflib.get_close_matches(name, sorted(names), n=1, cutoff=0.85)):
-            wanted = _ENVIRONMENT_PREFIX + near[0].upper()
-            raise ConfigError(f"unknown option in the environment: {variable!r}; did you mean {wanted!r}?")
+        elif name not in _NOT_OPTIONS:
+            import difflib
+
+            if near := difflib.get_close_matches(name, sorted(names), n=1, cutoff=0.85):
+                wanted = _ENVIRONMENT_PREFIX + near[0].upper()
+                raise ConfigError(f"unknown option in the environment: {variable!r}; did you mean {wanted!r}?")
     return reader.place()
 
 
 def from_file(schema: Schema, path: Any) -> Place:
     """Read a TOML file. Raises ConfigError with the line number."""
+    import pathlib
+    import tomllib
+
+    from pytikv.settings.toml_lines import key_lines
+
     if not isinstance(path, (str, os.PathLike)):
         raise fail("config", "the path of a TOML file", path)
     shown = os.fspath(path)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import ssl
-
 from pytikv.wire.errors import ConnectFailed
 
 __all__ = ["explain_connect_error", "is_http1_request", "is_tls_hello", "may_be_http2", "tls_alert", "what_speaks"]
@@ -26,6 +24,8 @@ def what_speaks(first: bytes, secure: bool) -> str:
 
 def tls_alert(error: BaseException | None) -> str:
     """Return the reason in a server's TLS alert, such as "certificate expired", or an empty string."""
+    import ssl
+
     reason = error.reason if isinstance(error, ssl.SSLError) else None
     return (reason or "").partition("_ALERT_")[2].replace("_", " ").lower()
 
@@ -47,6 +47,8 @@ def is_tls_hello(first: bytes) -> bool:
 
 def explain_connect_error(address: str, error: BaseException, tls: bool) -> ConnectFailed:
     """Turn an exception of `Runtime.connect` into an error that names the address, the cause and the remedy."""
+    import ssl
+
     if isinstance(error, TimeoutError):
         what = "the TLS handshake" if tls else "connecting"
         return ConnectFailed(f"{address}: {what} timed out", reason="timeout")

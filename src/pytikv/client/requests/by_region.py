@@ -13,16 +13,19 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from functools import lru_cache, partial
-from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Protocol, TypeVar
 
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.connections.rpcs import Rpc
-from pytikv.client.regions.cache import CachedRegion, RegionCache
-from pytikv.client.regions.loader import RegionLoader
-from pytikv.client.requests.sender import Call, RegionStale, RequestSender
+from pytikv.client.requests.call import Call, RegionStale
 from pytikv.codec.api import KeyCodec
 from pytikv.errors import ConfigError, InvalidArgument, TikvError
 from pytikv.rt.interface import Runtime
+
+if TYPE_CHECKING:
+    from pytikv.client.regions.cache import CachedRegion, RegionCache
+    from pytikv.client.regions.loader import RegionLoader
+    from pytikv.client.requests.sender import RequestSender
 
 __all__ = ["Batch", "Batches", "Piece", "RegionMap", "halves", "over_range", "run_bounded", "run_by_region"]
 

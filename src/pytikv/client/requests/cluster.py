@@ -36,6 +36,7 @@ from pytikv.rt.locks import mutex
 from pytikv.rt.tls import TlsContext, load_client_tls
 from pytikv.settings.client_config import ClientConfig, check_config
 from pytikv.settings.url import Target
+from pytikv.wire.batch_commands import watch_frames
 from pytikv.wire.channel import ChannelConfig
 
 __all__ = ["Cluster", "PoolUser", "cluster_config", "connect_cluster", "open_cluster"]
@@ -250,3 +251,12 @@ async def _open(
     cluster = Cluster(rt, pool, pd, stores, regions, locator, configs, interceptors, guards, control)
     cluster.observe(bool(telemetry.sinks()))
     return cluster
+
+
+def _on_sinks(is_observed: bool) -> None:
+    watch_frames(telemetry.frame if is_observed else None)
+
+
+telemetry.on_change(_on_sinks)
+# Metrics may be installed before this module is imported.
+_on_sinks(bool(telemetry.sinks()))

@@ -14,15 +14,17 @@ Requests contain the cluster id, so that a store of another cluster at the same 
 from __future__ import annotations
 
 import enum
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from pytikv.calls.context import CallContext
-from pytikv.client.regions.cache import Route
 from pytikv.codec.api import KeyCodec
 from pytikv.codec.hot_raw import context_field, varint
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.settings.client_config import ClientConfig, ReplicaRead
 from pytikv.types import Peer, Region
+
+if TYPE_CHECKING:
+    from pytikv.client.regions.cache import Route
 
 __all__ = ["DEFAULT_REQUEST_SOURCE", "NO_EXTRA", "PRIORITIES", "ContextMaker", "Extra", "ReadAs", "rpc_timeout_s"]
 

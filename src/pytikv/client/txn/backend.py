@@ -26,7 +26,7 @@ from pytikv.client.connections.rpcs import Rpc
 from pytikv.client.lifetime import Backend
 from pytikv.client.openers import Opener, opener
 from pytikv.client.requests.by_region import Piece
-from pytikv.client.requests.sender import Call, RegionStale
+from pytikv.client.requests.call import Call, RegionStale
 from pytikv.codec.api import KeyCodec
 from pytikv.observe.telemetry import Telemetry
 from pytikv.rt.interface import Runtime

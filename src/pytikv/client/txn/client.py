@@ -16,7 +16,6 @@ from pytikv.client.arguments import check_count
 from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.observed import recorded
 from pytikv.client.txn.admin.facade import AsyncAdministration
-from pytikv.client.txn.admin.gc import BackgroundGc
 from pytikv.client.txn.attempts import Attempts
 from pytikv.client.txn.backend import TxnBackend, open_txn_backend
 from pytikv.client.txn.background import Background
@@ -65,10 +64,16 @@ class AsyncTransactionClient(AsyncAdministration):
             self._factories = OBSERVED
 
     def _begin_work(self, backend: TxnBackend) -> None:
-        BackgroundGc.start_for(backend)
+        if backend.config.gc_interval is not None:
+            from pytikv.client.txn.admin.gc import BackgroundGc
+
+            BackgroundGc.start_for(backend)
 
     async def _finish(self, backend: TxnBackend) -> None:
-        BackgroundGc.stop_for(backend)
+        if backend.config.gc_interval is not None:
+            from pytikv.client.txn.admin.gc import BackgroundGc
+
+            BackgroundGc.stop_for(backend)
         Heartbeats.of(backend).close()
         await Background.of(backend).drain(backend.rt.now() + backend.config.timeout)
 

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, TypeVar
 
 from pytikv.client.requests.by_region import run_by_region
-from pytikv.client.requests.sender import Call
+from pytikv.client.requests.call import Call
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.plan import BATCH_BYTES, batches
 

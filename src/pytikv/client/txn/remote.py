@@ -28,10 +28,10 @@ from pytikv.client.regions import features
 from pytikv.client.regions.replica_selector import is_tiflash
 from pytikv.client.regions.stores import CachedStore
 from pytikv.client.requests.by_region import Piece
+from pytikv.client.requests.call import Call
 from pytikv.client.requests.cluster import Cluster, cluster_config, connect_cluster
 from pytikv.client.requests.contexts import NO_EXTRA, PRIORITIES, Extra
 from pytikv.client.requests.remote_view import RemoteView
-from pytikv.client.requests.sender import Call
 from pytikv.client.resilience.guard import Refused
 from pytikv.client.txn.backend import DEFAULT_CONTEXT, RequestContext
 from pytikv.client.txn.pd_gc import PdGc

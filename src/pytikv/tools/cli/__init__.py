@@ -16,7 +16,9 @@ _EXTRA = {"typer", "rich", "click", "shellingham", "annotated_doc"}
 
 def main() -> None:
     try:
-        from pytikv.tools.cli.app import app
+        from pytikv.tools.cli.commands import make_app
+
+        app = make_app(*sys.argv[1:2])
     except ModuleNotFoundError as error:
         if (error.name or "").partition(".")[0] not in _EXTRA:
             raise

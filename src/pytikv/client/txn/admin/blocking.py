@@ -5,16 +5,18 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from pytikv.client.blocking_base import BlockingBase
 from pytikv.client.txn.admin.facade import AsyncAdministration
-from pytikv.client.txn.admin.gc import GcReport
-from pytikv.client.txn.admin.locks import LockInfo
-from pytikv.client.txn.admin.mvcc import MvccInfo
-from pytikv.client.txn.admin.range_task import OnProgress, Progress
 from pytikv.client.txn.backend import GcState
 from pytikv.types import Consistency
+
+if TYPE_CHECKING:
+    from pytikv.client.txn.admin.gc import GcReport
+    from pytikv.client.txn.admin.locks import LockInfo
+    from pytikv.client.txn.admin.mvcc import MvccInfo
+    from pytikv.client.txn.admin.range_task import OnProgress, Progress
 
 CoreT = TypeVar("CoreT", bound=AsyncAdministration)
 

@@ -1,4 +1,5 @@
-"""The asyncio methods for administration. The modules beside this module do the work.
+"""The asyncio methods for administration. The modules beside this module do the work. Few programs need them, so
+the methods import them.
 
 Every method can be repeated after a failure, and all except `gc` affect only the client's keyspace. Unless a docstring
 says otherwise, `timeout` limits each step (a region, a store, a request to PD) and not the whole call.
@@ -7,18 +8,20 @@ says otherwise, `timeout` limits each step (a region, a store, a request to PD) 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 from pytikv.client.arguments import check_count, check_key, check_keys, check_range
 from pytikv.client.base import AsyncBase
 from pytikv.client.observed import recorded
-from pytikv.client.txn.admin import ranges, split
-from pytikv.client.txn.admin.gc import GcReport, collect_garbage
-from pytikv.client.txn.admin.locks import LockInfo, list_locks, resolve_locks
-from pytikv.client.txn.admin.mvcc import MvccInfo, mvcc_by_key, mvcc_by_start_ts
-from pytikv.client.txn.admin.range_task import OnProgress, Progress
 from pytikv.client.txn.backend import GcState, TxnBackend
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.types import MAX_TIMESTAMP, Consistency
+
+if TYPE_CHECKING:
+    from pytikv.client.txn.admin.gc import GcReport
+    from pytikv.client.txn.admin.locks import LockInfo
+    from pytikv.client.txn.admin.mvcc import MvccInfo
+    from pytikv.client.txn.admin.range_task import OnProgress, Progress
 
 _MAX_TTL_S = (1 << 62) - 1
 
@@ -46,6 +49,8 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
         `timeout` limits the whole call. If that is too short for the wait, the call returns without waiting, and the
         next call of this client continues. `on_progress` is called after each region that was searched for locks.
         """
+        from pytikv.client.txn.admin.gc import collect_garbage
+
         return await collect_garbage(self._backend, life_time, timeout=timeout, on_progress=on_progress)
 
     @recorded
@@ -86,6 +91,8 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
         low, high = self._wire_range(start, end)
         if limit is not None:
             check_count("limit", limit)
+        from pytikv.client.txn.admin.locks import list_locks
+
         return await list_locks(self._backend, low, high, _check_ts(max_ts), limit)
 
     @recorded
@@ -102,6 +109,8 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
         Transactions that still run are rolled back. `items` of the result is the number of locks.
         """
         low, high = self._wire_range(start, end)
+        from pytikv.client.txn.admin.locks import resolve_locks
+
         return await resolve_locks(self._backend, low, high, _check_ts(max_ts), on_progress=on_progress)
 
     @recorded
@@ -113,6 +122,8 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
         The call bypasses transactions, and snapshots lose the data too. The removal is not atomic: after an error, a
         part may be removed.
         """
+        from pytikv.client.txn.admin import ranges
+
         await ranges.delete_range(self._backend, *check_range(start, end), on_progress=on_progress)
 
     @recorded
@@ -122,6 +133,8 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
         The call is faster than `delete_range`, but a replica that returns later may bring data back. The call may take
         five minutes. Raises ServerError with the stores that failed.
         """
+        from pytikv.client.txn.admin import ranges
+
         await ranges.unsafe_destroy_range(self._backend, *check_range(start, end))
 
     @recorded
@@ -131,6 +144,8 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
         `scatter` asks PD to spread them over the stores, `wait` waits until this is done. Keys where a region already
         begins are skipped. An embedded store has no regions and returns none.
         """
+        from pytikv.client.txn.admin import split
+
         wanted = check_keys(keys)
         made = await split.split(self._backend, sorted(self._backend.codec.encode_key(key) for key in wanted if key))
         if scatter and made:
@@ -145,6 +160,8 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
 
         Raises ServerError at the end if some regions do not exist any more.
         """
+        from pytikv.client.txn.admin import split
+
         wanted = [check_count("region_ids", region_id) for region_id in region_ids]
         await split.scatter(self._backend, wanted)
         if wait:
@@ -154,6 +171,8 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
     async def mvcc(self, key: bytes) -> MvccInfo:
         """Return everything that the store has for `key`: its lock and all versions, newest first."""
         check_key(key)
+        from pytikv.client.txn.admin.mvcc import mvcc_by_key
+
         return await mvcc_by_key(self._backend, key)
 
     @recorded
@@ -163,6 +182,8 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
         The call reads all data, so it suits only small stores.
         """
         check_count("start_ts", start_ts, high=MAX_TIMESTAMP)
+        from pytikv.client.txn.admin.mvcc import mvcc_by_start_ts
+
         return await mvcc_by_start_ts(self._backend, start_ts)
 
     @recorded

@@ -19,7 +19,7 @@ from typing import Final
 from pytikv.client.connections import backoff
 from pytikv.client.connections.rpcs import KV_SCAN_LOCK
 from pytikv.client.requests.by_region import Piece
-from pytikv.client.requests.sender import Call
+from pytikv.client.requests.call import Call
 from pytikv.client.txn.admin.range_task import CONCURRENCY, OnProgress, Progress, RangeTask
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.key_errors import key_error, user_key

@@ -14,7 +14,7 @@ import dataclasses
 from pytikv.client.connections.rpcs import MVCC_GET_BY_KEY, MVCC_GET_BY_START_TS
 from pytikv.client.regions.store_errors import raw_error
 from pytikv.client.requests.by_region import Piece
-from pytikv.client.requests.sender import Call
+from pytikv.client.requests.call import Call
 from pytikv.client.txn.admin.locks import LockInfo, list_locks
 from pytikv.client.txn.admin.range_task import RangeTask
 from pytikv.client.txn.backend import TxnBackend, send_to_key

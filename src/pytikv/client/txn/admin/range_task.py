@@ -18,7 +18,7 @@ from functools import partial
 from typing import Final
 
 from pytikv.client.requests.by_region import Piece, run_bounded
-from pytikv.client.requests.sender import Call, RegionStale
+from pytikv.client.requests.call import Call, RegionStale
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.key_errors import user_key
 from pytikv.errors import TikvError, format_key

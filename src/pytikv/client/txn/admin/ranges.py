@@ -19,7 +19,7 @@ from pytikv.calls.current import effective
 from pytikv.client.connections.rpcs import KV_DELETE_RANGE, UNSAFE_DESTROY_RANGE
 from pytikv.client.regions.store_errors import check_text
 from pytikv.client.requests.by_region import Piece
-from pytikv.client.requests.sender import Call
+from pytikv.client.requests.call import Call
 from pytikv.client.txn.admin.range_task import OnProgress, RangeTask
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.errors import InvalidArgument, Outcome, ServerError, TikvError

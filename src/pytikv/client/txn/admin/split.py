@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from pytikv.client.connections.rpcs import SPLIT_REGION
 from pytikv.client.requests.by_region import run_bounded
-from pytikv.client.requests.sender import Call
+from pytikv.client.requests.call import Call
 from pytikv.client.txn.admin.range_task import CONCURRENCY
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.key_batches import for_each_batch

@@ -19,7 +19,7 @@ from functools import partial
 from typing import Any
 
 from pytikv.client.connections.shared_loads import SharedLoads
-from pytikv.client.requests.sender import Call
+from pytikv.client.requests.call import Call
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.rt.interface import Runtime
 from pytikv.rt.locks import mutex

@@ -20,7 +20,7 @@ from typing import Any, Final
 from pytikv.client.connections import rpcs
 from pytikv.client.connections.shared_loads import SharedLoads
 from pytikv.client.requests.by_region import run_bounded
-from pytikv.client.requests.sender import Call
+from pytikv.client.requests.call import Call
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.background import Background
 from pytikv.client.txn.key_batches import for_each_batch

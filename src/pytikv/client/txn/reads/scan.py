@@ -23,7 +23,7 @@ from pytikv.client.connections import rpcs
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.pages import PageSize, Pair, fewer, weigh
 from pytikv.client.requests.by_region import Piece
-from pytikv.client.requests.sender import Call, RegionStale
+from pytikv.client.requests.call import Call, RegionStale
 from pytikv.client.txn.backend import RequestContext, TxnBackend
 from pytikv.client.txn.options import ReadOptions
 from pytikv.codec.api import ABOVE_ALL

@@ -26,7 +26,7 @@ from pytikv.calls.current import end_of_call
 from pytikv.client.connections import backoff
 from pytikv.client.pages import PageSize
 from pytikv.client.requests.by_region import halves, run_by_region
-from pytikv.client.requests.sender import Call
+from pytikv.client.requests.call import Call
 from pytikv.client.txn.backend import RequestContext, TxnBackend, shared_service
 from pytikv.client.txn.key_errors import key_error
 from pytikv.client.txn.locks.resolver import LockResolver

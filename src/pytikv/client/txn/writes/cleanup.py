@@ -20,7 +20,7 @@ from typing import Any, Final
 
 from pytikv.client.connections.rpcs import KV_BATCH_ROLLBACK, KV_PESSIMISTIC_ROLLBACK, KV_RESOLVE_LOCK
 from pytikv.client.requests.by_region import Piece, run_by_region
-from pytikv.client.requests.sender import Call, RegionStale
+from pytikv.client.requests.call import Call, RegionStale
 from pytikv.client.txn.backend import RequestContext, TxnBackend
 from pytikv.client.txn.key_batches import for_each_batch
 from pytikv.client.txn.key_errors import key_error

@@ -31,7 +31,7 @@ from types import CoroutineType
 from typing import Any, Final, NamedTuple, Protocol
 
 from pytikv.client.connections.rpcs import KV_CHECK_TXN_STATUS, KV_COMMIT
-from pytikv.client.requests.sender import Call, RegionStale
+from pytikv.client.requests.call import Call, RegionStale
 from pytikv.client.txn.backend import TxnBackend, send_to_key
 from pytikv.client.txn.background import Background
 from pytikv.client.txn.buffer import WriteBuffer

@@ -45,8 +45,8 @@ from typing import Any, Final, NoReturn
 
 from pytikv.client.connections import backoff
 from pytikv.client.connections.rpcs import KV_PESSIMISTIC_LOCK
+from pytikv.client.requests.call import Call
 from pytikv.client.requests.contexts import rpc_timeout_s
-from pytikv.client.requests.sender import Call
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.background import Background
 from pytikv.client.txn.buffer import LOCKED, LOCKED_ABSENT, LOCKED_EXISTS, LOCKED_SHARED, WriteBuffer

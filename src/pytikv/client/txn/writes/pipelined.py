@@ -29,7 +29,7 @@ from functools import partial
 from typing import Any, Final
 
 from pytikv.client.connections.rpcs import KV_BUFFER_BATCH_GET, KV_FLUSH, KV_TXN_HEART_BEAT
-from pytikv.client.requests.sender import Call
+from pytikv.client.requests.call import Call
 from pytikv.client.txn.backend import TxnBackend, send_to_key
 from pytikv.client.txn.background import Background
 from pytikv.client.txn.buffer import WriteBuffer

@@ -27,7 +27,7 @@ from typing import Any
 from pytikv.client.connections import backoff
 from pytikv.client.connections.rpcs import KV_PREWRITE
 from pytikv.client.requests.by_region import run_by_region
-from pytikv.client.requests.sender import Call, RegionStale
+from pytikv.client.requests.call import Call, RegionStale
 from pytikv.client.txn.backend import RequestContext, TxnBackend
 from pytikv.client.txn.key_batches import COMMITTER_CONCURRENCY
 from pytikv.client.txn.key_errors import key_error, locks_met, refused_entry

@@ -13,19 +13,21 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Coroutine, Sequence
-from typing import Any, Final, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from google.protobuf.message import Message
 
 from pytikv.client.connections.rpcs import KV_COMMIT, LAST_REFUSAL, Rpc
-from pytikv.client.requests.sender import Call
+from pytikv.client.requests.call import Call
 from pytikv.client.txn.backend import RequestContext, TxnBackend
 from pytikv.client.txn.background import Background, Job
 from pytikv.client.txn.key_batches import for_each_batch
 from pytikv.client.txn.key_errors import key_error
 from pytikv.errors import ClientClosed
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from pytikv.wire.batch_commands import Tell
+
+if TYPE_CHECKING:
+    from pytikv.wire.batch_commands import Tell
 
 _TIME_S: Final = 41.0
 """Source: client-go txnkv/transaction/commit.go."""

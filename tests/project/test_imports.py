@@ -1,0 +1,48 @@
+"""Programs start quickly: heavy modules stay unimported until they are used."""
+
+from __future__ import annotations
+
+import importlib
+import subprocess
+import sys
+
+import pytest
+import typer
+
+from pytikv.tools.cli.commands import COMMANDS
+
+OPTIONAL = "asyncio grpc pyarrow prometheus_client opentelemetry rich rocksdict uvloop"
+RARE = """ssl tomllib pytikv.backup pytikv.cluster pytikv.k8s pytikv.client.txn.admin.gc
+    pytikv.client.txn.admin.locks pytikv.client.txn.admin.mvcc pytikv.client.txn.admin.split"""
+NETWORK = "hpack pytikv.client.connections.pool pytikv.client.pd.client pytikv.client.regions.cache pytikv.wire.channel"
+STORE = "pytikv.embedded pytikv.server"
+
+UNUSED = {
+    "pass": f"{NETWORK} {STORE} typer google.protobuf pytikv.client",
+    "pytikv.RawClient": f"{NETWORK} {STORE} typer",
+    "pytikv.TransactionClient; from pytikv.model import Table": f"{NETWORK} {STORE} typer difflib msgspec pydantic",
+    "pytikv.TransactionClient; import pytikv.client.txn.remote": f"{STORE} typer",
+    "pytikv.RawClient.connect('embedded://:memory:').close()": f"{NETWORK} typer",
+    """
+from pytikv.tools.cli import main
+sys.argv = ["pytikv", "put", "k", "v", "--url", "embedded://:memory:"]
+with contextlib.suppress(SystemExit):
+    main()
+assert "pytikv.embedded.raw" in sys.modules
+""": f"{NETWORK} pytikv.model pytikv.tools.cli.table pytikv.transfer.loader",
+}
+
+
+@pytest.mark.parametrize(("code", "unused"), UNUSED.items(), ids=["bare", "raw", "tables", "remote", "embedded", "cli"])
+def test_heavy_modules_stay_unimported(code, unused):
+    program = f"import contextlib, sys, pytikv\n{code}\nprint(*sys.modules)"
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
+    imported = set(done.stdout.split()) & set(f"{OPTIONAL} {RARE} {unused}".split())
+    assert not imported
+
+
+def test_each_module_adds_the_commands_that_are_listed_for_it():
+    for module, names in COMMANDS.items():
+        app = typer.Typer()
+        importlib.import_module(f"pytikv.tools.cli.{module}").register(app)
+        assert sorted(typer.main.get_group(app).commands) == sorted(names)
