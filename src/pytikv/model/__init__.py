@@ -11,7 +11,7 @@ from __future__ import annotations
 from pytikv.model.catalog.duties import IndexStatus
 from pytikv.model.deployment import Step, apply, plan
 from pytikv.model.errors import CursorError, RowError, RowExists, SchemaError, UniqueViolation
-from pytikv.model.queries.planner import Prefix
+from pytikv.model.queries.conditions import Not, Prefix
 from pytikv.model.schema.checks import CheckReport, Problem
 from pytikv.model.storage.table_schema import Index
 from pytikv.model.storage.tuples import Desc
@@ -25,6 +25,7 @@ __all__ = [
     "Desc",
     "Index",
     "IndexStatus",
+    "Not",
     "Page",
     "Prefix",
     "Problem",

@@ -21,37 +21,31 @@ coroutine or an asynchronous iterator; type checkers know both. Changes are writ
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
-from typing import Any, Generic, NamedTuple, TypeVar, overload
+from collections.abc import Coroutine, Iterable, Mapping, Sequence
+from typing import Any, TypeVar, overload
 
-from pytikv.client.arguments import check_count
-from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
-from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.reads.snapshot import AsyncSnapshot
+from pytikv.client.txn.blocking import Transaction
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.model.dispatch import AsyncReader, BlockingReader, in_client, in_transaction, in_writer, no_transaction
+from pytikv.model.dispatch import AsyncReader, BlockingReader, in_transaction, in_writer
 from pytikv.model.queries.cursors import Cursors
-from pytikv.model.queries.pages import RowPages, Wish, iterate_rows, settled
-from pytikv.model.queries.planner import Plan, check_limit, held_by_entries, plan_query
+from pytikv.model.queries.planner import Planner
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.kinds import records_of
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.schema.maintenance import Maintenance
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.registry import register
 from pytikv.model.storage.table_schema import Index, KeySpec, TableSchema, table_schema
 from pytikv.model.storage.text_layout import TextLayout, check_text
 from pytikv.model.storage.upgrades import UpgradeFunction, Upgrades
-from pytikv.model.storage.walk import BATCH, OnProgress, Progress
+from pytikv.model.table_queries import Page, TableQueries
 from pytikv.model.whole_table import TableUpkeep
 
 __all__ = ["AsyncReader", "BlockingReader", "Page", "Table"]
 
 R = TypeVar("R")
-T = TypeVar("T")
 
 
-class Table(TableUpkeep[R]):
+class Table(TableQueries[R], TableUpkeep[R]):
     """A table of records of one class. It is immutable, and any number of threads and tasks may share it.
 
     Args:
@@ -128,6 +122,7 @@ class Table(TableUpkeep[R]):
         self.upgrades = Upgrades(upgrade, self.schema, records, row_codec) if upgrade else None
         self.rows = Rows(self.schema, records, row_codec, layout(self.schema, records, row_codec), self.upgrades)
         self.version = version
+        self._planner = Planner(self.rows.layout, records)
         self._cursors = Cursors(self.schema, secret)
         self._registration = register(self.schema)
 
@@ -230,189 +225,6 @@ class Table(TableUpkeep[R]):
         """
         return in_transaction(txn, self.rows.by, fields)
 
-    # --- queries ------------------------------------------------------------------------------------------------------
-
-    @overload  # generated
-    def query(self, txn: BlockingReader, *, fields: Sequence[str], **query: Any) -> Iterator[dict[str, Any]]: ...
-    @overload
-    def query(self, txn: AsyncReader, *, fields: Sequence[str], **query: Any) -> AsyncIterator[dict[str, Any]]: ...
-    @overload  # generated
-    def query(
-        self,
-        txn: BlockingReader,
-        *,
-        index: str | None = None,
-        reverse: bool = False,
-        limit: int | None = None,
-        where: Callable[[R], bool] | Mapping[str, Any] | None = None,
-        scan: bool = False,
-        **conditions: Any,
-    ) -> Iterator[R]: ...
-    @overload
-    def query(
-        self,
-        txn: AsyncReader,
-        *,
-        index: str | None = None,
-        reverse: bool = False,
-        limit: int | None = None,
-        where: Callable[[R], bool] | Mapping[str, Any] | None = None,
-        scan: bool = False,
-        **conditions: Any,
-    ) -> AsyncIterator[R]: ...
-    def query(
-        self,
-        txn: Any,
-        *,
-        index: str | None = None,
-        reverse: bool = False,
-        limit: int | None = None,
-        where: Callable[[R], bool] | Mapping[str, Any] | None = None,
-        scan: bool = False,
-        fields: Sequence[str] | None = None,
-        **conditions: Any,
-    ) -> Any:
-        """Iterate over the rows that meet all conditions, in the order of the key or index that is used.
-
-        A condition names a field: `age=30`, `age=(18, 30)` (half-open, None: no limit), `city=["Rome", "Oslo"]`,
-        `email=Prefix("a")`. Without conditions, all rows are returned. They are fetched in pages.
-
-        Args:
-            txn: A transaction or snapshot.
-            index: The index to use. Required for a partial one.
-            reverse: Whether to start at the other end.
-            limit: Number of rows. None: all.
-            where: Function of a row, as a further condition. Or a dict of conditions, for fields that are called like
-                an argument: `where={"limit": 5}`.
-            scan: Whether to read the whole table if no key or index begins with a field of the conditions.
-            fields: Return dicts of these fields instead of records. If the index contains them, no rows are read.
-            conditions: Fields and their values.
-
-        Raises:
-            RowError: The query would read the whole table, and `scan` is not set.
-            SchemaError: The index is not built, and the query cannot use another one.
-        """
-        query = conditions | {"index": index, "reverse": reverse, "scan": scan, "where": where}
-        function = _function_in(query)
-        plan = self._plan(query)
-        check_limit(limit)
-        return _iterate(txn, self.rows, plan, Wish(limit=limit, where=function, fields=fields))
-
-    def explain(self, *, fields: Sequence[str] | None = None, **query: Any) -> str:
-        """Describe how a query is run, such as "1 range of index 'age', filtered by city".
-
-        Takes the arguments of `query` except the transaction. Reads nothing, so it assumes that all indexes are built.
-        """
-        where = _function_in(query)
-        query.pop("limit", None)
-        plan = self._plan(query)
-        text = plan.describe() + (", filtered by a function" if where is not None else "")
-        if plan.index is None:
-            return text
-        held = held_by_entries(self.schema, self.rows.records, plan.index)
-        is_covered = fields is not None and where is None and held.issuperset((*fields, *plan.filters))
-        return f"{text}; {'entries alone' if is_covered else 'rows'} are read"
-
-    @overload  # generated
-    def first(self, txn: BlockingReader, *, fields: Sequence[str], **query: Any) -> dict[str, Any] | None: ...
-    @overload
-    def first(
-        self, txn: AsyncReader, *, fields: Sequence[str], **query: Any
-    ) -> Coroutine[Any, Any, dict[str, Any] | None]: ...
-    @overload  # generated
-    def first(self, txn: BlockingReader, **query: Any) -> R | None: ...
-    @overload
-    def first(self, txn: AsyncReader, **query: Any) -> Coroutine[Any, Any, R | None]: ...
-    def first(self, txn: Any, **query: Any) -> Any:
-        """Return the first row of a query, or None. Takes the arguments of `query` except `limit`."""
-        return in_transaction(txn, self._first, query)
-
-    async def _first(self, txn: AsyncReader, query: dict[str, Any]) -> Any:
-        wish = Wish(limit=1, where=_function_in(query), fields=query.pop("fields", None))
-        found = await RowPages(txn, self.rows, self._plan(query), wish).next_page()
-        return found[0] if found else None
-
-    def _plan(self, query: dict[str, Any]) -> Plan:
-        """Plan a query from the keyword arguments of `query`."""
-        index, reverse, scan = query.pop("index", None), query.pop("reverse", False), query.pop("scan", False)
-        rows, more = self.rows, query.pop("where", {})
-        if twice := more.keys() & query.keys():
-            raise rows.records.error("has two conditions in this query: one in where=, one as an argument", min(twice))
-        query = {**query, **more}
-        return plan_query(
-            self.schema, rows.records, rows.layout, query, index=index, reverse=bool(reverse), scan=bool(scan)
-        )
-
-    @overload  # generated
-    def count(self, txn: BlockingReader, **query: Any) -> int: ...
-    @overload
-    def count(self, txn: AsyncReader, **query: Any) -> Coroutine[Any, Any, int]: ...
-    def count(self, txn: Any, **query: Any) -> Any:
-        """Return the number of rows of a query. Takes the arguments of `query` except `fields`.
-
-        It reads the rows themselves only if a filter needs them.
-        """
-        return in_transaction(txn, self._count, query)
-
-    async def _count(self, txn: AsyncReader, query: dict[str, Any]) -> int:
-        where, limit = _function_in(query), query.pop("limit", None)
-        check_limit(limit)
-        wish = Wish(limit=limit, where=where, fields=(), count_only=True)
-        return await RowPages(txn, self.rows, self._plan(query), wish).count()
-
-    @overload  # generated
-    def page(
-        self, txn: BlockingReader, *, limit: int, cursor: str | None = None, fields: Sequence[str], **query: Any
-    ) -> Page[dict[str, Any]]: ...
-    @overload
-    def page(
-        self, txn: AsyncReader, *, limit: int, cursor: str | None = None, fields: Sequence[str], **query: Any
-    ) -> Coroutine[Any, Any, Page[dict[str, Any]]]: ...
-    @overload  # generated
-    def page(self, txn: BlockingReader, *, limit: int, cursor: str | None = None, **query: Any) -> Page[R]: ...
-    @overload
-    def page(
-        self, txn: AsyncReader, *, limit: int, cursor: str | None = None, **query: Any
-    ) -> Coroutine[Any, Any, Page[R]]: ...
-    def page(self, txn: Any, *, limit: int, cursor: str | None = None, **query: Any) -> Any:
-        """Return up to `limit` rows of a query and a cursor for the next page, or None as the cursor of the last one.
-
-        Pass the `cursor` of the previous page with the same query; `limit`, `fields` and `where` may differ. A cursor
-        is text that can be sent to a browser. If it was changed or belongs to another query, it raises CursorError.
-        Each page may be read in another transaction or process. Rows that are written meanwhile may or may not appear.
-        """
-        check_count("limit", limit, low=1)
-        return in_transaction(txn, self._page, limit, cursor, query)
-
-    async def _page(self, txn: AsyncReader, limit: int, cursor: str | None, query: dict[str, Any]) -> Page[Any]:
-        where, fields = _function_in(query), query.pop("fields", None)
-        plan, after = await settled(txn, self.rows, self._plan(query)), None
-        if cursor is not None:
-            plan, after = self._cursors.open(plan, cursor)
-        rows, position = await RowPages(txn, self.rows, plan, Wish(after=after, where=where, fields=fields)).take(limit)
-        return Page(rows, None if position is None else self._cursors.seal(plan, position))
-
-    @overload  # generated
-    def delete_where(
-        self, db: TransactionClient, *, batch: int = BATCH, on_progress: OnProgress | None = None, **query: Any
-    ) -> Progress: ...
-    @overload
-    def delete_where(
-        self, db: AsyncTransactionClient, *, batch: int = BATCH, on_progress: OnProgress | None = None, **query: Any
-    ) -> Coroutine[Any, Any, Progress]: ...
-    def delete_where(self, db: Any, *, batch: int = BATCH, on_progress: OnProgress | None = None, **query: Any) -> Any:
-        """Delete all rows of a query, in transactions of `batch` rows: `users.delete_where(db, age=(None, 18))`.
-
-        Takes the arguments of `query` except `limit` and `fields`. Rows that are written meanwhile may remain. After an
-        interruption, call it again. To delete all rows, use `truncate`.
-        """
-        if not query:
-            raise self.rows.records.error("needs conditions for delete_where: to delete all rows, use truncate")
-        function = _function_in(query)
-        plan = self._plan(query)
-        work = Maintenance(self.rows).delete_found
-        return in_client(db, work, plan, function, batch=batch, on_progress=on_progress)
-
     # --- writing ------------------------------------------------------------------------------------------------------
 
     @overload  # generated
@@ -486,28 +298,3 @@ class Table(TableUpkeep[R]):
     def delete_many(self, txn: Any, keys: Iterable[Any]) -> Any:
         """Delete rows. Return how many existed."""
         return in_writer(txn, self.rows.delete, tuple(keys))
-
-
-class Page(NamedTuple, Generic[R]):
-    """The rows of one page, and the cursor for the next one (None after the last page)."""
-
-    rows: list[R]
-    cursor: str | None
-
-
-def _function_in(query: dict[str, Any]) -> Any:
-    """Take the argument `where` out of a query, unless it is a dict of conditions."""
-    return None if isinstance(query.get("where"), Mapping) else query.pop("where", None)
-
-
-def _iterate(txn: Any, rows: Rows[Any], plan: Plan, wish: Wish) -> Any:
-    if isinstance(txn, (Transaction, Snapshot)):
-        return _iterate_blocking(txn, RowPages(txn._core, rows, plan, wish))
-    if isinstance(txn, (AsyncTransaction, AsyncSnapshot)):
-        return iterate_rows(RowPages(txn, rows, plan, wish))
-    raise no_transaction(txn)
-
-
-def _iterate_blocking(txn: BlockingReader, pages: RowPages[Any]) -> Iterator[Any]:
-    while page := txn._rt.run(pages.next_page()):
-        yield from page

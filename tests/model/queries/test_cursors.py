@@ -210,10 +210,15 @@ class User:
         ({"age": 1}, "AnLkFrRrYEIjftkV2VWOmpthgLUKGOS1FQEVBA", [7]),
         ({}, "ZokmuBdpAKZMmc2k7X--f8o7uXYP0HElFQE", [2, 3]),
         ({"scan": True, "reverse": True}, "uhnTrfXhy6rrwOT8Do2R1Knhi4lTgoYvFQc", [6, 5]),
+        ({"age": 1}, "Isy1PS0z0146MhYomohQcf-LGrIKtpz8FQEVBA", [7]),
+        ({"age": 1, "order_by": "id"}, "Isy1PS0z0146MhYomohQcf-LGrIKtpz8FQEVBA", [7]),
+        ({"age": [0, 2], "reverse": True}, "juMooMXCLP81HPqnJAF8c_3vXRrLA4tNFQIVBQ", [2, 6]),
+        ({"age": (1, None), "id": {1, 2, 4, 7}}, "_akneY6UHVDHNshiSUgV6oywMW3sZ-10FQI", [4, 7]),
+        ({"age": 1, "email": Prefix("")}, "RCRxwkhwOQo0JmJd_ngJE46JfmUeUYxgFQECNEB4ABUE", [7]),
     ],
 )
-def test_cursors_of_version_0_1(query: dict[str, Any], cursor: str, following: list[int]) -> None:
-    """Browsers may hold them during an upgrade. They were created by commit e7ed9f8."""
+def test_cursors_of_released_versions(query: dict[str, Any], cursor: str, following: list[int]) -> None:
+    """Browsers may hold them during an upgrade. Commit e7ed9f8 created the first three, 447a041 the others."""
     users = Table("users", User, key="id", unique=["email"], index=["age", ("age", "email")], secret=b"s")
     with pytikv.TransactionClient.connect("embedded://:memory:") as db:
         with db.begin() as txn:

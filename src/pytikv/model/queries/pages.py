@@ -12,6 +12,7 @@ that `first` is cheap and long scans need few requests.
 
 from __future__ import annotations
 
+import functools
 import heapq
 import types
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -22,7 +23,8 @@ from pytikv.client.txn.reads.snapshot import AsyncSnapshot
 from pytikv.errors import WrongType
 from pytikv.model.catalog.table_catalog import reads_newest
 from pytikv.model.errors import SchemaError
-from pytikv.model.queries.planner import Plan, held_by_entries, matches
+from pytikv.model.queries.conditions import matches
+from pytikv.model.queries.planner import Plan
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.storage.layout import Span
 
@@ -54,9 +56,9 @@ class Wish(NamedTuple):
 class _SpanReader:
     """Reads one range page by page."""
 
-    def __init__(self, txn: Reader, span: Span, reverse: bool, keys_only: bool, page: int) -> None:
+    def __init__(self, txn: Reader, span: Span, ignored: int, reverse: bool, keys_only: bool, page: int) -> None:
         self._pages: Pages = txn._scan(span.head + span.start, span.head + span.end, None, reverse, keys_only, page)
-        self.head_size = len(span.head)
+        self._head_size, self._cut = len(span.head), len(span.head) + ignored
         self._waiting: list[Found] = []
         self._is_done = False
 
@@ -66,6 +68,10 @@ class _SpanReader:
             self._waiting = list(reversed(await self._pages.next_page()))
             self._is_done = not self._waiting
         return self._waiting[-1] if self._waiting else None
+
+    def rank(self, key: bytes) -> tuple[bytes, bytes]:
+        """Return `Plan.rank` of a stored key."""
+        return key[self._cut :], key[self._head_size : self._cut]
 
     def take(self) -> Found:
         """Remove and return the pair that `peek` returned."""
@@ -128,14 +134,10 @@ class RowPages(Generic[R]):
     def _use(self, plan: Plan) -> None:
         wish, rows = self._wish, self._rows
         self._plan = plan
-        self._groups = [group for group in (self._behind(group, wish.after) for group in plan.spans) if group]
+        self._groups = plan.following(wish.after)
         self._head_size = len(plan.spans[0][0].head) if plan.spans else 0
         self._needed = self._needed_fields()
-        self._is_covered = (
-            self._needed is not None
-            and plan.index is not None
-            and held_by_entries(rows.schema, rows.records, plan.index).issuperset(self._needed)
-        )
+        self._is_covered = self._needed is not None and plan.index is not None and plan.held.issuperset(self._needed)
         if self._needed is not None and plan.index is not None and not self._is_covered:
             # Checking a row against its entry takes the fields of the index. A property may read any field.
             has_properties = not rows.records.fields.keys() >= set(plan.index.fields)
@@ -155,16 +157,6 @@ class RowPages(Generic[R]):
     @property
     def _has_elements(self) -> bool:
         return self._plan.index is not None and self._plan.index.each is not None
-
-    def _behind(self, group: list[Span], after: bytes | None) -> list[Span]:
-        """Return the part of some ranges that follows a position."""
-        if after is None:
-            return group
-        if self._plan.reverse:
-            spans = [span._replace(end=min(span.end, after)) for span in group]
-        else:
-            spans = [span._replace(start=max(span.start, after + b"\0")) for span in group]
-        return [span for span in spans if span.start < span.end]
 
     async def next_page(self) -> list[Any]:
         """Return the next rows. The list is empty only at the end."""
@@ -204,11 +196,11 @@ class RowPages(Generic[R]):
             return [
                 (key, {field: values[field] for field in asked})
                 for key, values in partial
-                if not plan.filters or matches(records, values.__getitem__, plan)
+                if not plan.filters or matches(records, values.__getitem__, plan.filters, plan.elements)
             ]
         kept: list[tuple[bytes, Any]] = []
         for key, row in await self._rows_of(found):
-            if plan.filters and not matches(records, lambda field, row=row: records.get(row, field), plan):  # type: ignore[misc]
+            if plan.filters and not matches(records, functools.partial(records.get, row), plan.filters, plan.elements):
                 continue
             if (wish.where is None or wish.where(row)) and (not self._has_elements or self._is_first(key, row)):
                 item = row if wish.fields is None else {field: records.get(row, field) for field in wish.fields}
@@ -226,7 +218,7 @@ class RowPages(Generic[R]):
             if any(span.holds(entry.key) for group in self._plan.spans for span in group)
         ]
         order = max if self._plan.reverse else min
-        return bool(met) and order(met, key=lambda one: one[self._head_size :]) == key
+        return bool(met) and order(met, key=lambda one: self._plan.rank(one[self._head_size :])) == key
 
     async def _next_found(self) -> list[Found]:
         """Return the next stored pairs in order, none at the end. Raises SchemaError if the index is not built."""
@@ -237,7 +229,7 @@ class RowPages(Generic[R]):
                 spans = self._groups.pop(0)
                 keys_only = not self._needs_values
                 self._readers = [
-                    _SpanReader(self._txn, span, self._plan.reverse, keys_only, self._page) for span in spans
+                    _SpanReader(self._txn, *span, self._plan.reverse, keys_only, self._page) for span in spans
                 ]
             if len(self._readers) == 1:
                 found = await self._readers[0].rest_of_page(self._page)
@@ -276,7 +268,7 @@ class RowPages(Generic[R]):
         for at, reader in enumerate(readers):
             pair = await reader.peek()
             if pair is not None:
-                heads.append((_Order(pair[0][reader.head_size :], reverse), at))
+                heads.append((_Order(reader.rank(pair[0]), reverse), at))
         heapq.heapify(heads)
         found: list[Found] = []
         while heads and len(found) < most:
@@ -284,7 +276,7 @@ class RowPages(Generic[R]):
             found.append(readers[at].take())
             pair = await readers[at].peek()
             if pair is not None:
-                heapq.heappush(heads, (_Order(pair[0][readers[at].head_size :], reverse), at))
+                heapq.heappush(heads, (_Order(readers[at].rank(pair[0]), reverse), at))
         return found
 
     async def _rows_of(self, found: list[Found]) -> list[tuple[bytes, R]]:
@@ -368,7 +360,7 @@ class _Order:
 
     __slots__ = ("key", "reverse")
 
-    def __init__(self, key: bytes, reverse: bool) -> None:
+    def __init__(self, key: tuple[bytes, bytes], reverse: bool) -> None:
         self.key = key
         self.reverse = reverse
 

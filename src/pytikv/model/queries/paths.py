@@ -1,0 +1,260 @@
+"""Choose the key or index for a query. The choice depends on the query's shape, not on its values. No I/O.
+
+The table's key and each index are possible *access paths*. A path can use the conditions on its leading parts: any
+number of values or lists of values, followed by at most one range or prefix. The path that uses most conditions wins.
+Among equals, the best is one that does not end in a range, then the key, a unique index, and the one with the fewest
+parts. The remaining conditions are checked for each row.
+
+A partial index is used only if it is named (`index=`), because it lacks rows. The same is true for an index over
+elements, unless there is a condition on them. If no path can use any condition, the query must read the whole table,
+which needs `scan=True`. Without conditions, the query uses the key or the named index.
+
+Rows come in the order of the path: that of its parts, and then that of the table's key. With `order_by`, only the paths
+that give this order take part. A path can be read from either end. A field that has a single value does not affect the
+order. If leading parts have lists of values, their ranges can be merged by the parts that follow. Rows are never sorted
+in memory, so the first page of a query costs no more than its rows.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterator, Mapping
+from typing import Any, Final, NamedTuple
+
+from pytikv.model.errors import RowError, SchemaError
+from pytikv.model.queries.conditions import Kind
+from pytikv.model.records.classes import Records
+from pytikv.model.storage.layout import Layout
+from pytikv.model.storage.table_schema import Index, IndexSchema, Part, table_schema
+
+__all__ = ["AccessPath", "Shape", "choose_path", "element_fields"]
+
+_SINGLE: Final = ("value", "none")
+_EQUAL: Final = (*_SINGLE, "list")
+
+
+class Shape(NamedTuple):
+    """A query without its values. `left_out` names the indexes that it must not use."""
+
+    kinds: tuple[tuple[str, Kind], ...]
+    order: tuple[Part, ...] = ()
+    index: str | None = None
+    scan: bool = False
+    left_out: frozenset[str] = frozenset()
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class AccessPath:
+    """The key (`index` is None) or an index, and how a query uses it."""
+
+    index: IndexSchema | None
+    parts: tuple[Part, ...]
+    served: int
+    """Number of leading parts whose conditions the path uses."""
+    ends_in_range: bool
+    is_backward: bool = False
+    """Whether the path gives the query's order when it is read from its end."""
+    merged: int = 0
+    """Number of leading parts that the order ignores. The ranges of their values must be merged."""
+
+
+def element_fields(layout: Layout) -> frozenset[str]:
+    """Return the fields whose conditions are about elements."""
+    return frozenset(one.each for one in layout.schema.indexes.values() if one.each is not None)
+
+
+def choose_path(layout: Layout, records: Records[Any], shape: Shape) -> AccessPath:
+    """Return the best path for a query. Raises RowError if there is none, and says what would help."""
+    return _Choice(layout, records, shape).best()
+
+
+class _Choice:
+    """The choice of a path for one shape."""
+
+    def __init__(self, layout: Layout, records: Records[Any], shape: Shape) -> None:
+        self._layout = layout
+        self._schema = layout.schema
+        self._records = records
+        self._shape = shape
+        self._kinds: Mapping[str, Kind] = dict(shape.kinds)
+        self._elements = element_fields(layout)
+        self._fixed = {field for field, kind in shape.kinds if kind in _SINGLE and field not in self._elements}
+        self._order = [part for part in shape.order if part.field not in self._fixed]
+
+    def best(self) -> AccessPath:
+        shape = self._shape
+        for part in shape.order:
+            if part.field in self._elements:
+                raise self._records.error("is indexed by its elements, so order_by cannot use it", part.field)
+        paths = [path for index in self._candidates() if (path := self._in_order(self._path(index))) is not None]
+        best = max(paths, key=_rank, default=None)
+        if best is not None and (best.served or not shape.kinds or shape.scan or shape.index is not None):
+            return best
+        raise self._no_order(has_order=best is not None) if self._order else self._no_path()
+
+    def _candidates(self) -> Iterator[IndexSchema | None]:
+        name, indexes = self._shape.index, self._schema.indexes
+        if name is not None:
+            if name not in indexes:
+                raise self._records.error(f"has no index {name!r}; it has {', '.join(indexes) or 'none'}")
+            yield indexes[name]
+            return
+        yield None
+        yield from (one for one in indexes.values() if one.name not in self._shape.left_out and self._has_all_rows(one))
+
+    def _has_all_rows(self, index: IndexSchema) -> bool:
+        """Tell whether every row that can meet the conditions has an entry in an index."""
+        if index.where is not None or (index.each is not None and self._kinds.get(index.each, "not") == "not"):
+            return False
+        if self._schema.is_text and self._order:
+            # With text keys, None has no entry. An order must not make these rows disappear.
+            unasked = [field for field in index.fields if self._kinds.get(field) not in ("value", "prefix", "range")]
+            return not any(type(None) in (self._records.classes_of(field) or ()) for field in unasked)
+        return True
+
+    def _path(self, index: IndexSchema | None) -> AccessPath:
+        parts, each = (self._schema.key, None) if index is None else (index.parts, index.each)
+        served = 0
+        for part in parts:
+            kind = self._kinds.get(part.field, "not")
+            if kind == "not" or (part.field in self._elements and part.field != each):
+                break
+            if kind == "prefix" and not self._layout.serves_prefix(index, part):
+                break  # in descending order, texts with a common prefix are not one range
+            if kind == "range" and not self._layout.serves_range(index, part):
+                break
+            served += 1
+            if kind not in _EQUAL:
+                return AccessPath(index, parts, served, True)
+        return AccessPath(index, parts, served, False)
+
+    # --- order --------------------------------------------------------------------------------------------------------
+
+    def _in_order(self, path: AccessPath) -> AccessPath | None:
+        """Return a path with the direction and the merge that give the query's order, or None."""
+        if not self._order or self._has_one_row(path):
+            return path
+        for merged in range(path.served - path.ends_in_range + 1):
+            is_backward = self._direction(path, merged)
+            if is_backward is not None:
+                return dataclasses.replace(path, is_backward=is_backward, merged=merged)
+        return None
+
+    def _has_one_row(self, path: AccessPath) -> bool:
+        is_unique = path.index is None or path.index.is_unique
+        is_served = path.served == len(path.parts)
+        return is_unique and is_served and all(self._kinds[part.field] == "value" for part in path.parts)
+
+    def _direction(self, path: AccessPath, merged: int) -> bool | None:
+        """Tell whether a path must be read backward to give the order. None: it does not give the order."""
+        directions: set[bool] = set()
+        known = set(self._fixed)
+        given = self._sorted_by(path, merged)
+        for wanted in self._order:
+            if known.issuperset(self._schema.key_fields):
+                break  # no two rows are equal so far
+            part = next((one for one in given if one.field not in known), None)
+            if part is None or part.field != wanted.field:
+                return None
+            directions.add(part.is_descending != wanted.is_descending)
+            known.add(part.field)
+        return None if len(directions) > 1 else True in directions
+
+    def _sorted_by(self, path: AccessPath, merged: int) -> Iterator[Part]:
+        """Yield the parts by which the rows of a path are sorted, if the first `merged` parts are ignored."""
+        index = path.index
+        parts = [(index, part) for at, part in enumerate(path.parts) if at >= merged and not self._is_single(path, at)]
+        # Unique entries do not contain the row's key, so it cannot decide between the entries of different ranges.
+        if index is not None and not (index.is_unique and merged):
+            parts += [(None, part) for part in self._schema.key]
+        for owner, part in parts:
+            if part.field not in self._fixed and not self._layout.serves_range(owner, part):
+                return  # its texts do not sort like its values
+            yield part
+
+    def _is_single(self, path: AccessPath, at: int) -> bool:
+        return at < path.served and self._kinds[path.parts[at].field] in _SINGLE
+
+    # --- errors -------------------------------------------------------------------------------------------------------
+
+    def _no_path(self) -> RowError:
+        schema, error = self._schema, self._records.error
+        usable = [field for field, kind in self._shape.kinds if kind != "not"]
+        if not usable:
+            return error("applies Not as a filter: add another condition, or pass scan=True to read the whole table")
+        firsts = {schema.key[0].field, *(one.parts[0].field for one in schema.indexes.values())}
+        if schema.is_text and firsts.intersection(usable):
+            return error(
+                f"has text keys, which do not sort like {' and '.join(sorted(firsts.intersection(usable)))}: add "
+                "conditions that an index can use (equality, Prefix), or pass scan=True to read the whole table"
+            )
+        return error(
+            f"has no key or index that begins with {' or '.join(usable)}: add an index, or pass scan=True to read "
+            "the whole table"
+        )
+
+    def _no_order(self, *, has_order: bool) -> RowError:
+        """Return the error that names the index to declare. `has_order`: a path gives the order, but reads all rows."""
+        error, order = self._records.error, ", ".join(map(_spelled, self._shape.order))
+        for part in self._order:
+            if not self._can_index(part.field):
+                return error("cannot be a part of an index, so order_by cannot use it", part.field)
+        if self._shape.index is not None:
+            return error(f"cannot give the order {order} by index {self._shape.index!r}: leave out index=")
+        index = self._wanted_index()
+        path = self._in_order(self._path(index))
+        is_descending = any(part.is_descending for part in index.parts)
+        if path is None or not self._has_all_rows(index) or (self._schema.is_text and is_descending):
+            return error(f"has text keys, which cannot give the order {order}: sort the rows yourself")
+        scan = "pass scan=True to read the whole table in this order"
+        if path.served or not self._shape.kinds:
+            advice = f"declare {_declaration(index)}" + (f", or {scan}" if has_order else "")
+        else:
+            advice = f"a range, Prefix or Not on another field is only a filter, so {scan}"
+            advice += "" if has_order else f", and declare {_declaration(index)}"
+        asked = f" by {' and '.join(self._kinds)}" if self._kinds else ""
+        return error(f"has no key or index that finds rows{asked} in the order {order}: {advice}")
+
+    def _wanted_index(self) -> IndexSchema:
+        """Return an index for the query: first the fields that have given values, then the order."""
+        in_order = {part.field for part in self._order}
+        equal = [field for field, kind in self._shape.kinds if kind in _EQUAL and field not in in_order]
+        each = next((field for field in equal if field in self._elements), None)
+        leading = [
+            field for field in equal if field == each or (field not in self._elements and self._can_index(field))
+        ]
+        order = self._order
+        if all(part.is_descending for part in order):
+            order = [Part(part.field) for part in order]  # it is read backward, and text keys have no Desc
+        parts = (*map(Part, leading), *order)
+        name = "_".join(part.field for part in parts).lstrip("_")[:56]
+        while name in self._schema.indexes:
+            name += "2"
+        return IndexSchema(name, parts, each=each)
+
+    def _can_index(self, field: str) -> bool:
+        schema = self._schema
+        try:
+            index = [Index(field, name="trial")]
+            table_schema(schema.name, self._records, key=schema.key_fields, index=index, groups=schema.groups)
+        except SchemaError:
+            return False
+        return True
+
+
+def _rank(path: AccessPath) -> tuple[int, bool, bool, bool, bool, int]:
+    is_unique = path.index is not None and path.index.is_unique
+    return (path.served, not path.ends_in_range, not path.merged, path.index is None, is_unique, -len(path.parts))
+
+
+def _spelled(part: Part) -> str:
+    return f"Desc({part.field!r})" if part.is_descending else repr(part.field)
+
+
+def _declaration(index: IndexSchema) -> str:
+    arguments = [
+        *map(_spelled, index.parts),
+        *([f"each={index.each!r}"] if index.each else []),
+        *([f"name={index.name!r}"] if index.name != "_".join(index.fields) else []),
+    ]
+    return f"Index({', '.join(arguments)})"

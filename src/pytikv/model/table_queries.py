@@ -1,0 +1,272 @@
+# `make generate` writes the blocking overloads in this file, each from the asyncio overload below it.
+"""The methods of `Table` that take a query: conditions on fields, an order, and options.
+
+The package `queries` does the work.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Sequence
+from typing import Any, Generic, NamedTuple, TypeVar, overload
+
+from pytikv.client.arguments import check_count
+from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.reads.snapshot import AsyncSnapshot
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import InvalidArgument, WrongType
+from pytikv.model.dispatch import AsyncReader, BlockingReader, in_client, in_transaction, no_transaction
+from pytikv.model.queries.cursors import Cursors
+from pytikv.model.queries.pages import RowPages, Wish, iterate_rows, settled
+from pytikv.model.queries.planner import Plan, Planner
+from pytikv.model.rows.by_key import Rows
+from pytikv.model.schema.maintenance import Maintenance
+from pytikv.model.storage.table_schema import Part
+from pytikv.model.storage.tuples import Desc
+from pytikv.model.storage.walk import BATCH, OnProgress, Progress
+
+__all__ = ["Page", "TableQueries"]
+
+R = TypeVar("R")
+
+
+class TableQueries(Generic[R]):
+    """The part of `Table` that finds rows by conditions."""
+
+    rows: Rows[R]
+    _planner: Planner
+    _cursors: Cursors
+
+    @overload  # generated
+    def query(self, txn: BlockingReader, *, fields: Sequence[str], **query: Any) -> Iterator[dict[str, Any]]: ...
+    @overload
+    def query(self, txn: AsyncReader, *, fields: Sequence[str], **query: Any) -> AsyncIterator[dict[str, Any]]: ...
+    @overload  # generated
+    def query(
+        self,
+        txn: BlockingReader,
+        *,
+        order_by: Any = ...,
+        index: str | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
+        where: Callable[[R], bool] | Mapping[str, Any] | None = None,
+        scan: bool = False,
+        **conditions: Any,
+    ) -> Iterator[R]: ...
+    @overload
+    def query(
+        self,
+        txn: AsyncReader,
+        *,
+        order_by: Any = ...,
+        index: str | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
+        where: Callable[[R], bool] | Mapping[str, Any] | None = None,
+        scan: bool = False,
+        **conditions: Any,
+    ) -> AsyncIterator[R]: ...
+    def query(
+        self,
+        txn: Any,
+        *,
+        order_by: Any = ...,
+        index: str | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
+        where: Callable[[R], bool] | Mapping[str, Any] | None = None,
+        scan: bool = False,
+        fields: Sequence[str] | None = None,
+        **conditions: Any,
+    ) -> Any:
+        """Iterate over the rows that meet all conditions, in the order `order_by` or that of the index that is used.
+
+        A condition names a field: `age=30`, `age=(18, 30)` (half-open, None: no limit), `city=["Rome", "Oslo"]`,
+        `email=Prefix("a")`, `city=Not("Rome")`. Without conditions, all rows are returned. They are fetched in pages.
+
+        Args:
+            txn: A transaction or snapshot.
+            order_by: A field, `Desc(field)` or a tuple of these. The key or an index must give this order. None sorts
+                before all values. If the class has a field `order_by`, this is a condition unless it contains `Desc`.
+            index: The index to use. Required for a partial one.
+            reverse: Whether to start at the other end.
+            limit: Number of rows. None: all.
+            where: Function of a row, as a further condition. Or a dict of conditions, for fields that are called like
+                an argument: `where={"limit": 5}`.
+            scan: Whether to read the whole table if no key or index begins with a field of the conditions.
+            fields: Return dicts of these fields instead of records. If the index contains them, no rows are read.
+            conditions: Fields and their values.
+
+        Raises:
+            RowError: The query would read the whole table, and `scan` is not set. Or no index gives the order:
+                the message names the index to declare.
+            SchemaError: The index is not built, and the query cannot use another one.
+        """
+        query = dict(conditions, index=index, reverse=reverse, limit=limit, where=where, scan=scan, fields=fields)
+        if order_by is not ...:
+            query["order_by"] = order_by
+        return _iterate(txn, self.rows, *self._planned(query))
+
+    def explain(self, *, fields: Sequence[str] | None = None, **query: Any) -> str:
+        """Describe how a query is run, such as "1 range of index 'age', filtered by city".
+
+        Takes the arguments of `query` except the transaction. Reads nothing, so it assumes that all indexes are built.
+        """
+        plan, wish = self._planned(query)
+        where = wish.where
+        text = plan.describe() + (", filtered by a function" if where is not None else "")
+        if plan.index is None:
+            return text
+        is_covered = fields is not None and where is None and plan.held.issuperset((*fields, *plan.filters))
+        return f"{text}; {'entries alone' if is_covered else 'rows'} are read"
+
+    @overload  # generated
+    def first(self, txn: BlockingReader, *, fields: Sequence[str], **query: Any) -> dict[str, Any] | None: ...
+    @overload
+    def first(
+        self, txn: AsyncReader, *, fields: Sequence[str], **query: Any
+    ) -> Coroutine[Any, Any, dict[str, Any] | None]: ...
+    @overload  # generated
+    def first(self, txn: BlockingReader, **query: Any) -> R | None: ...
+    @overload
+    def first(self, txn: AsyncReader, **query: Any) -> Coroutine[Any, Any, R | None]: ...
+    def first(self, txn: Any, **query: Any) -> Any:
+        """Return the first row of a query, or None. Takes the arguments of `query` except `limit`."""
+        return in_transaction(txn, self._first, query)
+
+    async def _first(self, txn: AsyncReader, query: dict[str, Any]) -> Any:
+        wish = Wish(limit=1, where=_function_in(query), fields=query.pop("fields", None))
+        found = await RowPages(txn, self.rows, self._plan(query), wish).next_page()
+        return found[0] if found else None
+
+    def _planned(self, query: dict[str, Any]) -> tuple[Plan, Wish]:
+        """Check and plan the keyword arguments of `query`. The dict is used up."""
+        limit, where, fields = _limit_in(query), _function_in(query), query.pop("fields", None)
+        return self._plan(query), Wish(limit, None, where, fields)
+
+    def _plan(self, query: dict[str, Any]) -> Plan:
+        """Plan the conditions, the order and the options of a query that choose its ranges."""
+        index, reverse, scan = query.pop("index", None), query.pop("reverse", False), query.pop("scan", False)
+        order = self._order_in(query)
+        if more := query.pop("where", None):
+            if twice := more.keys() & query.keys():
+                text = "has two conditions in this query: one in where=, one as an argument"
+                raise self.rows.records.error(text, min(twice))
+            query = {**query, **more}
+        return self._planner.plan(query, order=order, index=index, reverse=bool(reverse), scan=bool(scan))
+
+    def _order_in(self, query: dict[str, Any]) -> tuple[Part, ...]:
+        """Take the argument `order_by` out of a query, unless it is a condition on a field of this name."""
+        if "order_by" not in query:
+            return ()
+        if self.rows.records.part("order_by") is not None:
+            given = query["order_by"]
+            if not any(isinstance(one, Desc) for one in (given if isinstance(given, tuple) else (given,))):
+                return ()
+        return self._planner.order_of(query.pop("order_by"))
+
+    @overload  # generated
+    def count(self, txn: BlockingReader, **query: Any) -> int: ...
+    @overload
+    def count(self, txn: AsyncReader, **query: Any) -> Coroutine[Any, Any, int]: ...
+    def count(self, txn: Any, **query: Any) -> Any:
+        """Return the number of rows of a query. Takes the arguments of `query` except `fields`.
+
+        It reads the rows themselves only if a filter needs them.
+        """
+        return in_transaction(txn, self._count, query)
+
+    async def _count(self, txn: AsyncReader, query: dict[str, Any]) -> int:
+        self._order_in(query)  # the order does not change the count, so it needs no index
+        wish = Wish(limit=_limit_in(query), where=_function_in(query), fields=(), count_only=True)
+        return await RowPages(txn, self.rows, self._plan(query), wish).count()
+
+    @overload  # generated
+    def page(
+        self, txn: BlockingReader, *, limit: int, cursor: str | None = None, fields: Sequence[str], **query: Any
+    ) -> Page[dict[str, Any]]: ...
+    @overload
+    def page(
+        self, txn: AsyncReader, *, limit: int, cursor: str | None = None, fields: Sequence[str], **query: Any
+    ) -> Coroutine[Any, Any, Page[dict[str, Any]]]: ...
+    @overload  # generated
+    def page(self, txn: BlockingReader, *, limit: int, cursor: str | None = None, **query: Any) -> Page[R]: ...
+    @overload
+    def page(
+        self, txn: AsyncReader, *, limit: int, cursor: str | None = None, **query: Any
+    ) -> Coroutine[Any, Any, Page[R]]: ...
+    def page(self, txn: Any, *, limit: int, cursor: str | None = None, **query: Any) -> Any:
+        """Return up to `limit` rows of a query and a cursor for the next page, or None as the cursor of the last one.
+
+        Pass the `cursor` of the previous page with the same query; `limit`, `fields` and `where` may differ. A cursor
+        is text that can be sent to a browser. If it was changed or belongs to another query, it raises CursorError.
+        Each page may be read in another transaction or process. Rows that are written meanwhile may or may not appear.
+        """
+        check_count("limit", limit, low=1)
+        return in_transaction(txn, self._page, limit, cursor, query)
+
+    async def _page(self, txn: AsyncReader, limit: int, cursor: str | None, query: dict[str, Any]) -> Page[Any]:
+        where, fields = _function_in(query), query.pop("fields", None)
+        plan, after = await settled(txn, self.rows, self._plan(query)), None
+        if cursor is not None:
+            plan, after = self._cursors.open(plan, cursor)
+        rows, position = await RowPages(txn, self.rows, plan, Wish(after=after, where=where, fields=fields)).take(limit)
+        return Page(rows, None if position is None else self._cursors.seal(plan, position))
+
+    @overload  # generated
+    def delete_where(
+        self, db: TransactionClient, *, batch: int = BATCH, on_progress: OnProgress | None = None, **query: Any
+    ) -> Progress: ...
+    @overload
+    def delete_where(
+        self, db: AsyncTransactionClient, *, batch: int = BATCH, on_progress: OnProgress | None = None, **query: Any
+    ) -> Coroutine[Any, Any, Progress]: ...
+    def delete_where(self, db: Any, *, batch: int = BATCH, on_progress: OnProgress | None = None, **query: Any) -> Any:
+        """Delete all rows of a query, in transactions of `batch` rows: `users.delete_where(db, age=(None, 18))`.
+
+        Takes the arguments of `query` except `limit` and `fields`. Rows that are written meanwhile may remain. After an
+        interruption, call it again. To delete all rows, use `truncate`.
+        """
+        self._order_in(query)  # the order does not change what is deleted
+        if not query:
+            raise self.rows.records.error("needs conditions for delete_where: to delete all rows, use truncate")
+        function = _function_in(query)
+        plan = self._plan(query)
+        work = Maintenance(self.rows).delete_found
+        return in_client(db, work, plan, function, batch=batch, on_progress=on_progress)
+
+
+class Page(NamedTuple, Generic[R]):
+    """The rows of one page, and the cursor for the next one (None after the last page)."""
+
+    rows: list[R]
+    cursor: str | None
+
+
+def _function_in(query: dict[str, Any]) -> Any:
+    """Take the argument `where` out of a query, unless it is a dict of conditions."""
+    return None if isinstance(query.get("where"), Mapping) else query.pop("where", None)
+
+
+def _limit_in(query: dict[str, Any]) -> int | None:
+    """Take the argument `limit` out of a query. Raises WrongType, InvalidArgument."""
+    limit = query.pop("limit", None)
+    if limit is not None and (isinstance(limit, bool) or not isinstance(limit, int)):
+        raise WrongType(f"limit must be an int or None, not {type(limit).__name__}")
+    if limit is not None and limit < 0:
+        raise InvalidArgument(f"limit must be at least 0, not {limit}")
+    return limit
+
+
+def _iterate(txn: Any, rows: Rows[Any], plan: Plan, wish: Wish) -> Any:
+    if isinstance(txn, (Transaction, Snapshot)):
+        return _iterate_blocking(txn, RowPages(txn._core, rows, plan, wish))
+    if isinstance(txn, (AsyncTransaction, AsyncSnapshot)):
+        return iterate_rows(RowPages(txn, rows, plan, wish))
+    raise no_transaction(txn)
+
+
+def _iterate_blocking(txn: BlockingReader, pages: RowPages[Any]) -> Iterator[Any]:
+    while page := txn._rt.run(pages.next_page()):
+        yield from page
