@@ -173,7 +173,9 @@ class Model:
         async def batch(self, slot: int, request: bytes, deadline: float) -> bytes:
             return self.model.serve(self.address, SLOTS[slot], request, deadline)
 
-        async def unary(self, path: bytes, request: bytes, *, deadline: float, metadata: Any = ()) -> bytes:
+        async def unary(
+            self, path: bytes, request: bytes, *, deadline: float, metadata: Any = (), max_bytes: Any = None
+        ) -> bytes:
             self.model.alone.append((path.rpartition(b"/")[2].decode(), dict(metadata)))
             return self.model.serve(self.address, path.rpartition(b"/")[2].decode(), request, deadline)
 

@@ -10,11 +10,13 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from pytikv.calls.current import effective
+from pytikv.client.connections import rpcs
 from pytikv.client.connections.backoff import Backoffer
 from pytikv.client.requests.by_region import Piece
 from pytikv.client.requests.sender import Call, RegionStale
 from pytikv.client.txn.backend import DEFAULT_CONTEXT, RequestContext
 from pytikv.client.txn.plan import BATCH_BYTES
+from pytikv.codec.columns import decode_columns
 from pytikv.errors import TikvError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.settings.client_config import ClientConfig
@@ -116,6 +118,11 @@ class RoutedFake:
     ) -> Any:
         request = kvrpcpb.BatchGetRequest(keys=keys, version=version)
         return await self._serve("KvBatchGet", region, request, call, context)
+
+    async def scan(self, region: Any, request: Any, call: Call, context: RequestContext) -> Any:
+        response = await self.send(rpcs.KV_SCAN, region, request, call, context)
+        lowest_key = request.end_key if request.reverse else request.start_key
+        return decode_columns(response.SerializeToString(), lowest_key) or response
 
     async def send(self, rpc: Any, region: Any, request: Any, call: Call, context: Any = DEFAULT_CONTEXT) -> Any:
         return await self._serve(rpc.name, region, request, call, context)

@@ -1,26 +1,121 @@
-"""Scans as a sequence of pages.
-
-Nothing is held between pages. An iteration can stop at any point, and can continue after an error.
+"""The pages of scans, and how large they are.
 
 Stores limit a response only by its number of pairs. `PageSize` limits its bytes: after a large response, fewer pairs
-are requested.
+are requested. `Paging` says how the pages of one scan grow, and `client.scanning` requests them.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
-from typing import Final, Protocol
+from collections.abc import AsyncIterator
+from typing import Final, NamedTuple, Protocol
 
-__all__ = ["LARGE_PAGE_BYTES", "SMALL_PAGE_BYTES", "PageSize", "Pages", "Pair", "drain", "fewer", "iterate", "weigh"]
+from pytikv.client.arguments import MAX_SCAN_PAGE, check_count
+from pytikv.codec.columns import Columns
+
+__all__ = [
+    "LARGE_PAGE_BYTES",
+    "SMALL_PAGE_BYTES",
+    "BatchSize",
+    "Page",
+    "PageSize",
+    "Pages",
+    "Paging",
+    "Pair",
+    "Span",
+    "drain",
+    "fewer",
+    "iterate",
+    "paging_of",
+]
 
 Pair = tuple[bytes, bytes]
 """A key and its value."""
+Span = tuple[bytes, bytes]
+"""A range of wire keys. An empty end means no limit."""
 
 LARGE_PAGE_BYTES: Final = 8 << 20
 """After a larger page, fewer pairs are requested."""
 SMALL_PAGE_BYTES: Final = 1 << 20
 """After a smaller page, more pairs are requested if allowed."""
-_MAX_SAMPLES: Final = 16
+
+_LONG_GROWTH: Final = 4
+_SHARED_FIRST_PAIRS: Final = 1 << 14
+_SHARED_PAIRS: Final = 1 << 17
+_SHARED_BYTES: Final = 64 << 20
+_SHARED_READ_AHEAD: Final = 4
+
+
+class Page(NamedTuple):
+    """The result of one request of a scan."""
+
+    found: Columns
+    rest: Span | None
+    """Where the scan continues, or None at its end."""
+    limit: int
+    """The number of pairs that was requested in the end. The number is lower if the first response was too large."""
+    is_blocked: bool = False
+    """Whether the page ends before a locked key."""
+
+
+class Paging(NamedTuple):
+    """How the pages of a scan grow.
+
+    A scan begins as a *short* scan, whose caller may stop soon: each page is requested when it is needed, and is at
+    most twice as large as the last. A caller that wants more than `long_after` pairs has a *long* scan, whose pages
+    grow quickly to `page_bytes` and are read ahead.
+    """
+
+    first: int = 256
+    """The pairs of the first page. So many pairs may be requested whatever their size."""
+    growth: int = 16
+    """The pages of a short scan have up to so many times `first` pairs."""
+    long_after: int | None = 1024
+    """None: the scan stays short."""
+    most: int = MAX_SCAN_PAGE
+    """The pairs of the largest page."""
+    page_bytes: int = 2 << 20
+    max_bytes: int = 16 << 20
+    """A long scan refuses a larger response with more than `first` pairs, and requests `first` pairs instead."""
+    reads_ahead: bool = True
+
+    def shared_by(self, scans: int) -> Paging:
+        """Return the paging for each of so many scans whose pages are in memory together."""
+        max_bytes = min(self.max_bytes, _SHARED_BYTES // max(1, scans))
+        return self._replace(
+            first=max(1, min(self.first, _SHARED_FIRST_PAIRS // max(1, scans))),
+            most=max(1, min(self.most, _SHARED_PAIRS // max(1, scans))),
+            page_bytes=min(self.page_bytes, max_bytes // 4),
+            max_bytes=max_bytes,
+            reads_ahead=self.reads_ahead and scans <= _SHARED_READ_AHEAD,
+        )
+
+    def is_long(self, pairs: int) -> bool:
+        """Return whether a scan is long if its caller wants more after so many pairs."""
+        return self.long_after is not None and pairs >= self.long_after
+
+    def size_after(self, page: Page, size: int, *, is_long: bool) -> int:
+        """Return how many pairs to request after `page`. `size` is the number that was allowed so far."""
+        pairs, page_bytes = len(page.found.keys), page.found.size
+        is_full = pairs == page.limit and not page.is_blocked
+        if pairs and (is_long or page_bytes > self.max_bytes):
+            most = min(self.most, size * _LONG_GROWTH) if is_full else size
+            return max(1, min(most, pairs * self.page_bytes // max(1, page_bytes)))
+        short = PageSize(size, min(self.most, self.first * self.growth))
+        short.learn(pairs, page_bytes, may_grow=is_full)
+        return short.pairs
+
+
+BatchSize = int | Paging | None
+"""The argument `batch_size` of a scan. Only pytikv itself passes a `Paging`."""
+
+
+def paging_of(batch_size: BatchSize, default: Paging) -> Paging:
+    """Return the paging for the argument `batch_size`. A scan with a number stays short. Raises InvalidArgument."""
+    if batch_size is None:
+        return default
+    if isinstance(batch_size, Paging):
+        return batch_size
+    return Paging(check_count("batch_size", batch_size, high=MAX_SCAN_PAGE), default.growth, long_after=None)
 
 
 class PageSize:
@@ -45,12 +140,6 @@ def fewer(pairs: int) -> int:
     return max(1, pairs // 8)
 
 
-def weigh(page: Sequence[Pair]) -> int:
-    """Estimate the bytes of a page from a sample of its pairs."""
-    step = len(page) // _MAX_SAMPLES + 1
-    return sum([len(key) + len(value) for key, value in page[::step]]) * step
-
-
 class Pages(Protocol):
     """A running scan, for one consumer."""
 
@@ -60,7 +149,7 @@ class Pages(Protocol):
 
 
 async def iterate(pages: Pages, owner: object) -> AsyncIterator[Pair]:
-    """Iterate over the pairs. Each page is fetched when it is needed. `owner` lives as long as the iterator."""
+    """Iterate over the pairs. `owner` lives as long as the iterator."""
     while page := await pages.next_page():
         for pair in page:
             yield pair

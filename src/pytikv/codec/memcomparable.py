@@ -61,6 +61,25 @@ def decode(data: bytes) -> tuple[bytes, bytes]:
         return b"".join(parts), data[position:]
 
 
+def decode_all(encodings: list[bytes]) -> list[bytes] | None:
+    """Decode many encodings at once. Return None if one of them is not exactly an encoding."""
+    data = bytearray().join(encodings)
+    shapes = [(len(one), one[-1]) for one in encodings if one]
+    markers = data[_GROUP :: _GROUP + 1]
+    if len(shapes) != len(encodings) or len(markers) - markers.count(0xFF) != len(encodings):
+        return None
+    formats: dict[tuple[int, int], str] = {}
+    for size, marker in set(shapes):
+        groups, padding = size // (_GROUP + 1), 0xFF - marker
+        if size % (_GROUP + 1) or not 0 < padding <= _GROUP:
+            return None
+        # The padding is unpacked only to be checked.
+        formats[size, marker] = f"{groups * _GROUP - padding}s{padding}s"
+    del data[_GROUP :: _GROUP + 1]
+    parts = struct.Struct("".join(map(formats.__getitem__, shapes))).unpack(data)
+    return None if b"".join(parts[1::2]).strip(b"\x00") else list(parts[::2])
+
+
 def encode_border(key: bytes) -> bytes:
     """Encode a region border; the empty border (infinity) stays empty."""
     return encode(key) if key else b""

@@ -13,8 +13,11 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from pytikv.calls.current import current_ambient, end_of_call
-from pytikv.client.raw.backend import RawPage, Span, Write
+from pytikv.client.connections.rpc_errors import AnswerTooLarge
+from pytikv.client.pages import Page
+from pytikv.client.raw.backend import Span, Write
 from pytikv.codec.api import KeyCodec
+from pytikv.codec.columns import Columns
 from pytikv.embedded.store import MAX_SCAN_BYTES, EmbeddedStore, EmbeddedView, Flushes, Opened, open_embedded
 from pytikv.errors import DeadlineExceeded, InvalidArgument, TikvError, UnsupportedByServer
 from pytikv.rt.interface import Runtime
@@ -35,6 +38,8 @@ _BATCH_KEYS: Final = 8192
 class EmbeddedRaw(EmbeddedView):
     """`RawBackend` for a store in the process."""
 
+    is_remote = False
+
     def __init__(
         self, rt: Runtime, store: EmbeddedStore, config: ClientConfig, codec: KeyCodec, flushes: Flushes
     ) -> None:
@@ -42,7 +47,7 @@ class EmbeddedRaw(EmbeddedView):
         self._raw = store.raw
         self._cleaning = store.cleaning
         self._prefix = codec.prefix
-        self._prefix_size = len(codec.prefix)
+        self.prefix_size = len(codec.prefix)
         self._cf = config.cf
         self._atomic = config.atomic
         # Direct references for the fast path.
@@ -110,7 +115,7 @@ class EmbeddedRaw(EmbeddedView):
 
     async def batch_get(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
         await self._begin(len(keys))
-        prefix, size = self._prefix, self._prefix_size
+        prefix, size = self._prefix, self.prefix_size
         wire = [prefix + key for key in keys] if size else keys
         pairs = await self._read(len(keys), self._raw.batch_get, wire, self._cf)
         return {key[size:]: value for key, value in pairs} if size else dict(pairs)
@@ -170,25 +175,28 @@ class EmbeddedRaw(EmbeddedView):
         """See `RawBackend`. A span is a range of wire keys."""
         return self.codec.encode_range(start, end)
 
-    async def scan_page(self, span: Span, limit: int, *, reverse: bool, keys_only: bool) -> RawPage:
+    async def scan_page(
+        self, span: Span, limit: int, *, reverse: bool, keys_only: bool, max_bytes: int | None = None
+    ) -> Page:
         await self._begin(limit)
         low, high = span
+        most = MAX_SCAN_BYTES if max_bytes is None else min(max_bytes, MAX_SCAN_BYTES)
 
-        def scan() -> list[tuple[bytes, bytes]]:
-            return self._raw.scan(
-                low, high, limit, key_only=keys_only, reverse=reverse, cf=self._cf, max_bytes=MAX_SCAN_BYTES
+        def scan() -> Columns:
+            return self._raw.scan_columns(
+                low, high, limit, key_only=keys_only, reverse=reverse, cf=self._cf, max_bytes=most
             )
 
         try:
             found = await self._read(limit, scan)
         except ScanTooLarge:
+            if max_bytes is not None:
+                raise AnswerTooLarge("the page of a scan is too large") from None
             return await self.scan_page(span, limit // 2, reverse=reverse, keys_only=keys_only)
-        size = self._prefix_size
-        pairs = [(key[size:], value) for key, value in found] if size else found
-        if len(found) < limit:
-            return RawPage(pairs, None)
-        last = found[-1][0]
-        return RawPage(pairs, (low, last) if reverse else (last + b"\x00", high))
+        if len(found.keys) < limit:
+            return Page(found, None, limit)
+        last = found.keys[-1]
+        return Page(found, (low, last) if reverse else (last + b"\x00", high), limit)
 
     async def delete_range(self, start: bytes, end: bytes) -> None:
         await self._begin()

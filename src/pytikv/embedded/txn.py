@@ -36,7 +36,7 @@ from pytikv.calls.current import end_of_call
 from pytikv.calls.outcome import count_writes
 from pytikv.client.connections.backoff import Backoffer, RetryRules
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
-from pytikv.client.connections.rpcs import KV_BATCH_GET, KV_GET, KV_PESSIMISTIC_LOCK, SPLIT_REGION, Rpc
+from pytikv.client.connections.rpcs import KV_BATCH_GET, KV_GET, KV_PESSIMISTIC_LOCK, KV_SCAN, SPLIT_REGION, Rpc
 from pytikv.client.requests.by_region import Piece
 from pytikv.client.requests.sender import Call
 from pytikv.client.txn.backend import DEFAULT_CONTEXT, GcState, ItemT, RequestContext, TxnBackend
@@ -47,6 +47,7 @@ from pytikv.client.txn.reads.visibility import Visibility
 from pytikv.client.txn.writes.committer import DirectCommit, undetermined
 from pytikv.codec import memcomparable
 from pytikv.codec.api import KeyCodec
+from pytikv.codec.columns import Columns
 from pytikv.embedded.store import INLINE_KEYS, EmbeddedStore, EmbeddedView, Flushes, Opened, open_embedded
 from pytikv.errors import ClientClosed, ConfigError, DeadlineExceeded, InvalidArgument, Outcome, StorageError, TikvError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
@@ -70,6 +71,7 @@ from pytikv.types import MAX_TIMESTAMP, Consistency, Timestamp
 T = TypeVar("T")
 
 _REGION: Final = "the embedded store"
+_LARGE_PAGE: Final = "the page of a scan is too large"
 
 # Commands that read a whole range.
 _WALKS: Final = frozenset({"KvScanLock", "KvDeleteRange", "UnsafeDestroyRange", "MvccGetByStartTs"})
@@ -95,19 +97,20 @@ _DELETES: Final = {0: kvrpcpb.Op.Del}
 class _Commands:
     """The commands that all views call. `close` disables them."""
 
-    __slots__ = ("commit", "execute", "get")
+    __slots__ = ("commit", "execute", "get", "scan")
 
     def __init__(self, storage: TxnStorage) -> None:
         self.commit: Callable[[TransactionProperties, list[Mutation]], tuple[int, int] | None]
         self.commit = partial(storage.runner.commit_at_once, is_limited=False)
         self.execute: Callable[[str, Message], Done | Waiting] = storage.execute
         self.get: Callable[[bytes, int], bytes | None] = storage.get
+        self.scan: Callable[[kvrpcpb.ScanRequest], Columns | None] = storage.reads.scan_columns
 
     def disable(self, message: str) -> None:
         def refuse(*_: object) -> Any:
             raise ClientClosed(message)
 
-        self.commit = self.execute = self.get = refuse
+        self.commit = self.execute = self.get = self.scan = refuse
 
 
 class _Visibility(Visibility):
@@ -333,6 +336,19 @@ class EmbeddedTxn(EmbeddedView):
         found = {key: value for key in keys if (value := get(key, version)) is not None}
         return list(found), list(found.values())
 
+    async def scan(self, region: Any, request: kvrpcpb.ScanRequest, call: Call, context: RequestContext) -> Any:
+        is_plain = context.isolation == DEFAULT_CONTEXT.isolation and not request.sample_step
+        if is_plain and self.rt.now() < call.backoffer.deadline:
+            if self._turn < 0:
+                await self._end_turn()
+            try:
+                found = await self._run(request.limit, self._commands.scan, request)
+            except ScanTooLarge:
+                raise AnswerTooLarge(_LARGE_PAGE) from None
+            if found is not None:
+                return found
+        return await self.send(KV_SCAN, region, request, call, context)
+
     async def send(
         self, rpc: Rpc, region: Any, request: Message, call: Call, context: RequestContext = DEFAULT_CONTEXT
     ) -> Any:
@@ -349,7 +365,7 @@ class EmbeddedTxn(EmbeddedView):
         try:
             done = await self._run(_keys(name, request), self._commands.execute, name, request)
         except ScanTooLarge:
-            raise AnswerTooLarge("the page of a scan is too large") from None
+            raise AnswerTooLarge(_LARGE_PAGE) from None
         if isinstance(done, Waiting):
             done = await answer_of(self.rt, done, min(deadline, self.rt.now() + done.deadline_s))
         if done.ticket and self._is_durable and _is_commit_point(name, request):

@@ -132,15 +132,27 @@ class ClientChannel(ClientConnection):
         self._flush_turn()
         return True
 
-    async def unary(self, path: bytes | str, request: bytes, *, deadline: float, metadata: Metadata = ()) -> bytes:
-        """Make a unary call and return the serialized response. Raises RpcError. Cancelling resets the stream."""
+    async def unary(
+        self,
+        path: bytes | str,
+        request: bytes,
+        *,
+        deadline: float,
+        metadata: Metadata = (),
+        max_bytes: int | None = None,
+    ) -> bytes:
+        """Make a unary call and return the serialized response. Raises RpcError. Cancelling resets the stream.
+
+        `max_bytes` lowers `max_message_bytes` for this response.
+        """
         self.rt.check_loop()
         self._check_usable()
         self.check_room()
         self._used = now = self.rt.now()
         if deadline <= now:
             raise RpcError(Status.DEADLINE_EXCEEDED, "no time left to send the request", not_processed=True)
-        call = UnaryCall(self, deadline, self.config.max_message_bytes)
+        most = self.config.max_message_bytes
+        call = UnaryCall(self, deadline, most if max_bytes is None else min(most, max_bytes))
         block = self._headers.encode(path, metadata, deadline - now)
         data = grpc.message_frame(request)
         self._calls[call] = None

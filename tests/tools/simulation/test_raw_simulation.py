@@ -108,7 +108,9 @@ def test_scan_that_skips_a_region_is_found(monkeypatch: pytest.MonkeyPatch, reve
 
     async def skipping(self: Any, span: Any, limit: int, **options: Any) -> Any:
         page = await honest(self, span, limit, **options)
-        if options["reverse"] is reverse and page.rest is not None and len(page.pairs) < limit:  # at a region's border
+        if (
+            options["reverse"] is reverse and page.rest is not None and len(page.found.keys) < limit
+        ):  # at a region's border
             return page._replace(rest=(await honest(self, page.rest, 100, **options)).rest)
         return page
 

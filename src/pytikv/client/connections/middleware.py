@@ -84,15 +84,21 @@ class MiddlewareChannel:
         return False
 
     def unary(
-        self, path: bytes, request: bytes, *, deadline: float, metadata: Metadata = ()
+        self, path: bytes, request: bytes, *, deadline: float, metadata: Metadata = (), max_bytes: int | None = None
     ) -> Coroutine[Any, Any, bytes]:
         """Call a unary method, and return the serialized response."""
         if self._outer and path.startswith(_STORE_SERVICE):
-            return self._intercept(0, request, deadline, path, metadata)
-        return self._send(0, request, deadline, path, metadata)
+            return self._intercept(0, request, deadline, path, metadata, max_bytes)
+        return self._send(0, request, deadline, path, metadata, max_bytes)
 
     async def _send(
-        self, slot: int, request: bytes, deadline: float, path: bytes = b"", metadata: Metadata = ()
+        self,
+        slot: int,
+        request: bytes,
+        deadline: float,
+        path: bytes = b"",
+        metadata: Metadata = (),
+        max_bytes: int | None = None,
     ) -> bytes:
         """Send and record a request, within the limits."""
         now, guard = self._now, self._guard
@@ -108,7 +114,7 @@ class MiddlewareChannel:
             if slot:
                 data = await channel.batch(slot, request, deadline)
             else:
-                data = await channel.unary(path, request, deadline=deadline, metadata=metadata)
+                data = await channel.unary(path, request, deadline=deadline, metadata=metadata, max_bytes=max_bytes)
         except BaseException as error:
             ended = now()
             if guard is not None:
@@ -162,14 +168,20 @@ class MiddlewareChannel:
         record.step("rpc", name, began, ended, status, self.address, (request, met))
 
     async def _intercept(
-        self, slot: int, request: bytes, deadline: float, path: bytes = b"", metadata: Metadata = ()
+        self,
+        slot: int,
+        request: bytes,
+        deadline: float,
+        path: bytes = b"",
+        metadata: Metadata = (),
+        max_bytes: int | None = None,
     ) -> bytes:
         """Send a request through the interceptors."""
         met: list[BaseException | None] = []  # the result of each attempt: an error, or None for a response
 
         async def send(rpc: RpcInfo) -> bytes:
             try:
-                data = await self._send(slot, rpc.request, deadline, path, metadata)
+                data = await self._send(slot, rpc.request, deadline, path, metadata, max_bytes)
             except BaseException as error:
                 met.append(error)
                 raise

@@ -9,11 +9,11 @@ begin at a region border that is not a user key; `b""` means no limit. Backends 
 from __future__ import annotations
 
 from collections.abc import Coroutine, Sequence
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from pytikv.client.lifetime import Backend
 from pytikv.client.openers import Opener, opener
-from pytikv.client.pages import Pair
+from pytikv.client.pages import Page, Span
 from pytikv.errors import TikvError
 from pytikv.settings.client_config import ClientConfig
 from pytikv.types import Checksum, CompareAndSwap, KeyRange
@@ -21,24 +21,24 @@ from pytikv.types import Checksum, CompareAndSwap, KeyRange
 if TYPE_CHECKING:
     from pytikv.client.txn.backend import TxnBackend
 
-__all__ = ["RawBackend", "RawPage", "Span", "Write", "open_backend"]
+__all__ = ["RawBackend", "Span", "Write", "open_backend"]
 
-Span = tuple[bytes, bytes]
 Write = tuple[bytes, bytes, int]
 """A key, its value and its TTL in seconds (0: no expiry)."""
 
 
-class RawPage(NamedTuple):
-    """A page of a scan, and the rest of its span (None: the end)."""
-
-    pairs: list[Pair]
-    rest: Span | None
-    limit: int | None = None
-    """The number of pairs that was requested in the end. The number is lower if the first response was too large."""
-
-
 class RawBackend(Backend, Protocol):
     """The operations that the raw client needs from a cluster or an embedded store."""
+
+    @property
+    def is_remote(self) -> bool:
+        """Whether the stores are other processes."""
+        ...
+
+    @property
+    def prefix_size(self) -> int:
+        """The bytes before the user's key in a wire key."""
+        ...
 
     @property
     def txn_backend(self) -> TxnBackend:
@@ -77,7 +77,9 @@ class RawBackend(Backend, Protocol):
         """Convert a range of user keys to a span."""
         ...
 
-    async def scan_page(self, span: Span, limit: int, *, reverse: bool, keys_only: bool) -> RawPage:
+    async def scan_page(
+        self, span: Span, limit: int, *, reverse: bool, keys_only: bool, max_bytes: int | None = None
+    ) -> Page:
         """Return up to `limit` pairs (at least 1) from one end of the span. Values are `b""` with `keys_only`."""
         ...
 

@@ -184,13 +184,14 @@ class RawClient(BlockingBase[AsyncRawClient]):
         limit: int | None = None,
         reverse: bool = False,
         keys_only: bool = False,
-        batch_size: int = 256,
+        batch_size: int | None = None,
     ) -> Iterator[Pair]:
         """Iterate over the pairs of `[start, end)` in the order of their keys. `reverse` starts at the end.
 
-        Pages of `batch_size` (1 to 10240) pairs are fetched when they are needed, each within the `timeout`. This is
-        not a snapshot: writes to later pages are seen. `limit` is the number of pairs (None: all). With `keys_only`,
-        values are `b""`.
+        Each page is fetched within the `timeout`. The first pages have 256 pairs. In a long scan, pages grow to about
+        2 MiB and the next page is read ahead. With `batch_size` (1 to 10240), pages have so many pairs and none is read
+        ahead. This is not a snapshot: a write is seen if its page is fetched later. `limit` is the number of pairs
+        (None: all). With `keys_only`, values are `b""`.
         """
         # By hand: the runtime runs once for each page, not for each pair.
         return iterate(self._rt, self._core._scan(start, end, limit, reverse, keys_only, batch_size), self)
@@ -202,7 +203,7 @@ class RawClient(BlockingBase[AsyncRawClient]):
         limit: int | None = None,
         reverse: bool = False,
         keys_only: bool = False,
-        batch_size: int = 256,
+        batch_size: int | None = None,
     ) -> Iterator[Pair]:
         """Iterate over the pairs whose keys begin with `prefix`. Otherwise like `scan`."""
         # By hand: as in `scan`.

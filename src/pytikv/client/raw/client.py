@@ -26,11 +26,11 @@ from pytikv.client.arguments import (
 from pytikv.client.base import AsyncBase
 from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.observed import recorded
-from pytikv.client.pages import Pair, drain, iterate
+from pytikv.client.pages import BatchSize, Pages, Pair, drain, iterate
 from pytikv.client.raw import updates
 from pytikv.client.raw.backend import RawBackend, open_backend
 from pytikv.client.raw.batch_writer import AsyncRawBatchWriter
-from pytikv.client.raw.scan import RawScan
+from pytikv.client.raw.scan import raw_scan
 from pytikv.errors import BatchError, InvalidArgument, TikvError, UnsupportedByServer, WrongType
 from pytikv.observe.telemetry import Telemetry
 from pytikv.settings.client_config import view_options
@@ -142,7 +142,7 @@ class AsyncRawClient(AsyncBase[RawBackend]):
         check_key(key)
         span = self._backend.span(key, key + b"\x00")
         page = await self._backend.scan_page(span, 1, reverse=False, keys_only=True)
-        return bool(page.pairs)
+        return bool(page.found.keys)
 
     async def get_ttl(self, key: bytes) -> int | None:
         """Return the seconds until `key` expires, or None if it does not exist or never expires.
@@ -292,13 +292,14 @@ class AsyncRawClient(AsyncBase[RawBackend]):
         limit: int | None = None,
         reverse: bool = False,
         keys_only: bool = False,
-        batch_size: int = 256,
+        batch_size: int | None = None,
     ) -> AsyncIterator[Pair]:
         """Iterate over the pairs of `[start, end)` in the order of their keys. `reverse` starts at the end.
 
-        Pages of `batch_size` (1 to 10240) pairs are fetched when they are needed, each within the `timeout`. This is
-        not a snapshot: writes to later pages are seen. `limit` is the number of pairs (None: all). With `keys_only`,
-        values are `b""`.
+        Each page is fetched within the `timeout`. The first pages have 256 pairs. In a long scan, pages grow to about
+        2 MiB and the next page is read ahead. With `batch_size` (1 to 10240), pages have so many pairs and none is read
+        ahead. This is not a snapshot: a write is seen if its page is fetched later. `limit` is the number of pairs
+        (None: all). With `keys_only`, values are `b""`.
         """
         return iterate(self._scan(start, end, limit, reverse, keys_only, batch_size), self)
 
@@ -309,17 +310,30 @@ class AsyncRawClient(AsyncBase[RawBackend]):
         limit: int | None = None,
         reverse: bool = False,
         keys_only: bool = False,
-        batch_size: int = 256,
+        batch_size: int | None = None,
     ) -> AsyncIterator[Pair]:
         """Iterate over the pairs whose keys begin with `prefix`. Otherwise like `scan`."""
         check_bytes("prefix", prefix)
         return iterate(self._scan(prefix, prefix_end(prefix), limit, reverse, keys_only, batch_size), self)
 
     def _scan(
-        self, start: bytes | None, end: bytes | None, limit: int | None, reverse: bool, keys_only: bool, batch_size: int
-    ) -> RawScan:
-        return RawScan(
-            self._backend, start, end, limit=limit, reverse=reverse, keys_only=keys_only, batch_size=batch_size
+        self,
+        start: bytes | None,
+        end: bytes | None,
+        limit: int | None,
+        reverse: bool,
+        keys_only: bool,
+        batch_size: BatchSize,
+    ) -> Pages:
+        return raw_scan(
+            self._connection.rt,
+            self._backend,
+            start,
+            end,
+            limit=limit,
+            reverse=reverse,
+            keys_only=keys_only,
+            batch_size=batch_size,
         )
 
     async def batch_scan(

@@ -8,7 +8,8 @@ from collections.abc import Sequence
 from types import CoroutineType
 from typing import TYPE_CHECKING, Any
 
-from pytikv.client.raw.backend import RawBackend, RawPage, Span, Write
+from pytikv.client.pages import Page
+from pytikv.client.raw.backend import RawBackend, Span, Write
 from pytikv.errors import TikvError
 from pytikv.observe.state import ClusterStats
 from pytikv.observe.telemetry import Telemetry
@@ -33,6 +34,14 @@ class ObservedRaw:
     @property
     def config(self) -> ClientConfig:
         return self.inner.config
+
+    @property
+    def is_remote(self) -> bool:
+        return self.inner.is_remote
+
+    @property
+    def prefix_size(self) -> int:
+        return self.inner.prefix_size
 
     @property
     def cluster_id(self) -> int:
@@ -70,8 +79,12 @@ class ObservedRaw:
     def span(self, start: bytes, end: bytes) -> Span:
         return self.inner.span(start, end)
 
-    def scan_page(self, span: Span, limit: int, *, reverse: bool, keys_only: bool) -> CoroutineType[Any, Any, RawPage]:
-        return self._run("raw_scan", self.inner.scan_page(span, limit, reverse=reverse, keys_only=keys_only))
+    def scan_page(
+        self, span: Span, limit: int, *, reverse: bool, keys_only: bool, max_bytes: int | None = None
+    ) -> CoroutineType[Any, Any, Page]:
+        return self._run(
+            "raw_scan", self.inner.scan_page(span, limit, reverse=reverse, keys_only=keys_only, max_bytes=max_bytes)
+        )
 
     def delete_range(self, start: bytes, end: bytes) -> CoroutineType[Any, Any, None]:
         return self._run("raw_delete_range", self.inner.delete_range(start, end))

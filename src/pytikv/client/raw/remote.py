@@ -14,7 +14,6 @@ The column families of transactions are read-only: see `arguments.refused_family
 from __future__ import annotations
 
 import contextlib
-import operator
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final
@@ -23,9 +22,10 @@ from pytikv.calls.outcome import WriteCount, count_writes
 from pytikv.client.arguments import refused_family
 from pytikv.client.connections import rpcs
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
-from pytikv.client.pages import PageSize, Pair, fewer
-from pytikv.client.raw.backend import RawPage, Span, Write
+from pytikv.client.pages import Page, PageSize, fewer
+from pytikv.client.raw.backend import Span, Write
 from pytikv.client.raw.batches import DeleteBatch, GetBatch, PutBatch
+from pytikv.client.regions.cache import CachedRegion
 from pytikv.client.regions.features import CAS_DELETE
 from pytikv.client.regions.store_errors import check_pairs, check_text, check_written, key_refusal, raw_error
 from pytikv.client.requests.by_region import Batch, Batches, ItemT, Piece, over_range, run_bounded
@@ -33,6 +33,7 @@ from pytikv.client.requests.cluster import Cluster, cluster_config, connect_clus
 from pytikv.client.requests.remote_view import RemoteView
 from pytikv.client.requests.sender import Call, RegionStale
 from pytikv.codec.api import ABOVE_ALL, MAX_KEY_SIZE, KeyCodec
+from pytikv.codec.columns import Columns, decode_columns
 from pytikv.codec.hot_raw import UNUSUAL, decode_get, encode_delete, encode_get, encode_put
 from pytikv.errors import ConfigError, TikvError, UnsupportedByServer
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
@@ -48,17 +49,18 @@ __all__ = ["RemoteRaw", "open_raw"]
 
 _LARGEST: Final = b"\xff" * MAX_KEY_SIZE
 _TTL_REQUESTS: Final = 64
-_KEY_OF: Final = operator.itemgetter(0)
 RangeSender = Callable[[Piece, Call], Awaitable[None]]
 
 
 class RemoteRaw(RemoteView):
     """`RawBackend` for a cluster, with one set of options. Views share all state."""
 
+    is_remote = True
+
     def __init__(self, cluster: Cluster, config: ClientConfig, codec: KeyCodec) -> None:
         super().__init__(cluster, config, codec)
         self._prefix = codec.prefix
-        self._prefix_size = len(codec.prefix)
+        self.prefix_size = len(codec.prefix)
         self._cf = config.cf.encode()
         self._get_size = PageSize(config.batch_keys, config.batch_keys)
 
@@ -187,7 +189,7 @@ class RemoteRaw(RemoteView):
 
     async def batch_get(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
         wire = self._wire(keys)
-        batch = GetBatch(self.config, keys, wire, self._prefix_size, self._get_size)
+        batch = GetBatch(self.config, keys, wire, self.prefix_size, self._get_size)
         failed = await self._run(batch, wire)
         if failed:
             raise next(iter(failed.values()))
@@ -220,7 +222,7 @@ class RemoteRaw(RemoteView):
         return [prefix + key for key in keys] if prefix else keys
 
     def _user(self, failed: dict[bytes, TikvError]) -> dict[bytes, TikvError]:
-        size = self._prefix_size
+        size = self.prefix_size
         return {key[size:]: error for key, error in failed.items()} if size and failed else failed
 
     # --- ranges -------------------------------------------------------------------------------------------------------
@@ -229,22 +231,24 @@ class RemoteRaw(RemoteView):
         """See `RawBackend`. A span is a range of wire keys."""
         return self._codec.encode_range(start, end)
 
-    async def scan_page(self, span: Span, limit: int, *, reverse: bool, keys_only: bool) -> RawPage:
+    async def scan_page(
+        self, span: Span, limit: int, *, reverse: bool, keys_only: bool, max_bytes: int | None = None
+    ) -> Page:
         """See `RawBackend`. A page ends at the border of a region."""
         call = self._call()
+        call.limit_response(max_bytes)
         while True:
             call.can_ask_less = limit > 1
             try:
-                scan = self._scan_below if reverse else self._scan_above
-                return (await scan(span, limit, keys_only, call))._replace(limit=limit)
+                return await (self._scan_below if reverse else self._scan_above)(span, limit, keys_only, call)
             except RegionStale:
                 continue
             except AnswerTooLarge:
-                if limit == 1:
+                if limit == 1 or max_bytes is not None:
                     raise
                 limit = fewer(limit)
 
-    async def _scan_above(self, span: Span, limit: int, keys_only: bool, call: Call) -> RawPage:
+    async def _scan_above(self, span: Span, limit: int, keys_only: bool, call: Call) -> Page:
         low, high = span
         region = await self._map.find(low, call)
         border = self._map.border(region.end_key)
@@ -252,12 +256,12 @@ class RemoteRaw(RemoteView):
         request = kvrpcpb.RawScanRequest(
             start_key=low, end_key=high if ends_here else border, limit=limit, key_only=keys_only, cf=self.config.cf
         )
-        pairs, last = self._read_page(await self._sender.send(rpcs.RAW_SCAN, region, request.SerializeToString(), call))
-        if len(pairs) >= limit:
-            return RawPage(pairs, (last + b"\x00", high))
-        return RawPage(pairs, None if ends_here else (border, high))
+        found = await self._read_page(region, request, call)
+        if len(found.keys) >= limit:
+            return Page(found, (found.keys[-1] + b"\x00", high), limit)
+        return Page(found, None if ends_here else (border, high), limit)
 
-    async def _scan_below(self, span: Span, limit: int, keys_only: bool, call: Call) -> RawPage:
+    async def _scan_below(self, span: Span, limit: int, keys_only: bool, call: Call) -> Page:
         low, high = span
         region = await self._map.find_below(high, call)
         border = self._map.border(region.start_key)
@@ -271,22 +275,20 @@ class RemoteRaw(RemoteView):
             cf=self.config.cf,
             reverse=True,
         )
-        pairs, last = self._read_page(await self._sender.send(rpcs.RAW_SCAN, region, request.SerializeToString(), call))
-        if len(pairs) >= limit:
-            return RawPage(pairs, (low, last) if last > low else None)
-        return RawPage(pairs, None if ends_here else (low, border))
+        found = await self._read_page(region, request, call)
+        if len(found.keys) >= limit:
+            last = found.keys[-1]
+            return Page(found, (low, last) if last > low else None, limit)
+        return Page(found, None if ends_here else (low, border), limit)
 
-    def _read_page(self, data: bytes) -> tuple[list[Pair], bytes]:
-        """Return the pairs with user keys, and the wire key of the last pair."""
-        kvs = rpcs.RAW_SCAN.read(data).kvs
-        if not kvs:
-            return [], b""
-        size = self._prefix_size
-        pairs = [(kv.key[size:], kv.value) for kv in kvs] if size else [(kv.key, kv.value) for kv in kvs]
-        # A pair with an error has no key.
-        if not all(map(_KEY_OF, pairs)):
+    async def _read_page(self, region: CachedRegion, request: kvrpcpb.RawScanRequest, call: Call) -> Columns:
+        data = await self._sender.send(rpcs.RAW_SCAN, region, request.SerializeToString(), call)
+        found = decode_columns(data, request.end_key if request.reverse else request.start_key)
+        if found is None:
+            kvs = rpcs.RAW_SCAN.read(data).kvs
             check_pairs(kvs)
-        return pairs, kvs[-1].key
+            found = Columns([kv.key for kv in kvs], [kv.value for kv in kvs], len(data))
+        return found
 
     async def delete_range(self, start: bytes, end: bytes) -> None:
         self._check_writable()

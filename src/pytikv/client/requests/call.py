@@ -53,6 +53,8 @@ class Call:
     """Whether requests must not share a stream with those of other calls."""
     can_ask_less: bool = False
     """Whether the present request reads several keys: if its response is late, the caller asks for fewer."""
+    max_response_bytes: int | None = None
+    """A limit below `max_message_bytes`; see `limit_response`."""
     late_stores: tuple[int, ...] = ()
     """The stores at which an attempt has timed out (`attempt_time`)."""
 
@@ -65,6 +67,12 @@ class Call:
     def is_in_doubt(self) -> bool:
         """Whether a write with a lost response may have been applied."""
         return self.lost > self.explained
+
+    def limit_response(self, max_bytes: int | None) -> None:
+        """Let a larger response raise AnswerTooLarge before it is received. That ends the response's stream."""
+        if max_bytes is not None:
+            self.max_response_bytes = max_bytes
+            self.needs_own_stream = True
 
     def fork(self) -> Call:
         """Return the state for one parallel part of the call."""

@@ -213,7 +213,7 @@ class RequestSender(FailureHandler):
             if rpc.slot and not call.needs_own_stream:
                 answer = await channel.batch(rpc.slot, data, deadline)
             else:
-                answer = await channel.unary(rpc.path, data, deadline=deadline, metadata=call.metadata)
+                answer = await _unary(channel, request, data, deadline)
         except (RpcError, ConnectionFailed) as error:
             return error
         except NoFreeConnection:
@@ -266,9 +266,7 @@ class RequestSender(FailureHandler):
     async def _ask_alone(self, request: Request, address: str, data: bytes, deadline: float) -> bytes:
         channel: Any = await self._pool.open_dedicated(address, deadline)  # each kind of pool closes its own kind
         try:
-            metadata = request.call.metadata
-            answer: bytes = await channel.unary(request.rpc.path, data, deadline=deadline, metadata=metadata)
-            return answer
+            return await _unary(channel, request, data, deadline)
         finally:
             self._pool.close_dedicated(channel)
 
@@ -381,6 +379,14 @@ class RequestSender(FailureHandler):
             call.backoffer.note(f"store {store.id} at {store.address} does not answer")
             return False
         return True
+
+
+def _unary(channel: Any, request: Request, data: bytes, deadline: float) -> Coroutine[Any, Any, bytes]:
+    call = request.call
+    response: Coroutine[Any, Any, bytes] = channel.unary(
+        request.rpc.path, data, deadline=deadline, metadata=call.metadata, max_bytes=call.max_response_bytes
+    )
+    return response
 
 
 def _answer(rpc: Rpc, result: RpcResult | None) -> bytes | None:

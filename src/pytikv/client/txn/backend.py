@@ -177,6 +177,10 @@ class TxnBackend(Backend, Protocol):
         """
         ...
 
+    async def scan(self, region: Any, request: Any, call: Call, context: RequestContext) -> Any:
+        """Like `send`, for KvScan. Returns `Columns` if the response contains only pairs, or the ScanResponse."""
+        ...
+
     async def send(
         self, rpc: Rpc, region: Any, request: Message, call: Call, context: RequestContext = DEFAULT_CONTEXT
     ) -> Any:

@@ -38,6 +38,7 @@ from pytikv.client.txn.pd_gc import PdGc
 from pytikv.client.txn.plan import PREWRITE_BYTES
 from pytikv.client.txn.writes.secondaries import Post
 from pytikv.codec.api import KeyCodec
+from pytikv.codec.columns import decode_columns
 from pytikv.codec.hot_raw import UNUSUAL
 from pytikv.codec.hot_txn import decode_get, decode_pairs, encode_get
 from pytikv.errors import ConnectionFailed, TikvError, UnsupportedByServer
@@ -162,6 +163,13 @@ class RemoteTxn(RemoteView):
         data = await self._sender.send(rpcs.KV_BATCH_GET, region, body, call, self._extra(context))
         pairs = UNUSUAL if need_commit_ts else decode_pairs(data)
         return rpcs.KV_BATCH_GET.read(data) if pairs is UNUSUAL else pairs
+
+    async def scan(self, region: Any, request: kvrpcpb.ScanRequest, call: Call, context: RequestContext) -> Any:
+        extra = NO_EXTRA if context is DEFAULT_CONTEXT else self._extra(context)
+        data = await self._sender.send(rpcs.KV_SCAN, region, request.SerializeToString(), call, extra)
+        return decode_columns(data, request.end_key if request.reverse else request.start_key) or rpcs.KV_SCAN.read(
+            data
+        )
 
     async def send(
         self, rpc: Rpc, region: Any, request: Message, call: Call, context: RequestContext = DEFAULT_CONTEXT

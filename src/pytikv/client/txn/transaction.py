@@ -35,7 +35,7 @@ from pytikv.client.arguments import (
     check_seconds,
     check_value,
 )
-from pytikv.client.pages import Pages
+from pytikv.client.pages import BatchSize, Pages
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.buffer import ASSERT_EXIST, ASSERT_NOT_EXIST, LOCKED, MUST_NOT_EXIST, WriteBuffer
 from pytikv.client.txn.conditions import Condition
@@ -226,7 +226,13 @@ class AsyncTransaction(AsyncScans):
             return {key: value for key, value in merged.items() if value is not None}
 
     def _scan(
-        self, start: bytes | None, end: bytes | None, limit: int | None, reverse: bool, keys_only: bool, batch_size: int
+        self,
+        start: bytes | None,
+        end: bytes | None,
+        limit: int | None,
+        reverse: bool,
+        keys_only: bool,
+        batch_size: BatchSize,
     ) -> Pages:
         return TransactionScan(
             self._life, self._buffer, self._scan_reader, start, end, limit, reverse, keys_only, batch_size

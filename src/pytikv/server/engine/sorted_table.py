@@ -17,6 +17,7 @@ from __future__ import annotations
 import dataclasses
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
+from itertools import chain
 
 __all__ = ["Cursor", "Table", "View", "approximate_size", "empty_view", "scan_view"]
 
@@ -260,17 +261,32 @@ class Cursor:
 
 def scan_view(view: View, start_key: bytes, end_key: bytes, reverse: bool) -> Iterator[tuple[bytes, bytes]]:
     """Iterate over the pairs of a range."""
-    cursor = Cursor(view, start_key, end_key)
-    step = cursor.prev if reverse else cursor.next
-    found = cursor.seek_to_last() if reverse else cursor.seek_to_first()
-    while found:
-        yield cursor.key(), cursor.value()
-        found = step()
+    spans = _spans_downwards(view, start_key, end_key) if reverse else _spans(view, start_key, end_key)
+    return chain.from_iterable(_pairs(spans, reverse))
+
+
+def _pairs(spans: Iterator[tuple[_Chunk, int, int]], reverse: bool) -> Iterator[Iterator[tuple[bytes, bytes]]]:
+    """Iterate over the pairs of each part of a chunk. Nothing is copied, because most callers want only a few."""
+    for chunk, start, stop in spans:
+        places = range(stop - 1, start - 1, -1) if reverse else range(start, stop)
+        yield zip(map(chunk.keys.__getitem__, places), map(chunk.values.__getitem__, places), strict=False)
+
+
+def _spans_downwards(view: View, start_key: bytes, end_key: bytes) -> Iterator[tuple[_Chunk, int, int]]:
+    last = view.locate(end_key)[0] if end_key else len(view.chunks)
+    for at in range(min(last, len(view.chunks) - 1), -1, -1):
+        chunk = view.chunks[at]
+        start = bisect_left(chunk.keys, start_key)
+        stop = bisect_left(chunk.keys, end_key) if end_key else len(chunk.keys)
+        if start < stop:
+            yield chunk, start, stop
+        if start:
+            return
 
 
 def _spans(view: View, start_key: bytes, end_key: bytes) -> Iterator[tuple[_Chunk, int, int]]:
     at, i = view.locate(start_key)
-    for chunk in view.chunks[at:]:
+    for chunk in map(view.chunks.__getitem__, range(at, len(view.chunks))):
         stop = bisect_left(chunk.keys, end_key) if end_key else len(chunk.keys)
         if i < stop:
             yield chunk, i, stop

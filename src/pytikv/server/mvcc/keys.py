@@ -38,6 +38,11 @@ def split_data_key(stored: bytes) -> tuple[bytes, int]:
     return stored[:-TS_BYTES], TS_MAX - int.from_bytes(stored[-TS_BYTES:], "big")
 
 
+def wire_keys(keys: list[bytes]) -> list[bytes]:
+    """Like `wire_key` for each key, but quicker."""
+    return memcomparable.decode_all(keys) or [wire_key(key) for key in keys]
+
+
 def wire_key(key: bytes) -> bytes:
     """Decode an encoded key. Raises StorageError if it is malformed."""
     try:

@@ -90,6 +90,34 @@ class Scanner:
                 break
         return found
 
+    def columns(self, limit: int) -> tuple[list[bytes], list[bytes]] | None:
+        """Return the encoded keys and the values of up to `limit` entries, in half the time of `scan`.
+
+        None: there is a lock among them, so `scan` is needed. Raises like `scan`.
+        """
+        lock = next(self._locks(), None)
+        is_before = operator.gt if self._reverse else operator.lt
+        keys: list[bytes] = []
+        values: list[bytes] = []
+        for key, suffix, record in self._versions():
+            if lock is not None and not is_before(key, lock[0]):
+                return None
+            value = short_put_value(record)
+            if value is None:
+                entry = self._entry(key, suffix, record)
+                if entry is None:
+                    continue
+                value = entry.value
+            keys.append(key)
+            values.append(value)
+            limit -= 1
+            if limit <= 0:
+                break
+        else:
+            if lock is not None:
+                return None
+        return keys, [] if self._key_only else values
+
     def entries(self) -> Iterator[Entry]:
         """Iterate over all entries. Raises like `scan`."""
         locks = self._locks()

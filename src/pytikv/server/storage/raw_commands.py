@@ -21,8 +21,10 @@ from __future__ import annotations
 import itertools
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import islice
 from typing import Final, NamedTuple
 
+from pytikv.codec.columns import Columns
 from pytikv.server.engine.interface import CF_DEFAULT, CommandEngine, ScanTooLarge, WriteBatch
 from pytikv.server.storage.api_version import ApiVersion
 from pytikv.server.storage.crc64 import crc64
@@ -98,17 +100,36 @@ class RawStorage:
 
         Raises ScanTooLarge instead of reading on after values of `max_bytes`.
         """
-        pairs: list[tuple[bytes, bytes]] = []
-        if limit <= 0:
-            return pairs
-        for pair in self._visible(self._cf(cf), self._clip(lower, upper, within), reverse, key_only):
-            pairs.append(pair)
-            if len(pairs) >= limit:
-                break
-            max_bytes -= len(pair[1])
-            if max_bytes < 0:
-                raise ScanTooLarge
-        return pairs
+        found = self.scan_columns(
+            lower, upper, limit, key_only=key_only, reverse=reverse, cf=cf, within=within, max_bytes=max_bytes
+        )
+        return list(found.pairs(0))
+
+    def scan_columns(
+        self,
+        lower: bytes,
+        upper: bytes,
+        limit: int,
+        *,
+        key_only: bool = False,
+        reverse: bool = False,
+        cf: str = "",
+        within: KeyRange = EVERYTHING,
+        max_bytes: float = math.inf,
+    ) -> Columns:
+        """Like `scan`, with keys and values in two lists."""
+        keys: list[bytes] = []
+        values: list[bytes] = []
+        size = 0
+        if limit > 0:
+            pairs = self._visible(self._cf(cf), self._clip(lower, upper, within), reverse, key_only)
+            for key, value in islice(pairs, limit):
+                keys.append(key)
+                values.append(value)
+                size += len(value)
+                if size > max_bytes and len(keys) < limit:
+                    raise ScanTooLarge
+        return Columns(keys, values, size + sum(map(len, keys)))
 
     def checksum(
         self,

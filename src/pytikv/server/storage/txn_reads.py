@@ -24,11 +24,12 @@ import math
 from collections.abc import Iterable, Sequence
 
 from pytikv.codec import memcomparable
+from pytikv.codec.columns import Columns
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.engine.interface import CommandEngine
 from pytikv.server.mvcc.errors import KeyIsLocked, MvccError
 from pytikv.server.mvcc.info import find_key_by_start_ts, mvcc_info
-from pytikv.server.mvcc.keys import TS_MAX, wire_key
+from pytikv.server.mvcc.keys import TS_MAX, wire_key, wire_keys
 from pytikv.server.mvcc.point_getter import PointGetter, Version, read_version
 from pytikv.server.mvcc.read_rules import SNAPSHOT, ReadRules, check_ts_conflict
 from pytikv.server.mvcc.reader import MvccReader
@@ -187,9 +188,7 @@ class TxnReads:
         Raises KeyIsLocked for a memory lock in the range, WriteConflictError (RCCheckTS).
         """
         lower, upper = _clip(start, end, within)
-        self._concurrency.update_max_ts(version)
-        for key, lock in self._concurrency.locks_in(lower, upper):
-            check_ts_conflict(lock, key, version, rules)
+        self._begin_scan(lower, upper, version, rules)
         if limit <= 0 or (upper and lower >= upper):
             return []
         snapshot = self._engine.snapshot()
@@ -199,6 +198,34 @@ class TxnReads:
         found = scanner.scan(limit, sample_step)
         snapshot.close()
         return found
+
+    def scan_columns(self, request: kvrpcpb.ScanRequest) -> Columns | None:
+        """Like `kv_scan` without a context, for a client in this process. None: `kv_scan` must report a lock."""
+        start, end = (request.end_key, request.start_key) if request.reverse else (request.start_key, request.end_key)
+        lower, upper = _clip(start, end, EVERYTHING)
+        try:
+            self._begin_scan(lower, upper, request.version, SNAPSHOT)
+        except MvccError:
+            return None
+        snapshot = self._engine.snapshot()
+        scanner = Scanner(
+            snapshot,
+            lower,
+            upper,
+            request.version,
+            key_only=request.key_only,
+            reverse=request.reverse,
+            max_bytes=self.max_scan_bytes,
+        )
+        found = scanner.columns(request.limit)
+        snapshot.close()
+        return None if found is None else Columns(wire_keys(found[0]), found[1])
+
+    def _begin_scan(self, lower: bytes, upper: bytes, version: int, rules: ReadRules) -> None:
+        """Note the read's timestamp, and raise the error for a memory lock in a range of encoded keys."""
+        self._concurrency.update_max_ts(version)
+        for key, lock in self._concurrency.locks_in(lower, upper):
+            check_ts_conflict(lock, key, version, rules)
 
     def kv_scan(self, request: kvrpcpb.ScanRequest, within: KeyRange = EVERYTHING) -> kvrpcpb.ScanResponse:
         """Execute KvScan.

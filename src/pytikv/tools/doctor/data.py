@@ -134,7 +134,9 @@ async def _sample_raw(sample: _Sample, raw: RawBackend) -> None:
         while span is not None and sample.wants_more("raw", part):
             page = await raw.scan_page(span, _SAMPLE_PAGE, reverse=reverse, keys_only=False)
             sample.answers += 1
-            sample.found += [ev.Value("raw", _shown(key), len(value)) for key, value in page.pairs]
+            sample.found += [
+                ev.Value("raw", _shown(key), len(value)) for key, value in page.found.pairs(raw.prefix_size)
+            ]
             span = page.rest
         if span is None:
             # All data was read.

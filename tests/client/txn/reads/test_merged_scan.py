@@ -73,7 +73,7 @@ def test_a_scan_shows_the_merged_state_at_its_start(
     async def read() -> list[Pair]:
         found: list[Pair] = []
         while page := await scan.next_page():
-            assert len(page) <= sizes[1]
+            assert len(page) <= max(sizes)
             found += page
             for key, value in [changes.pop()] if changes else []:
                 own.delete(key) if value is None else own.put(key, value)

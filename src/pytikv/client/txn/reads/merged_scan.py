@@ -12,6 +12,7 @@ Snapshot and view are fixed when the scan begins. Writes during the scan appear 
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from typing import Final
 
 from pytikv.client.pages import Pages, Pair
@@ -21,7 +22,10 @@ _OWN_CHUNK: Final = 256
 
 
 class MergedScan:
-    """The scan, for one consumer. `own` None: there are no own writes in the range."""
+    """The scan, for one consumer. `own` None: there are no own writes in the range.
+
+    A page has up to `page_size` pairs, or as many as the page of the snapshot.
+    """
 
     def __init__(
         self,
@@ -49,9 +53,8 @@ class MergedScan:
         """See `Pages`. The scan can continue after an error."""
         if self._left == 0:
             return []
-        size = self._size if self._left is None else min(self._size, self._left)
         found: list[Pair] = []
-        while len(found) < size:
+        while len(found) < (size := self._page_size()):
             if self._at == len(self._page) and not self._ended:
                 if found:
                     # The pairs found so far are returned before the stores are asked again.
@@ -59,17 +62,21 @@ class MergedScan:
                 await self._fetch()
                 continue
             own = self._peek_own()
-            if own is None:
-                taken = self._page[self._at : self._at + size - len(found)]
-                if not taken:
-                    break
-                self._at += len(taken)
-                found += taken
+            stop = min(self._before(own), self._at + size - len(found))
+            if stop > self._at:
+                found += self._page[self._at : stop]
+                self._at = stop
+            elif own is None:
+                break
             else:
-                self._merge_one(own, found)
+                self._take_own(own, found)
         if self._left is not None:
             self._left -= len(found)
         return found
+
+    def _page_size(self) -> int:
+        size = max(self._size, len(self._page))
+        return size if self._left is None else min(size, self._left)
 
     async def _fetch(self) -> None:
         self._page = await self._theirs.next_page()
@@ -87,17 +94,18 @@ class MergedScan:
                 return None
         return self._own[self._own_at]
 
-    def _merge_one(self, own: tuple[bytes, Entry], found: list[Pair]) -> None:
-        """Add the smaller next key of the two sequences."""
+    def _before(self, own: tuple[bytes, Entry] | None) -> int:
+        """Return where the stored pairs end that come before an own write."""
+        if own is None:
+            return len(self._page)
+        is_reached = own[0].__ge__ if self._reverse else own[0].__le__
+        return bisect_left(self._page, True, self._at, key=lambda pair: is_reached(pair[0]))
+
+    def _take_own(self, own: tuple[bytes, Entry], found: list[Pair]) -> None:
+        """Add an own write, in place of the next stored pair if that has the same key."""
         key, entry = own
-        if self._at < len(self._page):
-            pair = self._page[self._at]
-            if pair[0] == key:
-                self._at += 1
-            elif (pair[0] < key) is not self._reverse:
-                self._at += 1
-                found.append(pair)
-                return
+        if self._at < len(self._page) and self._page[self._at][0] == key:
+            self._at += 1
         self._own_at += 1
         if entry.kind is Kind.PUT:
             found.append((key, b"" if self._keys_only else entry.value))

@@ -1,14 +1,13 @@
-"""A scan of a snapshot, page by page.
+"""A scan of a snapshot, page by page (`client.scanning`).
 
 A page lies in one region and asks only for the part of the range in that region. A page with fewer pairs than requested
-means the end of the region, not of the range. Each full page doubles the size of the next page, up to `GROWTH` times
-the first, as long as the pairs are small (`pages.PageSize`).
+means the end of the region, not of the range.
 
 All locks in a page are resolved together. The pairs before the first lock are returned, and the scan continues at the
-locked key. After an error of the whole request, the page is requested again, because its pairs may be incomplete.
+locked key. After an error of the whole request, the page is requested again, because its pairs may be incomplete. A
+page that is read ahead leaves locks alone: the caller may never get there, or may be committing and own these locks.
 
-Nothing is held between pages, neither a connection nor a lock. A scan can be dropped at any point, and can continue
-after an error. In API v1 a reverse scan cannot ask for "up to the last key", so it starts at a key above all others.
+In API v1 a reverse scan cannot ask for "up to the last key", so it starts at a key above all others.
 
 Source: client-go txnkv/txnsnapshot/scan.go.
 """
@@ -18,20 +17,23 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, Protocol
 
-from pytikv.client.arguments import MAX_SCAN_PAGE, check_count, check_range
-from pytikv.client.connections import rpcs
+from pytikv.calls.current import Timed
+from pytikv.client.arguments import check_count, check_range
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
-from pytikv.client.pages import PageSize, Pair, fewer, weigh
+from pytikv.client.pages import BatchSize, Page, Paging, Pair, Span, fewer, paging_of
 from pytikv.client.requests.by_region import Piece
 from pytikv.client.requests.call import Call, RegionStale
+from pytikv.client.scanning import Scan
 from pytikv.client.txn.backend import RequestContext, TxnBackend
+from pytikv.client.txn.conditions import OWN_STORE
 from pytikv.client.txn.options import ReadOptions
 from pytikv.codec.api import ABOVE_ALL
+from pytikv.codec.columns import Columns
 from pytikv.errors import InvalidArgument
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.types import MAX_TIMESTAMP
 
-GROWTH: Final = 16
+DEFAULT_PAGING: Final = Paging()
 
 
 class PageReader(Protocol):
@@ -63,7 +65,7 @@ class PageReader(Protocol):
 class SnapshotScan:
     """One scan over a range of user keys, for one consumer."""
 
-    __slots__ = ("_done", "_high", "_keys_only", "_left", "_low", "_reader", "_reverse", "_size", "_source")
+    __slots__ = ("_arguments", "_scan", "_source")
 
     def __init__(
         self,
@@ -73,79 +75,80 @@ class SnapshotScan:
         *,
         reverse: bool,
         keys_only: bool,
-        batch_size: int,
+        batch_size: BatchSize,
         limit: int | None = None,
     ) -> None:
         """`source`: the reader, or a function that makes the reader for the first page.
 
         Raises WrongType, InvalidArgument.
         """
-        self._low, self._high = check_range(start, end)  # users' keys until `_begin`, then wire keys
-        self._left = None if limit is None else check_count("limit", limit, low=0)
-        check_count("batch_size", batch_size, high=MAX_SCAN_PAGE)
-        self._size = PageSize(batch_size, min(MAX_SCAN_PAGE, batch_size * GROWTH))
-        self._done = self._left == 0 or (self._high != b"" and self._low >= self._high)
-        self._reverse = bool(reverse)
-        self._keys_only = bool(keys_only)
+        low, high = check_range(start, end)
+        if limit is not None:
+            check_count("limit", limit, low=0)
+        self._arguments = low, high, limit, bool(reverse), bool(keys_only), paging_of(batch_size, DEFAULT_PAGING)
         self._source = source
-        self._reader: PageReader | None = None
+        self._scan: Scan | None = None
 
     async def next_page(self) -> list[Pair]:
         """See `Pages`."""
-        while not self._done:
-            reader = self._reader or await self._begin()
-            page = await self._fetch(reader)
-            if self._left is not None:
-                self._left -= len(page)
-                self._done = self._done or self._left <= 0
-            if page:
-                return page
-        return []
+        if self._scan is None:
+            low, high, limit, reverse, keys_only, paging = self._arguments
+            if limit == 0 or (high != b"" and low >= high):
+                return []
+            reader = await self._source() if callable(self._source) else self._source
+            if reader.start_ts == MAX_TIMESTAMP:
+                raise InvalidArgument("the timestamp 2**64 - 1 reads single keys only: scan at a timestamp from PD")
+            span = reader.backend.codec.encode_range(low, high)
+            self._scan = Scan(_SnapshotPages(reader, reverse, keys_only), span, limit, paging)
+        return await self._scan.next_page()
 
-    async def _begin(self) -> PageReader:
-        source = self._source
-        reader = await source() if callable(source) else source
-        if reader.start_ts == MAX_TIMESTAMP:
-            raise InvalidArgument("the timestamp 2**64 - 1 reads single keys only: scan at a timestamp from PD")
-        self._low, self._high = reader.backend.codec.encode_range(self._low, self._high)
-        self._reader = reader
-        return reader
 
-    async def _fetch(self, reader: PageReader) -> list[Pair]:
-        """Fetch the next pairs from one region. The list may be empty."""
+class _SnapshotPages:
+    """The `PageSource` of a snapshot's scan."""
+
+    __slots__ = ("_keys_only", "_reader", "_reverse", "is_remote", "options", "prefix_size", "rt")
+
+    def __init__(self, reader: PageReader, reverse: bool, keys_only: bool) -> None:
         backend = reader.backend
+        self.rt = backend.rt
+        self.options: Timed = backend.config
+        self.prefix_size = len(backend.codec.prefix)
+        self.is_remote = OWN_STORE not in backend.shared
+        self._reader = reader
+        self._reverse = reverse
+        self._keys_only = keys_only
+
+    async def read(self, span: Span, limit: int, max_bytes: int | None, is_ahead: bool) -> Page:
+        reader = self._reader
+        backend, context = reader.backend, reader.context
         call = backend.call()
-        context = reader.context
-        size = self._size.pairs if self._left is None else min(self._size.pairs, self._left)
+        call.limit_response(max_bytes)
         while True:
-            piece = await backend.first_piece(self._low, self._high, call, reverse=self._reverse)
-            call.can_ask_less = size > 1
+            piece = await backend.first_piece(*span, call, reverse=self._reverse)
+            call.can_ask_less = limit > 1
             try:
-                answer = await backend.send(
-                    rpcs.KV_SCAN, piece.region, self._request(piece, size, reader), call, context
-                )
+                answer = await backend.scan(piece.region, self._request(piece, limit), call, context)
             except RegionStale:
                 continue
             except AnswerTooLarge:
-                if size == 1:
+                if limit == 1 or max_bytes is not None:
                     raise
-                size = self._size.pairs = fewer(size)
+                limit = fewer(limit)
                 continue
-            if answer.HasField("error"):
-                context = await reader.resolve([reader.lock_in(answer.error)], call, context)
-                continue
-            locked = [
-                (at, reader.lock_in(pair.error)) for at, pair in enumerate(answer.pairs) if pair.HasField("error")
-            ]
-            if locked:
-                context = await reader.resolve([lock for _, lock in locked], call, context)
-                if locked[0][0] == 0:
+            found, locks = (answer, []) if isinstance(answer, Columns) else self._before_locks(answer)
+            if locks and not is_ahead:
+                context = await reader.resolve(locks, call, context)
+                if not found.keys:
                     continue
-            page = self._take(answer, piece, size, locked)
             await reader.ensure_visible(call)
-            return page
+            if self._keys_only:
+                found.values = ()
+            if locks:
+                return Page(found, self._from_key(span, locks[0].key) if found.keys else span, limit, is_blocked=True)
+            is_full = len(found.keys) >= limit
+            return Page(found, self._after_key(span, found.keys[-1]) if is_full else self._after(span, piece), limit)
 
-    def _request(self, piece: Piece, size: int, reader: PageReader) -> kvrpcpb.ScanRequest:
+    def _request(self, piece: Piece, limit: int) -> kvrpcpb.ScanRequest:
         low, high = piece.start_key, piece.end_key
         if self._reverse:
             # A reverse request starts at its upper end.
@@ -153,52 +156,36 @@ class SnapshotScan:
         return kvrpcpb.ScanRequest(
             start_key=low,
             end_key=high,
-            limit=size,
-            version=reader.start_ts,
+            limit=limit,
+            version=self._reader.start_ts,
             key_only=self._keys_only,
             reverse=self._reverse,
-            sample_step=reader.options.sample_step,
+            sample_step=self._reader.options.sample_step,
         )
 
-    def _take(
-        self, answer: kvrpcpb.ScanResponse, piece: Piece, size: int, locked: list[tuple[int, kvrpcpb.LockInfo]]
-    ) -> list[Pair]:
-        """Return the pairs up to the first lock, and set the position after them."""
-        assert self._reader is not None
-        pairs = answer.pairs[: locked[0][0]] if locked else answer.pairs
-        if locked:
-            self._continue_at(answer.pairs[len(pairs)].key or locked[0][1].key)
-        elif len(pairs) < size:
-            self._continue_after_region(piece)
-        else:
-            self._continue_after(pairs[-1].key)
-        prefix = len(self._reader.backend.codec.prefix)
-        page = [(pair.key[prefix:], pair.value) for pair in pairs] if prefix else [(p.key, p.value) for p in pairs]
-        if not locked:
-            self._size.learn(len(page), weigh(page), may_grow=len(page) == size)
-        return [(key, b"") for key, _ in page] if self._keys_only else page
+    def _before_locks(self, answer: kvrpcpb.ScanResponse) -> tuple[Columns, list[kvrpcpb.LockInfo]]:
+        """Return the pairs of a response up to its first lock, and all its locks."""
+        if answer.HasField("error"):
+            return Columns((), ()), [self._reader.lock_in(answer.error)]
+        locked = [at for at, pair in enumerate(answer.pairs) if pair.HasField("error")]
+        pairs = answer.pairs[: locked[0] if locked else None]
+        found = Columns([pair.key for pair in pairs], [pair.value for pair in pairs])
+        return found, [self._reader.lock_in(answer.pairs[at].error) for at in locked]
 
-    def _continue_at(self, key: bytes) -> None:
-        """Continue with `key` itself."""
-        if self._reverse:
-            self._high = key + b"\x00"
-        else:
-            self._low = key
+    def _from_key(self, span: Span, key: bytes) -> Span:
+        """Return the part of `span` that begins with `key`."""
+        return (span[0], key + b"\x00") if self._reverse else (key, span[1])
 
-    def _continue_after(self, key: bytes) -> None:
-        """Continue after `key`."""
-        if self._reverse:
-            self._high = key
-            self._done = key <= self._low
-        else:
-            self._low = key + b"\x00"
-            self._done = self._high != b"" and self._low >= self._high
+    def _after_key(self, span: Span, key: bytes) -> Span | None:
+        """Return the part of `span` that follows `key`."""
+        return _unless_empty(span[0], key) if self._reverse else _unless_empty(key + b"\x00", span[1])
 
-    def _continue_after_region(self, piece: Piece) -> None:
-        """Continue in the next region, if there is one."""
+    def _after(self, span: Span, piece: Piece) -> Span | None:
+        """Return the part of `span` that lies in further regions."""
         if self._reverse:
-            self._high = piece.start_key
-            self._done = piece.start_key <= self._low
-        else:
-            self._low = piece.end_key
-            self._done = not piece.end_key or (self._high != b"" and piece.end_key >= self._high)
+            return _unless_empty(span[0], piece.start_key) if piece.start_key else None
+        return _unless_empty(piece.end_key, span[1]) if piece.end_key else None
+
+
+def _unless_empty(low: bytes, high: bytes) -> Span | None:
+    return None if high and low >= high else (low, high)

@@ -9,7 +9,7 @@ from typing import Generic, TypeVar
 
 from pytikv.client import blocking_base
 from pytikv.client.arguments import check_bytes, prefix_end
-from pytikv.client.pages import Pages, Pair, iterate
+from pytikv.client.pages import BatchSize, Pages, Pair, iterate
 from pytikv.rt.caller import CallerRuntime
 
 
@@ -19,7 +19,13 @@ class AsyncScans:
     __slots__ = ()
 
     def _scan(
-        self, start: bytes | None, end: bytes | None, limit: int | None, reverse: bool, keys_only: bool, batch_size: int
+        self,
+        start: bytes | None,
+        end: bytes | None,
+        limit: int | None,
+        reverse: bool,
+        keys_only: bool,
+        batch_size: BatchSize,
     ) -> Pages:
         raise NotImplementedError
 
@@ -31,13 +37,14 @@ class AsyncScans:
         limit: int | None = None,
         reverse: bool = False,
         keys_only: bool = False,
-        batch_size: int = 256,
+        batch_size: int | None = None,
     ) -> AsyncIterator[Pair]:
         """Iterate over the pairs of `[start, end)` in the order of their keys. `reverse` starts at the end.
 
-        Pages are fetched when they are needed, each within the `timeout`. The first page has `batch_size` (1 to 10240)
-        pairs, and later pages may have more. `limit` is the number of pairs (None: all). With `keys_only`, values are
-        `b""`.
+        Each page is fetched within the `timeout`. The first page has 256 pairs. In a long scan, pages grow to about
+        2 MiB and the next page is read ahead. With `batch_size` (1 to 10240), the first page has so many pairs, later
+        pages up to 16 times as many, and none is read ahead. `limit` is the number of pairs (None: all). With
+        `keys_only`, values are `b""`.
 
         A transaction's scan includes what the transaction wrote before the scan started, not what it writes later. A
         pipelined transaction cannot scan once it has sent writes.
@@ -51,7 +58,7 @@ class AsyncScans:
         limit: int | None = None,
         reverse: bool = False,
         keys_only: bool = False,
-        batch_size: int = 256,
+        batch_size: int | None = None,
     ) -> AsyncIterator[Pair]:
         """Iterate over the pairs whose keys begin with `prefix`. Otherwise like `scan`."""
         check_bytes("prefix", prefix)
@@ -76,13 +83,14 @@ class Scans(Generic[CoreT]):
         limit: int | None = None,
         reverse: bool = False,
         keys_only: bool = False,
-        batch_size: int = 256,
+        batch_size: int | None = None,
     ) -> Iterator[Pair]:
         """Iterate over the pairs of `[start, end)` in the order of their keys. `reverse` starts at the end.
 
-        Pages are fetched when they are needed, each within the `timeout`. The first page has `batch_size` (1 to 10240)
-        pairs, and later pages may have more. `limit` is the number of pairs (None: all). With `keys_only`, values are
-        `b""`.
+        Each page is fetched within the `timeout`. The first page has 256 pairs. In a long scan, pages grow to about
+        2 MiB and the next page is read ahead. With `batch_size` (1 to 10240), the first page has so many pairs, later
+        pages up to 16 times as many, and none is read ahead. `limit` is the number of pairs (None: all). With
+        `keys_only`, values are `b""`.
 
         A transaction's scan includes what the transaction wrote before the scan started, not what it writes later. A
         pipelined transaction cannot scan once it has sent writes.
@@ -98,7 +106,7 @@ class Scans(Generic[CoreT]):
         limit: int | None = None,
         reverse: bool = False,
         keys_only: bool = False,
-        batch_size: int = 256,
+        batch_size: int | None = None,
     ) -> Iterator[Pair]:
         """Iterate over the pairs whose keys begin with `prefix`. Otherwise like `scan`."""
         # By hand: as in `scan`.

@@ -13,7 +13,7 @@ from typing import Any
 from pytikv.calls.current import end_of_call
 from pytikv.client.arguments import check_key, check_keys
 from pytikv.client.connections.shared_loads import SharedLoads
-from pytikv.client.pages import Pages
+from pytikv.client.pages import BatchSize, Pages
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.options import ReadOptions
 from pytikv.client.txn.reads.read_only import ReadOnly
@@ -121,7 +121,13 @@ class AsyncSnapshot(AsyncScans, ReadOnly):
         return await (self._reader or await self._begin()).batch_get(wanted)
 
     def _scan(
-        self, start: bytes | None, end: bytes | None, limit: int | None, reverse: bool, keys_only: bool, batch_size: int
+        self,
+        start: bytes | None,
+        end: bytes | None,
+        limit: int | None,
+        reverse: bool,
+        keys_only: bool,
+        batch_size: BatchSize,
     ) -> Pages:
         return SnapshotScan(
             self._reader or self._begin,

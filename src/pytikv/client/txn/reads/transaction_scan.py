@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-from pytikv.client.arguments import MAX_SCAN_PAGE, check_count, check_range
-from pytikv.client.pages import Pair
+from pytikv.client.arguments import check_count, check_range
+from pytikv.client.pages import BatchSize, Pages, Pair, paging_of
 from pytikv.client.txn.buffer import WriteBuffer
 from pytikv.client.txn.lifecycle import Lifecycle
 from pytikv.client.txn.reads.merged_scan import MergedScan
+from pytikv.client.txn.reads.scan import DEFAULT_PAGING
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
 
 
@@ -30,17 +31,16 @@ class TransactionScan:
         limit: int | None,
         reverse: bool,
         keys_only: bool,
-        batch_size: int,
+        batch_size: BatchSize,
     ) -> None:
         low, high = check_range(start, end)
         if limit is not None:
             check_count("limit", limit, low=0)
-        check_count("batch_size", batch_size, high=MAX_SCAN_PAGE)
         self._life = life
         self._buffer = buffer
         self._reader = reader
-        self._arguments = low, high, limit, bool(reverse), bool(keys_only), batch_size
-        self._scan: MergedScan | None = None
+        self._arguments = low, high, limit, bool(reverse), bool(keys_only), paging_of(batch_size, DEFAULT_PAGING)
+        self._scan: Pages | None = None
 
     async def next_page(self) -> list[Pair]:
         """See `Pages`."""
@@ -49,9 +49,14 @@ class TransactionScan:
                 self._scan = self._start(await self._reader())
             return await self._scan.next_page()
 
-    def _start(self, reader: SnapshotReader) -> MergedScan:
-        low, high, limit, reverse, keys_only, batch_size = self._arguments
-        page = batch_size if limit is None else max(1, min(batch_size, limit))
-        theirs = reader.scan(low, high, reverse=reverse, keys_only=keys_only, batch_size=page)
-        own = self._buffer.view(low, high, reverse=reverse) if len(self._buffer) else None
-        return MergedScan(theirs, own, reverse=reverse, keys_only=keys_only, limit=limit, page_size=batch_size)
+    def _start(self, reader: SnapshotReader) -> Pages:
+        low, high, limit, reverse, keys_only, paging = self._arguments
+        if not len(self._buffer):
+            return reader.scan(low, high, reverse=reverse, keys_only=keys_only, batch_size=paging, limit=limit)
+        most = None
+        if limit is not None:
+            # Each own write may hide a stored pair.
+            most, paging = limit + len(self._buffer), paging._replace(first=max(1, min(paging.first, limit)))
+        theirs = reader.scan(low, high, reverse=reverse, keys_only=keys_only, batch_size=paging, limit=most)
+        own = self._buffer.view(low, high, reverse=reverse)
+        return MergedScan(theirs, own, reverse=reverse, keys_only=keys_only, limit=limit, page_size=paging.first)

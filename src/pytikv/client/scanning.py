@@ -1,0 +1,205 @@
+"""A running scan, raw or transactional: requests its pages from a `PageSource`, one page ahead if the scan is long.
+
+    store    | page 5 | page 6 |  page 7  |
+    caller            | page 5 | page 6 |   page 7 ...
+
+The next page is requested by a background task as soon as the last key of this page is known. The caller waits until
+that request has left, because it may not let go of the event loop or the GIL while it works on its page.
+
+Reading ahead changes no result. The task only reads. Its page counts only if the caller asks for the page under the
+same deadline and context, and its error only if the caller is waiting by then. Otherwise the page is requested again.
+
+A scan can be dropped at any point and needs no `close`. Its task ends with the response, or within `_DROPPED_S`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import weakref
+from collections.abc import Callable, Coroutine
+from functools import partial
+from typing import Any, Final, Protocol
+
+from pytikv.calls.current import Ambient, Timed, current_ambient, deadline, end_of_call
+from pytikv.client.connections.rpc_errors import AnswerTooLarge
+from pytikv.client.pages import Page, Paging, Pair, Span
+from pytikv.errors import DeadlineExceeded
+from pytikv.rt.interface import Runtime
+from pytikv.rt.shared import SharedFuture
+
+__all__ = ["PageSource", "Scan"]
+
+_SEND_S: Final = 0.05
+"""How long the caller waits for a request to leave."""
+_LATE_S: Final = 0.25
+"""How long the caller waits beyond its deadline for the task's error, which says more than a timeout."""
+_DROPPED_S: Final = 1.0
+"""A request of a dropped scan is not cancelled sooner, because that costs a blocking client the connection."""
+
+
+class PageSource(Protocol):
+    """Reads pages in one direction. Keeps no position, and may be used from the runtime's background tasks."""
+
+    rt: Runtime
+    options: Timed
+    prefix_size: int
+    """The bytes before the user's key in a wire key."""
+    is_remote: bool
+    """Whether a store in another process does the work. Otherwise reading ahead gains nothing."""
+
+    async def read(self, span: Span, limit: int, max_bytes: int | None, is_ahead: bool) -> Page:
+        """Return the first pairs of `span`, perhaps none.
+
+        With `max_bytes`, a larger or a late response raises AnswerTooLarge. With `is_ahead`, nothing may be written.
+        """
+        ...
+
+
+class Scan:
+    """One scan, for one consumer. `span` None: the scan is empty. `limit` None: all pairs."""
+
+    __slots__ = ("_ahead", "_ambient", "_count", "_left", "_page", "_paging", "_size", "_source", "_span")
+
+    def __init__(self, source: PageSource, span: Span | None, limit: int | None, paging: Paging) -> None:
+        self._source = source
+        self._paging = paging
+        self._span = None if limit == 0 else span
+        self._left = limit
+        self._size = paging.first
+        self._count = 0
+        self._page: Page | None = None
+        self._ahead: _ReadAhead | None = None
+        self._ambient: Ambient | None = None
+
+    async def next_page(self) -> list[Pair]:
+        """See `Pages`."""
+        # The page stays in `_page` until it is returned, so that a cancellation does not lose the page.
+        while self._page is None or not self._page.found.keys:
+            if self._span is None:
+                return []
+            await self._advance(self._span)
+        found, self._page = self._page.found, None
+        return list(found.pairs(self._source.prefix_size))
+
+    async def _advance(self, span: Span) -> None:
+        """Get the first page of `span`, and request the page after it if that is worthwhile."""
+        source, paging, ambient = self._source, self._paging, current_ambient()
+        # A caller that gives each step its own deadline could not use a page that was read ahead.
+        is_steady, self._ambient = ambient == self._ambient, ambient
+        was_long = paging.is_long(self._count)
+        early = await self._take_ahead(is_steady) if self._ahead is not None else None
+        page = early or await self._reading(span)(False)
+        self._accept(page)
+        is_worthwhile = was_long and is_steady and paging.reads_ahead and source.is_remote and not page.is_blocked
+        if is_worthwhile and self._span is not None:
+            if early is None:
+                # A blocking call returns its connection when it waits, so that the task can use the same connection.
+                await source.rt.sleep(0)
+            self._ahead = _ReadAhead(source.rt, partial(self._reading(self._span), True))
+            await self._ahead.until_sent()
+
+    async def _take_ahead(self, is_steady: bool) -> Page | None:
+        """Return the page that was read ahead, or None if the page must be requested again."""
+        ahead = self._ahead
+        assert ahead is not None
+        page = await ahead.page(self._source.options) if is_steady else None
+        self._ahead = None
+        if isinstance(page, Exception):
+            raise page
+        return page
+
+    def _reading(self, span: Span) -> Callable[[bool], Coroutine[Any, Any, Page]]:
+        """Return a function that reads the next page. The function does not keep the scan alive."""
+        paging = self._paging
+        limit = self._size if self._left is None else min(self._size, self._left)
+        if limit > paging.first and paging.is_long(self._count):
+            return partial(_read_bounded, self._source, span, limit, paging)
+        return partial(self._source.read, span, limit, None)
+
+    def _accept(self, page: Page) -> None:
+        """Move behind `page`."""
+        pairs, size = len(page.found.keys), self._size
+        if page.limit < (size if self._left is None else min(size, self._left)):
+            size = page.limit
+        self._page, self._span = page, page.rest
+        self._count += pairs
+        if self._left is not None:
+            self._left -= pairs
+            if self._left <= 0:
+                self._span = None
+        if self._span is not None:
+            self._size = self._paging.size_after(page, size, is_long=self._paging.is_long(self._count))
+
+
+async def _read_bounded(source: PageSource, span: Span, limit: int, paging: Paging, is_ahead: bool) -> Page:
+    """Read a page that has grown. If the values have become much larger, read a page like the first instead."""
+    end = end_of_call(source.rt.now(), source.options)
+    with contextlib.suppress(AnswerTooLarge):
+        return await source.read(span, limit, paging.max_bytes, is_ahead)
+    with deadline(max(0.0, end - source.rt.now())):
+        return await source.read(span, paging.first, None, is_ahead)
+
+
+class _ReadAhead:
+    """A background task that reads a page. The task is cancelled some time after this object is dropped."""
+
+    __slots__ = ("__weakref__", "_result", "_rt", "_sent", "task")
+
+    def __init__(self, rt: Runtime, read: Callable[[], Coroutine[Any, Any, Page]]) -> None:
+        self._rt = rt
+        self._sent: SharedFuture[None] = SharedFuture()
+        self._result: SharedFuture[Page | Exception | None] = SharedFuture()
+        tasks: list[Any] = []
+        work = _run(rt, read, self._sent, self._result, partial(_cancel_if_dropped, weakref.ref(self), tasks))
+        self.task = rt.spawn(work, name="read a scan ahead")
+        tasks.append(self.task)
+
+    async def until_sent(self) -> None:
+        """Wait until the request has left, or waits for something else first."""
+        with contextlib.suppress(TimeoutError):
+            await self._rt.wait(self._sent, self._rt.now() + _SEND_S)
+
+    async def page(self, options: Timed) -> Page | Exception | None:
+        """Return the page, the error to raise, or None if the page must be requested again."""
+        now = self._rt.now()
+        end = end_of_call(now, options)
+        if end <= now:
+            return None
+        if self.task.done() or self._result.done():
+            result = self._result.result() if self._result.done() else None
+            # The reason for an earlier error may be gone, and the caller's `timeout` has only begun.
+            return result if isinstance(result, Page) else None
+        try:
+            return await self._rt.wait(self._result, end + _LATE_S)
+        except TimeoutError:
+            return DeadlineExceeded("the next page of the scan did not arrive in time")
+
+
+def _cancel_if_dropped(owner: weakref.ref[_ReadAhead], tasks: list[Any]) -> None:
+    if owner() is None and tasks:
+        tasks[0].cancel()
+
+
+async def _run(
+    rt: Runtime,
+    read: Callable[[], Coroutine[Any, Any, Page]],
+    sent: SharedFuture[None],
+    result: SharedFuture[Page | Exception | None],
+    check: Callable[[], None],
+) -> None:
+    def watch() -> None:
+        nonlocal timer
+        if not sent.set_result(None):
+            check()
+        timer = rt.call_at(rt.now() + _DROPPED_S, watch)
+
+    # A timer fires after the loop's present turn, at whose end the request is written.
+    timer = rt.call_at(rt.now(), watch)
+    try:
+        result.set_result(await read())
+    except Exception as error:
+        result.set_result(error)
+    finally:
+        timer.cancel()
+        result.set_result(None)
+        sent.set_result(None)

@@ -1,0 +1,78 @@
+"""Decodes the pairs of a scan's response as two columns, without a Python object for each KvPair.
+
+Protobuf merges all occurrences of a field that is not repeated. So a message that declares the pairs as *one* KvPair
+with repeated keys and values collects them in two lists. An empty value is not sent, so the columns line up only if all
+values or none are empty. Other responses, and those with errors, are left to the usual message class.
+
+Field numbers: kvproto's RawScanResponse, ScanResponse, KvPair.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from functools import cache
+from itertools import repeat
+from operator import itemgetter
+from typing import Any
+
+from google.protobuf.message import DecodeError
+
+__all__ = ["Columns", "decode_columns"]
+
+
+class Columns:
+    """Wire keys and their values. `values` is empty if all values are. `size` is about their number of bytes."""
+
+    __slots__ = ("keys", "size", "values")
+
+    def __init__(self, keys: Sequence[bytes], values: Sequence[bytes], size: int | None = None) -> None:
+        self.keys = keys
+        self.values = values
+        self.size = sum(map(len, keys)) + sum(map(len, values)) if size is None else size
+
+    def pairs(self, prefix_size: int) -> Iterator[tuple[bytes, bytes]]:
+        """Iterate over the pairs, with the first `prefix_size` bytes cut off each key."""
+        # A slice copies a protobuf container in one step, which is quicker than iterating over the container.
+        keys = self.keys[:]
+        return zip(
+            map(itemgetter(slice(prefix_size, None)), keys) if prefix_size else keys,
+            self.values[:] or repeat(b""),
+            strict=False,
+        )
+
+
+def decode_columns(data: bytes, lowest_key: bytes) -> Columns | None:
+    """Return the pairs of a RawScanResponse or ScanResponse, or None if the usual message class must read it.
+
+    `lowest_key` is the lower end of the request's range.
+    """
+    # An empty key is not sent either, and nothing would show that it is missing.
+    if not lowest_key:
+        return None
+    try:
+        response = _response_class().FromString(data)
+    except DecodeError:
+        return None
+    pairs = response.pairs
+    if response.region_error or response.error or pairs.error or len(pairs.value) not in (0, len(pairs.key)):
+        return None
+    return Columns(pairs.key, pairs.value, len(data))
+
+
+@cache
+def _response_class() -> Any:
+    # These modules take some milliseconds to import, and many programs never scan.
+    from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
+
+    field = descriptor_pb2.FieldDescriptorProto
+    file = descriptor_pb2.FileDescriptorProto(name="columns.proto", syntax="proto3")
+    pairs, response = file.message_type.add(name="Pairs"), file.message_type.add(name="Response")
+    for message, numbers in (
+        (pairs, {"error": 1, "key": 2, "value": 3}),
+        (response, {"region_error": 1, "error": 3}),
+    ):
+        for name, number in numbers.items():
+            message.field.add(name=name, number=number, type=field.TYPE_BYTES, label=field.LABEL_REPEATED)
+    response.field.add(name="pairs", number=2, type=field.TYPE_MESSAGE, type_name=".Pairs", label=field.LABEL_OPTIONAL)
+    found = descriptor_pool.DescriptorPool().AddSerializedFile(file.SerializeToString())
+    return message_factory.GetMessageClass(found.message_types_by_name["Response"])
