@@ -1,5 +1,5 @@
 # `make generate` writes the blocking overloads in this file, each from the asyncio overload below it.
-"""Load many rows into a table, from iterables or from CSV and JSON lines files.
+"""Load many rows into a table, from iterables, data frames, Arrow streams or files.
 
     report = load(db, flights, "flights.csv.zip", null="NA", checkpoint="flights.state")
     report.is_complete, report.rows, report.errors
@@ -32,7 +32,7 @@ import operator
 import random
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeVar, overload
+from typing import Any, Final, NamedTuple, Protocol, TypeVar, overload
 
 from pytikv._pickles import loads_older_pickles
 from pytikv.calls.outcome import settle
@@ -57,9 +57,14 @@ _SAMPLE: Final = 4096
 _MAX_SPLIT: Final = 1024
 _MORE, _ALL, _STOP = object(), object(), object()
 
-Source = Iterable[Any] | str | Path
 _key_of_item: Final = operator.itemgetter(1)
 _REFUSALS: Final = (InvalidArgument, KeyExists)
+
+
+class ArrowStream(Protocol):
+    """An object that offers an Arrow stream, as the frames of pandas and Polars and the relations of DuckDB do."""
+
+    def __arrow_c_stream__(self) -> object: ...
 
 
 class Refused(NamedTuple):
@@ -116,7 +121,7 @@ OnLoad = Callable[[LoadReport], None]
 def load(
     db: TransactionClient,
     table: Table[R],
-    rows: Iterable[R] | Iterable[Mapping[str, Any]] | str | Path,
+    rows: Iterable[R] | Iterable[Mapping[str, Any]] | ArrowStream | str | Path,
     *,
     format: str | None = None,
     delimiter: str | None = None,
@@ -126,6 +131,7 @@ def load(
     decimal: str | None = None,
     date_format: str | None = None,
     time_zone: str | None = None,
+    sheet: str | None = None,
     max_errors: int = 0,
     checkpoint: str | Path | None = None,
     split: int = 0,
@@ -137,7 +143,7 @@ def load(
 def load(
     db: AsyncTransactionClient,
     table: Table[R],
-    rows: Iterable[R] | Iterable[Mapping[str, Any]] | str | Path,
+    rows: Iterable[R] | Iterable[Mapping[str, Any]] | ArrowStream | str | Path,
     *,
     format: str | None = None,
     delimiter: str | None = None,
@@ -147,6 +153,7 @@ def load(
     decimal: str | None = None,
     date_format: str | None = None,
     time_zone: str | None = None,
+    sheet: str | None = None,
     max_errors: int = 0,
     checkpoint: str | Path | None = None,
     split: int = 0,
@@ -157,7 +164,7 @@ def load(
 def load(
     db: Any,
     table: Table[Any],
-    rows: Source,
+    rows: Any,
     *,
     format: str | None = None,
     delimiter: str | None = None,
@@ -167,6 +174,7 @@ def load(
     decimal: str | None = None,
     date_format: str | None = None,
     time_zone: str | None = None,
+    sheet: str | None = None,
     max_errors: int = 0,
     checkpoint: str | Path | None = None,
     split: int = 0,
@@ -179,17 +187,19 @@ def load(
     Args:
         db: The client.
         table: The table.
-        rows: Records, mappings by field name, or the name of a file: `.csv`, `.tsv`, `.json`, `.jsonl`, also as `.gz`
-            or `.zip`; `-` is standard input.
-        format: "csv" or "jsonl". None: by the name of the file.
+        rows: Records, mappings by field name, a data frame, an Arrow stream, or the name of a file: `.parquet`,
+            `.xlsx`, `.xls`, `.ods`, or `.csv`, `.tsv`, `.json`, `.jsonl`, these also as `.gz` or `.zip`; `-` is
+            standard input.
+        format: "csv", "jsonl", "parquet", "xlsx", "xls" or "ods". None: by the name and the content of the file.
         delimiter: Separator in CSV. None: detected.
-        columns: Names of the columns, for CSV without a header.
+        columns: Names of the columns, for CSV or a sheet without a header.
         null: The only text that means None in CSV; "" is the empty cell. None: an empty cell, `NULL` or `\\N`.
         encoding: Character encoding. None: UTF-8, UTF-16 or Windows-1252, whichever the file has.
         decimal: Decimal mark, `.` or `,`. None: detected per column.
         date_format: `DD/MM/YYYY` or `MM/DD/YYYY`. None: detected per column.
         time_zone: Time zone of times in the file that name none: `Europe/Berlin`, `+01:00`. None: they have no time
             zone, so they cannot be in keys.
+        sheet: Name or number (from 1) of the sheet in a workbook. None: the only one with the needed columns.
         max_errors: Number of bad rows to skip.
         checkpoint: File that stores the progress, so that the same call continues after an interruption.
         split: Number of regions to create before loading, 0 for none. The rows are then read twice.
@@ -199,13 +209,14 @@ def load(
 
     Raises:
         InvalidArgument: The columns of the file do not fit the class.
+        ConfigError: The format needs an extra that is not installed.
         OSError: The file cannot be read.
     """
     check_count("max_errors", max_errors, low=0)
     check_count("split", split, low=0, high=_MAX_SPLIT)
     report = LoadReport()
-    reading = Reading(format, delimiter, columns, null, encoding, decimal, date_format, time_zone)
-    source = row_source(table, rows, reading, report.tell)
+    reading = Reading(format, delimiter, columns, null, encoding, decimal, date_format, time_zone, sheet)
+    source = row_source(table.rows.records, rows, reading, report.tell)
     if split and isinstance(rows, Iterator):
         raise InvalidArgument("split reads the rows twice: give it a list or a file, not an iterator")
     if not isinstance(db, (TransactionClient, AsyncTransactionClient)):
@@ -242,6 +253,8 @@ class _Loader:
     _added: int = 0
     """The number of rows in the wave."""
     _has_failed: bool = False
+    _sampled: bool = False
+    """Whether the source had rows when it was read for the split."""
     _unreadable: InvalidArgument | None = None
     """Why the rest of the source could not be read."""
 
@@ -276,7 +289,9 @@ class _Loader:
         if not self._split or done:
             return done, []
         with self._source.open() as opened:
-            return done, _borders(self._table, _sample(opened.rows), self._split)
+            sample = _sample(opened.rows)
+        self._sampled = bool(sample)
+        return done, _borders(self._table, sample, self._split)
 
     def _pass(self, opened: OpenedRows, done: int) -> None:
         report = self.report
@@ -319,6 +334,8 @@ class _Loader:
                 raise  # the source cannot be read at all
             self._unreadable = error
             return _STOP
+        if self._sampled and not self._passed:
+            raise InvalidArgument("split reads the rows twice, but this source can be read only once")
         return _ALL
 
     def _note(self, line: int, reason: str) -> bool:

@@ -15,11 +15,11 @@ from typing import Final, NamedTuple
 
 from pytikv.errors import InvalidArgument
 
-__all__ = ["DELIMITERS", "Head", "Wanted", "find_head", "head_of_columns", "match_names"]
+__all__ = ["DELIMITERS", "MAX_ABOVE", "Head", "Wanted", "find_head", "head_of_columns", "head_of_rows", "match_names"]
 
 DELIMITERS: Final = (",", ";", "\t", "|")
 _SEPARATOR_LINE: Final = re.compile(r'"?sep=(.)"?,*\s*', re.IGNORECASE)
-_MAX_ABOVE: Final = 20  # records above the header
+MAX_ABOVE: Final = 20  # records above the header
 _NAMED: Final = {"\t": "tab", " ": "space"}
 
 
@@ -36,12 +36,17 @@ class Wanted(NamedTuple):
         aliases = {alias: name for alias, name in self.aliases if name not in columns}
         return tuple(aliases.get(name, name) for name in columns)
 
+    def is_met_by(self, columns: Sequence[str]) -> bool:
+        """Tell whether a header has the needed columns."""
+        found = set(columns)
+        return found.issuperset(self.required) and (not self.known or not found.isdisjoint(self.known))
+
 
 class Head(NamedTuple):
     """How to read the records.
 
     Attributes:
-        delimiter: The separator.
+        delimiter: The separator. Empty for a sheet.
         names: Names of the columns in the file, without spaces around them. Empty for a column without a name.
         columns: The same names, but in the reader's spelling if they are aliases or only the case differs.
         lines: Number of lines before the first record.
@@ -69,7 +74,7 @@ def find_head(sample: Sequence[str], wanted: Wanted, delimiters: Sequence[str] =
     if sample and (told := _SEPARATOR_LINE.fullmatch(sample[0])):
         above, delimiters = 1, [told[1]] if len(delimiters) > 1 else delimiters
     heads = [_head(sample, above, delimiter, wanted) for delimiter in delimiters]
-    fitting = [head for head in heads if head is not None and _fits(head.columns, wanted)]
+    fitting = [head for head in heads if head is not None and wanted.is_met_by(head.columns)]
     if not fitting:
         return _widest(sample, above, delimiters, wanted)
     known = set(wanted.known)
@@ -91,6 +96,22 @@ def head_of_columns(sample: Sequence[str], columns: Sequence[str], delimiters: S
     return Head(fitting[0] if fitting else delimiters[0], tuple(columns), tuple(columns))
 
 
+def head_of_rows(rows: Sequence[tuple[int, Sequence[str]]], wanted: Wanted) -> Head:
+    """Like `find_head`, for the first rows of a sheet that are not empty, each with its number."""
+    if not rows:
+        raise InvalidArgument("the sheet is empty: its first row must name the columns")
+    at = next((at for at, (_, cells) in enumerate(rows) if wanted.is_met_by(wanted.columns_of(cells))), 0)
+    line, cells = rows[at]
+    names = tuple(cell.strip() for cell in cells)
+    head = Head("", names, wanted.columns_of(names), line, is_padded=names != tuple(cells))
+    _refuse_twice(head)
+    return head._replace(notes=_ignored([line for line, _ in rows[:at]]))
+
+
+def _ignored(lines: Sequence[int]) -> tuple[str, ...]:
+    return tuple(f"line {line} is above the header and is ignored" for line in lines)
+
+
 def _widths(sample: Sequence[str], delimiter: str) -> set[int]:
     whole = sample[:-1] if len(sample) > 1 else sample  # the last record may continue after the sample
     return {len(cells) for cells in csv.reader(whole, delimiter=delimiter) if cells}
@@ -101,11 +122,11 @@ def _head(sample: Sequence[str], above: int, delimiter: str, wanted: Wanted) -> 
     reader = csv.reader(sample[above:], delimiter=delimiter, skipinitialspace=True)
     passed: list[int] = []
     before = 0
-    for cells in itertools.islice(reader, _MAX_ABOVE):
+    for cells in itertools.islice(reader, MAX_ABOVE):
         end = above + reader.line_num
         head = _named(sample[above + before : end], cells, delimiter, end, wanted)
-        if any(head.names) and _fits(head.columns, wanted):
-            return head._replace(notes=tuple(f"line {line} is above the header and is ignored" for line in passed))
+        if any(head.names) and wanted.is_met_by(head.columns):
+            return head._replace(notes=_ignored(passed))
         if any(head.names):
             passed.append(above + before + 1)
         before = reader.line_num
@@ -130,17 +151,12 @@ def _named(lines: Sequence[str], cells: list[str], delimiter: str, end: int, wan
     return Head(delimiter, names, wanted.columns_of(names), end, is_padded, is_quoted)
 
 
-def _fits(columns: tuple[str, ...], wanted: Wanted) -> bool:
-    found = set(columns)
-    return found.issuperset(wanted.required) and (not wanted.known or not found.isdisjoint(wanted.known))
-
-
 def _refuse_twice(head: Head) -> None:
     named = [name for name in head.columns if name]
     for name in named:
         if named.count(name) > 1:
-            separator = _NAMED.get(head.delimiter, head.delimiter)
-            raise InvalidArgument(f"line {head.lines} contains the column {name!r} twice (separator {separator!r})")
+            separator = f" (separator {_NAMED.get(head.delimiter, head.delimiter)!r})" if head.delimiter else ""
+            raise InvalidArgument(f"line {head.lines} contains the column {name!r} twice{separator}")
 
 
 def match_names(names: Sequence[str], known: Sequence[str]) -> tuple[str, ...]:

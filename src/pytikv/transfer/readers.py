@@ -1,4 +1,4 @@
-"""Read rows from CSV and JSON files, plain, `.gz` or `.zip`, as a stream.
+"""Read rows from CSV and JSON files, plain, `.gz` or `.zip`, as a stream, or from the sheet of a workbook.
 
 `read_rows` yields a `Row` or a `BadRow` for every record, with the line on which it ends. A bad record does not end the
 stream; the loader decides what to do. Only the current record is in memory.
@@ -15,11 +15,13 @@ import itertools
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple, TextIO
 
+from pytikv.transfer.cells import cell_text, check_digits
 from pytikv.transfer.csv_head import DELIMITERS, Head, Wanted, find_head, head_of_columns, match_names
 from pytikv.transfer.csv_rows import BadRow, CsvRecords, Piece, escapes_by_backslash
 from pytikv.transfer.json_rows import compact_json, explained, json_text, plain_member, read_json, read_objects
 from pytikv.transfer.opening import Source, guess_format, open_source
 from pytikv.transfer.template import compile_spec, decode_text, decode_texts, json_object, spec_columns
+from pytikv.transfer.workbooks import Sheet
 
 __all__ = [
     "BadRow",
@@ -32,6 +34,7 @@ __all__ = [
     "read_csv",
     "read_objects",
     "read_rows",
+    "sheet_rows",
 ]
 
 _SAMPLE_LINES: Final = 200
@@ -91,7 +94,32 @@ def read_rows(opened: Source, source: RowSource, note: Note = lambda text: None)
     file = read_csv(opened, source.wanted(), delimiter=source.delimiter, columns=source.columns, nulls=nulls)
     for line in file.head.notes:
         note(line)
-    return _csv_rows(file, source, null, _EmptyCells(source.key, note))
+    return _csv_rows(file.head, file.records.pieces(), source, null, _EmptyCells(source.key, note))
+
+
+def sheet_rows(sheet: Sheet, source: RowSource, note: Note) -> Iterator[Row | BadRow]:
+    """Like `read_rows`, for a sheet. Its cells become texts; see `cell_text`."""
+    return _csv_rows(sheet.head, _sheet_texts(sheet, source), source, None, _EmptyCells(source.key, note))
+
+
+def _sheet_texts(sheet: Sheet, source: RowSource) -> Iterator[Piece | BadRow]:
+    head, in_key = sheet.head, spec_columns(source.key)
+    used = set(filter(None, head.columns) if source.whole_row else source.wanted().known)
+
+    def text_of(name: str, cell: Any) -> str:
+        try:
+            if name in in_key:
+                check_digits(cell)
+            return cell_text(cell) if name in used else ""
+        except ValueError as error:
+            raise ValueError(f"column {name!r}: {error}") from None
+
+    for lines, rows in sheet.pieces():
+        for line, cells in zip(lines, rows, strict=True):
+            try:
+                yield (line,), (list(map(text_of, head.columns, cells)),)
+            except ValueError as error:
+                yield BadRow(line, str(error))
 
 
 class _EmptyCells:
@@ -185,17 +213,18 @@ def _escapes_by_backslash(opened: Source, sample: list[str], head: Head) -> bool
         other.close()
 
 
-def _csv_rows(file: CsvFile, source: RowSource, null: str | None, empty: _EmptyCells) -> Iterator[Row | BadRow]:
-    head = file.head
+def _csv_rows(
+    head: Head, pieces: Iterable[Piece | BadRow], source: RowSource, null: str | None, empty: _EmptyCells
+) -> Iterator[Row | BadRow]:
     key_of = compile_spec(source.key, head.columns, null)
     value_of = json_object(head.names, null) if source.whole_row else compile_spec(source.value, head.columns, null)
-    return _decoded(_watched(file, empty), key_of, value_of, source, len(head.names))
+    return _decoded(_watched(head, pieces, empty), key_of, value_of, source, len(head.names))
 
 
-def _watched(file: CsvFile, empty: _EmptyCells) -> Iterator[Piece | BadRow]:
+def _watched(head: Head, pieces: Iterable[Piece | BadRow], empty: _EmptyCells) -> Iterator[Piece | BadRow]:
     """Yield the records of a file, and report the empty cells of keys."""
-    columns = [(file.head.columns.index(name), name) for name in empty.columns]
-    for piece in file.records.pieces():
+    columns = [(head.columns.index(name), name) for name in empty.columns]
+    for piece in pieces:
         if not isinstance(piece, BadRow):
             for at, name in columns:
                 for line in [line for line, cells in zip(*piece, strict=True) if at < len(cells) and not cells[at]]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import inspect
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
 
 from pytikv.model.errors import shown
 from pytikv.model.files.text_values import has_texts
@@ -86,12 +86,19 @@ class Cells:
         return list(map(self._read, texts))
 
 
+class CellReader(Protocol):
+    """Converts the cells of one field, as `Cells` does for texts."""
+
+    def one(self, cell: Any, /) -> Any: ...
+    def many(self, cells: Sequence[Any], /) -> Iterable[Any]: ...
+
+
 class Column(NamedTuple):
     """A column of a file that is a field of the class."""
 
     at: int
     name: str
-    cells: Cells
+    cells: CellReader
 
 
 class RowReader(Generic[R]):
@@ -103,7 +110,16 @@ class RowReader(Generic[R]):
         self._make = make
         self._required = {name for name, field in records.fields.items() if field.is_required}
 
-    def one(self, cells: Sequence[str]) -> R:
+    @property
+    def used(self) -> list[int]:
+        """The numbers of the columns that are read."""
+        return [column.at for column in self._columns]
+
+    def with_cells(self, cells: Callable[[Column], CellReader]) -> RowReader[R]:
+        """Return a reader of the same columns that converts their cells in another way."""
+        return RowReader(self._records, [one._replace(cells=cells(one)) for one in self._columns], self._make)
+
+    def one(self, cells: Sequence[Any]) -> R:
         """Return the record of a row. Raises RowError."""
         values = {}
         for at, name, column in self._columns:
@@ -119,7 +135,7 @@ class RowReader(Generic[R]):
                 values[name] = value
         return self._make(values)
 
-    def many(self, rows: Sequence[Sequence[str]]) -> Sequence[R] | None:
+    def many(self, rows: Sequence[Sequence[Any]]) -> Sequence[R] | None:
         """Return the records of complete rows, or None if they must be read one by one, perhaps to find a bad one."""
         create = self._create_many
         if create is None or len(rows) == 1:

@@ -69,7 +69,7 @@ class TextRows(Generic[R]):
         from pytikv.model.records.plain import Plain, to_plain
         from pytikv.model.records.pydantic_values import model_form
 
-        self._records = records
+        self.records = records
         self.null = null or ""
         self.nulls = null_texts(null)
         self.fields = tuple(records.fields)
@@ -84,31 +84,31 @@ class TextRows(Generic[R]):
         """The fields whose cells are written as JSON."""
         names = [name + AS_JSON if name in self.ambiguous else name for name in self.fields]
         self.header = (*names, EXTRAS + AS_JSON) if records.has_extras else tuple(names)
-        self._any_form = {name: self._cells(name, form) for name in self.fields}
-        self._from_json = self._json_reader()
+        self._any_form = {name: self.cells(name, form) for name in self.fields}
+        self._from_json = self._object_reader()
 
     def _is_ambiguous(self, name: str) -> bool:
-        if self._records.kind == "protobuf":
-            return is_wrapper(self._records.cls, name)
-        return is_ambiguous(self._records.fields[name]) or (self._model is not None and name in self._model.encoded)
+        if self.records.kind == "protobuf":
+            return is_wrapper(self.records.cls, name)
+        return is_ambiguous(self.records.fields[name]) or (self._model is not None and name in self._model.encoded)
 
     # --- reading ------------------------------------------------------------------------------------------------------
 
     @property
     def wanted(self) -> Wanted:
         """The possible and the required columns of a file."""
-        fields = self._records.fields
+        fields = self.records.fields
         required = [name for name, field in fields.items() if field.is_required and name not in self.ambiguous]
-        aliases = tuple(pair for pair in aliases_of(self._records.cls).items() if pair[0] not in fields)
+        aliases = tuple(pair for pair in aliases_of(self.records.cls).items() if pair[0] not in fields)
         return Wanted(tuple(dict.fromkeys((*self.fields, *self.header))), tuple(required), aliases)
 
-    def _json_reader(self) -> Callable[[Any], R]:
-        if self._records.kind == "protobuf":
+    def _object_reader(self) -> Callable[[Any], R]:
+        if self.records.kind == "protobuf":
             return self._protobuf_json
-        cls: Any = self._records.cls
+        cls: Any = self.records.cls
         if self._model is None:
             return self._plain.decoder(cls)
-        decode, revived, validate = self._plain.decoder(Any), self._model.revived, self._records.create
+        decode, revived, validate = self._plain.decoder(Any), self._model.revived, self.records.create
         if self._is_misread:
             return lambda line: validate(revived(decode(line), True))
         return lambda line: validate(decode(line))
@@ -124,14 +124,14 @@ class TextRows(Generic[R]):
         """Return the record of a mapping by field name. Values may be in their JSON form. Raises RowError."""
         try:
             if self._model is not None:
-                return self._records.create(dict(row))
-            if self._records.kind == "protobuf":
+                return self.records.create(dict(row))
+            if self.records.kind == "protobuf":
                 return self._protobuf_json(json.dumps(dict(row)))
-            wires = self._records.wire_names
-            if wires and not row.keys() <= self._records.fields.keys():
+            wires = self.records.wire_names
+            if wires and not row.keys() <= self.records.fields.keys():
                 wires = {name: wire for name, wire in wires.items() if name not in wires.values()}
             named = {wires.get(name, name): value for name, value in row.items()} if wires else dict(row)
-            return self._plain.convert(named, self._records.cls)  # type: ignore[no-any-return]
+            return self._plain.convert(named, self.records.cls)  # type: ignore[no-any-return]
         except (ValueError, TypeError) as error:
             raise self._refused(error) from None
 
@@ -147,60 +147,60 @@ class TextRows(Generic[R]):
         for at, name in enumerate(names):
             if name in self._any_form:
                 form = (forms or {}).get(name)
-                taken.append(Column(at, name, self._any_form[name] if form is None else self._cells(name, form, note)))
+                taken.append(Column(at, name, self._any_form[name] if form is None else self.cells(name, form, note)))
             elif name in self.header:
                 field = name.removesuffix(AS_JSON)
                 taken.append(Column(at, field, self._json_columns[field]))
         found = {column.name for column in taken}
-        missing = [name for name, field in self._records.fields.items() if field.is_required and name not in found]
+        missing = [name for name, field in self.records.fields.items() if field.is_required and name not in found]
         if missing or not taken:
             need = f"the column {missing[0]!r}" if missing else f"one of the columns {', '.join(self.fields)}"
             raise InvalidArgument(
-                f"table {self._records.table!r} needs {need}, but the columns are {', '.join(filter(None, names))}: if "
+                f"table {self.records.table!r} needs {need}, but the columns are {', '.join(filter(None, names))}: if "
                 "the file has no header, pass columns=... with their names"
             )
-        return RowReader(self._records, taken, self._make)
+        return RowReader(self.records, taken, self._make)
 
     def value(self, name: str, text: str) -> Any:
         """Convert the text of a field, as in CSV. Raises RowError."""
-        if self._records.part(name) is None:
-            raise self._records.error(f"has no field {name!r}; it has {', '.join(self.fields)}")
-        cells = self._any_form.get(name) or self._cells(name, self.form)
+        if self.records.part(name) is None:
+            raise self.records.error(f"has no field {name!r}; it has {', '.join(self.fields)}")
+        cells = self._any_form.get(name) or self.cells(name, self.form)
         try:
             value = cells.one(text if text == self.null else QuotedText(text))
         except (ValueError, TypeError) as error:
-            raise self._records.error(f"cannot be {shown(text)}: {for_one_value(str(error))}", name) from None
+            raise self.records.error(f"cannot be {shown(text)}: {for_one_value(str(error))}", name) from None
         return None if value is DEFAULT else value
 
     def element(self, name: str, text: str) -> Any:
         """Convert the text of one element of a field that holds a collection. Raises RowError."""
-        field = self._records.fields[name]
+        field = self.records.fields[name]
         hint = next((one for one in typing.get_args(field.hint) if one not in (type(None), ...)), str)
         if typing.get_args(hint):  # list[str] | None
             hint = typing.get_args(hint)[0]
         try:
             return text if hint is str else self._plain.convert(text, hint, strict=False)
         except (ValueError, TypeError) as error:
-            raise self._records.error(f"cannot contain {shown(text)}: {error}", name) from None
+            raise self.records.error(f"cannot contain {shown(text)}: {error}", name) from None
 
     def _make(self, values: dict[str, Any]) -> R:
         try:
             if self._model is not None:
                 values = {**values.pop(EXTRAS), **values} if EXTRAS in values else values
                 values = self._model.revived(values, True) if self._is_misread else values
-            return self._records.create(values)
+            return self.records.create(values)
         except (ValueError, TypeError, LookupError) as error:  # a validator may look for a member that is not there
             raise self._refused(error) from None
 
     def _refused(self, error: Exception) -> RowError:
-        name, why = self._records.field_of(error), " ".join(explained(error).split())
-        return self._records.error(f"is invalid: {why}" if name else f"cannot read the row: {why}", name)
+        name, why = self.records.field_of(error), " ".join(explained(error).split())
+        return self.records.error(f"is invalid: {why}" if name else f"cannot read the row: {why}", name)
 
     def _protobuf_json(self, line: str | bytes) -> R:
         from google.protobuf import json_format
 
         try:
-            message: Any = self._records.cls()
+            message: Any = self.records.cls()
             json_format.Parse(line, message, ignore_unknown_fields=True)
             return message  # type: ignore[no-any-return]
         except json_format.ParseError as error:
@@ -208,21 +208,22 @@ class TextRows(Generic[R]):
 
     # --- single fields ------------------------------------------------------------------------------------------------
 
-    def _cells(self, name: str, form: Form, note: Callable[[str], None] | None = None) -> Cells:
-        field = self._records.part(name)
+    def cells(self, name: str, form: Form, note: Callable[[str], None] | None = None) -> Cells:
+        """Return the reader of a field's texts. `note` is told if a text is taken for null."""
+        field = self.records.part(name)
         assert field is not None
         read = self._reader(field, form)
         is_checked = typing.get_origin(field.hint) is typing.Annotated  # cell by cell
         read_many = None if is_checked else column_reader(field, form)
-        if self._records.kind in ("dataclass", "struct") and is_nested(field):
+        if self.records.kind in ("dataclass", "struct") and is_nested(field):
             read_many = functools.partial(_each, self._plain.decoder(field.hint))
         has_own_null = self.nulls is not FILE_NULLS
         on_word = None if note is None or has_own_null else functools.partial(_note_word, note, name)
         return Cells(field, read, read_many, self.nulls, has_own_null=has_own_null, on_word=on_word)
 
     def _reader(self, field: Field, form: Form) -> Callable[[str], Any]:
-        if self._records.kind == "protobuf":
-            return message_reader(self._records.cls, field, form)
+        if self.records.kind == "protobuf":
+            return message_reader(self.records.cls, field, form)
         if str in (field.classes or ()):
             return str
         plain, hint, convert = plain_reader(field, form), field.hint, self._plain.convert
@@ -231,7 +232,7 @@ class TextRows(Generic[R]):
             return plain or (functools.partial(_loosely, _json_parser(field)) if is_loose else str)
         if plain is None:
             is_json = field.classes is None or is_nested(field)
-            return self._json_value(field) if is_json else functools.partial(self._scalar, hint)
+            return self.json_reader(field) if is_json else functools.partial(self._scalar, hint)
         if typing.get_origin(hint) is not typing.Annotated:
             return plain
         return lambda text: convert(plain(text), hint)  # checks the constraints of the annotated type
@@ -242,21 +243,21 @@ class TextRows(Generic[R]):
                 return self._plain.decoder(hint)(text)
         return self._plain.convert(str(text), hint, strict=False)
 
-    def _json_value(self, field: Field) -> Callable[[str], Any]:
+    def json_reader(self, field: Field) -> Callable[[str], Any]:
         """Return a function that reads the JSON of a field. pydantic converts the value later."""
         if self._model is not None:
             return _json_parser(field)
-        if self._records.kind == "protobuf":
-            return functools.partial(message_part, self._records.cls, field.name)
+        if self.records.kind == "protobuf":
+            return functools.partial(message_part, self.records.cls, field.name)
         exact, loose = (self._plain.decoder(field.hint, strict=strict) for strict in (True, False))
         return lambda text: (loose if _NAN.search(text) else exact)(text)
 
     @functools.cached_property
     def _json_columns(self) -> dict[str, Cells]:
-        fields = [_EXTRAS_FIELD, *(self._records.fields[name] for name in self.ambiguous)]
+        fields = [_EXTRAS_FIELD, *(self.records.fields[name] for name in self.ambiguous)]
         # JSON has its own null, so a cell without a value stands for the default.
         return {
-            field.name: Cells(field._replace(classes=()), self._json_value(field), None, self.nulls, has_own_null=False)
+            field.name: Cells(field._replace(classes=()), self.json_reader(field), None, self.nulls, has_own_null=False)
             for field in fields
         }
 
@@ -264,7 +265,7 @@ class TextRows(Generic[R]):
 
     def to_json(self, record: R) -> bytes:
         """Return a record as one line of JSON, without the line end. Raises RowError."""
-        if self._records.kind == "protobuf":
+        if self.records.kind == "protobuf":
             from google.protobuf import json_format
 
             found = json_format.MessageToDict(record, preserving_proto_field_name=True)  # type: ignore[arg-type]
@@ -273,24 +274,31 @@ class TextRows(Generic[R]):
         return self._by_field(record) if reshaped is None else self._encoded(reshaped)
 
     def _by_field(self, record: R) -> bytes:
-        values = self._records.values(record, self.fields) | dict(self._records.extras(record))
+        values = self.records.values(record, self.fields) | dict(self.records.extras(record))
         values = {name: value for name, value in values.items() if value is not self._unset}
         try:
             return self._encoded(values)
         except (ValueError, TypeError, self._encode_error) as error:
             name = next((name for name, value in values.items() if not self._is_encodable(value)), "")
-            raise self._records.error(f"cannot be written as JSON: {error}", name) from None
+            raise self.records.error(f"cannot be written as JSON: {error}", name) from None
 
     def _first_default(self, message: R) -> dict[str, Any]:
         """Return one field of a message that has only defaults, since a row without any value would not be loaded."""
-        for name, field in self._records.fields.items():
-            if field.classes and (value := self._records.get(message, name)) is not None:
+        for name, field in self.records.fields.items():
+            if field.classes and (value := self.records.get(message, name)) is not None:
                 return {name: "" if value == b"" else value}
         return {}
 
     def _encoded(self, value: Any) -> bytes:
         line = self._plain.encode_unsorted(value)
         return self._plain.with_nan(value, line) if self._may_have_nan and b"null" in line else line
+
+    def json_of(self, value: Any) -> str:
+        """Return any value as JSON. Raises ValueError or TypeError."""
+        try:
+            return self._plain.with_nan(value, self._plain.encode_unsorted(value)).decode()
+        except self._encode_error as error:
+            raise ValueError(str(error)) from None
 
     def _is_encodable(self, value: Any) -> bool:
         try:
@@ -310,8 +318,8 @@ class TextRows(Generic[R]):
             _json(held[name]) if name in self.ambiguous and name in held else _cell(held.get(name))
             for name in self.fields
         ]
-        if self._records.has_extras:
-            cells.append(_json({name: held[name] for name in self._records.extras(record)}))
+        if self.records.has_extras:
+            cells.append(_json({name: held[name] for name in self.records.extras(record)}))
         return cells
 
 

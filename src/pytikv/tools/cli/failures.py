@@ -47,7 +47,7 @@ _ADVICE: tuple[tuple[type[BaseException], str], ...] = (
 
 _IN_PYTHON: tuple[tuple[str, str], ...] = (
     (r"pass scan=True", "add --scan"),
-    (r"pass (columns|delimiter)=\.\.\.", r"add --\1"),
+    (r"pass (columns|delimiter|sheet)=\.\.\.", r"add --\1"),
     (r"pass (decimal|format)='(\w+)' or \1='(\w+)'", r"add --\1 \2 or --\1 \3"),
     (r"pass date_format='([DMY/]+)' or '([DMY/]+)'", r"add --date-format \1 or \2"),
     (r"pass null=''", "add --null ''"),

@@ -16,17 +16,44 @@ class Format(enum.StrEnum):
     JSONL = "jsonl"
 
 
-FormatOption = Annotated[
-    Format | None, typer.Option("--format", help="Format of the file. Default: by its name.", show_default=False)
+class ImportFormat(enum.StrEnum):
+    CSV = "csv"
+    JSONL = "jsonl"
+    XLSX = "xlsx"
+    XLS = "xls"
+    ODS = "ods"
+
+
+class LoadFormat(enum.StrEnum):
+    CSV = "csv"
+    JSONL = "jsonl"
+    PARQUET = "parquet"
+    XLSX = "xlsx"
+    XLS = "xls"
+    ODS = "ods"
+
+
+class TableExportFormat(enum.StrEnum):
+    CSV = "csv"
+    JSONL = "jsonl"
+    PARQUET = "parquet"
+
+
+_FORMAT = typer.Option("--format", help="Format of the file. Default: by its name.", show_default=False)
+FormatOption = Annotated[Format | None, _FORMAT]
+ImportFormatOption = Annotated[ImportFormat | None, _FORMAT]
+LoadFormatOption = Annotated[LoadFormat | None, _FORMAT]
+TableExportFormatOption = Annotated[TableExportFormat | None, _FORMAT]
+SheetOption = Annotated[
+    str | None,
+    typer.Option(metavar="NAME", help="Name or number of a workbook's sheet. Default: the one with the columns."),
 ]
 DelimiterOption = Annotated[str, typer.Option(metavar="CHAR", help="CSV separator: one character, or tab.")]
 ReadDelimiterOption = Annotated[
     str | None,
     typer.Option(metavar="CHAR", help="CSV separator: one character, or tab. Default: detected from the header."),
 ]
-ColumnsOption = Annotated[
-    str | None, typer.Option(metavar="NAMES", help="Column names for a CSV file without a header.")
-]
+ColumnsOption = Annotated[str | None, typer.Option(metavar="NAMES", help="Column names for a file without a header.")]
 ResumeOption = Annotated[
     Path | None, typer.Option(metavar="FILE", help="Store the progress in FILE, so that the same command can resume.")
 ]

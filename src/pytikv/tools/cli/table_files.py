@@ -1,4 +1,4 @@
-"""`table load` and `table export`: tables as CSV and JSON files."""
+"""`table load` and `table export`: tables from and to files."""
 
 from __future__ import annotations
 
@@ -13,9 +13,11 @@ from pytikv.tools.cli.file_options import (
     DateFormatOption,
     DecimalOption,
     DelimiterOption,
-    FormatOption,
+    LoadFormatOption,
     ReadDelimiterOption,
     ResumeOption,
+    SheetOption,
+    TableExportFormatOption,
     TimeZoneOption,
     delimiter_of,
 )
@@ -33,8 +35,14 @@ _ERRORS_SHOWN = 10
 
 def load(
     name: NameArgument,
-    file: Annotated[str, typer.Argument(help="File (.csv, .jsonl, also .gz or .zip). - reads standard input.")],
-    format_: FormatOption = None,
+    file: Annotated[
+        str,
+        typer.Argument(
+            help="File (.parquet, .xlsx, .xls, .ods; .csv, .jsonl, also .gz or .zip). - reads standard input."
+        ),
+    ],
+    format_: LoadFormatOption = None,
+    sheet: SheetOption = None,
     delimiter: ReadDelimiterOption = None,
     columns: ColumnsOption = None,
     null: Annotated[
@@ -57,7 +65,7 @@ def load(
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
 ) -> None:
-    """Write the rows of a CSV or JSON file into a table, with all indexes.
+    """Write the rows of a CSV, JSON or Parquet file or a workbook into a table, with all indexes.
 
     Cells are converted to the types of the table's class. Columns that match no field are reported and ignored.
     """
@@ -88,6 +96,7 @@ def load(
                 decimal=decimal,
                 date_format=date_format,
                 time_zone=time_zone,
+                sheet=sheet,
                 max_errors=max_errors,
                 checkpoint=resume,
                 split=split,
@@ -140,7 +149,7 @@ def _finish(report: LoadReport, *, resumable: bool, as_json: bool) -> None:
 def export(
     name: NameArgument,
     file: Annotated[str, typer.Argument(help="File (.csv, .jsonl, also .gz or .zip), directory for parts, or -.")],
-    format_: FormatOption = None,
+    format_: TableExportFormatOption = None,
     delimiter: DelimiterOption = ",",
     null: Annotated[str, typer.Option(help="Text for None.")] = "",
     at: Annotated[int | None, typer.Option(metavar="TIMESTAMP", help="Timestamp of the data. Default: now.")] = None,

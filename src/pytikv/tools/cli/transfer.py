@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import enum
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 import typer
 
@@ -18,8 +19,10 @@ from pytikv.tools.cli.file_options import (
     DelimiterOption,
     Format,
     FormatOption,
+    ImportFormatOption,
     ReadDelimiterOption,
     ResumeOption,
+    SheetOption,
     delimiter_of,
 )
 from pytikv.tools.cli.omissions import note_transactional_data, noting_expiry
@@ -30,12 +33,11 @@ from pytikv.transfer.dump_text import read_dump
 from pytikv.transfer.dumper import dump
 from pytikv.transfer.encodings import check_encoding
 from pytikv.transfer.escape import unescape
+from pytikv.transfer.formats import WORKBOOKS, input_format
 from pytikv.transfer.loader import Loader, LoadOptions, LoadReport
-from pytikv.transfer.readers import BadRow, Row, RowSource, Source, guess_format, open_source, read_rows
+from pytikv.transfer.readers import BadRow, Row, RowSource, Source, guess_format, open_source, read_rows, sheet_rows
 from pytikv.transfer.template import ENCODINGS
-
-if TYPE_CHECKING:
-    from rich.progress import Progress, TaskID
+from pytikv.transfer.workbooks import read_sheet
 
 __all__ = ["register"]
 
@@ -53,14 +55,17 @@ class OnBad(enum.StrEnum):
 def import_(
     file: Annotated[
         str,
-        typer.Argument(help="CSV or JSON file (.csv, .tsv, .json, .jsonl, also .gz or .zip). - reads standard input."),
+        typer.Argument(
+            help="File (.xlsx, .xls, .ods; .csv, .tsv, .json, .jsonl, also .gz or .zip). - reads standard input."
+        ),
     ],
     key: Annotated[
         str, typer.Option(metavar="SPEC", help="Column of the key, or a template: 'flight/{carrier}/{flight:04}'.")
     ] = "key",
     value: Annotated[str, typer.Option(metavar="SPEC", help="Column of the value, or a template.")] = "value",
     value_json: Annotated[bool, typer.Option("--value-json", help="Store the whole row as a JSON object.")] = False,
-    format_: FormatOption = None,
+    format_: ImportFormatOption = None,
+    sheet: SheetOption = None,
     encoding: Annotated[
         str | None,
         typer.Option(
@@ -82,13 +87,13 @@ def import_(
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
 ) -> None:
-    """Write the rows of a CSV or JSON file into the store.
+    """Write the rows of a CSV or JSON file or a workbook into the store.
 
     After Ctrl-C, the command prints how to resume.
     """
     written, charset = _encodings(encoding)
     source = RowSource(
-        format=format_ or guess_format(file),
+        format=_import_format(file, format_, sheet),
         key=key,
         value=value,
         whole_row=value_json,
@@ -96,14 +101,30 @@ def import_(
         delimiter=delimiter_of(delimiter) if delimiter else None,
         columns=tuple(columns.split(",")) if columns else None,
     )
-    checkpoint = Checkpoint(resume, os.path.abspath(file)) if resume else None
+    place = os.path.abspath(file) if sheet is None else f"sheet {sheet!r} of {os.path.abspath(file)}"
+    checkpoint = Checkpoint(resume, place) if resume else None
     if checkpoint is not None and skip == 0:
         skip = checkpoint.load()
     options = LoadOptions(
         batch_rows=batch_rows, jobs=jobs, skip=skip, stop_on_bad_row=on_bad is OnBad.STOP, max_bad=max_bad
     )
-    report = _load(file, charset, source, options, url, checkpoint)
+    if source.format in WORKBOOKS:
+        found = read_sheet(file, source.format, source.wanted(), output.note, sheet=sheet, columns=source.columns)
+        rows = sheet_rows(found, source, output.note)
+        report = _load(file, rows, found.size_bytes, found.position, options, url, checkpoint)
+    else:
+        with contextlib.closing(open_source(file, charset, keep_bytes=written == "text")) as opened:
+            report = _load(file, _rows(opened, source), opened.size_bytes, opened.position, options, url, checkpoint)
     _finish(report, checkpoint, as_json=as_json)
+
+
+def _import_format(file: str, given: str | None, sheet: str | None) -> str:
+    found = input_format(file, given, output.note)
+    if found == "parquet":
+        raise Failure(f"{file} is a Parquet file", advice="load it into a table with `pytikv table load`", code=USAGE)
+    if sheet is not None and found not in WORKBOOKS:
+        raise Failure(f"{file} is not a workbook, so it has no sheet {sheet!r}", code=USAGE)
+    return found
 
 
 def _encodings(text: str | None) -> tuple[str | None, str | None]:
@@ -117,22 +138,23 @@ def _encodings(text: str | None) -> tuple[str | None, str | None]:
 
 
 def _load(
-    file: str, charset: str | None, source: RowSource, options: LoadOptions, url: str, checkpoint: Checkpoint | None
+    file: str,
+    rows: Iterator[Row | BadRow],
+    size_bytes: int | None,
+    position: Callable[[], int],
+    options: LoadOptions,
+    url: str,
+    checkpoint: Checkpoint | None,
 ) -> LoadReport:
-    opened = open_source(file, charset, keep_bytes=source.encoding == "text")
-    try:
-        rows = _rows(opened, source)
-        with raw_client(url) as client, output.progress(known=bool(opened.size_bytes)) as bar:
-            task = bar.add_task(f"import {Path(file).name}", total=opened.size_bytes, detail="")
+    with raw_client(url) as client, output.progress(known=bool(size_bytes)) as bar:
+        task = bar.add_task(f"import {Path(file).name}", total=size_bytes, detail="")
 
-            def progress(report: LoadReport) -> None:
-                _show_progress(bar, task, opened, report)
-                if checkpoint is not None:
-                    checkpoint.save(report.acknowledged)
+        def progress(report: LoadReport) -> None:
+            bar.update(task, completed=position(), detail=f"{report.rows:,} rows")
+            if checkpoint is not None:
+                checkpoint.save(report.acknowledged)
 
-            return Loader(client.batch_put, options, progress=progress).run(rows)
-    finally:
-        opened.close()
+        return Loader(client.batch_put, options, progress=progress).run(rows)
 
 
 def _rows(opened: Source, source: RowSource) -> Iterator[Row | BadRow]:
@@ -142,10 +164,6 @@ def _rows(opened: Source, source: RowSource) -> Iterator[Row | BadRow]:
         if converted is not None:
             return read_rows(converted, dataclasses.replace(source, delimiter="\t"), output.note)
     return read_rows(opened, source, output.note)
-
-
-def _show_progress(bar: Progress, task: TaskID, opened: Source, report: LoadReport) -> None:
-    bar.update(task, completed=opened.position(), detail=f"{report.rows:,} rows")
 
 
 def _finish(report: LoadReport, checkpoint: Checkpoint | None, *, as_json: bool) -> None:

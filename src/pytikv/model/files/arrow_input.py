@@ -1,0 +1,249 @@
+"""Read Arrow streams, data frames and Parquet files as columns of Python values, a piece at a time.
+
+A value that Python cannot hold, such as a time with nanoseconds, becomes `Unreadable`. It is never rounded.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import datetime
+import decimal
+import sys
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from pytikv.errors import ConfigError, InvalidArgument
+from pytikv.transfer.cells import Unreadable
+
+__all__ = ["DECIMAL_DIGITS", "Frame", "is_frame", "open_frame", "open_parquet", "require_pyarrow"]
+
+DECIMAL_DIGITS: Final = (38, 9)
+"""The precision and scale of a Decimal whose field declares none."""
+_PIECE_ROWS: Final = 1024
+_BUFFER_BYTES: Final = 1 << 20
+_NANOSECONDS: Final = "Python's times have no nanoseconds: round the column to microseconds"
+_EXACT: Final = decimal.Context(prec=DECIMAL_DIGITS[0])
+
+Columns = dict[int, list[Any]]
+"""The values of some rows, by the number of their column."""
+
+
+class Frame(NamedTuple):
+    """An open source of columns. `read` yields the values of some columns. `rows` is None if unknown."""
+
+    names: Sequence[str]
+    read: Callable[[Sequence[int]], Iterator[Columns]]
+    rows: int | None = None
+
+
+def require_pyarrow(what: str) -> Any:
+    """Import pyarrow and return it. Raises ConfigError if it is not installed."""
+    try:
+        import pyarrow
+    except ImportError:
+        raise ConfigError(f'{what} need pyarrow: run pip install "pytikv[arrow]"') from None
+    return pyarrow
+
+
+def _is_a(found: Any, module: str, name: str) -> bool:
+    return module in sys.modules and isinstance(found, getattr(sys.modules[module], name, ()))
+
+
+def is_frame(rows: Any) -> bool:
+    """Tell whether an object is a data frame or offers an Arrow stream."""
+    kinds = (("pandas", "DataFrame"), ("polars", "LazyFrame"), ("dask.dataframe", "DataFrame"))
+    return hasattr(rows, "__arrow_c_stream__") or any(_is_a(rows, *kind) for kind in kinds)
+
+
+@contextlib.contextmanager
+def open_frame(rows: Any) -> Iterator[Frame]:
+    """Open a data frame or an Arrow stream. Raises InvalidArgument, also while it is read."""
+    pa = require_pyarrow("data frames and Arrow streams")
+    if _is_a(rows, "pandas", "DataFrame"):
+        yield _of_pandas(rows, [rows])
+    elif _is_a(rows, "dask.dataframe", "DataFrame"):
+        yield _of_pandas(rows, (part.compute() for part in rows.partitions))
+    else:
+        with _refusing("the Arrow stream"):
+            reader = pa.RecordBatchReader.from_stream(rows.collect() if _is_a(rows, "polars", "LazyFrame") else rows)
+        with reader:
+            yield _of_batches(reader.schema, lambda names: reader, "the Arrow stream", None)
+
+
+@contextlib.contextmanager
+def open_parquet(name: str) -> Iterator[Frame]:
+    """Open a Parquet file. Only the columns that are used are read. Raises InvalidArgument, OSError."""
+    require_pyarrow("Parquet files")
+    from pyarrow import parquet
+
+    with Path(name).open("rb") as raw:
+        with _refusing(f"the Parquet file {name}"):
+            # In nanoseconds, the old INT96 times of Spark and Hive would overflow after the year 2262.
+            file = parquet.ParquetFile(
+                raw,
+                buffer_size=_BUFFER_BYTES,
+                pre_buffer=False,
+                page_checksum_verification=True,
+                coerce_int96_timestamp_unit="us",
+            )
+            schema = file.schema_arrow
+
+        def batches(names: list[str]) -> Any:
+            return file.iter_batches(_PIECE_ROWS, columns=names, use_threads=False)
+
+        yield _of_batches(schema, batches, f"the Parquet file {name}", file.metadata.num_rows)
+
+
+@contextlib.contextmanager
+def _refusing(what: str) -> Iterator[None]:
+    import pyarrow as pa
+
+    try:
+        yield
+    except (pa.ArrowException, OSError) as error:
+        raise InvalidArgument(f"{what} cannot be read: {str(error).strip()}") from error
+
+
+# --- Arrow ------------------------------------------------------------------------------------------------------------
+
+
+def _of_batches(schema: Any, batches: Callable[[list[str]], Iterable[Any]], what: str, rows: int | None) -> Frame:
+    names, index = schema.names, _range_index(schema)
+
+    def read(used: Sequence[int]) -> Iterator[Columns]:
+        stored = [at for at in used if at < len(names)]
+        done = 0
+        with _refusing(what):
+            for batch in batches([names[at] for at in stored]):
+                for start in range(0, batch.num_rows, _PIECE_ROWS):
+                    piece = batch.slice(start, _PIECE_ROWS)
+                    found = {at: arrow_values(piece.column(names[at])) for at in stored}
+                    if index is not None and len(names) in used:
+                        found[len(names)] = list(index[1][done : done + piece.num_rows])
+                    done += piece.num_rows
+                    yield found
+
+    if index is not None and rows not in (None, len(index[1])):
+        index = None
+    return Frame(names if index is None else [*names, index[0]], read, rows)
+
+
+def _range_index(schema: Any) -> tuple[str, range] | None:
+    """Return the name and the values of an index of evenly spaced numbers, which pandas saves only as metadata."""
+    for one in (schema.pandas_metadata or {}).get("index_columns", ()):
+        if isinstance(one, dict) and one.get("kind") == "range" and one["name"] not in (None, *schema.names):
+            return str(one["name"]), range(one["start"], one["stop"], one["step"])
+    return None
+
+
+def arrow_values(array: Any) -> list[Any]:
+    """Return the values of an Arrow array. Maps become dicts."""
+    import pyarrow as pa
+
+    if pa.types.is_dictionary(array.type):
+        return _decoded(array)
+    try:
+        wanted = _in_microseconds(array.type)
+        values: list[Any] = (array if wanted == array.type else array.cast(wanted)).to_pylist(**_options(wanted))
+    except (pa.ArrowException, ValueError, OverflowError, KeyError) as error:
+        if len(array) > 1:
+            return arrow_values(array[: len(array) // 2]) + arrow_values(array[len(array) // 2 :])
+        reason = _NANOSECONDS if "would lose data" in str(error) else f"Python cannot hold it: {error}"
+        return [Unreadable(f"this {array.type}", reason)]
+    if array.type == pa.decimal128(*DECIMAL_DIGITS):
+        return [value if value is None else _without_padding(value) for value in values]
+    return list(map(_duration, values)) if pa.types.is_interval(array.type) else values
+
+
+def _options(kind: Any) -> dict[str, str]:
+    return {"maps_as_pydicts": "strict"} if "map<" in str(kind) else {}
+
+
+def _decoded(array: Any) -> list[Any]:
+    import pyarrow as pa
+
+    # pyarrow cannot take from string views, which Polars uses for categories.
+    is_view = pa.types.is_string_view(array.dictionary.type)
+    return arrow_values((array.dictionary.cast(pa.large_string()) if is_view else array.dictionary).take(array.indices))
+
+
+def _in_microseconds(kind: Any) -> Any:
+    """Return a type in which microseconds replace nanoseconds, at any depth."""
+    import pyarrow as pa
+
+    def inner(field: Any) -> Any:
+        return field.with_type(_in_microseconds(field.type))
+
+    if "[ns" not in str(kind):
+        return kind
+    if pa.types.is_timestamp(kind):
+        return pa.timestamp("us", kind.tz)
+    if pa.types.is_temporal(kind):
+        return pa.time64("us") if pa.types.is_time(kind) else pa.duration("us")
+    if pa.types.is_struct(kind):
+        return pa.struct(map(inner, kind))
+    if pa.types.is_map(kind):
+        return pa.map_(inner(kind.key_field), inner(kind.item_field))
+    return pa.large_list(inner(kind.value_field)) if hasattr(kind, "value_field") else kind
+
+
+def _without_padding(value: decimal.Decimal) -> decimal.Decimal:
+    return decimal.Decimal(int(value)) if value == int(value) else value.normalize(_EXACT)
+
+
+def _duration(value: Any) -> Any:
+    """Convert an interval of DuckDB."""
+    if value is None:
+        return None
+    if value.months or value.nanoseconds % 1000:
+        return Unreadable("this interval", "months have no fixed length" if value.months else _NANOSECONDS)
+    return datetime.timedelta(days=value.days, microseconds=value.nanoseconds // 1000)
+
+
+# --- pandas -----------------------------------------------------------------------------------------------------------
+
+
+def _of_pandas(whole: Any, parts: Iterable[Any]) -> Frame:
+    """Read the columns of a frame, and the levels of its index that have a name."""
+    levels = getattr(whole.index, "names", None) or [whole.index.name]
+    named = [name for name in levels if name is not None and name not in whole.columns]
+    width = len(whole.columns)
+
+    def column(piece: Any, at: int) -> Any:
+        return piece.iloc[:, at] if at < width else piece.index.get_level_values(named[at - width])
+
+    def read(used: Sequence[int]) -> Iterator[Columns]:
+        for part in parts:
+            for start in range(0, len(part), _PIECE_ROWS):
+                piece = part.iloc[start : start + _PIECE_ROWS]
+                yield {at: _series_values(column(piece, at)) for at in used}
+
+    return Frame([str(name) for name in (*whole.columns, *named)], read)
+
+
+def _series_values(series: Any) -> list[Any]:
+    """Return the values of a series. NaN, NaT and NA become None."""
+    import pyarrow as pa
+
+    # For Python objects, Arrow would choose one type and convert the others: 1 to 1.0, or a missing member to null.
+    if series.dtype != object:
+        with contextlib.suppress(pa.ArrowException):
+            array = pa.array(series, from_pandas=True)
+            return arrow_values(array.combine_chunks() if isinstance(array, pa.ChunkedArray) else array)
+    return [None if is_null else _of_object(value) for value, is_null in zip(series, series.isna(), strict=True)]
+
+
+def _of_object(value: Any) -> Any:
+    if _is_a(value, "pandas", "Timestamp"):
+        return Unreadable("this time", _NANOSECONDS) if value.nanosecond else value.to_pydatetime()
+    if _is_a(value, "pandas", "Timedelta"):
+        return Unreadable("this duration", _NANOSECONDS) if value.nanoseconds else value.to_pytimedelta()
+    if _is_a(value, "numpy", "ndarray") or _is_a(value, "numpy", "generic"):
+        if value.dtype.kind not in "mM":
+            return value.tolist()
+        import pyarrow as pa
+
+        times = arrow_values(pa.array(value.reshape(-1)))
+        return next((one for one in times if isinstance(one, Unreadable)), times if value.ndim else times[0])
+    return value

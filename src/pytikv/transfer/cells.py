@@ -1,0 +1,54 @@
+"""Cells that have a type, as those of workbooks and Arrow do, and their texts. No I/O."""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+from typing import Any, Final
+
+__all__ = ["Unreadable", "cell_text", "check_digits", "is_exact_integer"]
+
+_EXACT: Final = 2.0**53
+"""From here on, a float stands for several whole numbers."""
+
+
+@dataclasses.dataclass(frozen=True, slots=True, repr=False)
+class Unreadable:
+    """A cell without a usable value. It makes its row bad, unless its column is ignored."""
+
+    text: str
+    reason: str
+
+    def __repr__(self) -> str:
+        return self.text
+
+
+def is_exact_integer(value: float) -> bool:
+    """Tell whether a float stands for exactly one whole number."""
+    return value.is_integer() and abs(value) < _EXACT
+
+
+def check_digits(value: Any) -> None:
+    """Raise ValueError for a float that is too large to have kept all digits of a whole number."""
+    if type(value) is float and value.is_integer() and abs(value) >= _EXACT:
+        raise ValueError("a floating-point number of this size may have lost digits: store the column as text")
+
+
+def cell_text(value: Any) -> str:
+    """Return a cell as text: numbers with a decimal point, dates in ISO 8601. Raises ValueError if it is `Unreadable`.
+
+    >>> [cell_text(one) for one in (5.0, 0.25, True, datetime.timedelta(hours=30))]
+    ['5', '0.25', 'true', '30:00:00']
+    """
+    if isinstance(value, Unreadable):
+        raise ValueError(value.reason)
+    if isinstance(value, bool):
+        return "true" if value else "false"
+    if isinstance(value, float) and is_exact_integer(value):
+        return str(int(value))
+    if isinstance(value, (datetime.date, datetime.time)):
+        return value.isoformat()
+    if isinstance(value, datetime.timedelta):
+        hours, rest = divmod(abs(value), datetime.timedelta(hours=1))
+        return f"{'-' if value.days < 0 else ''}{hours:02}{str(rest)[1:]}"
+    return str(value)

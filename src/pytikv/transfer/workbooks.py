@@ -1,0 +1,145 @@
+"""Read one sheet of an `.xlsx`, `.xls` or `.ods` workbook with python-calamine (extra `excel`).
+
+The header is found as in CSV. Cells keep their types, and a whole number is an int. The line of a record is the number
+of its row in the sheet. The whole sheet is held in memory.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+from pytikv.errors import ConfigError, InvalidArgument
+from pytikv.transfer.cells import Unreadable, cell_text, is_exact_integer
+from pytikv.transfer.csv_head import MAX_ABOVE, Head, Wanted, head_of_rows, match_names
+
+if TYPE_CHECKING:
+    from pytikv.transfer.error_cells import ErrorCells
+
+__all__ = ["Sheet", "read_sheet"]
+
+_PIECE_ROWS: Final = 256
+Note = Callable[[str], None]
+
+
+class Sheet:
+    """The header and the records of a sheet. `size_bytes` is the size of its file."""
+
+    def __init__(self, cells: Any, head: Head, errors: ErrorCells, size_bytes: int) -> None:
+        self.head = head
+        self.size_bytes = size_bytes
+        self._cells = cells
+        self._errors = errors
+        self._line = 0
+
+    def position(self) -> int:
+        """Return the share of `size_bytes` that stands for the rows that were read."""
+        return int(self.size_bytes * self._line // (self._cells.end[0] + 1))
+
+    def pieces(self) -> Iterator[tuple[Sequence[int], Sequence[list[Any]]]]:
+        """Yield the records by the hundreds: their lines and their cells. Empty rows are left out."""
+        rows = (row for row in _rows(self._cells, self._errors) if row[0] > self.head.lines)
+        while piece := list(itertools.islice(rows, _PIECE_ROWS)):
+            self._line = piece[-1][0]
+            yield [line for line, _ in piece], [list(map(self._value, cells)) for _, cells in piece]
+
+    def _value(self, cell: Any) -> Any:
+        if type(cell) is float:
+            return int(cell) if is_exact_integer(cell) else cell
+        return cell.strip() if self.head.is_padded and type(cell) is str else cell
+
+
+def read_sheet(
+    name: str, format: str, wanted: Wanted, note: Note, *, sheet: str | None, columns: Sequence[str] | None
+) -> Sheet:
+    """Read a sheet, given by its name or its number from 1. None: the only visible sheet with the needed columns.
+
+    `columns`: names for a sheet without a header. Raises InvalidArgument, ConfigError, OSError.
+    """
+    from pytikv.transfer.error_cells import error_cells
+
+    try:
+        import python_calamine as library
+    except ImportError:
+        raise ConfigError(f'{format} workbooks need python-calamine: run pip install "pytikv[excel]"') from None
+    path = Path(name)
+    # With a name instead of a file, calamine would trust the suffix.
+    with path.open("rb") as file, _refusing_damage(name, format):
+        book = library.CalamineWorkbook.from_filelike(file)
+        visible = [one.name for one in book.sheets_metadata if one.visible == library.SheetVisibleEnum.Visible]
+        names = visible if sheet is None else [_named(book.sheet_names, str(sheet))]
+        cells = _only_sheet(map(book.get_sheet_by_name, names), wanted, columns, note)
+        errors = error_cells(file, format, cells.name)
+    if columns:
+        head = Head("", tuple(columns), tuple(columns))
+        if cells.width > len(columns):
+            raise InvalidArgument(f"sheet {cells.name!r} has {cells.width} columns, but {len(columns)} are named")
+    else:
+        head = head_of_rows(_texts(cells), wanted)
+    for line in head.notes:
+        note(line)
+    return Sheet(cells, head, errors, path.stat().st_size)
+
+
+@contextlib.contextmanager
+def _refusing_damage(name: str, format: str) -> Iterator[None]:
+    try:
+        yield
+    except (InvalidArgument, MemoryError):
+        raise
+    except BaseException as error:
+        # A panic of the Rust library is no Exception, and its class cannot be imported.
+        if not isinstance(error, Exception) and type(error).__name__ != "PanicException":
+            raise
+        raise InvalidArgument(
+            f"{name} cannot be read as {format}: it is damaged, incomplete or protected by a password ({error})"
+        ) from None
+
+
+def _named(names: Sequence[str], sheet: str) -> str:
+    (found,) = match_names([sheet], names)
+    if found in names:
+        return found
+    if sheet.isdecimal() and 1 <= int(sheet) <= len(names):
+        return names[int(sheet) - 1]
+    raise InvalidArgument(f"no sheet {sheet!r}; the sheets are: {', '.join(names)}")
+
+
+def _only_sheet(sheets: Iterator[Any], wanted: Wanted, columns: Sequence[str] | None, note: Note) -> Any:
+    """Return the sheet with the needed columns. If none has them, return the first, so that the caller can say so."""
+    filled = [one for one in sheets if one.start is not None]
+    if not filled:
+        raise InvalidArgument("the sheet is empty: its first row must name the columns")
+    if len(filled) == 1:
+        return filled[0]
+    fitting = [one for one in filled if columns or _has_header(one, wanted)]
+    if len(fitting) > 1:
+        names = ", ".join(repr(one.name) for one in fitting)
+        raise InvalidArgument(f"the rows may be in any of the sheets {names}: pass sheet=...")
+    chosen = (fitting or filled)[0]
+    others = ", ".join(repr(one.name) for one in filled if one is not chosen)
+    note(f"only the sheet {chosen.name!r} is read, not {others}")
+    return chosen
+
+
+def _has_header(cells: Any, wanted: Wanted) -> bool:
+    return any(wanted.is_met_by(wanted.columns_of(row)) for _, row in _texts(cells))
+
+
+def _texts(cells: Any) -> list[tuple[int, list[str]]]:
+    """Return the rows that may be the header."""
+    return [(line, list(map(cell_text, row))) for line, row in itertools.islice(_rows(cells, {}), MAX_ABOVE)]
+
+
+def _rows(cells: Any, errors: ErrorCells) -> Iterator[tuple[int, list[Any]]]:
+    """Yield the rows that are not empty. calamine begins with the first row, but with the first column that is used."""
+    first_column = cells.start[1]
+    for at, row in enumerate(cells.iter_rows()):
+        for column, error in errors.get(at, ()):
+            if 0 <= column - first_column < len(row):
+                row[column - first_column] = Unreadable(error, "the cell has no valid value: correct or clear it")
+        if any(type(cell) is not str or cell.strip() for cell in row):
+            yield at + 1, row

@@ -1,0 +1,198 @@
+"""Loading data frames, Arrow streams and the Parquet files of other programs."""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import decimal
+import enum
+import sys
+import uuid
+from typing import Any
+
+import duckdb
+import pandas as pd
+import polars as pl
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+from pytikv.errors import ConfigError, InvalidArgument
+from pytikv.model import Table
+from pytikv.model.bulk import load
+
+NOON = datetime.datetime(2026, 3, 4, 12, tzinfo=datetime.UTC)
+
+
+class Size(enum.Enum):
+    SMALL = "s"
+    LARGE = "l"
+
+
+@dataclasses.dataclass
+class Place:
+    city: str
+    since: datetime.datetime | None = None
+
+
+@dataclasses.dataclass
+class Row:
+    id: int
+    name: str = "?"
+    count: int | None = None
+    ratio: float | None = None
+    price: decimal.Decimal | None = None
+    size: Size | None = None
+    at: datetime.datetime | None = None
+    day: datetime.date | None = None
+    lasts: datetime.timedelta | None = None
+    token: uuid.UUID | None = None
+    tags: list[str] = dataclasses.field(default_factory=list)
+    stock: dict[str, int] | None = None
+    place: Place | None = None
+    other: Any = None
+
+
+@pytest.fixture
+def table():
+    return Table("row", Row, key="id")
+
+
+@pytest.fixture
+def loaded(db, table):
+    def loaded(source, **options):
+        report = load(db, table, source, **options)
+        assert (report.errors, report.error, report.is_complete) == ([], None, True)
+        return list(table.query(db.snapshot()))
+
+    return loaded
+
+
+def test_pandas_with_its_index_and_missing_values(loaded):
+    frame = pd.DataFrame(
+        {
+            "ID": [1, 2],
+            "name": ["", None],
+            "count": [5, None],
+            "size": pd.Categorical(["s", None]),
+            "at": pd.to_datetime([NOON, None]).as_unit("ns"),
+            "day": pd.to_datetime(["2026-03-04", None]),
+            "stock": [{"a": 1}, {"b": 2}],
+            "other": [1, "x"],
+            "unused": [object(), 1j],
+        }
+    )
+    assert loaded(frame.set_index("ID")) == [
+        Row(1, "", 5, size=Size.SMALL, at=NOON, day=NOON.date(), stock={"a": 1}, other=1),
+        Row(2, stock={"b": 2}, other="x"),
+    ]
+
+
+@pytest.mark.parametrize("way", ["frame", "parquet"])
+def test_an_index_that_pandas_keeps_as_a_range(loaded, tmp_path, way):
+    frame = pd.DataFrame({"name": "a"}, index=pd.RangeIndex(10, 2210, 2, name="id"))
+    frame.to_parquet(tmp_path / "a.parquet")
+    assert [row.id for row in loaded(frame if way == "frame" else tmp_path / "a.parquet")] == list(frame.index)
+
+
+def test_polars_with_string_views_and_categories(loaded):
+    frame = pl.DataFrame(
+        {
+            "id": [1, 2],
+            "name": ["a text of more than twelve bytes", "NULL"],
+            "size": pl.Series(["l", None], dtype=pl.Categorical),
+            "tags": [["a"], None],
+            "place": [{"city": "Oslo", "since": NOON}, None],
+        }
+    ).with_columns(pl.col("place").cast(pl.Struct({"city": pl.String, "since": pl.Datetime("ns", "UTC")})))
+    wanted = [Row(1, frame["name"][0], size=Size.LARGE, tags=["a"], place=Place("Oslo", NOON)), Row(2, "NULL")]
+    assert loaded(frame) == wanted
+    assert loaded(frame.lazy()) == wanted
+
+
+def test_a_relation_of_duckdb(loaded):
+    token = uuid.uuid4()
+    query = f"""select 1::hugeint as id, 1.50 as price, 0.25 as ratio, interval 30 hours as lasts,
+        map(['a'], [1]) as stock, '{token}'::uuid as token,
+        's'::enum('s', 'l') as size, timestamp '2026-03-04 13:00' as "at" """
+    with duckdb.connect() as sql:
+        (row,) = loaded(sql.sql(query), time_zone="+01:00")
+    hours = datetime.timedelta(hours=30)
+    assert row == Row(1, "?", None, 0.25, decimal.Decimal("1.5"), Size.SMALL, NOON, None, hours, token, stock={"a": 1})
+    assert str(row.price) == "1.50"
+
+
+@pytest.mark.parametrize(
+    ("name", "values", "reason"),
+    [
+        ("at", pa.array([1000, 1001], pa.timestamp("ns", "UTC")), "no nanoseconds"),
+        ("at", pa.array([1000, 1001], pa.timestamp("ns")).dictionary_encode(), "no nanoseconds"),
+        ("at", pa.array([0, 2**62], pa.timestamp("us")), "Python cannot hold it"),
+        ("lasts", pa.array([1000, 1], pa.duration("ns")), "no nanoseconds"),
+        ("lasts", pa.array([(0, 1, 0), (1, 0, 0)], pa.month_day_nano_interval()), "no fixed length"),
+        ("day", pa.array([0, 1], pa.timestamp("s")), "it has a time"),
+        ("count", pa.array([1.0, 1.5]), "not a whole number"),
+        ("count", pa.array([1.0, 2.0**53]), "lost digits"),
+        ("count", pa.array([1.0, float("nan")]), "whole number"),
+        ("ratio", pa.array([2**60, 2**60 + 1]), "cannot hold all its digits"),
+        ("size", pa.array(["s", "m"]), "one of s, l"),
+        ("name", pa.array([b"a", b"\xff"]), "utf-8"),
+        ("id", pa.array([1, None]), "allows no null"),
+    ],
+)
+def test_a_value_that_does_not_fit_makes_its_row_bad(db, table, name, values, reason):
+    report = load(db, table, pa.table({"id": [1, 2], name: values}), max_errors=1)
+    assert (report.rows, [line for line, _ in report.errors]) == (1, [2])
+    assert f"field {name!r}" in report.errors[0].reason
+    assert reason in report.errors[0].reason
+
+
+def test_nanoseconds_of_pandas_are_not_rounded(db, table):
+    moments = pd.to_datetime(["2026-03-04 12:00:00.000001000", "2026-03-04 12:00:00.000001001"])
+    for column in (moments, moments.astype(object)):
+        report = load(
+            db, table, pd.DataFrame({"id": [1, 2], "at": pd.Series(column, dtype=column.dtype)}), max_errors=1
+        )
+        assert [line for line, _ in report.errors] == [2]
+
+
+def test_columns_are_checked_before_anything_is_written(db, table):
+    with pytest.raises(InvalidArgument, match=r"needs the column 'id', but the columns are name$"):
+        load(db, table, pa.table({"name": ["a"]}))
+    with pytest.raises(InvalidArgument, match="the column 'id' twice"):
+        load(db, table, pa.table([[1], [2]], names=["id", "id"]))
+    assert load(db, table, pa.table({"id": [1], "x": [1]})).notes == [
+        "column 'x' is not a field of table 'row' and is ignored"
+    ]
+
+
+def test_a_stream_that_fails_or_is_used_up_is_not_a_complete_load(db, table):
+    batch = pa.record_batch({"id": [1, 2]})
+
+    def batches():
+        yield batch
+        raise OSError("the disk is gone")
+
+    report = load(db, table, pa.RecordBatchReader.from_batches(batch.schema, batches()))
+    assert (report.rows, report.is_complete) == (2, False)
+    assert "the disk is gone" in str(report.error)
+    with pytest.raises(InvalidArgument, match="split reads the rows twice"):
+        load(db, table, pa.RecordBatchReader.from_batches(batch.schema, [batch]), split=2)
+
+
+def test_parquet_is_recognized_resumed_and_checked(db, table, tmp_path):
+    path, state = tmp_path / "rows.data", tmp_path / "state"
+    pq.write_table(pa.table({"id": [1, 2, None, 4]}), path, row_group_size=1)
+    assert load(db, table, path, checkpoint=state, max_bytes=1).acknowledged == 2
+    report = load(db, table, path, checkpoint=state, max_errors=1)
+    assert (report.skipped, report.rows, report.errors[0].line, report.done_bytes) == (2, 1, 3, report.size_bytes)
+    (tmp_path / "cut.parquet").write_bytes(path.read_bytes()[:-9])
+    with pytest.raises(InvalidArgument, match=r"the Parquet file .*cut.parquet cannot be read"):
+        load(db, table, tmp_path / "cut.parquet")
+
+
+def test_without_the_extra_the_error_names_the_format_and_the_extra(db, table, tmp_path, monkeypatch):
+    pq.write_table(pa.table({"id": [1]}), tmp_path / "a.parquet")
+    monkeypatch.setitem(sys.modules, "pyarrow", None)
+    with pytest.raises(ConfigError, match=r"Parquet files need .*pytikv\[arrow\]"):
+        load(db, table, tmp_path / "a.parquet")
