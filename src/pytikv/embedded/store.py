@@ -33,7 +33,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 from pytikv.calls.current import end_of_call
 from pytikv.codec import api
 from pytikv.codec.api import KeyCodec
-from pytikv.errors import ConfigError, DeadlineExceeded, Outcome, StorageError
+from pytikv.errors import ClientClosed, ConfigError, DeadlineExceeded, Outcome, StorageError
 from pytikv.observe.state import ClusterStats
 from pytikv.rt.interface import Runtime
 from pytikv.rt.locks import mutex
@@ -51,6 +51,8 @@ from pytikv.settings.client_config import ClientConfig, check_config
 from pytikv.settings.url import Target
 
 if TYPE_CHECKING:
+    from pytikv.embedded.feeds import EmbeddedFeeds
+    from pytikv.server.feed.stream import FeedStream
     from pytikv.server.storage.txn_storage import TxnStorage
 
 T = TypeVar("T")
@@ -82,6 +84,7 @@ class EmbeddedStore:
         )
         self._time = time
         self._txn: TxnStorage | None = None
+        self._feeds: EmbeddedFeeds | None = None
         self.cleaning = RawCleaning(self.raw)
         self.long_commands: list[None] = []
         """One entry for each transactional command that works on many keys."""
@@ -99,6 +102,22 @@ class EmbeddedStore:
                     self._txn = TxnStorage(self.engine, self.api_version, now_s=self._time, current_ts=self.pd.get_ts)
                     self._txn.reads.max_scan_bytes = MAX_SCAN_BYTES
         return self._txn
+
+    def open_feed(self, rt: Runtime, client: object, *, sync: bool) -> FeedStream:
+        """See `EmbeddedFeeds.open`. Raises ClientClosed."""
+        from pytikv.embedded.feeds import EmbeddedFeeds
+
+        with _guard:
+            if not self.users:
+                raise ClientClosed("the client was closed")
+            if self._feeds is None:
+                self._feeds = EmbeddedFeeds(self.engine, self.txn, self.pd)
+            return self._feeds.open(rt, client, sync=sync)
+
+    def close_feeds(self, client: object = None) -> None:
+        """Close the change feeds of one client, or all."""
+        if self._feeds is not None:
+            self._feeds.close(client)
 
     def keyspace_id(self, name: str | None) -> int:
         """Return the id of a keyspace, which is created if needed. Raises ConfigError for an invalid name."""
@@ -127,6 +146,7 @@ class EmbeddedStore:
                 return
             if self.key is not None and _stores.get(self.key) is self:
                 del _stores[self.key]
+            self.close_feeds()
             self.engine.close()
 
 
@@ -224,8 +244,14 @@ class EmbeddedView:
         """Return no borders: there is only one region."""
         return []
 
+    def open_feed(self) -> FeedStream:
+        """Open a stream of transactional changes, which ends with this client. See `embedded.feeds`."""
+        # All views of a client share its flushes, so these identify the client.
+        return self._store.open_feed(self.rt, self._flushes, sync=self._is_durable)
+
     async def close(self) -> None:
         """Release the store."""
+        self._store.close_feeds(self._flushes)
         await self.rt.run_blocking(self._store.release)
 
     def abandon(self, *, forked: bool) -> None:
@@ -235,6 +261,7 @@ class EmbeddedView:
             ctypes.pythonapi.Py_IncRef(ctypes.py_object(self._store))
             _stores.clear()
         else:
+            self._store.close_feeds(self._flushes)
             self._store.release()
 
     def _check_time(self) -> None:

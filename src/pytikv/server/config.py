@@ -12,6 +12,7 @@ from typing import Final
 from pytikv.codec.address import split_address
 from pytikv.errors import ConfigError
 from pytikv.rt.tls import TLS
+from pytikv.server.feed.hub import FeedSettings
 from pytikv.server.ports import check_exposure
 
 __all__ = ["API_VERSIONS", "ServeConfig"]
@@ -60,6 +61,9 @@ class ServeConfig:
     keyspaces: tuple[str, ...] = ()
     """Keyspaces to create at the start if they do not exist. DEFAULT always exists."""
 
+    feed: FeedSettings = dataclasses.field(default_factory=FeedSettings)
+    """The pace and the limits of the change feed."""
+
     stop_timeout: float = 5.0
     """How many seconds running requests get to finish when the server stops."""
 
@@ -71,6 +75,7 @@ class ServeConfig:
             raise ConfigError("TLS needs both a certificate and a key: set --cert and --key")
         if self.region_split_size_bytes < 1 or self.region_split_keys < 1:
             raise ConfigError("region_split_size_bytes and region_split_keys must be positive")
+        self.feed.check()
         for option, address in (("addr", self.addr), ("pd-addr", self.pd_addr), ("status-addr", self.status_addr)):
             if address is not None:
                 self._check_address(option, address)

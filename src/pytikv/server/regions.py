@@ -182,6 +182,8 @@ class RegionTable:
         self._store_id = store_id
         self._splitting = mutex()
         self.splits_tried = self.splits_done = 0
+        self.on_split: Callable[[Sequence[metapb.Region]], None] = lambda parts: None
+        """Called with the parts of each split, in the thread that splits."""
         self._install(RegionEntry(region, store_id) for region in regions)
 
     @classmethod
@@ -281,6 +283,7 @@ class RegionTable:
             others = (entry for entry in self.entries if entry.id != region.id)
             self._install([*others, *(RegionEntry(part, self._store_id) for part in parts)])
             self.splits_done += 1
+            self.on_split(parts)
         for part in parts:
             pd.region_heartbeat(part, self._by_id[part.id].peer)
         return parts

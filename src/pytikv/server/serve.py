@@ -21,6 +21,8 @@ from pytikv.server.cleanup import Cleaner
 from pytikv.server.config import ServeConfig
 from pytikv.server.engine.interface import Engine
 from pytikv.server.engine.meta import EngineMeta, stored_api_version
+from pytikv.server.feed.local import LocalSource
+from pytikv.server.feed.service import feed_routes
 from pytikv.server.gc_worker import GcWorker
 from pytikv.server.http import HttpProtocol, shared_port
 from pytikv.server.main import run_server, stops_within
@@ -117,7 +119,8 @@ class Server(StoreHost[ServeConfig]):
         service = KvService(store, sync=self.config.sync, now=rt.now, metrics=self.metrics)
         status = self._status_handler(store, (self._advertised("pd"),), _HEARTBEAT_S)
         self._ports["pd"].serve(shared_port(rt, for_pd, api.read, api.handle))
-        self._serve_store(tikv_routes(rt, service))
+        source = LocalSource(self.feeds, store.engine, store.txn, store.regions, pd, sync=self.config.sync)
+        self._serve_store({**tikv_routes(rt, service), **feed_routes(rt, source)})
         self._ports["status"].serve(lambda: HttpProtocol(rt, status))
 
     # --- background work ----------------------------------------------------------------------------------------------

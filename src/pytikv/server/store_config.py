@@ -16,6 +16,7 @@ from pytikv.codec.address import split_address
 from pytikv.errors import ConfigError
 from pytikv.rt.tls import TLS
 from pytikv.server.config import API_VERSIONS
+from pytikv.server.feed.hub import FeedSettings
 from pytikv.server.ports import check_exposure
 from pytikv.server.raftstore.peer import LogLimits
 from pytikv.server.raftstore.timing import Timing
@@ -63,6 +64,7 @@ class StoreServerConfig:
     region_split_keys: int = 960_000
     timing: Timing = dataclasses.field(default_factory=Timing)
     log_limits: LogLimits = dataclasses.field(default_factory=LogLimits)
+    feed: FeedSettings = dataclasses.field(default_factory=FeedSettings)
     pd_timeout: float = 30.0
     """Seconds to wait for PD at the start."""
 
@@ -79,6 +81,7 @@ class StoreServerConfig:
         if self.region_split_size_bytes < 1 or self.region_split_keys < 1:
             raise ConfigError("region-split-size and region-split-keys must be positive")
         self.timing.check()
+        self.feed.check()
         is_safe = self.tls is not None or self.insecure
         told = {"addr": self.advertise_addr, "status_addr": self.advertise_status_addr}
         for option, advertised in told.items():
@@ -151,6 +154,11 @@ _OF_LOG: Final[_Places] = {
     "raftstore.raft-log-gc-count-limit": ("entries", _count),
     "raftstore.raft-log-gc-size-limit": ("size_bytes", size_bytes),
 }
+_OF_FEED: Final[_Places] = {
+    "cdc.min-ts-interval": ("min_ts_interval_s", duration_s),
+    "cdc.sink-memory-quota": ("memory_quota_bytes", size_bytes),
+    "cdc.incremental-scan-concurrency-limit": ("scan_limit", _count),
+}
 _OF_TLS: Final = {"security.ca-path": "ca", "security.cert-path": "cert", "security.key-path": "key"}
 _API: Final = frozenset(("storage.api-version", "storage.enable-ttl"))
 _OLD: Final = "raft-store."
@@ -162,7 +170,7 @@ def gather_store_config(path: str | None, flags: Mapping[str, object], *, insecu
     """Return the configuration from a file and from flags, which have the same names. Raises ConfigError, OSError."""
     found = {} if path is None else read_toml(path, OPTIONS)
     values = {name.replace(_OLD, "raftstore.", 1) if name.startswith(_OLD) else name: found[name] for name in found}
-    unused = sorted(set(values) - {*_PLACES, *_OF_TIMING, *_OF_LOG, *_OF_TLS, *_API})
+    unused = sorted(set(values) - {*_PLACES, *_OF_TIMING, *_OF_LOG, *_OF_FEED, *_OF_TLS, *_API})
     if unused:
         _log.warning("%s: these options have no effect here: %s", path, ", ".join(unused))
     values |= flags
@@ -171,6 +179,7 @@ def gather_store_config(path: str | None, flags: Mapping[str, object], *, insecu
         **{name: value for name, value in _fields(values, _PLACES).items() if value != ""},
         timing=Timing(**_fields(values, _OF_TIMING)),
         log_limits=LogLimits(**_fields(values, _OF_LOG)),
+        feed=FeedSettings(**_fields(values, _OF_FEED)),
         api_version=_api_version(values),
         tls=TLS(**files) if any(files.values()) else None,
         insecure=insecure,

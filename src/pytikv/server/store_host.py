@@ -17,6 +17,7 @@ from pytikv.rt.tls import TLS
 from pytikv.server.cleanup import ROUND_S
 from pytikv.server.engine.interface import Buffers, Engine
 from pytikv.server.engine.opening import open_engine
+from pytikv.server.feed.hub import FeedHub, FeedSettings
 from pytikv.server.health import health_routes
 from pytikv.server.http import HttpRequest, HttpResponse
 from pytikv.server.main import BaseServer
@@ -51,6 +52,8 @@ class _StoreOptions(Protocol):
     @property
     def region_split_keys(self) -> int: ...
     @property
+    def feed(self) -> FeedSettings: ...
+    @property
     def stop_timeout(self) -> float: ...
     def check(self) -> None: ...
 
@@ -66,6 +69,7 @@ class StoreHost(BaseServer[_C]):
         self.config = config
         self.engine = engine
         self.metrics = StoreMetrics()
+        self.feeds = FeedHub(config.feed)
         self._split_limits = SplitLimits(config.region_split_size_bytes, config.region_split_keys)
         self._ports: dict[str, Port] = {}
         self._started_s = int(rt.time())

@@ -24,6 +24,7 @@ from pytikv.server.allocator import release_free_memory, use_one_heap
 from pytikv.server.cleanup import Cleaner
 from pytikv.server.engine.interface import Buffers, Engine
 from pytikv.server.engine.meta import CLUSTER_ID_KEY, STORE_ID_KEY, EngineMeta, check_format, stored_api_version
+from pytikv.server.feed.service import feed_routes
 from pytikv.server.gc_worker import GcWorker
 from pytikv.server.http import HttpProtocol
 from pytikv.server.main import run_server, stops_within
@@ -33,6 +34,7 @@ from pytikv.server.raftstore.admin import Admin
 from pytikv.server.raftstore.catching_up import CatchingUp
 from pytikv.server.raftstore.context import StoreContext, Timers, TimestampPool
 from pytikv.server.raftstore.deadlocks import Deadlocks, deadlock_routes
+from pytikv.server.raftstore.feeds import RaftSource
 from pytikv.server.raftstore.growth import Growth
 from pytikv.server.raftstore.leaders import Leaders
 from pytikv.server.raftstore.on_loop import ClusterOnLoop
@@ -193,6 +195,7 @@ class StoreServer(StoreHost[StoreServerConfig]):
             **routes_of(ClusterOnLoop(context, service, leaders, admin, deadlocks)),
             **raft_routes(raft, transport.faults),
             **deadlock_routes(deadlocks),
+            **feed_routes(rt, RaftSource(self.feeds, context, raft, leaders, store.txn.runner)),
         }
         catching_up = CatchingUp(rt, raft, leaders)
         rt.spawn(catching_up.run(), name="catching up")

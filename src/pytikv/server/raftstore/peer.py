@@ -1,8 +1,7 @@
 """One replica of a region: proposes, stores and applies log entries.
 
 A leader has a `serving.Serving`, which executes commands and proposes their writes. A split, a configuration change or
-a new leader ends the `Serving`, and the next `Serving` starts when all earlier entries are applied. Proposals are kept
-with their index in the log. When an entry with this index is applied, its term shows whether it is the proposed entry.
+a new leader ends the `Serving`, and the next `Serving` starts when all earlier entries are applied.
 
 The replica runs on its store's event loop, which provides the write batches and reports when they are durable.
 """
@@ -15,7 +14,9 @@ from collections.abc import Callable, Sequence
 
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
-from pytikv.server.engine.interface import Engine, Modify, WriteBatch
+from pytikv.server.engine.interface import CF_RAFT, Engine, Modify, WriteBatch
+from pytikv.server.feed import errors as feed_errors
+from pytikv.server.feed.hub import Tap
 from pytikv.server.raft.messages import NO_ID, ConfChangeKind, Entry, EntryKind, Snapshot
 from pytikv.server.raft.node import RaftNode, Ready
 from pytikv.server.raft.state import Role, Settings
@@ -30,6 +31,7 @@ from pytikv.server.raftstore.entries import (
     is_split,
 )
 from pytikv.server.raftstore.peer_log import PeerLog
+from pytikv.server.raftstore.proposals import Proposal, Proposals
 from pytikv.server.raftstore.serving import Serving
 from pytikv.server.raftstore.snapshots import delete_data, snapshot_region, snapshot_source
 
@@ -47,17 +49,6 @@ class LogLimits:
     entries: int = 2048
     size_bytes: int = 2 << 20
     """The log is shortened at this many entries or bytes. A leader waits for slow members up to four times as many."""
-
-
-@dataclasses.dataclass(slots=True)
-class _Proposal:
-    """A proposal. The entry at `index` is this proposal if its term is `term`."""
-
-    term: int
-    index: int
-    serving: Serving | None
-    writes: Sequence[tuple[int, Sequence[Modify]]] = ()
-    tell: Callable[[bool], None] | None = None
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -96,6 +87,8 @@ class Peer:
         self.serving: Serving | None = None
         self.reading: Serving | None = None
         """For reads at a follower; see `Leaders.reading`."""
+        self.tap: Tap | None = None
+        """Set while this replica leads and somebody watches its changes; see `feeds`."""
         self.safe_ts = 0
         """Everything that may commit up to this timestamp is applied here, at least as a lock."""
         self.barrier = 0
@@ -117,7 +110,7 @@ class Peer:
         """The term and the leader that `Journal` has logged last."""
         self._handing_over = False
         self._written: deque[tuple[int, Sequence[Modify]]] = deque()
-        self._proposals: deque[_Proposal] = deque()
+        self._proposals = Proposals()
 
     @property
     def own(self) -> metapb.Peer:
@@ -249,7 +242,7 @@ class Peer:
             if tell is not None:
                 tell(False)
             return False
-        self._proposals.append(_Proposal(raft.term, raft.log.last_index(), self.serving, writes, tell))
+        self._proposals.append(Proposal(raft.term, raft.log.last_index(), self.serving, writes, tell))
         return True
 
     def propose_split(self, parts: Sequence[metapb.Region], tell: Callable[[bool], None]) -> None:
@@ -290,8 +283,7 @@ class Peer:
         self.log.install(region, dataclasses.replace(snapshot, data=b""), source, batch)
         self.correspondents.clear()
         # These proposals are either in the snapshot or lost.
-        while self._proposals and self._proposals[0].index <= snapshot.index:
-            self._forget(self._proposals.popleft())
+        self._proposals.forget(snapshot.index)
 
     def apply(self, ready: Ready) -> list[Split]:
         """Apply the committed entries, and return the splits among them."""
@@ -308,8 +300,8 @@ class Peer:
             elif (split := self._apply_split(entry)) is not None:
                 splits.append(split)
             else:
-                self._settle(entry, is_done=False)
-            self._settle(entry)
+                self._proposals.settle(entry, is_done=False)
+            self._proposals.settle(entry)
             if self.is_removed:
                 return splits
         self._apply_plain(plain)
@@ -318,10 +310,10 @@ class Peer:
     def _apply_plain(self, entries: Sequence[Entry]) -> None:
         if not entries:
             return
-        own: list[_Proposal] = []
+        own: list[Proposal] = []
         batch = WriteBatch()
         for entry in entries:
-            proposal = self._take(entry)
+            proposal = self._proposals.take(entry)
             if proposal is not None and proposal.writes:
                 own.append(proposal)
                 batch.modifies += [modify for _, modifies in proposal.writes for modify in modifies]
@@ -329,34 +321,12 @@ class Peer:
                 batch.modifies += decode_writes(entry.data)
         self.log.size.add(batch.modifies)
         self.log.set_applied(entries[-1].index, batch)
-        self._engine.write(batch)
+        ticket = self._engine.write(batch)
+        if self.tap is not None:
+            self.tap.wrote(ticket, [modify for modify in batch.modifies if modify[1] != CF_RAFT])
         for proposal in own:
             assert proposal.serving is not None
             proposal.serving.applied(proposal.writes[-1][0])
-
-    def _take(self, entry: Entry) -> _Proposal | None:
-        """Return the proposal for `entry`, if this replica has proposed the entry.
-
-        Proposals replaced by other entries are lost.
-        """
-        while self._proposals and self._proposals[0].index <= entry.index:
-            proposal = self._proposals.popleft()
-            if (proposal.index, proposal.term) == (entry.index, entry.term):
-                return proposal
-            self._lose(proposal)
-        return None
-
-    @staticmethod
-    def _lose(proposal: _Proposal) -> None:
-        if proposal.serving is not None and proposal.writes:
-            proposal.serving.lost(proposal.writes[-1][0])
-        if proposal.tell is not None:
-            proposal.tell(False)
-
-    def _settle(self, entry: Entry, *, is_done: bool = True) -> None:
-        proposal = self._take(entry)
-        if proposal is not None and proposal.tell is not None:
-            proposal.tell(is_done)
 
     def _apply_conf_change(self, entry: Entry) -> None:
         change, peer = decode_conf_change(entry.data)
@@ -393,6 +363,8 @@ class Peer:
         self._engine.write(batch)
         if not fits:
             return None
+        if self.tap is not None:
+            self.tap.end(feed_errors.epoch_not_match(parts))
         leader = self.leader()
         return Split(logs, 0 if leader is None else leader.store_id)
 
@@ -410,6 +382,8 @@ class Peer:
             self._handing_over = False
             self.barrier = 0
             self.stop_serving()
+            if self.tap is not None:
+                self.tap.end(feed_errors.not_leader(self.region_id, self.leader()))
         elif not self.barrier:
             # A new leader has everything that earlier leaders confirmed when it has applied the first entry of its
             # term.
@@ -441,12 +415,6 @@ class Peer:
         self.is_closed = True
         self.stop_serving()
         self._stop_reading()
-        while self._proposals:
-            self._forget(self._proposals.popleft())
-
-    @staticmethod
-    def _forget(proposal: _Proposal) -> None:
-        if proposal.serving is not None and proposal.writes:
-            proposal.serving.forget(proposal.writes[-1][0])
-        if proposal.tell is not None:
-            proposal.tell(False)
+        self._proposals.forget()
+        if self.tap is not None:
+            self.tap.end()

@@ -112,6 +112,15 @@ class ConcurrencyManager:
             locks = list(self._locks.items())
         return sorted((pair for pair in locks if start_key <= pair[0] and (not end_key or pair[0] < end_key)), key=_key)
 
+    def close_up_to(self, now_ts: int) -> int:
+        """Return a timestamp at or below which only transactions with locks in the engine can still commit.
+
+        `now_ts` is from PD. Later async commits and 1PC are above it, because max_ts is raised here.
+        """
+        self.update_max_ts(now_ts)
+        with self._mutex:
+            return min([now_ts, *(lock.start_ts for lock in self._locks.values())])
+
     def publish(self, keys: Iterable[bytes], lock: Lock) -> int:
         """Make `lock` visible on `keys`, raise its min_commit_ts above max_ts, and return it.
 

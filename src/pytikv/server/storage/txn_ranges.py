@@ -105,7 +105,7 @@ class TxnRanges:
                     batch.delete_range(CF_LOCK, start, key)
                     start = key + b"\x00"
             batch.delete_range(CF_LOCK, start, end)
-            return engine.write(batch)
+            return self._runner.write(batch)
 
     def safe_ts(self, within: KeyRange) -> int:
         """Return a timestamp up to which the data in the range will never change, for reads that ignore locks.

@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Final, Protocol, TypeVar
 
-from pytikv.server.engine.interface import CF_WRITE, CommandEngine, WriteBatch
+from pytikv.server.engine.interface import CF_WRITE, CommandEngine, Modify, WriteBatch
 from pytikv.server.mvcc.keys import wire_key
 from pytikv.server.mvcc.reader import MvccReader
 from pytikv.server.mvcc.records import Lock, LockType
@@ -49,6 +49,16 @@ class WaiterOwner(Protocol):
         ...
 
 
+class WriteTap(Protocol):
+    """Tells the watchers of changes about writes; see `feed.hub.Tap`."""
+
+    def wrote(self, ticket: int, modifies: Sequence[Modify]) -> None:
+        """Report a write that readers can see."""
+
+    def end(self) -> None:
+        """End all subscriptions, because they may have missed a write."""
+
+
 class TxnRunner:
     """What all transactional commands of a store share, and how they change data."""
 
@@ -60,6 +70,8 @@ class TxnRunner:
         self.latches = Latches()
         self.queues = LockWaitQueues(wake_up_delay_s=0.0)
         self.statuses = TxnStatusCache()
+        self.tap: WriteTap | None = None
+        """Set while somebody watches. A `RegionEngine` has none, because its writes are only proposals."""
         self._call_later: CallLater | None = None
 
     def use_timers(self, call_later: CallLater) -> None:
@@ -104,7 +116,7 @@ class TxnRunner:
             ticket = 0
             if txn.batch.modifies:
                 check_entry(txn.batch)
-                ticket = self._write(txn.batch, cost)
+                ticket = self.write(txn.batch, cost)
             self.engine.when_visible(ticket, self._finish, held, work)
         except BaseException:
             self._end(held)
@@ -125,13 +137,24 @@ class TxnRunner:
         self.concurrency.retract(hold.keys)
         self.latches.release(hold)
 
-    def _write(self, batch: WriteBatch, cost: RequestCost | None) -> int:
-        if cost is None:
-            return self.engine.write(batch)
-        since = cost.now()
-        ticket = self.engine.write(batch)
-        cost.wrote(since)
-        return ticket
+    def write(self, batch: WriteBatch, cost: RequestCost | None = None) -> int:
+        """Write to the engine and tell the watchers. Return the ticket."""
+        try:
+            if cost is None:
+                ticket = self.engine.write(batch)
+            else:
+                since = cost.now()
+                ticket = self.engine.write(batch)
+                cost.wrote(since)
+            # A subscription that begins after this check finds the write in its snapshot.
+            if (tap := self.tap) is not None:
+                tap.wrote(ticket, batch.modifies)
+            return ticket
+        except BaseException:
+            # After Ctrl-C or a failure of the disk, the write may be visible.
+            if (tap := self.tap) is not None:
+                tap.end()
+            raise
 
     def commit_at_once(
         self,
@@ -164,7 +187,7 @@ class TxnRunner:
                     batch = commit_records(mutations, start_ts, commit_ts, props.txn_source)
                     if is_limited:
                         check_entry(batch)
-                    ticket = self._write(batch, cost)
+                    ticket = self.write(batch, cost)
                     self.engine.when_visible(ticket, self._committed, held, start_ts, commit_ts)
                     return commit_ts, ticket
                 self.concurrency.retract(keys)

@@ -44,6 +44,9 @@ def serve(
     sync: Annotated[bool, typer.Option("--sync/--no-sync", help="Write to the disk before answering.")] = True,
     region_split_keys: Annotated[int, typer.Option(min=1, help="Split regions with more keys.")] = 2_560_000,
     region_split_bytes: Annotated[int, typer.Option(min=1, help="Split regions with more bytes.")] = 256 << 20,
+    cdc_min_ts_interval: Annotated[
+        float, typer.Option(metavar="SECONDS", help="Time between resolved timestamps, for ordered watches.")
+    ] = 1.0,
     cert: Annotated[
         str | None, typer.Option(metavar="FILE", help="Certificate of the server (PEM). Enables TLS.")
     ] = None,
@@ -60,6 +63,7 @@ def serve(
     """
     from pytikv.rt.tls import TLS
     from pytikv.server.config import ServeConfig
+    from pytikv.server.feed.hub import FeedSettings
     from pytikv.server.serve import main_serve
 
     config = ServeConfig(
@@ -75,6 +79,7 @@ def serve(
         region_split_keys=region_split_keys,
         region_split_size_bytes=region_split_bytes,
         keyspaces=tuple(keyspace or ()),
+        feed=FeedSettings(min_ts_interval_s=cdc_min_ts_interval),
     )
     # Invalid options exit with code 2, and problems of the machine with code 1.
     config.check()

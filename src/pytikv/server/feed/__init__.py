@@ -1,0 +1,1 @@
+"""The change feed of a store: what TiKV's service cdcpb.ChangeData sends."""

@@ -1,0 +1,190 @@
+"""The side of a feed that writers see: taps, the queues of subscriptions, and the quota that all queues share.
+
+A writer only adds its changes to the queues of the subscriptions whose range it touches. Rows are made later, when a
+stream asks for them (`subscription`). A place where writes pass has a `Tap` only while it has subscriptions.
+
+Thread-safe. One mutex protects everything here, and no other lock is taken while it is held.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections import Counter, deque
+from collections.abc import Callable, Sequence
+from typing import Any, Final, NamedTuple, Protocol
+
+from pytikv.errors import ConfigError
+from pytikv.proto import cdcpb_pb2 as cdcpb
+from pytikv.rt.locks import mutex
+from pytikv.server.engine.interface import DELETE_RANGE, Modify
+from pytikv.server.feed import errors
+from pytikv.types import EVERYTHING
+
+__all__ = ["FeedHub", "FeedSettings", "Queue", "Tap", "Tapped", "Written"]
+
+_MODIFY_BYTES: Final = 150
+"""The memory of a change beside its key and value."""
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class FeedSettings:
+    """TiKV's `cdc.min-ts-interval`, `cdc.sink-memory-quota` and `cdc.incremental-scan-concurrency-limit`."""
+
+    min_ts_interval_s: float = 1.0
+    """How often a stream gets resolved timestamps."""
+    memory_quota_bytes: int = 512 << 20
+    """How many bytes of writes may wait for the store's watchers."""
+    scan_limit: int = 10_000
+    """How many subscriptions may wait for the end of their scan."""
+
+    def check(self) -> None:
+        """Raise ConfigError if a setting is invalid."""
+        if not 0.001 <= self.min_ts_interval_s <= 3600:
+            raise ConfigError(f"cdc.min-ts-interval must be from 1ms to 1h, not {self.min_ts_interval_s:g}s")
+        if self.memory_quota_bytes < 1 or self.scan_limit < 1:
+            raise ConfigError("cdc.sink-memory-quota and cdc.incremental-scan-concurrency-limit must be positive")
+
+
+class Written(NamedTuple):
+    """A write that the engine has applied."""
+
+    ticket: int
+    modifies: Sequence[Modify]
+    size_bytes: int
+
+
+class FeedHub:
+    """What all feeds of a store share."""
+
+    def __init__(self, settings: FeedSettings | None = None) -> None:
+        self.settings = settings or FeedSettings()
+        self.mutex = mutex()
+        self.queues: dict[Queue, None] = {}
+        """One for each subscription that has not ended."""
+        self.scanning: set[Queue] = set()
+        """The subscriptions that have not sent INITIALIZED."""
+        self.queued_bytes = 0
+        self.sent_bytes: Counter[str] = Counter()
+        """By the type of message: "event" or "resolved_ts"."""
+
+    def keep_quota(self) -> None:
+        """End the subscriptions with the longest queues until the others fit. Call this with the mutex held."""
+        while self.queued_bytes > self.settings.memory_quota_bytes and self.queues:
+            longest = max(self.queues, key=lambda queue: queue.size_bytes)
+            longest.end(errors.congested(longest.region_id))
+
+
+class Queue:
+    """What a subscription has still to process, in order: writes, and timestamps up to which it may resolve."""
+
+    def __init__(self, hub: FeedHub, region_id: int, wake: Callable[[], None]) -> None:
+        """`wake` is called with the hub's mutex held, when there is a new item or an error."""
+        self._hub = hub
+        self._wake = wake
+        self._items: deque[Written | int] = deque()
+        self._taps: list[Tap] = []
+        self.region_id = region_id
+        self.bounds = EVERYTHING
+        self.size_bytes = 0
+        self.error: cdcpb.Error | None = None
+        """Why the subscription has ended."""
+        with hub.mutex:
+            hub.queues[self] = None
+            hub.scanning.add(self)
+
+    def __len__(self) -> int:
+        return len(self._items)
+
+    def listen(self, place: Tapped) -> None:
+        """Get the writes that pass `place` from now on."""
+        with self._hub.mutex:
+            if self.error is None:
+                tap = place.tap or Tap(self._hub, place)
+                tap.queues[self] = None
+                self._taps.append(tap)
+                place.tap = tap
+
+    def add(self, item: Written | int) -> None:
+        """Add a write, or a timestamp.
+
+        A timestamp promises that every transaction that will commit at or below it is in the queue already, or was
+        before, with its locks or its commits.
+        """
+        with self._hub.mutex:
+            if self.error is None:
+                self._items.append(item)
+                self._count(item, 1)
+                self._wake()
+
+    def pop(self) -> Written | int | None:
+        """Remove and return the oldest item, or None."""
+        with self._hub.mutex:
+            if not self._items:
+                return None
+            item = self._items.popleft()
+            self._count(item, -1)
+            return item
+
+    def _count(self, item: Written | int, sign: int) -> None:
+        if not isinstance(item, int):
+            self.size_bytes += sign * item.size_bytes
+            self._hub.queued_bytes += sign * item.size_bytes
+
+    def end(self, error: cdcpb.Error | None = None) -> None:
+        """End the subscription and drop the items. The default error is region_not_found. Only the first end counts."""
+        hub = self._hub
+        with hub.mutex:
+            if self.error is not None:
+                return
+            self.error = errors.region_not_found(self.region_id) if error is None else error
+            self._items.clear()
+            del hub.queues[self]
+            hub.scanning.discard(self)
+            hub.queued_bytes -= self.size_bytes
+            self.size_bytes = 0
+            for tap in self._taps:
+                tap.remove(self)
+            self._wake()
+
+
+class Tapped(Protocol):
+    """A place where writes pass. It reports each write to its `Tap`, if it has one."""
+
+    tap: Any
+
+
+class Tap:
+    """The subscriptions of one place."""
+
+    def __init__(self, hub: FeedHub, place: Tapped) -> None:
+        self._hub = hub
+        self._place = place
+        self.queues: dict[Queue, None] = {}
+
+    def remove(self, queue: Queue) -> None:
+        """Forget a subscription. The last one takes the tap away. Call this with the hub's mutex held."""
+        del self.queues[queue]
+        if not self.queues:
+            self._place.tap = None
+
+    def wrote(self, ticket: int, modifies: Sequence[Modify]) -> None:
+        """Report a write that readers can see, before its latches and memory locks are released."""
+        if not modifies:
+            return
+        keys = [modify[2] for modify in modifies]
+        lowest, highest = min(keys), max(keys)
+        has_range = DELETE_RANGE in [modify[0] for modify in modifies]
+        size_bytes = sum([len(key) + len(value) + _MODIFY_BYTES for _, _, key, value in modifies])
+        written = Written(ticket, modifies, size_bytes)
+        with self._hub.mutex:
+            for queue in self.queues:
+                start, end = queue.bounds
+                if has_range or (start <= highest and (not end or lowest < end)):
+                    queue.add(written)
+            self._hub.keep_quota()
+
+    def end(self, error: cdcpb.Error | None = None) -> None:
+        """End all subscriptions. See `Queue.end`."""
+        with self._hub.mutex:
+            for queue in list(self.queues):
+                queue.end(error)

@@ -1,0 +1,103 @@
+"""The gRPC service cdcpb.ChangeData on a store's port. Source: TiKV components/cdc/src/service.rs."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+from google.protobuf.unknown_fields import UnknownFieldSet
+
+from pytikv.errors import ClientClosed, StorageError
+from pytikv.proto import cdcpb_pb2 as cdcpb
+from pytikv.rt.interface import Runtime
+from pytikv.server.feed.stream import FeedSource, FeedStream
+from pytikv.server.services.requests import decode, encode
+from pytikv.wire.errors import RpcError, Status
+from pytikv.wire.server import Route, ServerStream, StreamHandler, Streaming
+
+__all__ = ["feed_routes"]
+
+_SERVICE: Final = b"/cdcpb.ChangeData/"
+_MULTIPLEXING: Final = b"stream-multiplexing"
+_NOTIFY_TXN_STATUS: Final = 10
+_MAX_UNSENT_BYTES: Final = 1 << 20
+_MAX_WAITING_REQUESTS: Final = 100_000
+_SHORTEST_PAUSE_S: Final = 0.001
+_LONGEST_PAUSE_S: Final = 0.1
+
+
+def feed_routes(rt: Runtime, source: FeedSource) -> dict[bytes, Route]:
+    """Return the routes of EventFeed and EventFeedV2, by path."""
+    return {
+        _SERVICE + b"EventFeed": Streaming(partial(_EventFeed, rt, source, reads_features=False)),
+        _SERVICE + b"EventFeedV2": Streaming(partial(_EventFeed, rt, source, reads_features=True)),
+    }
+
+
+def _is_multiplexed(call: ServerStream) -> bool:
+    """Read the header ``features``. Raises RpcError for an unknown feature."""
+    features = [one.strip() for name, value in call.metadata if name == b"features" for one in value.split(b",")]
+    unknown = b",".join(feature for feature in features if feature != _MULTIPLEXING)
+    if unknown:
+        raise RpcError(Status.UNIMPLEMENTED, f"unknown features: {unknown.decode('ascii', 'replace')}")
+    return _MULTIPLEXING in features
+
+
+class _EventFeed(StreamHandler):
+    """One call. A task moves the messages of its `FeedStream` to the client, as fast as the client reads."""
+
+    def __init__(self, rt: Runtime, source: FeedSource, call: ServerStream, *, reads_features: bool) -> None:
+        self._rt, self._call, self._hub = rt, call, source.hub
+        self._feed = FeedStream(rt, source, is_multiplexed=reads_features and _is_multiplexed(call))
+        rt.spawn(self._forward(), name="change feed")
+
+    def on_message(self, message: bytes) -> None:
+        try:
+            self._feed.send(self._checked(message))
+        except RpcError:
+            self._feed.close()
+            raise
+
+    def _checked(self, message: bytes) -> cdcpb.ChangeDataRequest:
+        request = decode(cdcpb.ChangeDataRequest, message)
+        if any(field.field_number == _NOTIFY_TXN_STATUS for field in UnknownFieldSet(request)):
+            raise RpcError(Status.INVALID_ARGUMENT, "NotifyTxnStatus is not supported; it would crash a real TiKV")
+        if self._feed.waiting_requests >= _MAX_WAITING_REQUESTS:
+            raise RpcError(Status.RESOURCE_EXHAUSTED, "the client sends requests and does not read the responses")
+        return request
+
+    def on_half_close(self) -> None:
+        self._feed.close()
+        self._call.finish()
+
+    def on_cancel(self) -> None:
+        self._feed.close()
+
+    def on_shutdown(self) -> None:
+        self._feed.close()
+        super().on_shutdown()
+
+    async def _forward(self) -> None:
+        try:
+            while True:
+                await self._wait_for_client()
+                message = await self._feed.receive()
+                data = encode(message)
+                self._hub.sent_bytes["event" if message.events else "resolved_ts"] += len(data)
+                self._call.send(data)
+        except ClientClosed:
+            return
+        except StorageError as error:
+            self._call.finish(Status.UNAVAILABLE, str(error))
+        finally:
+            self._feed.close()
+            # No effect unless the task has failed. The client must not wait for a feed that has stopped.
+            self._call.finish(Status.INTERNAL, "the change feed has failed")
+
+    async def _wait_for_client(self) -> None:
+        pause_s = _SHORTEST_PAUSE_S
+        while self._call.waiting_bytes > _MAX_UNSENT_BYTES and not self._call.done:
+            await self._rt.sleep(pause_s)
+            pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)
+        if self._call.done:
+            self._feed.close()

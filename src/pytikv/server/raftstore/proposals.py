@@ -1,0 +1,62 @@
+"""What a replica has proposed, until its outcome is known.
+
+Proposals are kept with their index in the log. When an entry with this index is applied, its term shows whether it is
+the proposed entry.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections import deque
+from collections.abc import Callable, Sequence
+
+from pytikv.server.engine.interface import Modify
+from pytikv.server.raft.messages import Entry
+from pytikv.server.raftstore.serving import Serving
+
+__all__ = ["Proposal", "Proposals"]
+
+
+@dataclasses.dataclass(slots=True)
+class Proposal:
+    """A proposal. The entry at `index` is this proposal if its term is `term`."""
+
+    term: int
+    index: int
+    serving: Serving | None
+    writes: Sequence[tuple[int, Sequence[Modify]]] = ()
+    tell: Callable[[bool], None] | None = None
+
+
+class Proposals(deque[Proposal]):
+    """The proposals of one replica, in the order of the log."""
+
+    def take(self, entry: Entry) -> Proposal | None:
+        """Return the proposal for `entry`, if this replica has proposed the entry.
+
+        Proposals replaced by other entries are lost.
+        """
+        while self and self[0].index <= entry.index:
+            proposal = self.popleft()
+            if (proposal.index, proposal.term) == (entry.index, entry.term):
+                return proposal
+            _fail(proposal, Serving.lost)
+        return None
+
+    def settle(self, entry: Entry, *, is_done: bool = True) -> None:
+        """Report the outcome of a split or a change of members, if this replica has proposed it."""
+        proposal = self.take(entry)
+        if proposal is not None and proposal.tell is not None:
+            proposal.tell(is_done)
+
+    def forget(self, last_index: int | None = None) -> None:
+        """Give up the proposals up to an index, or all. Their outcome stays unknown."""
+        while self and (last_index is None or self[0].index <= last_index):
+            _fail(self.popleft(), Serving.forget)
+
+
+def _fail(proposal: Proposal, report: Callable[[Serving, int], None]) -> None:
+    if proposal.serving is not None and proposal.writes:
+        report(proposal.serving, proposal.writes[-1][0])
+    if proposal.tell is not None:
+        proposal.tell(False)
