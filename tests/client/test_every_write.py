@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import datetime
 import functools
 import inspect
 import itertools
@@ -38,6 +39,7 @@ from pytikv.testing.server import ServerProcess
 from pytikv.testing.sim import World
 from pytikv.wire.channel import ClientChannel
 from pytikv.wire.errors import ConnectionLost, RpcError, Status
+from tests.support.expiry import Login, logins
 
 KEYS = [b"a", b"k", b"u"]
 BORDERS = [b"h", b"p"]
@@ -127,6 +129,7 @@ def table(**options: Any) -> Table[Row]:
 
 
 ROWS, UNINDEXED_ROWS = table(index=["age"]), table()
+LOGINS, PAST = logins(prefix=b"every write/"), datetime.datetime(2001, 1, 1, tzinfo=datetime.UTC)
 Work = Callable[[Any], Awaitable[Any]]
 
 
@@ -268,6 +271,7 @@ WRITES: dict[str, list[Write]] = {
     "Table.check": [Write(lambda db: ROWS.check(db, repair=True, batch=1), damaged_index)],
     "Table.migrate": [Write(lambda db: table(version=2).migrate(db, batch=1), rows_of(UNINDEXED_ROWS))],
     "Table.truncate": [Write(lambda db: ROWS.truncate(db, batch=1), rows_of(ROWS))],
+    "Table.sweep": [Write(lambda db: LOGINS.sweep(db, batch=1), lambda db: db.run(LOGINS.put, Login(1, "a", PAST)))],
     "Table.delete_where": [Write(lambda db: ROWS.delete_where(db, age=(0, 99), batch=1), rows_of(ROWS))],
     "Counter.add_now": [Write(lambda db: Counter("visits", shards=1).add_now(db, 1))],
     "Sequence.next": [Write(lambda db: Sequence("ids").next(db))],

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import dataclasses
+import datetime
 import itertools
 from collections.abc import Iterator
 from typing import Any
@@ -13,8 +15,9 @@ from hypothesis import strategies as st
 from pytikv.model import Desc, RowExists, UniqueViolation
 from pytikv.model.storage.tuples import encode
 from pytikv.testing.sim import World
+from tests.support.expiry import Clock
 from tests.support.model_drivers import DRIVERS
-from tests.support.model_tables import CLASSES, FIELDS, make_table, plain
+from tests.support.model_tables import CLASSES, FIELDS, DataUser, PydanticUser, StructUser, make_table, plain
 from tests.support.txn_world import Fault, Store
 
 IDS = st.integers(-1, 2)
@@ -117,6 +120,8 @@ def write(driver: Any, call: Any, twin: Twin, records: list[dict[str, Any]], mus
 class Player:
     """Runs the steps on a table and on its reference."""
 
+    plain = staticmethod(plain)
+
     def __init__(self, driver: Any, table: Any) -> None:
         self.driver = driver
         self.table = table
@@ -132,7 +137,7 @@ class Player:
             records = [self.record(values) for values in given]
             method = getattr(table, name)
             call = (lambda: method(txn, records)) if name.endswith("many") else (lambda: method(txn, records[0]))
-            write(self.driver, call, twin, [plain(record) for record in records], name.startswith("insert"))
+            write(self.driver, call, twin, [self.plain(record) for record in records], name.startswith("insert"))
         elif name == "update":
             key, changes = arguments
             if key in twin.rows:
@@ -181,7 +186,7 @@ class Player:
         assert (record is None) is (expected is None)
         if record is not None:
             assert isinstance(record, self.cls)
-            assert plain(record) == expected
+            assert self.plain(record) == expected
 
     def play(self, transactions: list[tuple[bool, list[tuple[Any, ...]], bool]]) -> None:
         rows: Rows = {}
@@ -211,6 +216,7 @@ class Player:
         found = dict(self.driver.rows(txn.scan(low, low + b"\xff")))
         self.driver.do(txn.rollback())
         found.pop(low + encode(("user", 2)), None)  # the catalog's row
+        found.pop(low + encode(("user", 4, "until")), None)  # the position of sweeps
         assert sorted(found) == sorted([*expected, *entries])
         assert {key: found[key] for key in entries} == entries
         if self.driver.db is None:
@@ -238,6 +244,98 @@ def test_a_table_behaves_like_a_dictionary(
     driver = DRIVERS[way]("embedded://:memory:")
     try:
         play(driver, kind, codec, options, transactions)
+    finally:
+        driver.close()
+
+
+@dataclasses.dataclass
+class ExpiringDataUser(DataUser):
+    until: datetime.datetime | None = None
+
+
+class ExpiringStructUser(StructUser):
+    until: datetime.datetime | None = None
+
+
+class ExpiringPydanticUser(PydanticUser):
+    until: datetime.datetime | None = None
+
+
+EXPIRING = {"dataclass": ExpiringDataUser, "struct": ExpiringStructUser, "pydantic": ExpiringPydanticUser}
+LIVES = st.lists(st.sampled_from([None, -100, 0, 1, 20]), min_size=1, max_size=5)
+PAUSES = st.lists(st.tuples(st.sampled_from([0, 1, 20]), st.booleans()), min_size=5, max_size=5)
+
+
+class ExpiringPlayer(Player):
+    """Gives each written row the next of `lives` as its time. The reference forgets a row when it expires.
+
+    After each transaction, the next of `pauses` says how many seconds pass, and whether a sweep follows.
+    """
+
+    def __init__(self, driver: Any, table: Any, lives: list[int | None], pauses: list[tuple[int, bool]]) -> None:
+        super().__init__(driver, table)
+        self.clock = Clock(driver.db)
+        self.lives = itertools.cycle(lives)
+        self.pauses = iter(pauses)
+
+    @staticmethod
+    def plain(record: Any) -> dict[str, Any]:
+        return plain(record) | {"until": record.until}
+
+    def timed(self, values: dict[str, Any]) -> dict[str, Any]:
+        life = next(self.lives)
+        return values | {"until": None if life is None else self.clock(self.clock.now + life)}
+
+    def forget_expired(self, rows: Rows) -> None:
+        for key in [key for key, row in rows.items() if row["until"] and row["until"] <= self.clock(self.clock.now)]:
+            del rows[key]
+
+    def step(self, txn: Any, twin: Twin, name: str, *arguments: Any) -> None:
+        *first, last = arguments
+        if name in ("put", "insert") or (name == "update" and "age" not in last):
+            last = self.timed(last)
+        elif name in ("put_many", "insert_many"):
+            last = [self.timed(values) for values in last]
+        super().step(txn, twin, name, *first, last)
+        self.forget_expired(twin.rows)
+
+    def check_queries(self, rows: Rows) -> None:
+        txn = self.driver.begin()
+        for index in (None, "email", "covering", "until"):
+            found = self.driver.rows(self.table.query(txn, index=index, fields=["id", "age"]))
+            assert sorted((row["id"], row["age"]) for row in found) == sorted((key, rows[key]["age"]) for key in rows)
+            assert self.driver.do(self.table.count(txn, index=index)) == len(rows)
+        self.driver.do(txn.rollback())
+
+    def check_stored(self, rows: Rows) -> None:
+        seconds, sweeps = next(self.pauses)
+        self.clock.now += seconds
+        self.forget_expired(rows)
+        self.check_queries(rows)
+        report = self.driver.do(self.table.check(self.driver.db))
+        assert report.is_sound, report
+        if sweeps:
+            assert self.driver.do(self.table.sweep(self.driver.db, batch=2)).changed == report.rows - len(rows)
+            super().check_stored(rows)
+
+
+@pytest.mark.parametrize("way", DRIVERS)
+@settings(max_examples=50)
+@given(
+    kind=st.sampled_from([one for one in KINDS if one[0] in EXPIRING]),
+    options=OPTIONS,
+    transactions=TRANSACTIONS,
+    lives=LIVES,
+    pauses=PAUSES,
+)
+def test_a_table_with_expiry_behaves_like_a_dictionary_that_forgets(way, kind, options, transactions, lives, pauses):
+    driver = DRIVERS[way]("embedded://:memory:")
+    try:
+        table = make_table(
+            *kind, cls=EXPIRING[kind[0]], expires="until", prefix=b"twin %d/" % next(_numbers), **options
+        )
+        first = (False, [("put_many", [{"id": 0, "email": "a"}, {"id": 1, "email": "b", "age": 2}])], True)
+        ExpiringPlayer(driver, table, lives, pauses).play([first, *transactions])
     finally:
         driver.close()
 

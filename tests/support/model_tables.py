@@ -96,7 +96,7 @@ def make_table(kind: str, codec: str | None = None, **options: Any) -> Table[Any
     groups = {"photo": ["photo"], "rest": ["note"]} if options.pop("groups", False) else None
     return Table(
         "user",
-        CLASSES[kind],
+        options.pop("cls", CLASSES[kind]),
         key=key,
         unique=["email", Index("city", Desc("age"), unique=True, name="one_adult", where=is_adult)],
         index=[

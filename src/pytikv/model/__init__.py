@@ -17,6 +17,7 @@ from pytikv.model.storage.table_schema import Index
 from pytikv.model.storage.tuples import Desc
 from pytikv.model.storage.upgrades import Upgrade
 from pytikv.model.storage.walk import Progress
+from pytikv.model.sweeper import Sweeper
 from pytikv.model.table import Page, Table
 
 __all__ = [
@@ -34,6 +35,7 @@ __all__ = [
     "RowExists",
     "SchemaError",
     "Step",
+    "Sweeper",
     "Table",
     "UniqueViolation",
     "Upgrade",

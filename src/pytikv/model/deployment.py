@@ -12,14 +12,16 @@ from pytikv.client.arguments import check_count
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import WrongType
+from pytikv.model.catalog.leases import now_ts
 from pytikv.model.dispatch import in_client
 from pytikv.model.errors import SchemaError, shown
+from pytikv.model.rows.expiry import time_at
 from pytikv.model.samples import Misfits, sample_rows
 from pytikv.model.schema.maintenance import Maintenance
 from pytikv.model.storage.walk import BATCH, Progress
 from pytikv.model.table import Table
 
-__all__ = ["SAMPLE", "Step", "apply", "plan"]
+__all__ = ["SAMPLE", "Step", "apply", "checked_tables", "plan"]
 
 SAMPLE: Final = 10_000
 
@@ -95,6 +97,11 @@ def apply(
 def _checked(tables: Any, sample: int | None) -> list[Table[Any]]:
     if sample is not None:
         check_count("sample", sample, low=1, high=1 << 40)
+    return checked_tables(tables)
+
+
+def checked_tables(tables: Any) -> list[Table[Any]]:
+    """Return the argument `tables` as a list without repetitions. Raises WrongType."""
     listed: list[Any] = list(tables) if isinstance(tables, Iterable) else [None]
     if not all(isinstance(table, Table) for table in listed):
         raise WrongType(f"tables must be a list of tables, such as [users, orders], not {shown(tables)}")
@@ -114,8 +121,10 @@ async def _steps(db: AsyncTransactionClient, table: Table[Any], sample: int | No
         return [step("unsafe", "", str(error))]
     unbuilt = [name for name, status in report.items() if status.state not in ("ready", "undeclared")]
     unproven = await table.rows.catalog.unproven(db._backend)
-    unsure = [name for name in dict.fromkeys(unbuilt + unproven) if table.schema.indexes[name].is_unique]
-    misfits = Misfits(table.rows, unsure)
+    # A build of the index on the time fails if a stored time has no zone.
+    indexes, by_time = table.schema.indexes, table.schema.expiry_index
+    unsure = [name for name in dict.fromkeys(unbuilt + unproven) if indexes[name].is_unique or name == by_time]
+    misfits = Misfits(table.rows, unsure, time_at(await now_ts(db._backend)))
     async for row in sample_rows(db, table, sample):
         misfits.look(row)
     steps = [step("unsafe", name, reason) for name, reason in misfits.found()]

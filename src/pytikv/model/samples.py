@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import collections
+import datetime
 from collections.abc import AsyncIterator, Iterator, Sequence
 from typing import Any, Final
 
@@ -11,6 +12,7 @@ from pytikv.client.txn.reads.snapshot import AsyncSnapshot
 from pytikv.model.errors import RowError, shown
 from pytikv.model.regions import table_parts
 from pytikv.model.rows.by_key import Rows
+from pytikv.model.rows.expiry import is_expired
 from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.walk import Found, batches
@@ -57,11 +59,15 @@ async def _ends_of_parts(
 
 
 class Misfits:
-    """Counts the rows that do not fit the class, by field, and those that repeat a value of a new unique index."""
+    """Counts the rows that do not fit the class, by field, and those that repeat a value of a new unique index.
 
-    def __init__(self, rows: Rows[Any], new_unique: Sequence[str]) -> None:
+    The entries of `new_indexes` are computed for each row. Rows that are expired at `now` repeat no value.
+    """
+
+    def __init__(self, rows: Rows[Any], new_indexes: Sequence[str], now: datetime.datetime) -> None:
         self._rows = rows
-        self._new_unique = new_unique
+        self._new_indexes = new_indexes
+        self._now = now
         self._seen = 0
         self._counts: collections.Counter[tuple[str, str]] = collections.Counter()
         self._examples: dict[tuple[str, str], str] = {}
@@ -89,7 +95,9 @@ class Misfits:
         ]
 
     def _duplicates(self, row: StoredRow, record: Any) -> Iterator[tuple[str, str, str]]:
-        for entry in self._rows.layout.entries(record, row.encoded_key, row.key, self._new_unique):
+        field = self._rows.schema.expires
+        entries = self._rows.layout.entries(record, row.encoded_key, row.key, self._new_indexes)
+        for entry in () if field and is_expired(getattr(record, field), self._now) else entries:
             if entry.key in self._owners:
                 keys = f"the rows {_shown(self._owners[entry.key])} and {_shown(row.key)}"
                 yield entry.index_name, "repeat a value of this unique index", f"{keys} have {_shown(entry.values)}"

@@ -32,6 +32,7 @@ from pytikv.model.queries.planner import Planner
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.kinds import records_of
 from pytikv.model.rows.by_key import Rows
+from pytikv.model.rows.expiring import ExpiringRows
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.registry import register
 from pytikv.model.storage.table_schema import Index, KeySpec, TableSchema, table_schema
@@ -120,7 +121,8 @@ class Table(TableQueries[R], TableUpkeep[R]):
             check_text(self.schema, records)
             layout = TextLayout
         self.upgrades = Upgrades(upgrade, self.schema, records, row_codec) if upgrade else None
-        self.rows = Rows(self.schema, records, row_codec, layout(self.schema, records, row_codec), self.upgrades)
+        rows = Rows if expires is None else ExpiringRows
+        self.rows = rows(self.schema, records, row_codec, layout(self.schema, records, row_codec), self.upgrades)
         self.version = version
         self._planner = Planner(self.rows.layout, records)
         self._cursors = Cursors(self.schema, secret)

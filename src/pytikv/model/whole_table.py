@@ -16,6 +16,7 @@ from pytikv.model.dispatch import in_client
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.schema.checks import Check, CheckReport
 from pytikv.model.schema.maintenance import Maintenance
+from pytikv.model.schema.sweep import Sweep
 from pytikv.model.storage.walk import BATCH, OnProgress, Progress
 
 __all__ = ["TableUpkeep"]
@@ -66,7 +67,7 @@ class TableUpkeep(Generic[R]):
         """Compare the rows with the entries of all indexes. `repair` corrects the entries.
 
         The table may be in use. Indexes that are not built are skipped. The report contains the differences, and the
-        rows that do not fit the class.
+        rows that do not fit the class. Expired rows count until they are swept.
         """
         return in_client(db, Check(self.rows, repair, batch, on_progress).run)
 
@@ -124,6 +125,30 @@ class TableUpkeep(Generic[R]):
         Rows that are written meanwhile may remain.
         """
         return in_client(db, Maintenance(self.rows).truncate, batch=batch, on_progress=on_progress)
+
+    @overload  # generated
+    def sweep(
+        self, db: TransactionClient, *, full: bool = False, batch: int = BATCH, on_progress: OnProgress | None = None
+    ) -> Progress: ...
+    @overload
+    def sweep(
+        self,
+        db: AsyncTransactionClient,
+        *,
+        full: bool = False,
+        batch: int = BATCH,
+        on_progress: OnProgress | None = None,
+    ) -> Coroutine[Any, Any, Progress]: ...
+    def sweep(self, db: Any, *, full: bool = False, batch: int = BATCH, on_progress: OnProgress | None = None) -> Any:
+        """Delete the expired rows, in transactions of `batch` rows. `changed` of the result is their number.
+
+        The table may be in use, and a row whose time is extended meanwhile stays. A sweep continues where the last one
+        ended. With `full`, and once an hour, it starts at the beginning of the index on the time, and also finds the
+        rows that a program without `expires` has written with a past time.
+
+        Raises InvalidArgument if the table has no `expires`, and SchemaError if that index is not built.
+        """
+        return in_client(db, Sweep(self.rows, batch, on_progress).run, full)
 
     @overload  # generated
     def drop_index(

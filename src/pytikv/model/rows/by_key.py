@@ -9,7 +9,7 @@ Threads and tasks can share a table, but not a transaction.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any, TypeVar
 
 from pytikv.client.txn.record_batches import Operation
@@ -30,6 +30,8 @@ R = TypeVar("R")
 
 class Rows(NewRows[R]):
     """The rows of one table."""
+
+    _write: type[Write] = Write
 
     async def put(self, txn: AsyncTransaction, records: Sequence[R], must_be_new: bool = False) -> None:
         """Write rows and replace those with the same keys. If one is refused, none is written.
@@ -59,7 +61,8 @@ class Rows(NewRows[R]):
         wanted = [row.row_key for row in rows]
         for row in rows:
             wanted += [one.key for one in row.entries if one.is_exclusive or txn.is_pessimistic]
-        return await Write(txn, self.stored, duty, await read_to_write(txn, wanted)).put(rows, must_be_new=must_be_new)
+        seen = await read_to_write(txn, wanted)
+        return await self._write(txn, self, duty, seen).put(rows, must_be_new=must_be_new)
 
     async def _with_kept_versions(
         self, txn: AsyncTransaction, duty: Duty, rows: Sequence[NewRow[R]]
@@ -104,6 +107,17 @@ class Rows(NewRows[R]):
         """
         places = [self.stored.places(encoded) for encoded in encoded_keys]
         seen = await read_to_write(txn, [place for one in places for place in one])
+        return await self._update_seen(txn, encoded_keys, places, seen, changes, version)
+
+    async def _update_seen(
+        self,
+        txn: AsyncTransaction,
+        encoded_keys: Sequence[bytes],
+        places: Sequence[Sequence[bytes]],
+        seen: dict[bytes, bytes],
+        changes: Mapping[str, Any],
+        version: int,
+    ) -> Sequence[NewRow[R]]:
         old, rows = [], []
         for encoded, one in zip(encoded_keys, places, strict=True):
             if one[0] in seen:
@@ -116,7 +130,7 @@ class Rows(NewRows[R]):
             duty = self.catalog.known_duty(txn) or await self.catalog.duty(txn)
             for row in rows if duty.renamed else ():
                 self._mirror(row, seen, duty)
-            await Write(txn, self.stored, duty, seen).update(old, self._for_duty(txn, duty, rows))
+            await self._write(txn, self, duty, seen).update(old, self._for_duty(txn, duty, rows))
         return rows
 
     async def delete(self, txn: AsyncTransaction, keys: Sequence[Any]) -> int:
@@ -125,11 +139,17 @@ class Rows(NewRows[R]):
 
     async def delete_at(self, txn: AsyncTransaction, row_keys: Sequence[bytes]) -> int:
         """Like `delete`, by the stored keys of the rows."""
-        seen = await read_to_write(txn, row_keys) if row_keys else {}
+        return await self._delete_seen(txn, await read_to_write(txn, row_keys) if row_keys else {})
+
+    async def _delete_seen(self, txn: AsyncTransaction, seen: dict[bytes, bytes]) -> int:
         old = [self.stored.at(row_key, value) for row_key, value in seen.items()]
         if old:
-            await Write(txn, self.stored, await self.catalog.duty(txn), seen).delete(old)
+            await Write(txn, self, await self.catalog.duty(txn), seen).delete(old)
         return len(old)
+
+    async def delete_expired(self, txn: AsyncTransaction, row_keys: Collection[bytes]) -> set[bytes]:
+        """Delete those of some rows that are expired, and return their stored keys. See `expiring`."""
+        return set()
 
     # --- for batch writers --------------------------------------------------------------------------------------------
 

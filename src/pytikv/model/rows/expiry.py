@@ -7,13 +7,20 @@ matter, so a snapshot always shows the same rows. The field is read as a record 
 from __future__ import annotations
 
 import datetime
+from collections.abc import Iterable
 from typing import Any, Final
 
 from pytikv.model.catalog.table_catalog import read_ts
+from pytikv.model.storage.layout import Entry, Layout
+from pytikv.model.storage.tuples import decode, encode
 from pytikv.types import Timestamp
 
-__all__ = ["is_expired", "time_at", "time_of"]
+__all__ = ["LATE_S", "is_expired", "late_notes", "noted_entries", "time_at", "time_of"]
 
+LATE_S: Final = 10
+"""Part of the table format: the next sweep finds the rows of a transaction that commits within this time."""
+
+_ENTRIES_IN_NOTE: Final = 256
 _EPOCH: Final = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 
 
@@ -36,3 +43,19 @@ async def time_of(txn: Any) -> datetime.datetime:
     A reader whose reads each see the newest data asks PD for the time, so call this once for a page of rows.
     """
     return time_at(await read_ts(txn))
+
+
+def late_notes(layout: Layout, start_ts: int, entries: Iterable[Entry]) -> dict[bytes, bytes]:
+    """Return the notes that a transaction stores with new index entries (see `schema.sweep`).
+
+    They list the entries of the index on the time that a sweep may have passed when the transaction commits.
+    """
+    name, soon = layout.schema.expiry_index or "", time_at(start_ts) + datetime.timedelta(seconds=LATE_S)
+    late = [entry.key for entry in entries if entry.index_name == name and is_expired(entry.values[0], soon)]
+    values = [encode(late[at : at + _ENTRIES_IN_NOTE]) for at in range(0, len(late), _ENTRIES_IN_NOTE)]
+    return {layout.late_key(name, int(start_ts), value): value for value in values}
+
+
+def noted_entries(note: bytes) -> tuple[bytes, ...]:
+    """Return the stored keys of the entries in a late note."""
+    return decode(note)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import datetime
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Generic, TypeVar
 
@@ -16,7 +17,7 @@ from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.rows.other_versions import OtherVersions
 from pytikv.model.storage.layout import Layout
-from pytikv.model.storage.stored_rows import StoredRows
+from pytikv.model.storage.stored_rows import Read, StoredRow, StoredRows
 from pytikv.model.storage.table_schema import IndexSchema, TableSchema
 from pytikv.model.storage.upgrades import Upgrades
 
@@ -206,6 +207,10 @@ class RowReads(Generic[R]):
     async def exists(self, txn: Reader, key: Any) -> bool:
         """Tell whether the row exists."""
         return await txn.get(self.layout.row_key(self.layout.encoded(key))) is not None
+
+    async def expired(self, read: Read, rows: Sequence[StoredRow], now: datetime.datetime) -> set[bytes]:
+        """Return the stored keys of the rows that are expired, even if they do not fit the class. See `expiring`."""
+        return set()
 
     async def _unique_index(self, txn: Reader, fields: Mapping[str, Any]) -> IndexSchema:
         """Return a unique index with exactly these fields that is built. Raises RowError, SchemaError."""

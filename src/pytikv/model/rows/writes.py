@@ -17,7 +17,7 @@ other rows do not touch it.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -25,8 +25,9 @@ from pytikv.model.catalog.duties import Duty
 from pytikv.model.catalog.leases import snapshot_at
 from pytikv.model.errors import RowError, RowExists, UniqueViolation, shown
 from pytikv.model.rows.changes import Changes, NewRow, replacing
+from pytikv.model.rows.reads import RowReads
 from pytikv.model.storage.layout import Entry, given_key
-from pytikv.model.storage.stored_rows import StoredRow, StoredRows
+from pytikv.model.storage.stored_rows import StoredRow
 
 __all__ = ["Write", "read_to_write", "violation", "write_all"]
 
@@ -67,9 +68,9 @@ class Write:
 
     __slots__ = ("_duty", "_layout", "_seen", "_stored", "_txn")
 
-    def __init__(self, txn: AsyncTransaction, stored: StoredRows[Any], duty: Duty, seen: dict[bytes, bytes]) -> None:
+    def __init__(self, txn: AsyncTransaction, rows: RowReads[Any], duty: Duty, seen: dict[bytes, bytes]) -> None:
         self._txn = txn
-        self._stored = stored
+        self._stored = rows.stored
         self._duty = duty
         self._layout = duty.layout
         self._seen = seen
@@ -78,7 +79,7 @@ class Write:
         """Write rows whose keys and unique entries were read. Return whether that removed index entries."""
         seen = self._seen
         if must_be_new:
-            self._refuse_existing(rows)
+            self._refuse_existing(rows, seen)
         last = rows if len(rows) == 1 else {row.row_key: row for row in rows}.values()
         old = [StoredRow(r.key, r.encoded_key, r.row_key, (seen[r.row_key],)) for r in last if r.row_key in seen]
         before = await self._entries(old) if old else {}
@@ -107,9 +108,9 @@ class Write:
     async def _read(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
         return await read_to_write(self._txn, keys)
 
-    def _refuse_existing(self, rows: Sequence[NewRow[Any]]) -> None:
+    def _refuse_existing(self, rows: Sequence[NewRow[Any]], stored: Iterable[bytes]) -> None:
         """Raise RowExists if one of the rows is stored, or if two of them have one key."""
-        taken, table = set(self._seen), self._layout.schema.name
+        taken, table = set(stored), self._layout.schema.name
         for row in rows:
             if row.row_key in taken:
                 key = shown(given_key(row.key))

@@ -17,7 +17,8 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.row import READY
 from pytikv.model.errors import RowError
 from pytikv.model.rows.by_key import Reader, Rows
-from pytikv.model.rows.writes import read_to_write
+from pytikv.model.rows.expiry import late_notes
+from pytikv.model.rows.writes import read_to_write, write_all
 from pytikv.model.storage.layout import Entry
 from pytikv.model.storage.stored_rows import Held, Read, StoredRow
 from pytikv.model.storage.walk import Found, OnProgress, Progress, batches, repeatable
@@ -183,11 +184,11 @@ class Check:
         there = (await read_to_write(txn, [problem.key])).get(problem.key)
         owners = [claims.owner(problem.key, value) for value in (there, problem.expected) if value is not None]
         held = await claims.of_rows(owners)
-        wanted = [one.value for of_row in held.values() for one in of_row.entries if one.key == problem.key]
+        wanted = [one for of_row in held.values() for one in of_row.entries if one.key == problem.key]
         if len(wanted) > 1 or catalog.declaration.state(await catalog.read(txn), problem.index) != READY:
             return False
         if not wanted and there is not None:
             await txn.delete(problem.key)
-        elif wanted and wanted[0] != there:
-            await txn.put(problem.key, wanted[0])
+        elif wanted and wanted[0].value != there:
+            await write_all(txn, {problem.key: wanted[0].value} | late_notes(self._rows.layout, txn.start_ts, wanted))
         return True

@@ -6,7 +6,7 @@ All of these walk over the table in batches (`walk`) and can be interrupted and 
   earlier declaration, and those of rows that were changed while the index was missing. Then it writes the entries of a
   batch of rows and locks the rows, so a concurrent change conflicts with the batch, which is retried with the new row.
   If two rows have the same value in a unique index, the build stops with UniqueViolation. Correct the rows and build
-  again; it continues where it stopped.
+  again; it continues where it stopped. An expired row does not stop a build or a migration in this way: it is deleted.
 * **migrate** rewrites each row that was written with an older schema version.
 * **truncate** deletes all rows with their entries, **delete_found** those of a query.
 * **drop** deletes the entries of an index that is no longer declared.
@@ -17,7 +17,7 @@ Each step of a build or a drop also writes or locks the catalog row, so it confl
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Final, Generic, TypeVar
 
 from pytikv.client.arguments import check_count
@@ -26,7 +26,7 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument
 from pytikv.model.catalog.row import BUILDING, READY, CatalogRow, version_mark
 from pytikv.model.catalog.transitions import Transitions
-from pytikv.model.errors import RowError, SchemaError, shown
+from pytikv.model.errors import RowError, SchemaError, UniqueViolation, shown
 from pytikv.model.queries.pages import RowPages, Wish, settled
 from pytikv.model.queries.planner import Plan
 from pytikv.model.rows.by_key import Rows
@@ -39,6 +39,7 @@ from pytikv.model.storage.walk import BATCH, Found, OnProgress, Progress, batche
 __all__ = ["CheckReport", "Maintenance", "Problem"]
 
 R = TypeVar("R")
+T = TypeVar("T")
 
 _ATTEMPTS: Final = 20
 
@@ -63,6 +64,23 @@ class Maintenance(Generic[R]):
 
     async def _position(self, db: AsyncTransactionClient, work: str) -> bytes | None:
         return (await db.run(self._catalog.read)).work.get(work)
+
+    async def _despite_expired(
+        self,
+        txn: AsyncTransaction,
+        work: Callable[[AsyncTransaction, Sequence[Found]], Awaitable[T]],
+        found: Sequence[Found],
+    ) -> T:
+        """Run `work` on some rows. If a unique value is taken, delete the expired ones and run it on the others."""
+        try:
+            return await work(txn, found)
+        except UniqueViolation:
+            deleted = await self._rows.delete_expired(txn, [row_key for row_key, _ in found])
+            if not deleted:
+                raise
+        # The first run may have changed the rows.
+        left = await read_to_write(txn, [row_key for row_key, _ in found])
+        return await work(txn, sorted(left.items()))
 
     # --- build --------------------------------------------------------------------------------------------------------
 
@@ -109,9 +127,12 @@ class Maintenance(Generic[R]):
                 await self._catalog.write(txn, await still_building(txn))
             return len(stale)
 
-        async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
+        async def index_rows(txn: AsyncTransaction, found: Sequence[Found]) -> tuple[int, bool]:
             rows, has_upgraded = await self._stable(txn, name, found)
-            count = await self._put_entries(txn, name, rows)
+            return await self._put_entries(txn, name, rows), has_upgraded
+
+        async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
+            count, has_upgraded = await self._despite_expired(txn, index_rows, found)
             # Last, because a writer that has locked a row may have to change the catalog row before it commits.
             row = await still_building(txn)
             self._note_upgraded(row, [name] if has_upgraded else [])
@@ -164,7 +185,9 @@ class Maintenance(Generic[R]):
             if there.get(key) == entry.value:
                 continue
             if key in there and entry.is_exclusive and await claims.is_taken(entry, there[key]):
-                raise violation(table, entry)
+                owner = claims.owner(key, there[key])
+                if owner is None or not await self._rows.delete_expired(txn, [owner]):
+                    raise violation(table, entry)
             await txn.put(key, entry.value)
             count += 1
         return count
@@ -204,16 +227,19 @@ class Maintenance(Generic[R]):
         began = await transitions.begin([mark]) if upgrades_to else {}
         work = f"build {mark}" if began else f"migrate {version}"
 
-        async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
+        async def rewrite(txn: AsyncTransaction, found: Sequence[Found]) -> tuple[int, set[str]]:
             old = [self._stored.at(*pair) for pair in found if self._is_older(*pair)]
-            changed = await self._rewrite(txn, old, convert, keeps_unknown)
+            return len(old), await self._rewrite(txn, old, convert, keeps_unknown)
+
+        async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
+            count, changed = await self._despite_expired(txn, rewrite, found)
             if position is not None or changed:
                 row = await self._catalog.read(txn)
                 self._note_upgraded(row, changed)
                 if not began or row.is_in(mark, BUILDING, began[mark]):
                     self._note(row, work, position)
                 await self._catalog.write(txn, row)
-            return len(old)
+            return count
 
         after = await self._position(db, work)
         progress = await walk(db, self._layout.ranges(None), step, after=after, batch=batch, on_progress=on_progress)
@@ -351,4 +377,6 @@ class Maintenance(Generic[R]):
             return len(found)
 
         await Transitions(self._declaration, db._backend).remove(name)
+        position = self._layout.sweep_key(name)
+        await walk(db, [(position, position + b"\0"), *self._layout.late_ranges(name, 0)], step, batch=batch)
         return await walk(db, [entries], step, batch=batch, on_progress=on_progress)

@@ -5,9 +5,11 @@
     unique entry    (table, index[, shard], *values)       key of the row [, covered fields]
     other entry     (table, index[, shard], *values, *key) nothing [, covered fields]
     note            (table, 3[, shard], *key)              start_ts of an older release's write (`upgrade_proofs`)
+    sweep position  (table, 4, index)                      how far expired rows are deleted (`schema.sweep`)
+    late note       (table, 4, index[, shard], ts, hash)   entries that a sweep may have passed
 
 Keys are tuples (`tuples.encode`) after the table's `prefix`. Descending parts are `Desc`. If one of the values of a
-unique index is None, any number of rows may share them, so the entry has the form of the last line. The value of an
+unique index is None, any number of rows may share them, so the entry has the other form. The value of an
 entry is the byte 01, because some clients cannot tell an empty value from a missing one, and a tuple: `(key,)` or
 `(None,)`, with the covered fields (`RowCodec.encode_covered`) as a second part.
 
@@ -20,6 +22,7 @@ Tables with text keys use `text_layout.TextLayout` instead.
 from __future__ import annotations
 
 import dataclasses
+import hashlib
 import types
 import zlib
 from collections.abc import Callable, Iterable, Sequence
@@ -38,6 +41,7 @@ _ROWS: Final = 0
 _GROUPS: Final = 1
 _CATALOG: Final = 2
 _NOTES: Final = 3
+_SWEEPS: Final = 4
 _FIRST_SHARD: Final = 256  # from here on all shards take the same number of bytes
 _ENTRY_HEAD: Final = b"\x01"
 _BARE: Final = _ENTRY_HEAD + encode((None,))
@@ -186,6 +190,25 @@ class Layout:
         """Return the range of all entries of an index, declared or not."""
         return prefix_range(self.schema.prefix + encode((self.schema.name, name)))
 
+    # --- sweeps -------------------------------------------------------------------------------------------------------
+
+    def sweep_key(self, index: str) -> bytes:
+        """Return the key of the position of sweeps. Their late notes have this key as a prefix."""
+        return self.schema.prefix + encode((self.schema.name, _SWEEPS, index))
+
+    def _late_part(self, part: int) -> bytes:
+        return encode((part,))
+
+    def late_key(self, index: str, start_ts: int, note: bytes) -> bytes:
+        """Return the key of a transaction's late note."""
+        digest = int.from_bytes(hashlib.sha256(note).digest()[:8])
+        return self.sweep_key(index) + self._shard(note) + self._late_part(start_ts) + self._late_part(digest)
+
+    def late_ranges(self, index: str, start_ts: int) -> list[Range]:
+        """Return the ranges, one per shard, of the late notes of all transactions from `start_ts` on."""
+        heads = [self.sweep_key(index) + shard for shard in self._shards or [b""]]
+        return [(head + self._late_part(start_ts), head + b"\xff") for head in heads]
+
     # --- index entries ------------------------------------------------------------------------------------------------
 
     def entries(
@@ -333,6 +356,10 @@ class Layout:
 
     def _unreadable(self, index: IndexSchema, error: Exception) -> RowError:
         return self._records.error(f"has an unreadable entry in index {index.name!r}: {error}")
+
+    def row_of_entry(self, index: IndexSchema, key: bytes) -> bytes:
+        """Return the stored key of the row of an entry that is not unique. Raises RowError."""
+        return self.row_key(self.encoded_key(self.read_entry(index, key, _BARE)[0]))
 
     def entry_parts(self, index: IndexSchema, key: bytes) -> tuple[tuple[Any, ...], tuple[Any, ...]]:
         """Split an entry's key into the index values and the rest, usually the row's key. Raises RowError."""

@@ -210,6 +210,19 @@ class TextLayout(Layout):
         head = self.schema.prefix + f"{_INDEX}_{name}_".encode()
         return head, head + _END
 
+    # --- sweeps -------------------------------------------------------------------------------------------------------
+
+    def sweep_key(self, index: str) -> bytes:
+        """Implements `Layout.sweep_key`. No table has `_` in its name, so this is no table's catalog."""
+        return self.catalog_key + f"_{index}".encode()
+
+    def _late_part(self, part: int) -> bytes:
+        return b"_%020d" % part
+
+    def late_ranges(self, index: str, start_ts: int) -> list[Range]:
+        """Implements `Layout.late_ranges`."""
+        return [(self.sweep_key(index) + self._late_part(start_ts), self.sweep_key(index) + b"_" + _END)]
+
     # --- index entries ------------------------------------------------------------------------------------------------
 
     def _values(self, index: IndexSchema, record: Any) -> list[tuple[Any, ...]]:

@@ -14,7 +14,7 @@ from pytikv.tools.cli.session import transaction_client
 from pytikv.tools.cli.table_files import export, load
 from pytikv.tools.cli.table_modules import NameArgument, TablesOption, find_table, find_tables
 from pytikv.tools.cli.table_plan import apply, plan
-from pytikv.tools.cli.table_upkeep import build_index, check, drop_index, migrate
+from pytikv.tools.cli.table_upkeep import build_index, check, drop_index, migrate, sweep
 from pytikv.transfer.escape import escape, unescape
 
 if TYPE_CHECKING:
@@ -104,6 +104,7 @@ def _declaration(table: Table[Any]) -> dict[str, Any]:
         "shards": schema.shards,
         "keys": "text" if schema.is_text else "tuple",
         "version": table.version,
+        "expires": schema.expires,
         "fields": {name: _type_name(field.hint) for name, field in table.rows.records.fields.items()},
     }
 
@@ -129,6 +130,8 @@ def show(
         return
     for what in ("table", "class", "key", "keys", "version", "shards"):
         output.line(f"{what}\t{described[what]}")
+    if described["expires"]:
+        output.line(f"expires\t{described['expires']}")
     for group, fields in described["groups"].items():
         output.line(f"group {group}\t{', '.join(fields)}")
     for field, kind in described["fields"].items():
@@ -356,6 +359,7 @@ def register(app: typer.Typer) -> None:
     add_command(group, build_index, "pytikv table build-index user age", panel=panel, name="build-index")
     add_command(group, drop_index, "pytikv table drop-index user age", panel=panel, name="drop-index")
     add_command(group, migrate, "pytikv table migrate user", panel=panel)
+    add_command(group, sweep, "pytikv table sweep login", "pytikv table sweep login --every 60", panel=panel)
     add_command(
         group, load, "pytikv table load flight flights.csv.zip --null NA --max-errors 100 --resume state", panel=panel
     )

@@ -1,8 +1,11 @@
-"""`table check`, `build-index`, `drop-index` and `migrate`: maintenance of tables in use."""
+"""`table check`, `build-index`, `drop-index`, `migrate` and `sweep`: maintenance of tables in use."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated
+import sys
+import threading
+import time
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
@@ -14,9 +17,9 @@ from pytikv.tools.cli.table_modules import NameArgument, TablesOption, find_tabl
 from pytikv.transfer.escape import escape
 
 if TYPE_CHECKING:
-    from pytikv.model import Problem
+    from pytikv.model import Problem, Progress, Table
 
-__all__ = ["build_index", "check", "drop_index", "migrate"]
+__all__ = ["build_index", "check", "drop_index", "migrate", "sweep"]
 
 _PROBLEMS_SHOWN = 10
 
@@ -137,3 +140,44 @@ def migrate(
     else:
         seen = output.amount(progress.rows, "row")
         output.line(f"table {name} has version {table.version}: {seen} seen, {progress.changed:,} written")
+
+
+def sweep(
+    name: NameArgument,
+    every: Annotated[
+        float | None, typer.Option(metavar="SECONDS", min=0.01, max=43_200, help="Sweep at this interval until Ctrl-C.")
+    ] = None,
+    full: Annotated[bool, typer.Option("--full", help="Begin at the start of the index on the time.")] = False,
+    batch: BatchOption = 256,
+    tables: TablesOption = None,
+    url: UrlOption = DEFAULT_URL,
+    as_json: JsonOption = False,
+) -> None:
+    """Delete the expired rows of a table.
+
+    With --every, the first sweep runs at once. Later sweeps take turns with other sweepers of the table, and their
+    errors do not end the command.
+    """
+    from pytikv.model import Sweeper
+
+    def show(_: Table[Any], progress: Progress) -> None:
+        if as_json:
+            output.print_json({"table": name, "deleted": progress.changed})
+        else:
+            output.line(f"{output.amount(progress.changed, 'expired row')} deleted")
+        sys.stdout.flush()
+
+    table = find_table(tables, name)
+    if table.schema.expires is None:
+        raise Failure(f"table {name!r} has no rows that expire", advice="declare it with expires='FIELD'", code=USAGE)
+    with transaction_client(url, reads=True) as db:
+        with output.progress(known=False) as bar:
+            task = bar.add_task(f"sweep {name}", total=None, detail="")
+            progress = table.sweep(
+                db, full=full, batch=batch, on_progress=lambda at: bar.update(task, detail=f"{at.changed:,} rows")
+            )
+        show(table, progress)
+        if every is not None:
+            time.sleep(every)
+            with Sweeper(db, [table], every_s=every, batch=batch, on_sweep=show):
+                threading.Event().wait()

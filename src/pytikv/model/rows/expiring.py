@@ -1,0 +1,260 @@
+"""The rows of a table with `expires`. Other tables use `Rows` itself, so they run none of this code.
+
+Reads skip expired rows (`expiry` has the rule). A write that needs the key or a unique value of an expired row deletes
+that row in the same transaction. So the stored rows always agree with their indexes, also for a release that does not
+declare the expiry and still sees every row.
+
+Maintenance works on the stored rows, expired or not: `update_rows` and `delete_at` do not skip any.
+"""
+
+from __future__ import annotations
+
+import datetime
+import functools
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from typing import Any, TypeVar
+
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.catalog.duties import Duty
+from pytikv.model.errors import RowError
+from pytikv.model.rows.by_key import Rows
+from pytikv.model.rows.changes import Changes, NewRow
+from pytikv.model.rows.expiry import is_expired, late_notes, time_of
+from pytikv.model.rows.reads import Reader
+from pytikv.model.rows.writes import Write, read_to_write
+from pytikv.model.storage.layout import Entry
+from pytikv.model.storage.stored_rows import Read, StoredRow
+
+__all__ = ["ExpiringRows"]
+
+R = TypeVar("R")
+
+
+def _entries_of(rows: Iterable[NewRow[Any]]) -> list[Entry]:
+    return [entry for row in rows for entry in row.entries]
+
+
+class _ExpiringWrite(Write):
+    """A write that deletes the expired rows in its way, and leaves notes for the sweep."""
+
+    __slots__ = ("_new_entries", "_rows")
+
+    def __init__(self, txn: AsyncTransaction, rows: ExpiringRows[Any], duty: Duty, seen: dict[bytes, bytes]) -> None:
+        super().__init__(txn, rows, duty, seen)
+        self._rows = rows
+        self._new_entries: list[Entry] = []
+
+    async def put(self, rows: Sequence[NewRow[Any]], *, must_be_new: bool) -> bool:
+        self._new_entries = _entries_of(rows)
+        if must_be_new:
+            # An expired row is replaced like any other row.
+            stored = {row.row_key: self._seen[row.row_key] for row in rows if row.row_key in self._seen}
+            self._refuse_existing(rows, stored.keys() - await self._rows._expired_to_write(self._txn, stored))
+        return await super().put(rows, must_be_new=False)
+
+    async def update(self, old: Sequence[StoredRow], rows: Sequence[NewRow[Any]]) -> None:
+        self._new_entries = _entries_of(rows)
+        await super().update(old, rows)
+
+    async def _apply(self, planned: Sequence[Changes]) -> None:
+        await self._free_unique_values(planned)
+        written = {key for changes in planned for key in changes.puts}
+        entries = [entry for entry in self._new_entries if entry.key in written]
+        if notes := late_notes(self._rows.layout, self._txn.start_ts, entries):
+            planned = [*planned, Changes(b"", (), notes, [], [])]
+        await super()._apply(planned)
+
+    async def _free_unique_values(self, planned: Sequence[Changes]) -> None:
+        """Delete the expired rows that have the unique values of the new ones.
+
+        If the write is then refused, they stay deleted, which no reader can tell.
+        """
+        seen = self._seen
+        taken = [entry for changes in planned for entry in changes.exclusive if entry.key in seen]
+        owners = {self._owner(entry.index_name, entry.key, seen[entry.key]) for entry in taken}
+        owners -= {b"", *(changes.encoded_key for changes in planned)}
+        if await self._rows.delete_expired(self._txn, [self._layout.row_key(owner) for owner in sorted(owners)]):
+            left = await self._read([entry.key for entry in taken])
+            for entry in taken:
+                if entry.key not in left:
+                    seen.pop(entry.key, None)
+
+
+class ExpiringRows(Rows[R]):
+    """The rows of one table, without those that are expired."""
+
+    _write = _ExpiringWrite
+
+    @functools.cached_property
+    def _field(self) -> str:
+        assert self.schema.expires is not None
+        return self.schema.expires
+
+    # --- judging stored rows ------------------------------------------------------------------------------------------
+
+    async def expired(self, read: Read, rows: Sequence[StoredRow], now: datetime.datetime) -> set[bytes]:
+        """See `RowReads.expired`."""
+        if self.schema.groups:
+            partial = [row for row in rows if len(row.values) == 1 and self._needs_groups(row.values[0])]
+            whole = {row.row_key: row for row in await self.stored.whole(read, partial)}
+            rows = [whole.get(row.row_key, row) for row in rows]
+        return {row.row_key for row in rows if is_expired(self._until(row.row_key, row.values), now)}
+
+    def _needs_groups(self, value: bytes) -> bool:
+        """Tell whether a main value is not enough: it needs an upgrade, or the field once belonged to a group."""
+        try:
+            return self.stored.is_old(value) or not self.codec.stored_fields((value,), (self._field,))
+        except RowError:
+            return False
+
+    def _until(self, row_key: bytes, values: Sequence[bytes]) -> object:
+        """Return the time of a stored row, even if its other fields do not fit the class. None if it is unreadable."""
+        try:
+            if len(values) > len(self.schema.groups):
+                return getattr(self.stored.record(row_key, values), self._field)
+        except RowError:
+            pass
+        try:
+            return self.codec.decode_fields(self.stored.upgraded(values), (self._field,))[self._field]
+        except RowError:
+            return None
+
+    async def _expired_at(self, txn: Reader, read: Read, found: Mapping[bytes, bytes]) -> set[bytes]:
+        """Return the stored keys of the expired rows among some main values."""
+        if not found:
+            return set()
+        return await self.expired(read, [self.stored.at(*pair) for pair in found.items()], await time_of(txn))
+
+    # --- reading ------------------------------------------------------------------------------------------------------
+
+    async def get(self, txn: Reader, key: Any) -> R | None:
+        """Return the row, or None."""
+        if self.schema.groups:
+            return (await self.load(txn, [self.layout.encoded(key)]))[0]
+        row_key = self.layout.row_key(self.layout.encoded(key))
+        value = await txn.get(row_key)
+        return None if value is None else self._if_alive(txn, row_key, (value,), await time_of(txn))
+
+    async def load(self, txn: Reader, encoded_keys: Sequence[bytes]) -> list[R | None]:
+        """Return the rows of encoded keys, None if missing."""
+        return await self._alive(txn, txn.batch_get, encoded_keys)
+
+    async def get_for_update(self, txn: AsyncTransaction, keys: Sequence[Any]) -> list[R | None]:
+        """See `RowReads.get_for_update`."""
+        if not txn.is_pessimistic:
+            return await super().get_for_update(txn, keys)
+        return await self._alive(txn, txn.batch_get_for_update, [self.layout.encoded(key) for key in keys])
+
+    async def _alive(self, txn: Reader, read: Read, encoded_keys: Sequence[bytes]) -> list[R | None]:
+        places = [self.stored.places(key) for key in encoded_keys]
+        found = await read([place for row in places for place in row]) if places else {}
+        if not found:
+            return [None] * len(places)
+        now = await time_of(txn)
+        return [
+            self._if_alive(txn, row[0], [found[place] for place in row if place in found], now)
+            if row[0] in found
+            else None
+            for row in places
+        ]
+
+    def _if_alive(self, txn: Reader, row_key: bytes, values: Sequence[bytes], now: datetime.datetime) -> R | None:
+        try:
+            record = self.record(txn, row_key, values)
+        except RowError:
+            if is_expired(self._until(row_key, values), now):
+                return None
+            raise
+        return None if is_expired(getattr(record, self._field), now) else record
+
+    async def load_fields(
+        self, txn: Reader, encoded: Sequence[bytes], fields: Sequence[str]
+    ) -> list[dict[str, Any] | None]:
+        """Like `get_fields`, by encoded keys. The main value is always read, because it has the time."""
+        if self._field in fields:
+            return await super().load_fields(txn, encoded, fields)
+        return self._without_time(await super().load_fields(txn, encoded, (*fields, self._field)))
+
+    async def fields_of(
+        self,
+        txn: Reader,
+        encoded_key: Callable[[int], bytes],
+        values: Sequence[list[bytes]],
+        fields: Sequence[str],
+        *,
+        has_main: bool,
+    ) -> list[dict[str, Any] | None]:
+        """See `RowReads.fields_of`. An expired row counts as missing."""
+        field, now = self._field, await time_of(txn)
+        wanted = fields if field in fields else (*fields, field)
+        try:
+            rows = await super().fields_of(txn, encoded_key, values, wanted, has_main=has_main)
+        except RowError:
+            # The row that does not fit may be expired.
+            keys = [self.layout.row_key(encoded_key(at)) for at in range(len(values))]
+            gone = await self._expired_at(txn, txn.batch_get, await txn.batch_get(keys))
+            values = [[] if key in gone else held for key, held in zip(keys, values, strict=True)]
+            rows = await super().fields_of(txn, encoded_key, values, wanted, has_main=has_main)
+        rows = [None if row is None or is_expired(row[field], now) else row for row in rows]
+        return rows if wanted is fields else self._without_time(rows)
+
+    def _without_time(self, rows: list[dict[str, Any] | None]) -> list[dict[str, Any] | None]:
+        for row in filter(None, rows):
+            del row[self._field]
+        return rows
+
+    async def exists(self, txn: Reader, key: Any) -> bool:
+        """Tell whether the row exists."""
+        row_key = self.layout.row_key(self.layout.encoded(key))
+        value = await txn.get(row_key)
+        return value is not None and not await self._expired_at(txn, txn.batch_get, {row_key: value})
+
+    # --- writing ------------------------------------------------------------------------------------------------------
+
+    async def _expired_to_write(self, txn: AsyncTransaction, seen: Mapping[bytes, bytes]) -> set[bytes]:
+        return await self._expired_at(txn, functools.partial(read_to_write, txn), seen)
+
+    async def _with_kept_versions(
+        self, txn: AsyncTransaction, duty: Duty, rows: Sequence[NewRow[R]]
+    ) -> Sequence[NewRow[R]]:
+        # A record cannot have been made from an expired row, so it must not inherit that row's version.
+        await self.delete_expired(txn, [row.row_key for row in rows if self.other_versions.was_read(txn, row.row_key)])
+        return await super()._with_kept_versions(txn, duty, rows)
+
+    async def update(self, txn: AsyncTransaction, key: Any, changes: Mapping[str, Any]) -> R | None:
+        """See `Rows.update`. An expired row stays as it is, even if the change would extend its time."""
+        self.records.refuse_unknown(changes)
+        encoded = self.layout.encoded(key)
+        places = self.stored.places(encoded)
+        seen = await read_to_write(txn, places)
+        values = [seen[place] for place in places if place in seen]
+        if places[0] not in seen or is_expired(self._until(places[0], values), await time_of(txn)):
+            return None
+        return (await self._update_seen(txn, [encoded], [places], seen, changes, 0))[0].record
+
+    async def delete(self, txn: AsyncTransaction, keys: Sequence[Any]) -> int:
+        """Delete rows with their entries. Return how many existed and were not expired."""
+        row_keys = [self.layout.row_key(self.layout.encoded(key)) for key in keys]
+        seen = await read_to_write(txn, row_keys) if row_keys else {}
+        expired = await self._expired_to_write(txn, seen)
+        return await self._delete_seen(txn, seen) - len(expired)
+
+    async def delete_expired(self, txn: AsyncTransaction, row_keys: Collection[bytes]) -> set[bytes]:
+        """See `Rows.delete_expired`."""
+        if not row_keys:
+            return set()
+        read = functools.partial(read_to_write, txn)
+        seen = await read(list(row_keys))
+        rows = [self.stored.at(*pair) for pair in seen.items()]
+        expired = await self.expired(read, rows, await time_of(txn))
+        if expired:
+            write = Write(txn, self, await self.catalog.duty(txn), seen)
+            await write.delete([row for row in rows if row.row_key in expired])
+        return expired
+
+    async def insertions(
+        self, txn: AsyncTransaction, rows: Sequence[NewRow[R]]
+    ) -> tuple[list[dict[bytes, bytes]], list[bytes]]:
+        """See `Rows.insertions`. If an expired row is in the way, the batch writer continues with `put_rows`."""
+        pairs, exclusive = await super().insertions(txn, rows)
+        return [*pairs, late_notes(self.layout, txn.start_ts, _entries_of(rows))], exclusive

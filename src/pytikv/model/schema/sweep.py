@@ -1,0 +1,177 @@
+"""Delete the expired rows of a table, through the index on their time.
+
+Deleted entries slow down every scan across them until garbage collection removes them. So a sweep stores its
+*position*, and the next one scans only the times since then. Three things bring the entries behind the position back
+into view:
+
+* A writer leaves a *late note* for entries whose time has passed or is near (`rows.expiry.late_notes`).
+* The first sweep after a build of the index starts at the beginning.
+* So does one sweep in `FULL_EVERY_S`. It finds what releases without expiry and very slow transactions have written.
+
+The index only says where to look. Each row is judged again in the transaction that deletes it, so a concurrent
+extension conflicts with the deletion. Any number of sweeps may run at once.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import datetime
+import json
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, Final, NamedTuple
+
+from pytikv.client.arguments import check_count
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import InvalidArgument, TransactionAborted, WriteConflict
+from pytikv.model.errors import RowError
+from pytikv.model.rows.by_key import Rows
+from pytikv.model.rows.expiry import LATE_S, late_notes, noted_entries, time_at
+from pytikv.model.rows.writes import read_to_write, write_all
+from pytikv.model.schema.checks import Claims
+from pytikv.model.storage.layout import Span
+from pytikv.model.storage.walk import BATCH, OnProgress, Progress, batches, repeatable
+from pytikv.types import Timestamp
+
+__all__ = ["FULL_EVERY_S", "Sweep", "expiry_index"]
+
+FULL_EVERY_S: Final = 3600
+
+_MICROSECOND: Final = datetime.timedelta(microseconds=1)
+_NOTES: Final = 64
+_ATTEMPTS: Final = 20
+
+
+class Position(NamedTuple):
+    """The timestamps at which the last finished sweep began, and the last one that started at the beginning."""
+
+    swept: int = 0
+    full: int = 0
+
+    def at(self, now: int, built: int) -> Position:
+        """Return this position if a sweep at `now` may continue from it, and otherwise the beginning.
+
+        `built` is the timestamp from which on the index is complete.
+        """
+        is_recent = built <= self.full <= self.swept <= now < self.full + Timestamp.compose(FULL_EVERY_S * 1000)
+        return self if is_recent else Position()
+
+
+def expiry_index(rows: Rows[Any]) -> str:
+    """Return the name of the index on the time. Raises InvalidArgument if the table has no expiry."""
+    if rows.schema.expiry_index is None:
+        raise InvalidArgument(f"table {rows.schema.name!r} has no rows that expire: declare it with expires='field'")
+    return rows.schema.expiry_index
+
+
+class Sweep:
+    """One sweep of a table. `pause` is awaited after each transaction."""
+
+    def __init__(
+        self,
+        rows: Rows[Any],
+        batch: int = BATCH,
+        on_progress: OnProgress | None = None,
+        pause: Callable[[], Awaitable[None]] | None = None,
+    ) -> None:
+        check_count("batch", batch, low=1, high=10_240)
+        self._rows = rows
+        self._layout = rows.layout
+        self._name = expiry_index(rows)
+        self._batch = batch
+        self._on_progress = on_progress
+        self._pause = pause
+        self._seen = self._deleted = 0
+
+    async def run(self, db: AsyncTransactionClient, full: bool = False) -> Progress:
+        """Delete the rows that are expired now. Raises SchemaError if the index is not built."""
+        catalog, key = self._rows.catalog, self._layout.sweep_key(self._name)
+        built = (await catalog.load(db._backend)).row.since.get(self._name, 0)
+        now = int(await db.current_timestamp())
+        snapshot = db.snapshot(now)
+        await catalog.require(snapshot, self._name)
+        stored = None if full else await snapshot.get(key)
+        held = json.loads(stored) if stored else {}
+        last = Position(held.get("swept", 0), held.get("full", 0)).at(now, built)
+        spans = self._spans(last.swept, now)
+        # The notes come first: the scan then sees all entries whose notes were deleted.
+        await self._follow_notes(db, last.swept, spans[0])
+        async for _, found in batches(db, [(one.head + one.start, one.head + one.end) for one in spans], self._batch):
+            await self._settle(db, [entry for entry, _ in found])
+        position = json.dumps(Position(now, last.full or now)._asdict()).encode()
+        await repeatable(db, write_all, {key: position}, attempts=_ATTEMPTS)
+        return self._report(None)
+
+    def _spans(self, after: int, upto: int) -> list[Span]:
+        """Return the ranges of the entries whose times are after one timestamp (0: any) and not after another."""
+        index = self._rows.schema.indexes[self._name]
+        low, high = time_at(after) + _MICROSECOND if after else None, time_at(upto) + _MICROSECOND
+        return self._layout.spans(self._name, *self._layout.between(index, index.parts, (), low, high, "a sweep"))
+
+    async def _follow_notes(self, db: AsyncTransactionClient, swept: int, ahead: Span) -> None:
+        """Settle the noted entries that the scan from `ahead` on will not reach, and delete the notes."""
+        ranges = self._layout.late_ranges(self._name, max(0, swept - Timestamp.compose(LATE_S * 1000)))
+        async for _, notes in batches(db, ranges, _NOTES):
+            noted = {entry for _, value in notes for entry in noted_entries(value)}
+            behind = sorted(entry for entry in noted if entry[len(ahead.head) :] < ahead.start)
+            for at in range(0, len(behind), self._batch):
+                await self._settle(db, behind[at : at + self._batch])
+            if notes:
+                await repeatable(db, write_all, dict.fromkeys(key for key, _ in notes), attempts=_ATTEMPTS)
+                await self._paused()
+
+    async def _settle(self, db: AsyncTransactionClient, entries: Sequence[bytes]) -> None:
+        """Run `_step`. After conflicts, divide the entries; a single row is locked, so it cannot be too busy."""
+        if not entries:
+            return
+        is_single = len(entries) == 1
+        try:
+            attempts = _ATTEMPTS if is_single else 2
+            self._deleted += await repeatable(db, self._step, entries, attempts=attempts, pessimistic=is_single)
+        except (WriteConflict, TransactionAborted):
+            if is_single:
+                raise
+            await self._settle(db, entries[: len(entries) // 2])
+            await self._settle(db, entries[len(entries) // 2 :])
+            return
+        self._seen += len(entries)
+        self._report(entries[-1])
+        await self._paused()
+
+    async def _step(self, txn: AsyncTransaction, entries: Sequence[bytes]) -> int:
+        """Delete the expired rows of some entries, and return their number."""
+        index, owners = self._rows.schema.indexes[self._name], {}
+        for entry in entries:
+            # An entry that cannot be read is left to `check`.
+            with contextlib.suppress(RowError):
+                owners[entry] = self._layout.row_of_entry(index, entry)
+        deleted = await self._rows.delete_expired(txn, set(owners.values()))
+        if left := await txn.batch_get(list(owners)):
+            await self._correct(txn, {entry: owners[entry] for entry in left})
+        return len(deleted)
+
+    async def _correct(self, txn: AsyncTransaction, owners: dict[bytes, bytes]) -> None:
+        """Replace entries by those that their rows have now.
+
+        A release that does not maintain the index leaves the old entry when it extends or deletes a row.
+        """
+        held = await Claims(self._rows, txn, self._name).of_rows(owners.values())
+        known = {entry: owner for entry, owner in owners.items() if owner not in held or not held[owner].unknown}
+        right = [entry for owner in set(known.values()) if owner in held for entry in held[owner].entries]
+        there = await read_to_write(txn, [entry.key for entry in right])
+        writes: dict[bytes, bytes | None] = dict.fromkeys(known.keys() - {entry.key for entry in right})
+        missing = [entry for entry in right if entry.key not in there]
+        writes.update({entry.key: entry.value for entry in missing} | late_notes(self._layout, txn.start_ts, missing))
+        if writes:
+            await txn.lock_keys(sorted(set(known.values())))
+            await write_all(txn, writes)
+
+    def _report(self, position: bytes | None) -> Progress:
+        progress = Progress(self._seen, self._deleted, position)
+        if self._on_progress is not None:
+            self._on_progress(progress)
+        return progress
+
+    async def _paused(self) -> None:
+        if self._pause is not None:
+            await self._pause()

@@ -1,0 +1,238 @@
+"""An expired row is invisible, and its key and unique values are free. `test_against_twin` tries random calls."""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+
+import pytest
+
+from pytikv.model import Index, RowError, RowExists, SchemaError, Table, UniqueViolation, apply, plan
+from pytikv.model.batch import multi_get
+from pytikv.model.bulk import load
+from pytikv.model.export import export
+from pytikv.model.patterns import StaleRow, put_version
+from pytikv.model.regions import regions, scan_part
+from pytikv.types import MAX_TIMESTAMP
+from tests.support.expiry import Clock, Login, logins, stored_ids
+from tests.support.model_tables import MessageUser
+from tests.support.table_fixtures import db
+
+__all__ = ["db"]
+
+LAYOUTS = pytest.mark.parametrize(
+    "options", [{}, {"shards": 3}, {"keys": "text"}, {"groups": {"user": ["user"]}}], ids=str
+)
+
+
+@pytest.fixture
+def at(db):
+    return Clock(db)
+
+
+def ids(rows):
+    return sorted(row["id"] if isinstance(row, dict) else row.id for row in rows if row is not None)
+
+
+@LAYOUTS
+def test_no_read_shows_an_expired_row(db, at, options, tmp_path):
+    table = logins(**options)
+    db.run(table.put_many, [Login(1, "a", at(5)), Login(2, "b", at(5.001)), Login(3, "c"), Login(4, "d", at(-9))])
+    at.now = 5
+    keys = [1, 2, 3, 4]
+    with db.begin() as txn, db.begin(pessimistic=True) as locking, db.begin(isolation="RC") as committed:
+        for reader in (db.snapshot(), db.snapshot(MAX_TIMESTAMP), txn, locking, committed):
+            assert ids(table.get(reader, key) for key in keys) == ids(table.get_many(reader, keys)) == [2, 3]
+            assert ids(table.by(reader, token=token) for token in "abcd") == [2, 3]
+            assert [table.exists(reader, key) for key in keys] == [False, True, True, False]
+            assert table.get_many(reader, keys, fields=["user"]) == [None, {"user": 0}, {"user": 0}, None]
+            assert table.get_many(reader, keys, fields=[]) == [None, {}, {}, None]
+            assert ids(multi_get(reader, {table: keys})[table]) == [2, 3]
+        assert ids(table.get_many_for_update(locking, keys)) == [2, 3]
+        locking.rollback()
+        assert ids(table.get_many_for_update(txn, keys)) == [2, 3]
+    assert stored_ids(db, table) == keys
+
+
+@LAYOUTS
+def test_no_query_shows_an_expired_row(db, at, options, tmp_path):
+    table = logins(**options)
+    db.run(table.put_many, [Login(1, "a", at(5)), Login(2, "b", at(6)), Login(3, "c"), Login(4, "d", at(-9))])
+    at.now = 5
+    snapshot = db.snapshot()
+    for query in ({}, {"token": list("abcd")}, {"index": "token"}, {"id": [1, 2, 3, 4]}):
+        assert ids(table.query(snapshot, **query)) == ids(table.query(snapshot, fields=["id"], **query)) == [2, 3]
+        assert list(table.query(snapshot, fields=["user"], **query)) == [{"user": 0}] * 2
+        assert ids(table.query(snapshot, where=lambda row: row.id in (2, 3) or 1 / 0, **query)) == [2, 3]
+        assert (table.count(snapshot, **query), table.count(snapshot, limit=2, **query)) == (2, 2)
+        assert table.first(snapshot, **query).id in (2, 3)
+        page = table.page(snapshot, limit=2, **query)
+        assert (ids(page.rows), page.cursor) == ([2, 3], None)
+    assert table.count(snapshot, until=(at(-99), at(99))) == 1
+    assert ids(row for part in regions(db, table) for row in scan_part(db, table, part)) == [2, 3]
+    export(db, table, tmp_path / "rows.jsonl")
+    assert len((tmp_path / "rows.jsonl").read_text().splitlines()) == 2
+    assert table.delete_where(db, id=[1, 2]).changed == 1
+
+
+@pytest.mark.parametrize("covering", [["token"], ["token", "until"]])
+def test_a_covering_index_shows_no_expired_row(db, at, covering):
+    table = logins(index=[Index("user", covering=covering)])
+    db.run(table.put_many, [Login(1, "a", at(-1)), Login(2, "b", at(1))])
+    assert list(table.query(db.snapshot(), user=0, fields=["token"])) == [{"token": "b"}]
+    assert table.count(db.snapshot(), user=0) == 1
+    assert ("entries alone" in table.explain(user=0, fields=["token"])) == ("until" in covering)
+
+
+def test_a_snapshot_or_transaction_keeps_its_rows(db, at):
+    table, row = logins(), Login(1, "a", at(5))
+    db.run(table.put, row)
+    then = db.current_timestamp()
+    with db.begin() as txn:
+        at.now = 6
+        assert table.get(db.snapshot(), 1) is None
+        assert table.get(txn, 1) == row
+        assert table.sweep(db).changed == 1
+        assert list(table.query(txn)) == list(table.query(db.snapshot(then))) == [row]
+
+
+def test_times_are_compared_as_instants(db, at):
+    table, east = logins(), datetime.timezone(datetime.timedelta(hours=9))
+    last, first = (one.replace(tzinfo=datetime.UTC) for one in (datetime.datetime.max, datetime.datetime.min))
+    times = [at(-1).astimezone(east), at(1).astimezone(east), last, first]
+    db.run(table.put_many, [Login(key, None, until) for key, until in enumerate(times)])
+    assert ids(table.get_many(db.snapshot(), range(4))) == [1, 2]
+    assert (table.sweep(db).changed, stored_ids(db, table)) == (2, [1, 2])
+
+
+@pytest.mark.parametrize("keys", ["tuple", "text"])
+def test_a_time_without_a_zone_is_refused_and_never_expires(db, keys):
+    table, naive = logins(keys=keys), Login(1, "a", datetime.datetime(2001, 1, 1))
+    db.run(logins(keys=keys, expires=None).put, naive)
+    assert table.get(db.snapshot(), 1) == naive
+    with pytest.raises(RowError, match="time zone"):
+        db.run(table.put, dataclasses.replace(naive, id=2))
+    with pytest.raises(SchemaError, match=r"unsafe.*time zone"):
+        apply(db, [table])
+
+
+@LAYOUTS
+@pytest.mark.parametrize("pessimistic", [False, True])
+def test_a_write_takes_the_key_and_the_unique_values_of_expired_rows(db, at, options, pessimistic):
+    table = logins(**options)
+    db.run(table.put_many, [*(Login(key, token, at(1)) for key, token in enumerate("abcde")), Login(9, "z")])
+    with pytest.raises(RowExists):
+        db.run(table.insert, Login(0), pessimistic=pessimistic)
+    at.now = 1
+    with db.begin(pessimistic=pessimistic) as txn:
+        assert table.update(txn, 0, until=None) is None
+        table.insert(txn, Login(0, "b"))
+        assert table.update(txn, 9, token="c") == Login(9, "c")
+        assert table.delete_many(txn, [3, 9]) == 1
+        with pytest.raises(UniqueViolation):
+            table.put(txn, Login(4, "b"))
+    assert stored_ids(db, table) == [0, 4]
+    assert table.sweep(db).changed == 1
+    assert table.by(db.snapshot(), token="b") == Login(0, "b")
+    assert table.check(db).is_sound
+
+
+@pytest.mark.parametrize("way", ["batch", "load"])
+def test_batches_take_the_place_of_expired_rows(db, at, way):
+    table, rows = logins(), [Login(1, "x"), Login(3, "b"), Login(4, "c", at(-1)), Login(5, "c")]
+    db.run(table.put_many, [Login(1, "a", at(-1)), Login(2, "b", at(-1))])
+    if way == "load":
+        assert load(db, table, rows).written == 4
+    else:
+        with db.batch() as batch:
+            for row in rows:
+                batch.put(table, row)
+        assert batch.result.written == 4
+    assert stored_ids(db, table) == [1, 3, 5]
+    assert table.check(db).is_sound
+
+
+def test_put_version_takes_an_expired_row_for_deleted(db, at):
+    table = logins()
+    first = db.run(lambda txn: put_version(txn, table, Login(1, "a", at(1)), field="user"))
+    at.now = 1
+    with pytest.raises(StaleRow, match="was deleted"):
+        db.run(lambda txn: put_version(txn, table, first, field="user"))
+    assert db.run(lambda txn: put_version(txn, table, Login(1, "a"), field="user")).user == 1
+
+
+def test_a_new_row_does_not_inherit_the_version_of_an_expired_one(db, at):
+    db.run(logins(version=1).put, Login(1, "a", at(-1)))
+    table = logins(version=2)
+    with db.begin() as txn:
+        assert table.get(txn, 1) is None
+        table.put(txn, Login(1, "a"))
+    assert not table.needs_migration(db)
+
+
+def test_an_expired_row_need_not_fit_the_class(db, at):
+    older = dataclasses.make_dataclass("Older", [("id", int), ("until", datetime.datetime), ("user", str)])
+    db.run(logins(cls=older, unique=[]).put_many, [older(1, at(-1), "x"), older(2, at(1), "x")])
+    table, snapshot = logins(unique=[]), db.snapshot()
+    assert table.get(snapshot, 1) is table.get(snapshot, 1, fields=["user"]) is db.run(table.update, 1) is None
+    assert list(table.query(snapshot, id=1)) == list(table.query(snapshot, id=1, fields=["user"])) == []
+    for fields in (None, ["user"]):
+        with pytest.raises(RowError, match="key 2"):
+            table.get_many(snapshot, [1, 2], fields=fields)
+    assert (table.sweep(db).changed, stored_ids(db, table)) == (1, [2])
+
+
+@pytest.mark.parametrize("groups", [None, {"user": ["user"]}])
+def test_the_time_is_judged_after_an_upgrade(db, at, groups):
+    db.run(logins(groups=groups).put_many, [Login(1, "a", at(-1), user=9), Login(2, "b", at(1), user=-9)])
+    table = logins(groups=groups, version=1, upgrade={0: lambda row: row | {"until": at(row["user"])}})
+    assert [table.exists(db.snapshot(), key) for key in (1, 2)] == [True, False]
+    assert ids(table.get_many(db.snapshot(), [1, 2], fields=["id"])) == [1]
+    with pytest.raises(SchemaError, match="migrate"):
+        table.sweep(db)
+    apply(db, [table])
+    assert (table.sweep(db).changed, stored_ids(db, table)) == (1, [1])
+
+
+@pytest.mark.parametrize("batch", [1, 2, 9])
+def test_expired_rows_do_not_stop_the_build_of_a_unique_index(db, at, batch):
+    times = [at(-1), None, at(-1), None, at(-1), at(-1), at(-1)]
+    db.run(logins(unique=[]).put_many, [Login(key, "aaabbcc"[key], until) for key, until in enumerate(times)])
+    table = logins()
+    assert [step.action for step in plan(db, [table])] == ["build"]
+    apply(db, [table], batch=batch)
+    assert ids(table.by(db.snapshot(), token=token) for token in "abc") == [1, 3]
+    assert table.check(db).is_sound
+
+
+@pytest.mark.parametrize("batch", [1, 9])
+def test_expired_rows_do_not_stop_a_migration(db, at, batch):
+    rows = [Login(1, "a"), Login(2, "A", at(-1)), Login(3, "b", at(-1)), Login(4, "B")]
+    db.run(logins().put_many, rows)
+    table = logins(version=1, upgrade={0: lambda row: row | {"token": row["token"].lower()}})
+    apply(db, [table], batch=batch)
+    assert ids(table.by(db.snapshot(), token=token) for token in "ab") == [1, 4]
+    assert table.check(db).is_sound
+
+
+@pytest.mark.parametrize(
+    ("options", "text"),
+    [
+        ({"expires": "when"}, "has only the fields"),
+        ({"expires": "user"}, "needs a field of the type datetime"),
+        ({"expires": ["until"]}, "must be the name"),
+        ({"unique": ["until"]}, "needs a plain index"),
+        ({"groups": {"cold": ["until"]}}, "cannot contain 'until'"),
+        ({"cls": MessageUser, "unique": [], "expires": "age"}, "needs a field of the type datetime"),
+    ],
+)
+def test_a_wrong_declaration_is_refused(options, text):
+    with pytest.raises(SchemaError, match=text):
+        logins(**options)
+
+
+def test_the_index_on_the_time_is_a_declared_one_or_added():
+    assert list(logins().schema.indexes) == ["token", "until"]
+    assert list(logins(index=[Index("until", name="by_time")]).schema.indexes) == ["token", "by_time"]
+    texts = [Table(name, Login, key="id", keys="text", expires="until", prefix=b"t") for name in ("one", "other")]
+    assert [table.schema.expiry_index for table in texts] == ["one-until", "other-until"]

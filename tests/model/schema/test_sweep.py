@@ -1,0 +1,259 @@
+"""A sweep deletes exactly the expired rows, reads little else, and shares a table with releases that lack expiry."""
+
+from __future__ import annotations
+
+import dataclasses
+import logging
+import queue
+
+import pytest
+
+import pytikv
+from pytikv.client.txn.reads.snapshot import AsyncSnapshot
+from pytikv.errors import InvalidArgument, WriteConflict, WrongType
+from pytikv.model import SchemaError, Sweeper, apply, plan
+from pytikv.model.rows.expiring import ExpiringRows
+from pytikv.model.schema.sweep import FULL_EVERY_S
+from pytikv.server.config import ServeConfig
+from pytikv.server.serve import Server
+from pytikv.testing.sim import World
+from tests.support.expiry import Clock, Login, logins, stored_ids, sweep_keys
+from tests.support.table_fixtures import db
+
+__all__ = ["db"]
+
+LAYOUTS = pytest.mark.parametrize("options", [{}, {"shards": 3}, {"keys": "text"}], ids=str)
+
+
+@pytest.fixture
+def at(db):
+    return Clock(db)
+
+
+@LAYOUTS
+def test_a_sweep_deletes_the_expired_rows_in_batches(db, at, options):
+    table, steps = logins(**options), []
+    db.run(table.put_many, [Login(key, str(key), at(20 + key)) for key in range(9)] + [Login(9)])
+    at.now = 24
+    assert table.sweep(db, batch=2, on_progress=steps.append) == steps[-1]
+    assert [(step.changed, step.position is None) for step in steps] == [(2, False), (4, False), (5, False), (5, True)]
+    assert stored_ids(db, table) == [5, 6, 7, 8, 9]
+    at.now = 25
+    assert [table.sweep(db).changed, table.sweep(db).changed] == [1, 0]
+    assert table.check(db).is_sound
+
+
+@LAYOUTS
+def test_a_sweep_scans_neither_live_rows_nor_deleted_entries(db, at, options, monkeypatch):
+    table, scanned, scan = logins(**options), [], AsyncSnapshot.scan
+    rows = [Login(1, None, at(-5)), Login(2, None, at(20)), Login(3, None, at(40)), Login(4, None, at(99)), Login(5)]
+    db.run(table.put_many, rows)
+    keys = {key: key_of for key_of, row in enumerate(rows, 1) for key in table.rows.new_row(row).puts}
+    keys |= dict.fromkeys(sweep_keys(db, table), "note")
+    at.now = 30
+    assert table.sweep(db).changed == 2
+
+    def noted(self, start, end, **options):
+        scanned.extend(of for key, of in keys.items() if start <= key < end)
+        return scan(self, start, end, **options)
+
+    monkeypatch.setattr(AsyncSnapshot, "scan", noted)
+    at.now = 50
+    assert (table.sweep(db).changed, scanned) == (1, [3])
+
+
+def put_in_batch(db, table, row):
+    with db.batch() as batch:
+        batch.put(table, row)
+
+
+def shorten(db, table, row):
+    db.run(table.put, dataclasses.replace(row, until=None))
+    db.run(lambda txn: table.update(txn, row.id, until=row.until))
+
+
+def repair(db, table, row):
+    with db.begin() as txn:
+        made = table.rows.new_row(row)
+        txn.put(made.row_key, made.puts[made.row_key])
+    assert table.check(db, repair=True).repaired
+
+
+@LAYOUTS
+@pytest.mark.parametrize(
+    "write",
+    [
+        lambda db, table, row: db.run(table.put, row),
+        lambda db, table, row: db.run(table.insert, row, pessimistic=True),
+        put_in_batch,
+        shorten,
+        repair,
+    ],
+)
+def test_a_time_behind_the_position_is_swept(db, at, options, write):
+    table = logins(**options)
+    table.sweep(db)
+    write(db, table, Login(1, "a", at(-1000)))
+    at.now = 100
+    assert (table.sweep(db).changed, stored_ids(db, table), len(sweep_keys(db, table))) == (1, [], 1)
+
+
+def test_a_time_that_a_sweep_passes_before_the_commit_is_swept(db, at):
+    table = logins()
+    with db.begin() as txn:
+        table.put_many(txn, [Login(key, None, at(5)) for key in range(300)])
+        at.now = 9
+        assert table.sweep(db).changed == 0
+    assert table.sweep(db).changed == 300
+
+
+def test_only_near_times_leave_notes(db, at):
+    table = logins()
+    db.run(table.put_many, [Login(1, None, at(11)), Login(2)])
+    at.now = 5
+    db.run(lambda txn: table.update(txn, 1, user=1))
+    assert sweep_keys(db, table) == []
+
+
+@pytest.mark.parametrize("how", ["full", "hourly", "rebuilt"])
+def test_a_sweep_from_the_beginning_finds_the_past_times_of_a_release_without_expiry(db, at, how):
+    table, older = logins(), logins(expires=None)
+    table.sweep(db)
+    if how == "rebuilt":
+        db.run(older.put, Login(2))
+        older.drop_index(db, "until")
+        assert sweep_keys(db, table) == []
+    db.run(older.put, Login(1, "a", at(-1000)))
+    apply(db, [table])
+    at.now = FULL_EVERY_S + 1 if how == "hourly" else 1
+    assert table.sweep(db, full=how == "full").changed == 1
+
+
+@pytest.mark.parametrize("count", [1, 5])
+def test_a_row_that_is_extended_during_the_sweep_stays(db, at, count, monkeypatch):
+    table, older, delete = logins(), logins(expires=None), ExpiringRows.delete_expired
+    db.run(table.put_many, [Login(key, str(key), at(-1)) for key in range(count)])
+
+    async def extend_meanwhile(self, txn, row_keys):
+        monkeypatch.undo()
+        await db._core.run(lambda txn: older.update(txn, 0, until=at(9)))
+        return await delete(self, txn, row_keys)
+
+    monkeypatch.setattr(ExpiringRows, "delete_expired", extend_meanwhile)
+    assert table.sweep(db).changed == count - 1
+    assert table.by(db.snapshot(), token="0") == Login(0, "0", at(9))
+    assert table.check(db).is_sound
+
+
+def test_an_extension_conflicts_with_the_takeover_of_the_rows_unique_value(db, at):
+    table = logins()
+    db.run(table.put, Login(1, "a", at(5)))
+    slow = db.begin()
+    table.update(slow, 1, until=at(99))
+    at.now = 5
+    db.run(table.put, Login(2, "a"))
+    with pytest.raises(WriteConflict):
+        slow.commit()
+    assert db.run(lambda txn: logins(expires=None).update(txn, 1, until=None)) is None
+    assert (table.sweep(db).changed, table.by(db.snapshot(), token="a")) == (0, Login(2, "a"))
+
+
+@LAYOUTS
+def test_a_sweep_corrects_the_entries_of_a_release_that_ignores_the_index(db, at, options):
+    """Commit 447a041 writes only the indexes that it declares."""
+    table = logins(unique=[], **options)
+    db.run(table.put_many, [Login(key, None, at(20)) for key in range(4)])
+    with db.begin() as txn:
+        for key, until in enumerate([at(40), None, at(-99)]):
+            made = table.rows.new_row(Login(key, None, until))
+            txn.put(made.row_key, made.puts[made.row_key])
+        txn.delete(table.rows.new_row(Login(3)).row_key)
+    at.now = 30
+    assert (table.sweep(db).changed, stored_ids(db, table), table.check(db).problems) == (1, [0, 1], [])
+    at.now = 40
+    assert (table.sweep(db).changed, stored_ids(db, table)) == (1, [1])
+
+
+@pytest.mark.parametrize("options", [{}, {"shards": 3}], ids=str)
+def test_expiry_is_added_to_a_table_in_use_and_removed_again(db, at, options):
+    table, older = logins(**options), logins(expires=None, **options)
+    db.run(older.put_many, [Login(1, "a", at(-1)), Login(2, "b", at(-1)), Login(3, "c", at(20))])
+    assert table.get(db.snapshot(), 1) is None
+    with pytest.raises(SchemaError, match="build"):
+        table.sweep(db)
+    assert [(step.action, step.name) for step in plan(db, [table])] == [("build", "until")]
+    apply(db, [table])
+    assert (plan(db, [table]), stored_ids(db, table)) == ([], [1, 2, 3])
+    db.run(lambda txn: older.update(txn, 2, until=at(50)))
+    assert (table.sweep(db).changed, stored_ids(db, table)) == (1, [2, 3])
+    at.now = 30
+    assert [(step.action, step.name) for step in plan(db, [older])] == [("drop", "until")]
+    older.drop_index(db, "until")
+    assert older.count(db.snapshot()) == 2
+    with pytest.raises(SchemaError, match="build"):
+        table.sweep(db)
+
+
+def test_a_release_whose_class_lacks_the_field_stops_sweeps_until_a_build(db, at):
+    table, older = logins(), dataclasses.make_dataclass("Older", [("id", int), ("token", str)])
+    db.run(table.put_many, [Login(1, "a", at(-1)), Login(2, "b", at(-1))])
+    db.run(logins(cls=older, expires=None).put, older(2, "b"))
+    with pytest.raises(SchemaError, match="could not maintain"):
+        table.sweep(db)
+    apply(db, [table])
+    assert (table.sweep(db).changed, table.get(db.snapshot(), 2)) == (1, Login(2, "b"))
+
+
+def test_wrong_arguments_are_refused(db, driver):
+    for call in (lambda: logins(expires=None).sweep(db), lambda: Sweeper(db, [logins(expires=None)])):
+        with pytest.raises(InvalidArgument, match="expires="):
+            call()
+    for every_s in (0, -1, 1e6):
+        with pytest.raises(InvalidArgument, match="every_s"):
+            Sweeper(db, [logins()], every_s=every_s)
+    with pytest.raises(WrongType, match="list of tables"):
+        Sweeper(db, logins())
+    sweeper = Sweeper(driver.db, [logins()])
+    with pytest.raises(WrongType, match="with Sweeper"):
+        sweeper.__aenter__().send(None) if isinstance(driver.db, pytikv.TransactionClient) else sweeper.__enter__()
+
+
+# --- in the background ------------------------------------------------------------------------------------------------
+
+
+def test_a_blocking_sweeper_sweeps_at_once_and_releases_its_lease(db, at):
+    table, swept = logins(), queue.Queue()
+    for key in range(2):
+        db.run(table.put, Login(key, None, at(-1)))
+        with Sweeper(db, [table], on_sweep=lambda *result: swept.put(result)):
+            assert swept.get(timeout=30)[1].changed == 1
+
+
+def test_one_sweeper_at_a_time_and_another_after_a_crash(caplog):
+    table, swept = logins(), []
+
+    async def main(world):
+        addresses = {"pd_addr": "main:2379", "addr": "main:20160", "status_addr": "main:20180"}
+        server = Server(world.process("main"), ServeConfig(**addresses, insecure=True, sync=False))
+        await server.start()
+        first, second = [await pytikv.AsyncTransactionClient._open(server.rt, "tikv://main:2379", {}) for _ in "12"]
+        await first.run(logins(expires=None).put, Login(1))
+
+        def sweeper(db, name):
+            return Sweeper(db, [table], every_s=5, on_sweep=lambda *_: swept.append(name))
+
+        async with sweeper(first, "first"):
+            await server.rt.sleep(1)
+            async with sweeper(second, "second"):
+                assert "'until' of table 'login' is missing" in caplog.text
+                await apply(first, [table])
+                await server.rt.sleep(12)
+                assert set(swept) == {"first"}
+                await first.close()
+                await server.rt.sleep(45)
+                assert swept[-1] == "second"
+        await second.close()
+        await server.stop()
+
+    with World(1) as world, caplog.at_level(logging.WARNING, "pytikv"):
+        world.run(main(world), 1000)
