@@ -27,7 +27,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Hashable
 from operator import attrgetter
 from typing import Any, Final, Generic, TypeVar, cast
 
-from pytikv.rt.interface import Future, Runtime
+from pytikv.rt.interface import Runtime
 from pytikv.rt.timers import LazyTimer
 
 __all__ = ["Combiner", "SharedFuture", "SingleFlight"]
@@ -164,7 +164,7 @@ _LEAD: Final = _Lead()
 
 
 class _Entry(Generic[Item]):
-    """One item that waits. `turn` completes with its result or with `_LEAD`.
+    """One item that waits. The future `turn` completes with its result or with `_LEAD`.
 
     `taken`: the entry is in a leader's batch; `leads`: the entry became leader; `gone`: its caller left. Protected by
     the lock.
@@ -172,7 +172,7 @@ class _Entry(Generic[Item]):
 
     __slots__ = ("deadline", "gone", "item", "leads", "taken", "turn")
 
-    def __init__(self, item: Item, deadline: float, turn: Future[Any] | SharedFuture[Any]) -> None:
+    def __init__(self, item: Item, deadline: float, turn: Any) -> None:
         self.item = item
         self.deadline = deadline
         self.turn = turn
@@ -244,26 +244,22 @@ class Combiner(Generic[Item, Result]):
                     # Ctrl-C may have come before the first step of `_pass_on`.
                     self._pass_on()
                     raise
+        value: Result
         try:
-            value = await (self._rt.wait(entry.turn, deadline) if self._has_threads else self._wait(entry))
-        except BaseException:
+            if self._has_threads:
+                value = await self._rt.wait(entry.turn, deadline)
+            else:
+                self._tasks[entry] = None
+                self._timer.want(deadline)
+                value = await entry.turn
+        except BaseException as error:
             self._withdraw(entry)
-            raise
-        if value is not _LEAD:
-            return cast("Result", value)
-        return await self._lead(entry, deadline)
-
-    async def _wait(self, entry: _Entry[Item]) -> Any:
-        """Wait for the turn of a task."""
-        self._tasks[entry] = None
-        self._timer.want(entry.deadline)
-        try:
-            return await cast("Future[Any]", entry.turn)
-        except RuntimeError:
-            self._rt.check_loop()
+            if isinstance(error, RuntimeError):
+                self._rt.check_loop()
             raise
         finally:
-            del self._tasks[entry]
+            self._tasks.pop(entry, None)
+        return await self._lead(entry, deadline) if value is _LEAD else value
 
     def _expire(self, now: float) -> float | None:
         """End the waits whose deadline has passed. Return the next deadline."""

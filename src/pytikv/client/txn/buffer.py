@@ -28,7 +28,8 @@ import enum
 import math
 import weakref
 from bisect import bisect_left, insort
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Callable, Container, Iterator, Mapping
+from functools import partial
 from typing import Final, NamedTuple, cast
 
 from pytikv.errors import InvalidArgument, TransactionTooLarge, format_key
@@ -64,10 +65,13 @@ class Entry(NamedTuple):
     @property
     def found(self) -> bytes | None:
         """The value that a read of this key returns, or None if the key was deleted."""
-        return self.value if self.kind is Kind.PUT else None
+        return self.value if self.kind is _PUT else None
 
 
 _NOTHING: Final = Entry(Kind.NONE)
+# Each write needs these. A member of an enum and the constructor of a named tuple both cost a Python call.
+_PUT: Final = Kind.PUT
+_new_entry: Final[Callable[[tuple[Kind, bytes, int]], Entry]] = partial(tuple.__new__, Entry)
 
 
 class WriteBuffer:
@@ -116,10 +120,10 @@ class WriteBuffer:
             self.check(key, value)
         old = self._entries.get(key)
         if old is not None or self._stages or self._views:
-            self._replace(key, old, Entry(Kind.PUT, value, add_flags if old is None else old.flags | add_flags))
+            self._replace(key, old, _new_entry((_PUT, value, add_flags if old is None else old.flags | add_flags)))
             return
         # The usual case: a new key, and nobody needs the old state.
-        self._entries[key] = Entry(Kind.PUT, value, add_flags)
+        self._entries[key] = _new_entry((_PUT, value, add_flags))
         self._unsorted.append(key)
         self.byte_count += size
         self.write_count += 1
@@ -135,8 +139,9 @@ class WriteBuffer:
         size = sum(map(len, pairs)) + sum(map(len, pairs.values()))
         if max(map(len, pairs), default=0) > MAX_KEY_BYTES or size > min(self._max_entry_bytes, self._max_bytes):
             return False
-        put = Kind.PUT
-        self._entries = {key: Entry(put, pairs[key], MUST_NOT_EXIST if key in new else 0) for key in pairs}
+        self._entries = {
+            key: _new_entry((_PUT, value, MUST_NOT_EXIST if key in new else 0)) for key, value in pairs.items()
+        }
         self._unsorted = list(pairs)
         self.byte_count, self.write_count = size, len(pairs)
         return True
@@ -249,8 +254,8 @@ class WriteBuffer:
 
     def items(self) -> Iterator[tuple[bytes, Entry]]:
         """Iterate over all entries in order; the buffer must not change meanwhile."""
-        entries = self._entries
-        return ((key, entries[key]) for key in self.sorted_keys())
+        keys = self.sorted_keys()
+        return zip(keys, map(self._entries.__getitem__, keys))  # noqa: B905 (the lengths are equal)
 
     def view(self, start: bytes, end: bytes, *, reverse: bool) -> BufferView:
         """Return the entries of `[start, end)` as they are now; `b""` means no limit."""

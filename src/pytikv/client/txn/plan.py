@@ -34,7 +34,8 @@ import math
 import operator
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Final, NamedTuple, TypeVar
+from functools import partial
+from typing import Any, Final, NamedTuple, TypeVar
 
 from pytikv.client.txn.buffer import (
     ASSERT_EXIST,
@@ -49,7 +50,7 @@ from pytikv.client.txn.buffer import (
 )
 from pytikv.client.txn.options import TxnOptions
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from pytikv.types import Timestamp
+from pytikv.types import LOGICAL_BITS, Timestamp
 
 T = TypeVar("T")
 
@@ -64,7 +65,9 @@ MANAGED_TTL_MS: Final = 20_000
 _TTL_MS_PER_ROOT_MIB: Final = 6000
 UNKNOWN_TXN_SIZE: Final = (1 << 64) - 1
 
+_WRITTEN: Final = Kind.PUT
 _PUT: Final = int(kvrpcpb.Put)
+_INSERT: Final = int(kvrpcpb.Insert)
 _CHECK_NOT_EXISTS: Final = int(kvrpcpb.CheckNotExists)
 _SHARED_LOCK: Final = int(kvrpcpb.SharedLock)
 _SKIP: Final = kvrpcpb.PrewriteRequest.SKIP_PESSIMISTIC_CHECK
@@ -86,15 +89,11 @@ class Mutation(NamedTuple):
     expected_for_update_ts: int = 0
 
 
+# This saves the Python call that the constructor of a named tuple makes for each key.
+_new_mutation: Final[Callable[[tuple[int, bytes, bytes, int, int, int]], Mutation]] = partial(tuple.__new__, Mutation)
+
 mutation_key: Final[Callable[[Mutation], bytes]] = operator.attrgetter("key")
 """Returns the key of a mutation, for grouping by region."""
-
-
-class Protocol(NamedTuple):
-    """The protocol to try first. Both False: two-phase commit."""
-
-    is_async_commit: bool
-    is_one_pc: bool
 
 
 def plan_mutations(
@@ -105,31 +104,23 @@ def plan_mutations(
     expected: Mapping[bytes, int] | None = None,
 ) -> list[Mutation]:
     """Return the mutations of a buffer. `expected`: the for_update_ts of locks in force-lock mode, by user key."""
-    expected = expected or {}
     found = []
-    for key, entry in items:
-        if entry.kind is Kind.PUT and not entry.flags and not is_pessimistic:
-            # A plain optimistic put is the usual case.
-            found.append(Mutation(_PUT, encode_key(key), entry.value))
-            continue
-        op = _op(entry, is_pessimistic)
+    for key, (kind, value, flags) in items:
+        op = (_INSERT if flags & MUST_NOT_EXIST else _PUT) if kind is _WRITTEN else _op(kind, flags, is_pessimistic)
         if op is None:
             continue
-        flags = entry.flags
         action = _SKIP
         if is_pessimistic:
             action = _CHECK_LOCK if flags & LOCKED else _CHECK_CONSTRAINT
         assertion = 1 if flags & ASSERT_EXIST else 2 if flags & ASSERT_NOT_EXIST else 0
-        wire_key = encode_key(key)
-        found.append(Mutation(op, wire_key, entry.value, assertion, action, expected.get(key, 0)))
+        for_update_ts = expected.get(key, 0) if expected else 0
+        found.append(_new_mutation((op, encode_key(key), value, assertion, action, for_update_ts)))
     return found
 
 
-def _op(entry: Entry, is_pessimistic: bool) -> int | None:
-    flags = entry.flags
-    if entry.kind is Kind.PUT:
-        return kvrpcpb.Insert if flags & MUST_NOT_EXIST else kvrpcpb.Put
-    if entry.kind is Kind.DELETE:
+def _op(kind: Kind, flags: int, is_pessimistic: bool) -> int | None:
+    """Return the operation for an entry without a value, or None if the entry needs no mutation."""
+    if kind is Kind.DELETE:
         if not flags & MUST_NOT_EXIST:
             return kvrpcpb.Del
         if not is_pessimistic:
@@ -179,7 +170,7 @@ def choose_primary(mutations: Sequence[Mutation], locked_first: bytes | None) ->
     if locked_first is not None:
         return locked_first
     for mutation in mutations:
-        if mutation.op not in (kvrpcpb.CheckNotExists, kvrpcpb.SharedLock):
+        if mutation.op not in (_CHECK_NOT_EXISTS, _SHARED_LOCK):
             return mutation.key
     return mutations[0].key
 
@@ -236,13 +227,13 @@ def lock_ttl_ms(size: int, elapsed_ms: int, chosen_ms: int | None = None) -> int
 
 def max_commit_ts(start_ts: int, elapsed_ms: int, window_ms: int) -> int:
     """Return the largest commit_ts that async commit and 1PC may use."""
-    return start_ts + Timestamp.compose(elapsed_ms + window_ms)
+    return start_ts + ((elapsed_ms + window_ms) << LOGICAL_BITS)
 
 
-def choose_protocol(plan: Plan, options: TxnOptions) -> Protocol:
-    """Return the protocol to try. 1PC also needs all writes in a single batch, which is decided later."""
+def choose_protocol(plan: Plan, options: TxnOptions) -> tuple[bool, bool]:
+    """Return whether to try async commit and 1PC. 1PC also needs all writes in one batch, which is decided later."""
     if options.commit_ts_check is not None or plan.has_shared_locks or not plan.keys:
-        return Protocol(False, False)
+        return False, False
     count = len(plan.mutations)
     is_async_commit = (
         options.async_commit
@@ -251,7 +242,7 @@ def choose_protocol(plan: Plan, options: TxnOptions) -> Protocol:
         and count <= options.async_commit_keys
         and plan.key_bytes <= options.async_commit_bytes
     )
-    return Protocol(is_async_commit, options.one_pc)
+    return is_async_commit, options.one_pc
 
 
 @dataclasses.dataclass(slots=True)
@@ -288,19 +279,24 @@ class Terms:
 
 def prewrite_request(terms: Terms, batch: Sequence[Mutation], txn_size: int) -> kvrpcpb.PrewriteRequest:
     """Return the prewrite of one batch. `txn_size`: the number of the transaction's keys in the region."""
-    request = kvrpcpb.PrewriteRequest(
-        primary_lock=terms.primary,
-        start_version=terms.start_ts,
-        lock_ttl=terms.ttl_ms,
-        txn_size=txn_size,
-        min_commit_ts=terms.least_commit_ts,
-        max_commit_ts=terms.max_commit_ts,
-        use_async_commit=terms.is_async_commit,
-        try_one_pc=terms.is_one_pc,
-    )
-    add = request.mutations.add
+    # Assignments take half as long as keyword arguments, and fields that keep their default cost nothing.
+    request = kvrpcpb.PrewriteRequest()
+    request.primary_lock = terms.primary
+    request.start_version = terms.start_ts
+    request.lock_ttl = terms.ttl_ms
+    request.txn_size = txn_size
+    request.min_commit_ts = terms.least_commit_ts
+    request.max_commit_ts = terms.max_commit_ts
+    request.use_async_commit = terms.is_async_commit
+    request.try_one_pc = terms.is_one_pc
+    add: Callable[[], Any] = request.mutations.add
     for op, key, value, assertion, _, _ in batch:
-        add(op=op, key=key, value=value, assertion=assertion)
+        added = add()
+        added.key, added.value = key, value
+        if op:
+            added.op = op
+        if assertion:
+            added.assertion = assertion
     if terms.assertion_level:
         request.assertion_level = terms.assertion_level  # type: ignore[assignment]  # the stub knows the enum's members
     if terms.for_update_ts:

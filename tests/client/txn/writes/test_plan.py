@@ -127,8 +127,8 @@ def test_the_choice_of_protocol_respects_limits_and_exclusions() -> None:
     assert choose_protocol(Plan([put]), TxnOptions()) == (True, True)
     assert choose_protocol(Plan([put]), TxnOptions(async_commit=False)) == (False, True)
     assert choose_protocol(Plan([put]), TxnOptions(one_pc=False)) == (True, False)
-    assert choose_protocol(Plan([put] * 257), TxnOptions()).is_async_commit is False
-    assert choose_protocol(Plan([Mutation(kvrpcpb.Put, b"k" * 4097)]), TxnOptions()).is_async_commit is False
+    assert choose_protocol(Plan([put] * 257), TxnOptions()) == (False, True)
+    assert choose_protocol(Plan([Mutation(kvrpcpb.Put, b"k" * 4097)]), TxnOptions()) == (False, True)
     assert choose_protocol(Plan([put]), TxnOptions(commit_ts_check=lambda ts: True)) == (False, False)
     assert choose_protocol(Plan([put, Mutation(kvrpcpb.SharedLock, b"s")]), TxnOptions()) == (False, False)
     check = Mutation(kvrpcpb.CheckNotExists, b"c")

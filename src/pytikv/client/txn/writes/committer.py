@@ -220,10 +220,10 @@ class Committer:
         if self._broken is not None:
             return
         terms.is_async_commit, terms.is_one_pc = choose_protocol(self._plan, options)
-        if terms.is_async_commit:
-            terms.secondaries = [key for key in self._keys if key != terms.primary]
-        elif not terms.is_one_pc:
+        if not terms.is_async_commit and not terms.is_one_pc:
             return
+        if terms.is_async_commit and len(self._keys) > 1:
+            terms.secondaries = [key for key in self._keys if key != terms.primary]
         if not options.causal or options.commit_wait_until is not None:
             # Above a new timestamp, so that transactions that begin after the commit read at a later timestamp.
             terms.min_commit_ts = await later_timestamp(self._backend, options, call) + 1

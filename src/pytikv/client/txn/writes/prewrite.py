@@ -125,13 +125,13 @@ class Prewrite:
             self._is_refused |= not part.was_lost
             raise
         self.groups = None if part.is_again else groups
-        is_again, was_lost, most = part.is_again, part.was_lost, self._backend.prewrite_bytes
-        # After a region change the number of keys is unknown, and a store must not resolve them one by one.
-        parts = [
-            (region, _Part(batch, UNKNOWN_TXN_SIZE if is_again else len(items), is_again, was_lost))
-            for region, items in groups
-            for batch in ([items] if self._size < most else batches(items, write_size, most))
-        ]
+        most = self._backend.prewrite_bytes
+        parts = []
+        for region, items in groups:
+            # After a region change the number of keys is unknown, and a store must not resolve them one by one.
+            txn_size = UNKNOWN_TXN_SIZE if part.is_again else len(items)
+            for batch in (items,) if self._size < most else batches(items, write_size, most):
+                parts.append((region, _Part(batch, txn_size, part.is_again, part.was_lost)))  # noqa: PERF401 (quicker)
         if len(parts) > 1:
             self._terms.is_one_pc = False
         return parts
