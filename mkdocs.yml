@@ -55,6 +55,7 @@ nav:
       - Handle errors: howto/errors.md
       - Set deadlines: howto/deadlines.md
       - Pass on request contexts: howto/context.md
+      - Build a web service: howto/service.md
       - Test your code: howto/testing.md
       - Run the development server: howto/serve.md
       - Run a local cluster: howto/cluster.md

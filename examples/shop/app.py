@@ -1,0 +1,49 @@
+"""The application. `PYTIKV_URL` selects the store; the default is a store in memory."""
+
+import os
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+
+from fastapi import FastAPI
+
+import pytikv
+from pytikv import AsyncTransaction, AsyncTransactionClient
+from pytikv.model.patterns import Adaptive
+
+from . import accounts, sales, web
+from .tables import Product, products
+
+SAMPLES = [Product(sku="desk", price_cents=24900, stock=5), Product(sku="lamp", price_cents=3900, stock=1000)]
+
+
+def connect() -> AbstractAsyncContextManager[AsyncTransactionClient]:
+    """Return the client of a worker, to be opened by `async with`."""
+    return AsyncTransactionClient.connect(os.environ.get("PYTIKV_URL", "embedded://:memory:"), slow_log=1.0)
+
+
+async def add_samples(txn: AsyncTransaction) -> None:
+    """Give an empty shop something to sell."""
+    if await products.first(txn) is None:
+        await products.put_many(txn, SAMPLES)
+
+
+def make_app(connect: Callable[[], AbstractAsyncContextManager[AsyncTransactionClient]] = connect) -> FastAPI:
+    """Return the application. Tests pass their own `connect`."""
+
+    @asynccontextmanager
+    async def lifespan(app: FastAPI) -> AsyncIterator[dict[str, object]]:
+        with pytikv.logging.json(service="shop", root=True, calls="errors"):
+            async with connect() as db:
+                await db.run(add_samples)
+                yield {"db": db, "adaptive": Adaptive(db)}
+
+    app = FastAPI(title="Shop", lifespan=lifespan)
+    app.middleware("http")(web.limit_and_trace)
+    app.exception_handler(pytikv.TikvError)(web.error_response)
+    app.include_router(accounts.router)
+    app.include_router(sales.router)
+    app.mount("/metrics", pytikv.metrics.asgi_app())
+    return app
+
+
+app = make_app()

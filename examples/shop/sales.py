@@ -1,0 +1,80 @@
+"""List products, buy them, and list orders."""
+
+from datetime import UTC, datetime
+from typing import Annotated, Generic, TypeVar
+from uuid import UUID
+
+from fastapi import APIRouter, HTTPException, Query, Request
+from pydantic import BaseModel, Field
+
+from pytikv import AsyncTransaction
+from pytikv.model import Desc
+from pytikv.model.patterns import Adaptive
+
+from .accounts import CustomerId
+from .tables import Order, Product, orders, products
+from .web import Db
+
+T = TypeVar("T")
+
+router = APIRouter()
+Limit = Annotated[int, Query(ge=1, le=100)]
+
+
+class Purchase(BaseModel):
+    """The body of an order."""
+
+    sku: Annotated[str, Field(max_length=64)]
+    quantity: Annotated[int, Field(ge=1, le=1000)] = 1
+
+
+class Listing(BaseModel, Generic[T]):
+    """A page of a list. Send `cursor` with the request for the next page; it is null on the last page."""
+
+    rows: list[T]
+    cursor: str | None
+
+
+@router.get("/products")
+async def list_products(db: Db, limit: Limit = 25, cursor: str | None = None) -> Listing[Product]:
+    """List the products by their SKU."""
+    page = await products.page(db.snapshot(), limit=limit, cursor=cursor)
+    return Listing(rows=page.rows, cursor=page.cursor)
+
+
+@router.get("/orders")
+async def list_orders(db: Db, customer: CustomerId, limit: Limit = 25, cursor: str | None = None) -> Listing[Order]:
+    """List the customer's orders, newest first."""
+    page = await orders.page(db.snapshot(), customer=customer, order_by=Desc("placed"), limit=limit, cursor=cursor)
+    return Listing(rows=page.rows, cursor=page.cursor)
+
+
+@router.put("/orders/{id}")
+async def place_order(request: Request, customer: CustomerId, id: UUID, purchase: Purchase) -> Order:
+    """Buy a product. Repeating the request with the same id returns the same order, and buys nothing more."""
+    adaptive: Adaptive = request.state.adaptive
+    return await adaptive.run(buy, customer, id, purchase, keys=[purchase.sku.encode()])
+
+
+async def buy(txn: AsyncTransaction, customer: UUID, id: UUID, purchase: Purchase) -> Order:
+    """Take the goods from stock and record the order. This runs again after a conflict."""
+    product = await products.get_for_update(txn, purchase.sku)
+    if order := await orders.get_for_update(txn, (customer, id)):
+        if (order.sku, order.quantity) != (purchase.sku, purchase.quantity):
+            raise HTTPException(409, "another order has this id")
+        return order
+    if product is None:
+        raise HTTPException(404, "no such product")
+    if product.stock < purchase.quantity:
+        raise HTTPException(409, f"only {product.stock} in stock")
+    await products.update(txn, product.sku, stock=product.stock - purchase.quantity)
+    order = Order(
+        customer=customer,
+        id=id,
+        sku=product.sku,
+        quantity=purchase.quantity,
+        total_cents=purchase.quantity * product.price_cents,
+        placed=datetime.now(UTC),
+    )
+    await orders.insert(txn, order)
+    return order
