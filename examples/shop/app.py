@@ -8,10 +8,11 @@ from fastapi import FastAPI
 
 import pytikv
 from pytikv import AsyncTransaction, AsyncTransactionClient
+from pytikv.model import Sweeper
 from pytikv.model.patterns import Adaptive
 
 from . import accounts, sales, web
-from .tables import Product, products
+from .tables import Product, logins, products
 
 SAMPLES = [Product(sku="desk", price_cents=24900, stock=5), Product(sku="lamp", price_cents=3900, stock=1000)]
 
@@ -33,7 +34,7 @@ def make_app(connect: Callable[[], AbstractAsyncContextManager[AsyncTransactionC
     @asynccontextmanager
     async def lifespan(app: FastAPI) -> AsyncIterator[dict[str, object]]:
         with pytikv.logging.json(service="shop", root=True, calls="errors"):
-            async with connect() as db:
+            async with connect() as db, Sweeper(db, [logins]):
                 await db.run(add_samples)
                 yield {"db": db, "adaptive": Adaptive(db)}
 
