@@ -40,8 +40,8 @@ class EmbeddedFeeds:
             self._streams = [*(pair for pair in self._streams if not pair[1].is_closed), (client, stream)]
         return stream
 
-    def close(self, client: object = None) -> None:
-        """Close the streams of one client, or all."""
+    def close(self, client: object, *, waits: bool) -> None:
+        """Close the streams of a client. See `FeedStream.close`."""
         for owner, stream in self._streams:
-            if client is None or owner is client:
-                stream.close()
+            if owner is client:
+                stream.close(waits=waits)

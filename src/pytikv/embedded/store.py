@@ -18,6 +18,8 @@ outcome is UNDETERMINED: the write is visible, but a crash of the machine may un
 *Cleaning*: expired raw values, and in API v2 replaced versions, are removed in the background after writes
 (`server.storage.raw_cleaning`). Versions of transactions are only removed by `gc`.
 
+*Watching*: `feeds` has the streams of changes.
+
 *Fork*: a child process must not touch the engine. A hook of `client.lifetime` closes its clients, and the store is
 never freed there, because its destructor would wait for threads of the parent.
 """
@@ -114,10 +116,10 @@ class EmbeddedStore:
                 self._feeds = EmbeddedFeeds(self.engine, self.txn, self.pd)
             return self._feeds.open(rt, client, sync=sync)
 
-    def close_feeds(self, client: object = None) -> None:
-        """Close the change feeds of one client, or all."""
+    def close_feeds(self, client: object, *, waits: bool) -> None:
+        """Close the change feeds of a client. Their snapshots would keep the engine open."""
         if self._feeds is not None:
-            self._feeds.close(client)
+            self._feeds.close(client, waits=waits)
 
     def keyspace_id(self, name: str | None) -> int:
         """Return the id of a keyspace, which is created if needed. Raises ConfigError for an invalid name."""
@@ -146,7 +148,6 @@ class EmbeddedStore:
                 return
             if self.key is not None and _stores.get(self.key) is self:
                 del _stores[self.key]
-            self.close_feeds()
             self.engine.close()
 
 
@@ -251,7 +252,7 @@ class EmbeddedView:
 
     async def close(self) -> None:
         """Release the store."""
-        self._store.close_feeds(self._flushes)
+        self._store.close_feeds(self._flushes, waits=True)
         await self.rt.run_blocking(self._store.release)
 
     def abandon(self, *, forked: bool) -> None:
@@ -261,7 +262,7 @@ class EmbeddedView:
             ctypes.pythonapi.Py_IncRef(ctypes.py_object(self._store))
             _stores.clear()
         else:
-            self._store.close_feeds(self._flushes)
+            self._store.close_feeds(self._flushes, waits=False)
             self._store.release()
 
     def _check_time(self) -> None:

@@ -124,7 +124,7 @@ class StoreHost(BaseServer[_C]):
             tls=config.tls is not None,
             pd_endpoints=pd_endpoints,
         )
-        page = MetricsPage(store_families(store, self.metrics, VERSION, self.rt.time()))
+        page = MetricsPage(store_families(store, self.metrics, self.feeds, VERSION, self.rt.time()))
         return timed(status_handler(settings, page), self.metrics, self.rt.now)
 
     def _start_background(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:

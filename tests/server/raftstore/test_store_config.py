@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from pytikv.errors import ConfigError
+from pytikv.server.feed.hub import FeedSettings
 from pytikv.server.raftstore.peer import LogLimits
 from pytikv.server.raftstore.timing import Timing
 from pytikv.server.store_config import gather_store_config
@@ -24,6 +25,9 @@ enable-ttl = true
 raftdb-path = "/raft"
 [coprocessor]
 region-split-size = "96MiB"
+[cdc]
+min-ts-interval = "200ms"
+sink-memory-quota = "8MiB"
 [rocksdb]
 max-open-files = 256
 [security]
@@ -40,6 +44,7 @@ def test_flags_win_over_the_file(tmp_path: Path, caplog: pytest.LogCaptureFixtur
     assert (config.addr, config.pd, config.path) == ("127.0.0.1:0", ("127.0.0.1:1", "[::1]:2"), "/data")
     assert (config.api_version, config.sync, config.region_split_size_bytes) == ("2", True, 96 << 20)
     assert (config.labels, config.tls) == ((("zone", "a"),), None)
+    assert config.feed == FeedSettings(min_ts_interval_s=0.2, memory_quota_bytes=8 << 20)
     assert "have no effect here: raftstore.raftdb-path, rocksdb.max-open-files" in caplog.text
 
 
@@ -53,6 +58,7 @@ def test_flags_win_over_the_file(tmp_path: Path, caplog: pytest.LogCaptureFixtur
         ('[coprocessor]\nregion-split-size = "many"', "a size such as"),
         ("raftstore.raft-base-tick-interval = 1", "a duration such as"),
         ("raftstore.raft-base-tick-interval = '0s'", "must be from 0.01s to 5s, not 0s"),
+        ("cdc.min-ts-interval = '0s'", "cdc.min-ts-interval must be from 1ms to 1h"),
         ("raftstore.raft-heartbeat-ticks = 10", r"timeout-ticks \(10\) must be greater"),
     ],
 )

@@ -3,7 +3,7 @@
 A writer only adds its changes to the queues of the subscriptions whose range it touches. Rows are made later, when a
 stream asks for them (`subscription`). A place where writes pass has a `Tap` only while it has subscriptions.
 
-Thread-safe. One mutex protects everything here, and no other lock is taken while it is held.
+Thread-safe. One mutex protects everything here. Its holder never waits for the engine or for a stream.
 """
 
 from __future__ import annotations
@@ -177,7 +177,7 @@ class Tap:
         size_bytes = sum([len(key) + len(value) + _MODIFY_BYTES for _, _, key, value in modifies])
         written = Written(ticket, modifies, size_bytes)
         with self._hub.mutex:
-            for queue in self.queues:
+            for queue in list(self.queues):
                 start, end = queue.bounds
                 if has_range or (start <= highest and (not end or lowest < end)):
                     queue.add(written)

@@ -86,7 +86,8 @@ class _EventFeed(StreamHandler):
                 self._hub.sent_bytes["event" if message.events else "resolved_ts"] += len(data)
                 self._call.send(data)
         except ClientClosed:
-            return
+            # The call has ended, or the engine has failed during a step.
+            self._call.finish(Status.UNAVAILABLE, "the change feed has ended")
         except StorageError as error:
             self._call.finish(Status.UNAVAILABLE, str(error))
         finally:

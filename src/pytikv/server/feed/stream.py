@@ -82,6 +82,7 @@ class FeedStream:
         self._outbox: deque[cdcpb.ChangeDataEvent] = deque()
         self._resolve_at = 0.0
         self._working = mutex()
+        self._is_stepping = False
         self.is_closed = False
 
     @property
@@ -96,33 +97,43 @@ class FeedStream:
                 self._requests.append(request)
                 self._ring()
 
-    def close(self) -> None:
-        """End all subscriptions. Idempotent."""
-        with self._working:
-            self.is_closed = True
-            while self._subscriptions:
+    def close(self, *, waits: bool = True) -> None:
+        """End all subscriptions. Idempotent.
+
+        A finalizer must set `waits` to False. A step that is running then ends the subscriptions itself.
+        """
+        self.is_closed = True
+        if not self._working.acquire(blocking=waits):
+            return
+        try:
+            while self._subscriptions and not self._is_stepping:
                 self._subscriptions.popitem()[1].close()
             with self._hub.mutex:
                 self._ready.clear()
                 self._ring()
+        finally:
+            self._working.release()
 
     async def receive(self, deadline: float | None = None) -> cdcpb.ChangeDataEvent:
         """Return the next message. A call that times out or is cancelled loses nothing.
 
         Raises TimeoutError at `deadline`, ClientClosed after `close`, and StorageError if the disk has failed.
         """
-        rt = self._rt
+        rt, until = self._rt, math.inf if deadline is None else deadline
         try:
             while not self._outbox and not self.is_closed:
-                await self._wait_for_work(math.inf if deadline is None else deadline)
+                await self._wait_for_work(until)
                 await self._work()
-                if not self._outbox and deadline is not None and rt.now() >= deadline:
+                if not self._outbox and not self.is_closed and rt.now() >= until:
                     raise TimeoutError
             await self._source.flush(rt)
         except StorageError:
             # The engine may have been closed with the stream.
             if not self.is_closed:
                 raise
+        finally:
+            if self.is_closed:
+                self.close()
         if self.is_closed:
             raise ClientClosed("the change feed was closed")
         return self._outbox.popleft()
@@ -162,15 +173,15 @@ class FeedStream:
             self._resolve_at = now + self._hub.settings.min_ts_interval_s
         with self._working:
             try:
+                self._is_stepping = True
                 if not self.is_closed:
                     self._step()
             except BaseException:
-                # After Ctrl-C, rows may have been made and not sent, so no subscription may go on.
-                for subscription in self._subscriptions.values():
-                    subscription.queue.end()
-                    with self._hub.mutex:
-                        self._wake(subscription)
+                # After Ctrl-C, rows may have been made and not sent, so the stream must not go on.
+                self.is_closed = True
                 raise
+            finally:
+                self._is_stepping = False
 
     def _step(self) -> None:
         """Process some requests and subscriptions, and put their messages into the outbox."""
