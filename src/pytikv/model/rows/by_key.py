@@ -93,7 +93,9 @@ class Rows(NewRows[R]):
         Raises the errors of `put`, and RowError for a change of the key.
         """
         self.records.refuse_unknown(changes)
-        found = await self.update_rows(txn, [self.layout.encoded(key)], changes)
+        encoded = self.layout.encoded(key)
+        places = self.stored.places(encoded)
+        found = await self._update_seen(txn, [encoded], [places], await read_to_write(txn, places), changes, 0)
         return found[0].record if found else None
 
     async def update_rows(
@@ -135,7 +137,8 @@ class Rows(NewRows[R]):
 
     async def delete(self, txn: AsyncTransaction, keys: Sequence[Any]) -> int:
         """Delete rows with their entries. Return how many existed."""
-        return await self.delete_at(txn, [self.layout.row_key(self.layout.encoded(key)) for key in keys])
+        row_keys = [self.layout.row_key(self.layout.encoded(key)) for key in keys]
+        return await self._delete_seen(txn, await read_to_write(txn, row_keys) if row_keys else {})
 
     async def delete_at(self, txn: AsyncTransaction, row_keys: Sequence[bytes]) -> int:
         """Like `delete`, by the stored keys of the rows."""

@@ -24,6 +24,7 @@ from pytikv.client.arguments import check_count
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, TransactionAborted, WriteConflict
+from pytikv.model.catalog.row import READY
 from pytikv.model.errors import RowError
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import LATE_S, late_notes, noted_entries, time_at
@@ -162,8 +163,10 @@ class Sweep:
         writes: dict[bytes, bytes | None] = dict.fromkeys(known.keys() - {entry.key for entry in right})
         missing = [entry for entry in right if entry.key not in there]
         writes.update({entry.key: entry.value for entry in missing} | late_notes(self._layout, txn.start_ts, missing))
-        if writes:
-            await txn.lock_keys(sorted(set(known.values())))
+        # Another release may have dropped the index, or built it in another form, since the sweep began.
+        catalog = self._rows.catalog
+        if writes and catalog.declaration.state(await catalog.read(txn), self._name) == READY:
+            await txn.lock_keys([catalog.key, *sorted(set(known.values()))])
             await write_all(txn, writes)
 
     def _report(self, position: bytes | None) -> Progress:
