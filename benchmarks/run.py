@@ -28,6 +28,7 @@ import release_instructions
 import report
 import resilience_measures
 import server_instructions
+import sweep_measures
 import txn_measures
 from report import Line
 
@@ -139,6 +140,7 @@ def _plan(effort: contest.Effort, versions: dict[str, str]) -> dict[str, Callabl
         "transactions, our server": lambda: txn_measures.our_server(effort),
         "leftover locks": lambda: txn_measures.leftover_locks(effort),
         "tables": lambda: model_measures.measure(effort),
+        "sweep": lambda: sweep_measures.measure(effort),
         "load": lambda: load_measures.measure(effort),
         "backup": lambda: backup_measures.measure(effort),
         "everything off": instructions.measure,

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import datetime
+import functools
 import itertools
 import random
 from typing import Any
@@ -16,11 +18,13 @@ from pytikv.client.txn.reads.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TikvError
 from pytikv.model import Desc, Index, Table, UniqueViolation
+from pytikv.model.rows.expiry import time_of
 from pytikv.model.schema.maintenance import CheckReport
 from pytikv.model.storage import walk
 from pytikv.model.storage.tuples import encode
 from pytikv.testing.sim import SimRuntime
 from pytikv.types import Timestamp
+from tests.support.expiry import Login
 from tests.support.model_simulation import Work, run
 
 IDS = range(16)
@@ -249,7 +253,8 @@ class Migrating(Work):
                     done = await self.newer.migrate(db, convert=self.convert, batch=3)
                     self.achieved += done.rows
                 else:
-                    await db.run(self.older.update, rng.choice(IDS), email="e", pessimistic=rng.random() < 0.5)
+                    update = functools.partial(self.older.update, key=rng.choice(IDS), email="e")
+                    await db.run(update, pessimistic=rng.random() < 0.5)
             await rt.sleep(rng.random() * 0.1)
 
     async def finish(self, db: AsyncTransactionClient) -> None:
@@ -263,7 +268,46 @@ class Migrating(Work):
         assert (await self.newer.check(db)).problems == []
 
 
-@pytest.mark.parametrize("work", [Building, Rebuilding, Repairing, Migrating])
+class Sweeping(Work):
+    """Sweeps run beside writers, some without expiry, that make rows permanent and take the tokens of expired ones."""
+
+    def __init__(self) -> None:
+        prefix, self.borders = new_place()
+        self.older = Table("person", Login, key="id", unique=["token"], prefix=prefix)
+        self.newer = Table("person", Login, key="id", unique=["token"], expires="until", prefix=prefix)
+        self.permanent: set[int] = set()
+
+    async def prepare(self, db: AsyncTransactionClient) -> None:
+        for key in IDS:
+            await db.run(self.log_in, key, str(key), key / 20)
+
+    async def log_in(self, txn: AsyncTransaction, key: int, token: str, life_s: float) -> None:
+        await self.newer.insert(txn, Login(key, token, await time_of(txn) + datetime.timedelta(seconds=life_s)))
+
+    async def client(self, db: AsyncTransactionClient, name: str, rt: SimRuntime, rng: random.Random) -> None:
+        for _ in range(10):
+            key, draw, pessimistic = rng.choice(IDS), rng.random(), rng.random() < 0.5
+            with contextlib.suppress(TikvError):
+                if draw < 0.4:
+                    self.achieved += (await self.newer.sweep(db, batch=3)).changed
+                elif draw < 0.6:
+                    keep = functools.partial(rng.choice([self.older, self.newer]).update, key=key, until=None)
+                    if await db.run(keep, pessimistic=pessimistic):
+                        self.permanent.add(key)
+                else:
+                    await db.run(self.log_in, key, str(rng.choice(IDS)), rng.uniform(-1, 0.3), pessimistic=pessimistic)
+            await rt.sleep(rng.random() * 0.2)
+
+    async def finish(self, db: AsyncTransactionClient) -> None:
+        await db._backend.rt.sleep(1)
+        self.achieved += (await self.newer.sweep(db, full=True)).changed
+        stored = {row.id async for row in self.older.query(db.snapshot())}
+        assert self.permanent <= stored
+        assert None not in await self.newer.get_many(db.snapshot(), stored)
+        assert (await self.newer.check(db)).problems == []
+
+
+@pytest.mark.parametrize("work", [Building, Rebuilding, Repairing, Migrating, Sweeping])
 def test_nothing_is_lost_under_faults(work: type[Work], seeds: Any) -> None:
     achieved = 0
     for seed in seeds(4, least=2, seconds=5):
