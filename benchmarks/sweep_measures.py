@@ -16,11 +16,12 @@ import time
 from typing import NamedTuple
 
 import harness
-import pytikv
 import report
 from contest import Effort
-from pytikv.model import Table
 from report import Line
+
+import pytikv
+from pytikv.model import Table
 
 _GOAL_ROWS_S = 10_000
 _GOAL_RATIO = 1.25

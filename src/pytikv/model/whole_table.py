@@ -144,7 +144,7 @@ class TableUpkeep(Generic[R]):
 
         The table may be in use, and a row whose time is extended meanwhile stays. A sweep continues where the last one
         ended. With `full`, and once an hour, it starts at the beginning of the index on the time, and also finds the
-        rows that a program without `expires` has written with a past time.
+        rows that were committed with a past time by a program without `expires` or a transaction of more than 10 s.
 
         Raises InvalidArgument if the table has no `expires`, and SchemaError if that index is not built.
         """
