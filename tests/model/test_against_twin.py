@@ -328,7 +328,6 @@ class ExpiringPlayer(Player):
     lives=LIVES,
     pauses=PAUSES,
 )
-@pytest.mark.xfail(reason="queries do not skip expired rows yet", strict=False)
 def test_a_table_with_expiry_behaves_like_a_dictionary_that_forgets(way, kind, options, transactions, lives, pauses):
     driver = DRIVERS[way]("embedded://:memory:")
     try:

@@ -12,6 +12,7 @@ from pytikv.model.catalog.duties import IndexStatus
 from pytikv.model.deployment import Step, apply, plan
 from pytikv.model.errors import CursorError, RowError, RowExists, SchemaError, UniqueViolation
 from pytikv.model.queries.conditions import Not, Prefix
+from pytikv.model.queries.explaining import Explanation
 from pytikv.model.schema.checks import CheckReport, Problem
 from pytikv.model.storage.table_schema import Index
 from pytikv.model.storage.tuples import Desc
@@ -24,6 +25,7 @@ __all__ = [
     "CheckReport",
     "CursorError",
     "Desc",
+    "Explanation",
     "Index",
     "IndexStatus",
     "Not",

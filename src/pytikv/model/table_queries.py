@@ -17,6 +17,7 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.dispatch import AsyncReader, BlockingReader, in_client, in_transaction, no_transaction
 from pytikv.model.queries.cursors import Cursors
+from pytikv.model.queries.explaining import Explanation, explain_plan, explain_run
 from pytikv.model.queries.pages import RowPages, Wish, iterate_rows, settled
 from pytikv.model.queries.planner import Plan, Planner
 from pytikv.model.rows.by_key import Rows
@@ -108,18 +109,24 @@ class TableQueries(Generic[R]):
             query["order_by"] = order_by
         return _iterate(txn, self.rows, *self._planned(query))
 
-    def explain(self, *, fields: Sequence[str] | None = None, **query: Any) -> str:
-        """Describe how a query is run, such as "1 range of index 'age', filtered by city".
+    @overload
+    def explain(self, *, fields: Sequence[str] | None = None, **query: Any) -> Explanation: ...
+    @overload  # generated
+    def explain(self, txn: BlockingReader, /, *, fields: Sequence[str] | None = None, **query: Any) -> Explanation: ...
+    @overload
+    def explain(
+        self, txn: AsyncReader, /, *, fields: Sequence[str] | None = None, **query: Any
+    ) -> Coroutine[Any, Any, Explanation]: ...
+    def explain(self, txn: Any = None, /, *, fields: Sequence[str] | None = None, **query: Any) -> Any:
+        """Describe how a query is run, such as "1 range of index 'age', filtered by city". Takes its arguments.
 
-        Takes the arguments of `query` except the transaction. Reads nothing, so it assumes that all indexes are built.
+        Without a transaction it reads nothing, so it assumes that all indexes are built. With a transaction or snapshot
+        it runs the query, and also tells how many rows were read and how many of them were returned.
         """
-        plan, wish = self._planned(query)
-        where = wish.where
-        text = plan.describe() + (", filtered by a function" if where is not None else "")
-        if plan.index is None:
-            return text
-        is_covered = fields is not None and where is None and plan.held.issuperset((*fields, *plan.filters))
-        return f"{text}; {'entries alone' if is_covered else 'rows'} are read"
+        plan, wish = self._planned(query | {"fields": fields})
+        if txn is None:
+            return explain_plan(self.rows, plan, wish)
+        return in_transaction(txn, explain_run, self.rows, plan, wish)
 
     @overload  # generated
     def first(self, txn: BlockingReader, *, fields: Sequence[str], **query: Any) -> dict[str, Any] | None: ...
@@ -208,10 +215,10 @@ class TableQueries(Generic[R]):
 
     async def _page(self, txn: AsyncReader, limit: int, cursor: str | None, query: dict[str, Any]) -> Page[Any]:
         where, fields = _function_in(query), query.pop("fields", None)
-        plan, after = await settled(txn, self.rows, self._plan(query)), None
-        if cursor is not None:
-            plan, after = self._cursors.open(plan, cursor)
-        rows, position = await RowPages(txn, self.rows, plan, Wish(after=after, where=where, fields=fields)).take(limit)
+        best = await settled(txn, self.rows, self._plan(query))
+        plan, after = (best, None) if cursor is None else self._cursors.open(best, cursor)
+        pages = RowPages(txn, self.rows, plan, Wish(None, after, where, fields), is_settled=plan is best)
+        rows, position = await pages.take(limit)
         return Page(rows, None if position is None else self._cursors.seal(plan, position))
 
     @overload  # generated

@@ -1,4 +1,4 @@
-"""The cost of reading some fields: one step for each value, and one decoding of each entry's key."""
+"""The cost of reading some fields: one step for each value, and no entry is decoded on its own."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def refuse(*_: object) -> None:
     raise AssertionError("fields were read one by one")
 
 
-def test_one_step_per_value_and_one_decoding_per_entry(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_one_step_per_value_and_entries_by_the_page(monkeypatch: pytest.MonkeyPatch) -> None:
     with pytikv.TransactionClient.connect("embedded://:memory:") as db:
         with db.begin() as txn:
             people.put_many(txn, [Person(number, f"n{number}", "Rome") for number in range(5)])
@@ -60,7 +60,8 @@ def test_one_step_per_value_and_one_decoding_per_entry(monkeypatch: pytest.Monke
         expected = [{"name": f"n{number}", "city": "Rome", "age": 7} for number in range(5)]
         with db.begin() as txn:
             assert list(people.query(txn, city="Rome", fields=FIELDS)) == expected
-            assert len(decoded) == 2 * len(expected)  # the key and the value of each entry
+            assert [one.number for one in people.query(txn, city="Rome")] == list(range(5))
+            assert not decoded
             assert people.get(txn, 3, fields=FIELDS) == expected[3]
 
 

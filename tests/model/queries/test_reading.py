@@ -188,3 +188,20 @@ def test_blocking_and_asyncio_read_alike(new_prefix: Callable[[], bytes]) -> Non
     assert told[5] == 25
     with pytest.raises(WrongType, match="a transaction or a snapshot"):
         table.first(3, kind="a")  # type: ignore[call-overload]
+
+
+def test_explain_with_a_snapshot_tells_rows_read_and_returned(db, new_prefix):
+    row, prefix = dataclasses.make_dataclass("Row", [("id", int), ("shop", int), ("txn", int)]), new_prefix()
+    table = Table("sale", row, key="id", index=["shop"], prefix=prefix)
+    db.run(table.put_many, [row(at, at % 2, at % 5) for at in range(100)])
+    planned = table.explain(shop=1, txn=0)
+    assert (planned.table, planned.index_name, planned.rows_read) == ("sale", "shop", None)
+    ran = table.explain(db.snapshot(), shop=1, txn=0)
+    assert ran == f"table 'sale': {planned}; rows read: 50, returned: 10"
+    assert (ran.rows_read, ran.rows_returned) == (50, 10)
+    assert table.explain(db.snapshot(), shop=1, limit=40).rows_read == 40
+    assert table.explain(db.snapshot(), id=(0, 7)).index_name is None
+    del table
+    later = Table("sale", row, key="id", index=["shop", ("shop", "txn")], prefix=prefix)
+    assert later.explain(shop=1, txn=0).index_name == "shop_txn"
+    assert later.explain(db.snapshot(), shop=1, txn=0).index_name == "shop"  # the better index is not built

@@ -56,7 +56,6 @@ def test_no_read_shows_an_expired_row(db, at, options):
 
 
 @LAYOUTS
-@pytest.mark.xfail(reason="queries do not skip expired rows yet", strict=False)
 def test_no_query_shows_an_expired_row(db, at, options, tmp_path):
     table = logins(**options)
     db.run(table.put_many, [Login(1, "a", at(5)), Login(2, "b", at(6)), Login(3, "c"), Login(4, "d", at(-9))])
@@ -78,7 +77,6 @@ def test_no_query_shows_an_expired_row(db, at, options, tmp_path):
 
 
 @pytest.mark.parametrize("covering", [["token"], ["token", "until"]])
-@pytest.mark.xfail(reason="queries do not skip expired rows yet", strict=False)
 def test_a_covering_index_shows_no_expired_row(db, at, covering):
     table = logins(index=[Index("user", covering=covering)])
     db.run(table.put_many, [Login(1, "a", at(-1)), Login(2, "b", at(1))])
@@ -173,7 +171,6 @@ def test_a_new_row_does_not_inherit_the_version_of_an_expired_one(db, at):
     assert not table.needs_migration(db)
 
 
-@pytest.mark.xfail(reason="queries do not skip expired rows yet", strict=False)
 def test_an_expired_row_need_not_fit_the_class(db, at):
     older = dataclasses.make_dataclass("Older", [("id", int), ("until", datetime.datetime), ("user", str)])
     db.run(logins(cls=older, unique=[]).put_many, [older(1, at(-1), "x"), older(2, at(1), "x")])

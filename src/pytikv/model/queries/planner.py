@@ -26,7 +26,7 @@ from pytikv.model.queries.conditions import Prefix, checked, identity_of, kind_o
 from pytikv.model.queries.paths import AccessPath, Shape, choose_path, element_fields
 from pytikv.model.records.classes import Records
 from pytikv.model.storage.layout import Layout, Range, Span
-from pytikv.model.storage.table_schema import IndexSchema, Part
+from pytikv.model.storage.table_schema import MAX_SHARDS, IndexSchema, Part
 from pytikv.model.storage.tuples import Desc
 
 __all__ = ["MAX_RANGES", "MAX_SHAPES", "Plan", "Planner"]
@@ -73,6 +73,10 @@ class Plan:
         one = self.index
         index = one and (one.name if by_name else (one.name, one.parts, one.is_unique, one.each))
         return repr((index, ranges, filters, self.reverse, *self.ignored.values()))
+
+    def holds(self, key: bytes) -> bool:
+        """Tell whether a stored key is in one of the ranges."""
+        return any(span.holds(key) for group in self.spans for span in group)
 
     def rank(self, position: bytes) -> tuple[bytes, bytes]:
         """Return the sort key of a position in ascending order: the bytes that the order uses, and the ignored ones."""
@@ -162,6 +166,9 @@ class Planner:
         spans = [self._layout.spans(name, low, high) for low, high in sorted(ranges, reverse=is_reversed)]
         ignored = {}
         if path.merged and len(ranges) > 1:
+            if sum(map(len, spans)) > MAX_SHARDS:
+                text = f"would merge more than {MAX_SHARDS} ranges of shards for order_by: pass fewer values at once"
+                raise self._records.error(text)
             spans, ignored = [list(itertools.chain(*spans))], {low: ranges[low, high] for low, high in sorted(ranges)}
         held = frozenset[str]() if name is None else self._held[name]
         plan = Plan(path.index, spans, filters, self._elements, is_reversed, held, ignored)

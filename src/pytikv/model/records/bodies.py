@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import itertools
+import operator
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, Generic, TypeVar, cast
@@ -47,6 +49,10 @@ class Body(ABC, Generic[R]):
     @abstractmethod
     def decode_fields(self, bodies: list[bytes], renamed: Mapping[str, str], names: Iterable[str]) -> dict[str, Any]:
         """Return those of the named fields that were stored."""
+
+    def decode_parts(self, bodies: Sequence[bytes], names: tuple[str, ...]) -> list[dict[str, Any]] | None:
+        """Return some fields of each body. None if a body lacks one, or if the codec has no quick way."""
+        return None
 
     def present_name(self, stored: str) -> str:
         """Return the field that is stored under a name."""
@@ -276,6 +282,13 @@ class _MapBody(Body[R]):
                 return {name: getattr(record, name) for name in names if name in record.model_fields_set}
         return self._fields_one_by_one(bodies, renamed, names)
 
+    def decode_parts(self, bodies: Sequence[bytes], names: tuple[str, ...]) -> list[dict[str, Any]] | None:
+        if self._records.kind == "pydantic":
+            return None
+        parts = list(map(self._asdict, map(self._parts.get(names) or self._part_decoder(names), bodies)))
+        values = itertools.chain.from_iterable(map(dict.values, parts))
+        return None if any(map(operator.is_, values, itertools.repeat(self._unset))) else parts
+
     def _fields_one_by_one(
         self, bodies: list[bytes], renamed: Mapping[str, str], names: Iterable[str]
     ) -> dict[str, Any]:
@@ -298,6 +311,7 @@ class _ProtobufBody(Body[R]):
     def __init__(self, records: Records[R]) -> None:
         self._records = records
         self._cls = cast("type[Message]", records.cls)
+        self.typed = cast("Callable[[bytes], R]", self._cls.FromString)
 
     def encode(self, record: Any, names: Iterable[str] | None, is_group: bool) -> bytes:
         message = cast("Message", record)

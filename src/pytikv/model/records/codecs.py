@@ -17,6 +17,7 @@ UUIDs and Decimals are text, and bytes in JSON are base64.
 
 from __future__ import annotations
 
+import itertools
 import warnings
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, TypeVar
@@ -51,6 +52,8 @@ class RowCodec(Framing[R]):
     ) -> None:
         super().__init__(records, codec, version, compress=compress, plain=plain)
         self._renamed = _checked_renames(records, renamed or {})
+        self.head = b"" if plain else self._head
+        """How an uncompressed value of this version begins."""
         self._body = body_of(records, codec)
         self._whole = self._body.typed if not self._renamed and not plain else None
         self._is_bare = not (plain or compress or renamed)
@@ -62,6 +65,11 @@ class RowCodec(Framing[R]):
         floats = [name for name, field in records.fields.items() if float in (field.classes or ())]
         self._json_floats = floats if codec == "json" else []
         self._warn_of_unusable_fields()
+
+    @property
+    def renamed(self) -> Mapping[str, str]:
+        """The new names of fields by their old ones."""
+        return self._renamed
 
     def _warn_of_unusable_fields(self) -> None:
         for field in self._records.fields.values():
@@ -231,6 +239,32 @@ class RowCodec(Framing[R]):
             except REFUSALS:
                 pass  # `decode` handles old fields, or raises a RowError that names the field
         return self.decode((value,))
+
+    def decode_page(self, values: Sequence[bytes]) -> list[R] | None:
+        """Decode records that each have a single value. None if one of them needs `decode`, which also names errors."""
+        typed, bodies = self._body.typed, self.bodies(values)
+        try:
+            return None if typed is None or bodies is None else list(map(typed, bodies))
+        except REFUSALS:
+            return None
+
+    def decode_page_fields(
+        self, values: Sequence[bytes], names: tuple[str, ...], *, are_covered: bool = False
+    ) -> list[dict[str, Any]] | None:
+        """Like `decode_page`, for some fields. `are_covered`: the values are results of `encode_covered`."""
+        bodies = self.bodies(values, self._covered_head if are_covered else None)
+        try:
+            return None if bodies is None else self._body.decode_parts(bodies, names)
+        except REFUSALS:
+            return None
+
+    def bodies(self, values: Sequence[bytes], head: bytes | None = None) -> list[bytes] | None:
+        """Return the bodies of values if all are uncompressed, of this version, and without renamed fields."""
+        if self._renamed:
+            return None
+        head = self.head if head is None else head
+        bodies = list(map(bytes.removeprefix, values, itertools.repeat(head)))
+        return bodies if sum(map(len, values)) - sum(map(len, bodies)) == len(head) * len(values) else None
 
     def decode(self, values: Iterable[bytes]) -> R:
         """Decode a record from its values, in any order. Raises RowError."""

@@ -16,6 +16,7 @@ from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.rows.other_versions import OtherVersions
+from pytikv.model.storage.entry_pages import EntryPage
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.stored_rows import Read, StoredRow, StoredRows
 from pytikv.model.storage.table_schema import IndexSchema, TableSchema
@@ -48,7 +49,7 @@ class RowReads(Generic[R]):
         upgrades_to = upgrades.version if upgrades else 0
         self.catalog = Catalog(Declaration(layout, records, codec, upgrades_to), self.stored)
         self.other_versions = OtherVersions(schema.name, codec, upgrades_to)
-        self._head = b"" if schema.is_text else codec._head
+        self._head = codec.head
         """How the values of this version begin. With text keys, values have no version."""
 
     async def get(self, txn: Reader, key: Any) -> R | None:
@@ -73,6 +74,11 @@ class RowReads(Generic[R]):
             self.other_versions.note(txn, row_key, values[0])
         return self.stored.record(row_key, values)
 
+    def records_of(self, txn: Reader, found: Sequence[tuple[bytes, bytes]]) -> list[R]:
+        """Like `record`, for a page of stored keys and values of a table without groups."""
+        records = self.codec.decode_page([value for _, value in found])
+        return [self.record(txn, row_key, (value,)) for row_key, value in found] if records is None else records
+
     async def get_many(self, txn: Reader, keys: Iterable[Any]) -> list[R | None]:
         """Return rows in the order of their keys, None if missing."""
         return await self.load(txn, [self.layout.encoded(key) for key in keys])
@@ -81,17 +87,23 @@ class RowReads(Generic[R]):
         """Return the rows of encoded keys, None if missing."""
         if not encoded_keys:
             return []
-        places = [self.stored.places(key) for key in encoded_keys]
-        return self._records_at(txn, places, await txn.batch_get([place for row in places for place in row]))
+        return await self._load(txn, txn.batch_get, encoded_keys)
 
-    def _records_at(
-        self, txn: Reader, places: Sequence[Sequence[bytes]], found: Mapping[bytes, bytes]
-    ) -> list[R | None]:
-        record = self.record
-        return [
-            record(txn, row[0], [found[place] for place in row if place in found]) if row[0] in found else None
-            for row in places
-        ]
+    async def _load(self, txn: Reader, read: Read, encoded_keys: Sequence[bytes]) -> list[R | None]:
+        if self.schema.groups:
+            places = [self.stored.places(key) for key in encoded_keys]
+            found = await read([place for row in places for place in row])
+            return [
+                self.record(txn, row[0], [found[place] for place in row if place in found]) if row[0] in found else None
+                for row in places
+            ]
+        row_keys = self.layout.row_keys(encoded_keys)
+        found = await read(row_keys)
+        records: list[Any] = self.records_of(txn, [(key, found[key]) for key in row_keys if key in found])
+        if len(records) == len(row_keys):
+            return records
+        rest = iter(records)
+        return [next(rest) if key in found else None for key in row_keys]
 
     async def _values(self, txn: Reader, encoded_keys: Sequence[bytes]) -> list[Sequence[bytes]]:
         """Return the values of rows, the main one first. A missing row has none."""
@@ -112,9 +124,7 @@ class RowReads(Generic[R]):
             rows = await self.load(txn, encoded)
             await txn.lock_keys([self.layout.row_key(key) for key in encoded])
             return rows
-        places = [self.stored.places(key) for key in encoded]
-        found = await txn.batch_get_for_update([place for row in places for place in row])
-        return self._records_at(txn, places, found)
+        return await self._load(txn, txn.batch_get_for_update, encoded)
 
     async def get_fields(self, txn: Reader, keys: Sequence[Any], fields: Sequence[str]) -> list[dict[str, Any] | None]:
         """Return some fields of rows, and read only the values that contain them."""
@@ -126,7 +136,10 @@ class RowReads(Generic[R]):
     ) -> list[dict[str, Any] | None]:
         """Like `get_fields`, by encoded keys."""
         groups = self.groups_of(fields)
-        places = [self._places_of(key, groups) for key in encoded]
+        if groups == [None]:
+            places = [[row_key] for row_key in self.layout.row_keys(encoded)]
+        else:
+            places = [self._places_of(key, groups) for key in encoded]
         found = await txn.batch_get([place for row in places for place in row]) if places else {}
         values = [[found[place] for place in row if place in found] for row in places]
         return await self.fields_of(txn, encoded.__getitem__, values, fields, has_main=None in groups)
@@ -146,6 +159,11 @@ class RowReads(Generic[R]):
         when the field belonged to another group or to none. `encoded_key` returns the key of the nth row, `has_main`
         tells whether the main values were read.
         """
+        page: list[Any] | None = None
+        if has_main and set(map(len, values)) == {1}:
+            page = self.codec.decode_page_fields([held[0] for held in values], tuple(fields))
+        if page is not None:
+            return page
         read, defaults, stored = self.codec.stored_fields, self.codec.with_defaults, self.stored
         groups, count = len(self.schema.groups), len(set(fields))
         rows: list[dict[str, Any] | None] = [None] * len(values)
@@ -188,21 +206,31 @@ class RowReads(Generic[R]):
             layout.row_key(encoded_key) if group is None else layout.group_key(encoded_key, group) for group in groups
         ]
 
-    def fields_of_entry(
-        self, index: IndexSchema, key: bytes, value: bytes, covered_too: Sequence[str]
-    ) -> dict[str, Any]:
-        """Return fields from an index entry alone (see `planner.held_by_entries`): those of the index, those of the
-        row's key, and `covered_too`."""
-        parts, named = self.layout.entry_parts(index, key)
-        row_key, covered = self.layout.read_entry(index, key, value, named)
-        held = dict(zip(index.fields, parts, strict=True))
-        held.update(zip(self.schema.key_fields, row_key, strict=True))
-        if covered_too:
+    def fields_of_entries(self, index: IndexSchema, entries: EntryPage, fields: Sequence[str]) -> list[dict[str, Any]]:
+        """Return fields from index entries alone (see `Plan.held`), in the order of `fields`."""
+        covered = tuple([field for field in fields if field in index.covering])
+        columns = entries.columns([field for field in fields if field not in covered])
+        if covered:
+            parts = self._covered(entries, covered)
+            columns |= {field: [part[field] for part in parts] for field in covered}
+        rows: list[dict[str, Any]] = [{} for _ in entries.encoded_keys]
+        for field in fields:
+            for row, value in zip(rows, columns[field], strict=True):
+                row[field] = value
+        return rows
+
+    def _covered(self, entries: EntryPage, fields: tuple[str, ...]) -> list[dict[str, Any]]:
+        values = entries.covered()
+        parts = self.codec.decode_page_fields([value or b"" for value in values], fields, are_covered=True)
+        if parts is not None:
+            return parts
+        parts = []
+        for value, encoded_key in zip(values, entries.encoded_keys, strict=True):
             try:
-                held.update(self.codec.decode_fields(() if covered is None else (covered,), covered_too))
+                parts.append(self.codec.decode_fields(() if value is None else (value,), fields))
             except RowError as error:
-                raise self.stored.named(error, self.layout.row_key(self.layout.encoded_key(row_key))) from error
-        return held
+                raise self.stored.named(error, self.layout.row_key(encoded_key)) from error
+        return parts
 
     async def exists(self, txn: Reader, key: Any) -> bool:
         """Tell whether the row exists."""

@@ -145,6 +145,11 @@ class Layout:
         """Return the stored key of a row."""
         return self._rows_head + (self._shard(encoded_key) if self._shards else b"") + encoded_key
 
+    def row_keys(self, encoded_keys: Iterable[bytes]) -> list[bytes]:
+        """Return the stored keys of rows."""
+        head = self._rows_head
+        return list(map(self.row_key, encoded_keys)) if self._shards else [head + key for key in encoded_keys]
+
     def group_key(self, encoded_key: bytes, group: str) -> bytes:
         """Return the stored key of a field group."""
         return self._groups_head + self._shard(encoded_key) + encoded_key + encode((group,))
@@ -331,18 +336,11 @@ class Layout:
 
     # --- reading entries ----------------------------------------------------------------------------------------------
 
-    def read_entry(
-        self, index: IndexSchema, key: bytes, value: bytes, named: tuple[Any, ...] | None = None
-    ) -> tuple[tuple[Any, ...], bytes | None]:
-        """Return the row's key and the encoded covered fields of an index entry. Raises RowError.
-
-        `named`: the second result of `entry_parts`, if it is known.
-        """
+    def read_entry(self, index: IndexSchema, key: bytes, value: bytes) -> tuple[tuple[Any, ...], bytes | None]:
+        """Return the row's key and the encoded covered fields of an index entry. Raises RowError."""
         try:
             held = (None,) if value == _BARE else decode(value[len(_ENTRY_HEAD) :])
-            row_key = held[0] if held[0] is not None else named
-            if row_key is None:
-                row_key = self.entry_parts(index, key)[1]
+            row_key = self.entry_parts(index, key)[1] if held[0] is None else held[0]
             if not isinstance(row_key, tuple) or len(row_key) != len(self.schema.key):
                 raise InvalidArgument("it contains no key of a row")
             covered = held[1] if len(held) > 1 else None

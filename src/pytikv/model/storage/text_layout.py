@@ -235,12 +235,10 @@ class TextLayout(Layout):
         where = self._index_heads[index.name] + (text if index.is_unique else text + b"_" + encoded_key)
         return Entry(where, encoded_key, index.name, values, index.is_unique)
 
-    def read_entry(
-        self, index: IndexSchema, key: bytes, value: bytes, named: tuple[Any, ...] | None = None
-    ) -> tuple[tuple[Any, ...], bytes | None]:
+    def read_entry(self, index: IndexSchema, key: bytes, value: bytes) -> tuple[tuple[Any, ...], bytes | None]:
         """Implements `Layout.read_entry`."""
         if not index.is_unique:
-            (text,) = self._entry_texts(index, key)[1] if named is None else named
+            (text,) = self._entry_texts(index, key)[1]
             return self._key_of_text(text.encode()), None
         is_text = _text_class(self._records, self.schema.key[0].field) is str
         return self._key_of_text(value if is_text else value.removeprefix(self._rows_head)), None

@@ -44,12 +44,12 @@ import decimal
 import enum
 import struct
 import uuid
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
 from pytikv.errors import InvalidArgument, WrongType
 
-__all__ = ["Desc", "decode", "encode", "prefix_range"]
+__all__ = ["Desc", "decode", "decode_column", "encode", "part_ends", "prefix_range"]
 
 _EPOCH: Final = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 _EPOCH_DAY: Final = datetime.date(1970, 1, 1).toordinal()
@@ -61,6 +61,8 @@ _POSITIVE: Final = tuple(bytes((_ZERO + size,)) for size in range(9))
 _LONGEST: Final = 255
 _MAX_DEPTH: Final = 32
 _DESCENDING: Final = 0xFE
+_DAMAGE: Final = (IndexError, struct.error, ArithmeticError, ValueError)
+"""Raised while bytes that are no tuple are decoded."""
 _float: Final = struct.Struct(">d")
 _int64: Final = struct.Struct(">Q")
 
@@ -234,9 +236,43 @@ def decode(data: bytes) -> tuple[Any, ...]:
         while at < len(data):
             part, at = _decode_part(data, at, 0)
             parts.append(part)
-    except (IndexError, struct.error, ArithmeticError, ValueError) as error:
+    except _DAMAGE as error:
         raise InvalidArgument(f"the bytes are not an encoded tuple: error at byte {at}") from error
     return tuple(parts)
+
+
+def part_ends(tuples: Sequence[bytes], starts: Sequence[int]) -> list[int]:
+    """Return where the part at `starts[n]` of each encoded tuple ends. Raises InvalidArgument."""
+    try:
+        return [
+            at + size if (size := _SIZES[data[at]]) else _end_of(data, at)
+            for data, at in zip(tuples, starts, strict=True)
+        ]
+    except _DAMAGE as error:
+        raise InvalidArgument("the bytes are not an encoded tuple") from error
+
+
+def _end_of(data: bytes, at: int) -> int:
+    if data[at] == _STR and data[(end := data.index(0, at) + 1) : end + 1] != b"\xff":
+        return end
+    return _decode_part(data, at, 0)[1]
+
+
+def decode_column(tuples: Sequence[bytes], starts: Sequence[int], ends: Sequence[int]) -> list[Any]:
+    """Decode one part of each encoded tuple, without `Desc`. Raises InvalidArgument."""
+    parts = [data[start:end] for data, start, end in zip(tuples, starts, ends, strict=True)]
+    try:
+        values = {part: _value_of(part) for part in set(parts)}
+    except _DAMAGE as error:
+        raise InvalidArgument("the bytes are not an encoded tuple") from error
+    return [values[part] for part in parts]
+
+
+def _value_of(part: bytes) -> Any:
+    if _ZERO <= part[0] <= _ZERO + 8 and len(part) == _SIZES[part[0]]:  # ids are the most common distinct values
+        return int.from_bytes(part[1:])
+    value = _decode_part(part, 0, 0)[0]
+    return value.value if type(value) is Desc else value
 
 
 def _decode_part(data: bytes, at: int, depth: int, end: bytes = b"\0") -> tuple[Any, int]:
@@ -342,6 +378,13 @@ _FIXED: Final[dict[int, tuple[int, Callable[[bytes], Any]]]] = {
     _DATETIME: (8, lambda body: _EPOCH + (int.from_bytes(body, "big") - (1 << 63)) * _MICROSECOND),
     _DATE: (4, lambda body: datetime.date.fromordinal(int.from_bytes(body, "big") - (1 << 31) + _EPOCH_DAY)),
 }
+_BODY_SIZES: Final = (
+    dict.fromkeys(_CONSTANTS, 0)
+    | {code: abs(code - _ZERO) for code in range(_ZERO - 8, _ZERO + 9)}
+    | {code: size for code, (size, _) in _FIXED.items()}
+)
+_SIZES: Final = bytes(_BODY_SIZES.get(min(code, _DESCENDING - code), -1) + 1 for code in range(256))
+"""The length of a part by its first byte, in either order. 0: it depends on the body."""
 
 
 def prefix_range(prefix: bytes) -> tuple[bytes, bytes]:

@@ -1,0 +1,124 @@
+"""Read the stored pairs of a plan's ranges, in the order of the query.
+
+Each range is a scan of the client, whose pages begin small and grow (`client.pages.Paging`). The ranges of a group (one
+for each shard, or for each value of a list) are read in parallel and merged.
+"""
+
+from __future__ import annotations
+
+import heapq
+from typing import Final
+
+from pytikv.client.pages import Pages, Paging
+from pytikv.client.txn.reads.snapshot import AsyncSnapshot
+from pytikv.model.queries.planner import Plan
+from pytikv.model.rows.reads import Reader
+from pytikv.model.storage.layout import Span
+from pytikv.model.storage.walk import Found
+
+__all__ = ["FIRST_PAGE", "StoredPages"]
+
+FIRST_PAGE: Final = 32
+"""The pairs that a query requests first, unless it knows how many it needs."""
+_MERGED_PAGE: Final = 512
+
+
+class _Range:
+    """Reads one range page by page. `ignored`: the number of bytes after the head that the order ignores."""
+
+    __slots__ = ("_at", "_cut", "_head_size", "_is_done", "_page", "_pages")
+
+    def __init__(self, pages: Pages, span: Span, ignored: int) -> None:
+        self._pages = pages
+        self._head_size = len(span.head)
+        self._cut = self._head_size + ignored
+        self._page: list[Found] = []
+        self._at = 0
+        self._is_done = False
+
+    async def has_more(self) -> bool:
+        """Tell whether a pair is left. Fetch a page if necessary."""
+        if self._at == len(self._page) and not self._is_done:
+            self._page, self._at = await self._pages.next_page(), 0
+            self._is_done = not self._page
+        return not self._is_done
+
+    def rank(self) -> tuple[bytes, bytes]:
+        """Return `Plan.rank` of the next pair."""
+        key = self._page[self._at][0]
+        return key[self._cut :], key[self._head_size : self._cut]
+
+    def take(self, most: int | None) -> list[Found]:
+        """Remove and return up to `most` pairs of the current page."""
+        taken = self._page[self._at : None if most is None else self._at + most]
+        self._at += len(taken)
+        return taken
+
+
+class _Head:
+    """A range in the heap of a merge, sorted by its next pair in either direction."""
+
+    __slots__ = ("rank", "reverse", "source")
+
+    def __init__(self, source: _Range, reverse: bool) -> None:
+        self.source = source
+        self.rank = source.rank()
+        self.reverse = reverse
+
+    def __lt__(self, other: _Head) -> bool:
+        return self.rank > other.rank if self.reverse else self.rank < other.rank
+
+
+class StoredPages:
+    """The rows or index entries of a plan that follow the position `after`, as they are stored."""
+
+    def __init__(self, txn: Reader, plan: Plan, after: bytes | None, paging: Paging, *, keys_only: bool) -> None:
+        self._txn = txn
+        self._reverse = plan.reverse
+        self._paging = paging
+        self._keys_only = keys_only
+        self._groups = plan.following(after)[::-1]
+        self._heads: list[_Head] = []
+        self._only: _Range | None = None
+
+    async def next_page(self, most: int | None) -> list[Found]:
+        """Return up to `most` pairs (None: a page of the scan). The list is empty only at the end."""
+        while True:
+            if self._heads:
+                return await self._merged(most or _MERGED_PAGE)
+            if self._only is not None and await self._only.has_more():
+                return self._only.take(most)
+            if not self._groups:
+                return []
+            await self._begin(self._groups.pop())
+
+    async def _begin(self, group: list[tuple[Span, int]]) -> None:
+        """Start the scans of a group."""
+        txn, paging = self._txn, self._paging
+        if len(group) > 1:
+            share = max(min(paging.first, FIRST_PAGE), 2 * paging.first // len(group))
+            paging = paging._replace(first=share).shared_by(len(group))
+        options = (None, self._reverse, self._keys_only, paging)
+        ranges = [
+            _Range(txn._scan(span.head + span.start, span.head + span.end, *options), span, ignored)
+            for span, ignored in group
+        ]
+        self._only = ranges[0] if len(ranges) == 1 else None
+        if self._only is None:
+            if isinstance(txn, AsyncSnapshot):  # a transaction, unlike a snapshot, allows one reader at a time
+                await txn._backend.rt.gather(*(one.has_more() for one in ranges))
+            self._heads = [_Head(one, self._reverse) for one in ranges if await one.has_more()]
+            heapq.heapify(self._heads)
+
+    async def _merged(self, most: int) -> list[Found]:
+        heads = self._heads
+        found: list[Found] = []
+        while heads and len(found) < most:
+            head = heads[0]
+            found += head.source.take(1)
+            if await head.source.has_more():
+                head.rank = head.source.rank()
+                heapq.heapreplace(heads, head)
+            else:
+                heapq.heappop(heads)
+        return found

@@ -1,0 +1,87 @@
+"""Taking a page of index entries apart gives the same as decoding each entry."""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+from typing import Any
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from pytikv.model import Desc, Index, RowError, Table
+from pytikv.model.storage.entry_pages import EntryPage
+
+PLAIN = st.one_of(
+    st.none(),
+    st.booleans(),
+    st.integers(),
+    st.integers(-(2**80), 2**80),
+    st.floats(allow_nan=False),
+    st.text("a\0é", max_size=3),
+    st.lists(st.sampled_from(b"\0\x01\xff"), max_size=3).map(bytes),
+    st.uuids(),
+    st.dates(),
+    st.datetimes(timezones=st.just(datetime.UTC)),
+    st.decimals(allow_nan=False),
+)
+VALUES = PLAIN | st.tuples(PLAIN, PLAIN)
+
+
+@dataclasses.dataclass
+class Row:
+    a: Any
+    b: Any
+    c: Any
+    d: Any
+    note: str = "\0"
+
+
+def table_of(number, descending, unique, covering, shards):
+    a, b, c, d = (Desc(name) if name in descending else name for name in "abcd")
+    index = Index(c, d, unique=unique, covering=covering, name="i")
+    return Table(f"t{number}", Row, key=(a, b), index=[index], shards=shards, codec="msgpack")
+
+
+TABLES = [
+    table_of(*one)
+    for one in [
+        (0, "", False, (), 0),
+        (1, "", True, (), 3),
+        (2, "ad", True, (), 0),
+        (3, "bc", False, ("note",), 3),
+        (4, "", True, ("note",), 0),
+    ]
+]
+
+
+def page_of(table, found):
+    layout = table.rows.layout
+    return EntryPage(layout, table.schema.indexes["i"], found, len(layout.spans("i", b"", b"")[0].head))
+
+
+def entry_of(table, row):
+    (entry,) = table.rows.layout.entries(row, table.rows.encoded_of(row), (row.a, row.b))
+    return entry.key, entry.value
+
+
+@settings(max_examples=100)
+@given(st.lists(st.builds(Row, VALUES, VALUES, VALUES, VALUES), min_size=1, max_size=4))
+def test_a_page_has_the_values_of_its_rows(rows):
+    for table in TABLES:
+        found = [entry_of(table, row) for row in rows]
+        page, index = page_of(table, found), table.schema.indexes["i"]
+        assert page.encoded_keys == [table.rows.encoded_of(row) for row in rows]
+        assert page.columns("abcd") == {name: [getattr(row, name) for row in rows] for name in "abcd"}
+        assert page.covered() == [table.rows.layout.read_entry(index, *pair)[1] for pair in found]
+        assert page.belong_to(rows[:1] * len(rows)) <= all((row.c, row.d) == (rows[0].c, rows[0].d) for row in rows)
+        assert page_of(table, found[:1]).belong_to(rows[:1])
+
+
+@pytest.mark.parametrize("table", [TABLES[0], TABLES[3]])
+def test_a_truncated_entry_is_an_error(table):
+    key, value = entry_of(table, Row("a", 300, "c", 70_000))
+    for size in range(len(table.rows.layout.spans("i", b"", b"")[0].head), len(key)):
+        with pytest.raises(RowError, match="unreadable entry"):
+            page_of(table, [(key[:size], value)]).columns("abcd")
