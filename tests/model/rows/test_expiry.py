@@ -117,6 +117,14 @@ def test_a_time_without_a_zone_is_refused_and_never_expires(db, keys):
         apply(db, [table])
 
 
+def test_an_upgrade_gives_stored_times_a_zone(db):
+    db.run(logins(expires=None).put_many, [Login(key, None, datetime.datetime(key, 1, 1)) for key in (2001, 9001)])
+    table = logins(version=1, upgrade={0: lambda row: row | {"until": row["until"] + "Z"}})
+    assert [table.exists(db.snapshot(), key) for key in (2001, 9001)] == [False, True]
+    apply(db, [table])
+    assert (table.sweep(db).changed, stored_ids(db, table), table.check(db).problems) == (1, [9001], [])
+
+
 @LAYOUTS
 @pytest.mark.parametrize("pessimistic", [False, True])
 def test_a_write_takes_the_key_and_the_unique_values_of_expired_rows(db, at, options, pessimistic):
