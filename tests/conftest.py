@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tests.support import older_tikv
+from tests.support import older_tikv, watch_witness
 from tests.support.wire_guard import MARKS, WireGuard
 
 # If the environment disables .pyc files, every process that a test starts would have to compile everything again.
@@ -42,7 +42,7 @@ def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    for name, meaning in MARKS.items():
+    for name, meaning in (MARKS | watch_witness.MARKS).items():
         config.addinivalue_line("markers", f"{name}: {meaning}")
 
 
@@ -61,6 +61,21 @@ def no_retry_hides_a_fault(request: pytest.FixtureRequest, wire_guard: WireGuard
     found = wire_guard.findings({mark.name for mark in request.node.iter_markers()})
     if found:
         pytest.fail("; ".join(found[:5]) + " (see tests/support/wire_guard.py)", pytrace=False)
+
+
+@pytest.fixture(autouse=True, scope="session")
+def witness() -> Iterator[watch_witness.Witness]:
+    with pytest.MonkeyPatch.context() as patch:
+        yield watch_witness.Witness(patch)
+
+
+@pytest.fixture(autouse=True)
+def watches_deliver_the_versions(request: pytest.FixtureRequest, witness: watch_witness.Witness) -> Iterator[None]:
+    """Fail every test in which a watch delivered anything else than the versions in the store."""
+    yield
+    found = witness.findings()
+    if found and request.node.get_closest_marker("breaks_watches") is None:
+        pytest.fail("; ".join(found[:5]) + " (see tests/support/watch_witness.py)", pytrace=False)
 
 
 class StoreChecks:

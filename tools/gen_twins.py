@@ -109,6 +109,7 @@ TWINS = (
     Twin("client/txn/reads/scans.py", "Scans", "client/txn/reads/scans.py:AsyncScans"),
     Twin("client/txn/blocking_snapshot.py", "Snapshot", "client/txn/reads/snapshot.py:AsyncSnapshot"),
     Twin("client/txn/blocking_transaction.py", "Transaction", "client/txn/transaction.py:AsyncTransaction"),
+    Twin("client/watch/blocking.py", "Watch", "client/watch/watch.py:AsyncWatch"),
     k8s_twin("Resources", "k8s/resources.py:AsyncResources"),
     k8s_twin("OperatorClient", "k8s/client.py:AsyncOperatorClient", constructor=BY_HAND),
     cluster_twin("AsyncLocalServer", "cluster/servers.py:LocalServer"),

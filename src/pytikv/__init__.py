@@ -44,6 +44,7 @@ from pytikv.errors import (
     TransactionTooLarge,
     UnsupportedByServer,
     WaitForEntry,
+    WatchBroken,
     WriteConflict,
     WrongType,
     redact_keys,
@@ -76,6 +77,9 @@ if TYPE_CHECKING:
     from pytikv.client.txn.options import ReadOptions, TxnOptions
     from pytikv.client.txn.reads.snapshot import AsyncSnapshot
     from pytikv.client.txn.transaction import AsyncTransaction
+    from pytikv.client.watch.blocking import Watch
+    from pytikv.client.watch.changes import Change, ChangeSet, Lag
+    from pytikv.client.watch.watch import AsyncWatch
     from pytikv.observe.profile import profile
 
 __all__ = [
@@ -86,9 +90,12 @@ __all__ = [
     "AsyncSnapshot",
     "AsyncTransaction",
     "AsyncTransactionClient",
+    "AsyncWatch",
     "BatchError",
     "BreakerPolicy",
     "BulkheadPolicy",
+    "Change",
+    "ChangeSet",
     "Checksum",
     "CircuitOpen",
     "ClientClosed",
@@ -108,6 +115,7 @@ __all__ = [
     "KeyLocked",
     "KeyRange",
     "KindPolicy",
+    "Lag",
     "LimitPolicy",
     "LockInfo",
     "LockTimeout",
@@ -139,6 +147,8 @@ __all__ = [
     "UnsupportedByServer",
     "Versioned",
     "WaitForEntry",
+    "Watch",
+    "WatchBroken",
     "WriteConflict",
     "WrongType",
     "__version__",
@@ -154,8 +164,12 @@ _LAZY = {
     "AsyncSnapshot": "pytikv.client.txn.reads.snapshot",
     "AsyncTransaction": "pytikv.client.txn.transaction",
     "AsyncTransactionClient": "pytikv.client.txn.client",
+    "AsyncWatch": "pytikv.client.watch.watch",
+    "Change": "pytikv.client.watch.changes",
+    "ChangeSet": "pytikv.client.watch.changes",
     "GcReport": "pytikv.client.txn.admin.gc",
     "GcState": "pytikv.client.txn.backend",
+    "Lag": "pytikv.client.watch.changes",
     "LockInfo": "pytikv.client.txn.admin.locks",
     "MvccInfo": "pytikv.client.txn.admin.mvcc",
     "MvccLock": "pytikv.client.txn.admin.mvcc",
@@ -167,6 +181,7 @@ _LAZY = {
     "Transaction": "pytikv.client.txn.blocking",
     "TransactionClient": "pytikv.client.txn.blocking",
     "TxnOptions": "pytikv.client.txn.options",
+    "Watch": "pytikv.client.watch.blocking",
     "profile": "pytikv.observe.profile",
 }
 _MODULES = frozenset({"backup", "cluster", "k8s", "logging", "metrics", "model", "observe", "testing", "tracing"})

@@ -317,6 +317,20 @@ class CommitUndetermined(TransactionError):
     outcome = Outcome.UNDETERMINED
 
 
+# --- watches ----------------------------------------------------------------------------------------------------------
+
+
+class WatchBroken(TikvError):
+    """A watch cannot go on without missing a change. The message names the reason and the remedy.
+
+    All changes up to `resume_ts` were delivered, so a new watch can start there.
+    """
+
+    def __init__(self, message: str = "", *, resume_ts: int = 0) -> None:
+        super().__init__(message)
+        self.resume_ts = resume_ts
+
+
 # --- storage ----------------------------------------------------------------------------------------------------------
 
 

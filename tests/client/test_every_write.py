@@ -335,7 +335,7 @@ OF_CLIENTS = "close cluster_id config connect is_owner region_ranges serve_metri
 WRITES_NOTHING = {
     "RawClient": f"{OF_CLIENTS} batch_get batch_get_ttl batch_scan checksum exists get get_ttl scan scan_prefix",
     "TransactionClient": f"{OF_CLIENTS} begin check_consistency current_timestamp gc_state list_locks mvcc "
-    "mvcc_by_start_ts snapshot",
+    "mvcc_by_start_ts snapshot watch",
     "Transaction": "assert_exists assert_not_exists batch_get batch_get_for_update commit_ts delete exists_for_update "
     "get get_for_update insert is_open is_pessimistic is_pipelined lock_keys outcome put rollback savepoint scan "
     "scan_prefix start_ts",
@@ -349,7 +349,7 @@ WRITES_NOTHING = {
     "bulk": "",
     "backup": "backup unfinished verify",
 }
-"""Reads, and changes within a transaction, which only its commit writes. A backup only holds a GC barrier."""
+"""Reads, and changes within a transaction, which only its commit writes. Backups and watches hold a GC barrier."""
 
 TWINS = [
     *(pytikv.RawClient, AsyncRawClient, pytikv.TransactionClient, AsyncTransactionClient),

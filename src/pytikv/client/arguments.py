@@ -14,6 +14,7 @@ from typing import Any, Final
 from pytikv.errors import InvalidArgument, WrongType
 
 MAX_SCAN_PAGE: Final = 10_240
+MAX_BARRIER_TTL_S: Final = (1 << 62) - 1
 _MAX_TTL: Final = (1 << 63) - 1
 _OF_TRANSACTIONS: Final = ("lock", "write")
 
@@ -124,6 +125,15 @@ def _check_each(entries: list[Any], ttl: object, common: int) -> list[tuple[byte
             own = check_ttl(entry[2])
         found[key] = (key, value, own)
     return list(found.values())
+
+
+def check_barrier_name(name: object) -> None:
+    """Raise WrongType or InvalidArgument unless PD accepts `name` for a GC barrier."""
+    if not isinstance(name, str):
+        raise WrongType(f"the name of a barrier must be a string, not {type(name).__name__}")
+    # PD before 9.0 makes the name part of a path, and all versions use `gc_worker` for the safe point itself.
+    if name.strip("/") in ("", "gc_worker") or {".", ".."} & set(name.split("/")):
+        raise InvalidArgument(f"{name!r} is not allowed as the name of a barrier")
 
 
 def prefix_end(prefix: bytes) -> bytes:

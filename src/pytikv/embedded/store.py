@@ -53,6 +53,7 @@ from pytikv.settings.client_config import ClientConfig, check_config
 from pytikv.settings.url import Target
 
 if TYPE_CHECKING:
+    from pytikv.client.watch.stores import Stores
     from pytikv.embedded.feeds import EmbeddedFeeds
     from pytikv.server.feed.stream import FeedStream
     from pytikv.server.storage.txn_storage import TxnStorage
@@ -249,6 +250,12 @@ class EmbeddedView:
         """Open a stream of transactional changes, which ends with this client. See `embedded.feeds`."""
         # All views of a client share its flushes, so these identify the client.
         return self._store.open_feed(self.rt, self._flushes, sync=self._is_durable)
+
+    def watched_stores(self, *, any_version: bool) -> Stores:
+        """See `TxnBackend`."""
+        from pytikv.client.watch.stores import OneStore
+
+        return OneStore(self.open_feed)
 
     async def close(self) -> None:
         """Release the store."""

@@ -41,12 +41,13 @@ def peer_from(peer: metapb.Peer) -> Peer:
     return Peer(peer.id, peer.store_id, peer.role, peer.is_witness)
 
 
-def _region(
+def region_of(
     meta: metapb.Region,
-    leader: metapb.Peer | None,
+    leader: metapb.Peer | None = None,
     down: frozenset[int] = frozenset(),
     pending: frozenset[int] = frozenset(),
 ) -> Region:
+    """Convert a region."""
     peers = tuple(peer_from(peer) for peer in meta.peers)
     # An empty peer means "no leader".
     led_by = peer_from(leader) if leader is not None and leader.id else None
@@ -60,7 +61,7 @@ def region_from(found: HasRegion) -> Region | None:
         return None
     down = frozenset(stats.peer.id for stats in found.down_peers)
     pending = frozenset(peer.id for peer in found.pending_peers)
-    return _region(found.region, found.leader, down, pending)
+    return region_of(found.region, found.leader, down, pending)
 
 
 def regions_from_scan(response: pdpb.ScanRegionsResponse) -> list[Region]:
@@ -69,7 +70,7 @@ def regions_from_scan(response: pdpb.ScanRegionsResponse) -> list[Region]:
         return [region for found in response.regions if (region := region_from(found)) is not None]
     leaders: list[metapb.Peer | None] = list(response.leaders)
     leaders.extend([None] * (len(response.region_metas) - len(leaders)))
-    return [_region(meta, leader) for meta, leader in zip(response.region_metas, leaders, strict=False)]
+    return [region_of(meta, leader) for meta, leader in zip(response.region_metas, leaders, strict=False)]
 
 
 def store_from(store: metapb.Store) -> Store:

@@ -11,13 +11,14 @@ from __future__ import annotations
 
 import functools
 import re
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from pytikv.client.regions.replica_selector import is_tiflash
 from pytikv.client.regions.stores import CachedStore, StoreCache
 from pytikv.errors import UnsupportedByServer
 
-__all__ = ["CAS_DELETE", "FORCE_LOCK", "PIPELINED", "SHARED_LOCKS", "Feature"]
+__all__ = ["CAS_DELETE", "FORCE_LOCK", "PIPELINED", "SHARED_LOCKS", "Feature", "require_safe_watch"]
 
 
 class Feature(NamedTuple):
@@ -68,6 +69,42 @@ CAS_DELETE: Final = Feature("deletion by compare_and_swap", (9, 0, 0), ("9.0.0-a
 
 The option `cas_delete` tells them apart.
 """
+
+
+_CRASHED_BY_WATCH: Final = {
+    ((7, 1, 6), (7, 1, 6)): "7.5.6",
+    ((7, 5, 5), (7, 5, 5)): "7.5.6",
+    ((8, 4, 0), (8, 5, 3)): "8.5.4",
+}
+"""The first and last release that a watch can crash, and what to use instead.
+
+7.1.6 and 7.5.5 panic when they filter rows by the watched range (tikv#18142). From 8.4.0 on, `push_lock` in
+components/cdc/src/delegate.rs asserts that a key has no other lock, which is false after some rollbacks (tikv#18498,
+tikv#19048). The assertion is also in the first previews of 9.0. Master builds call themselves beta.2, and have been
+free of the assertion since November 2025.
+"""
+_PREVIEWS_CRASHED_BY_WATCH: Final = ("9.0.0-alpha", "9.0.0-beta.1")
+
+
+def safe_for_watch_instead(version: str, git_hash: str) -> str | None:
+    """Return the version to use instead if a watch can crash this one, otherwise None. pytikv's stores are safe."""
+    release = _release(version)
+    if not git_hash or release is None:
+        return None
+    if version.removeprefix("v").startswith(_PREVIEWS_CRASHED_BY_WATCH):
+        return "9.0.0-beta.2"
+    return next((fixed for (first, last), fixed in _CRASHED_BY_WATCH.items() if first <= release <= last), None)
+
+
+def require_safe_watch(stores: Iterable[CachedStore]) -> None:
+    """Raise UnsupportedByServer if a watch can crash one of the stores."""
+    for store in stores:
+        instead = safe_for_watch_instead(store.version, store.git_hash)
+        if instead is not None and not is_tiflash(store.labels):
+            raise UnsupportedByServer(
+                f"a watch can crash TiKV {store.version} at {store.address}, because of a bug in its change feed: "
+                f"upgrade to TiKV {instead}. If this build has the fix, pass any_version=True"
+            )
 
 
 @functools.lru_cache(64)

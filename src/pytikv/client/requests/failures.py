@@ -31,6 +31,7 @@ from pytikv.client.connections.rpc_errors import (
     is_transient,
 )
 from pytikv.client.connections.rpcs import KV_BATCH_GET, KV_SCAN, RAW_BATCH_GET, RAW_SCAN, Kind
+from pytikv.client.pd.messages import region_of
 from pytikv.client.regions.cache import RegionCache
 from pytikv.client.regions.errors import NO_TIMESTAMP, Action, Verdict, classify
 from pytikv.client.regions.stores import CachedStore, StoreCache
@@ -38,10 +39,9 @@ from pytikv.client.requests.call import Call, RegionStale, Request, RpcResult
 from pytikv.client.resilience.guard import Guards, Refused
 from pytikv.errors import CircuitOpen, ConnectionFailed, DeadlineExceeded, InvalidArgument, Outcome
 from pytikv.proto import errorpb_pb2 as errorpb
-from pytikv.proto import metapb_pb2 as metapb
 from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig
-from pytikv.types import Peer, Region
+from pytikv.types import Peer
 from pytikv.wire.errors import ConnectFailed, ConnectionLost, RpcError, Status
 
 __all__ = ["FailureHandler"]
@@ -270,7 +270,7 @@ class FailureHandler:
 
     async def _on_epoch_not_match(self, request: Request, peer: Peer, error: errorpb.Error) -> None:
         backoffer = request.call.backoffer
-        current = [_region(meta) for meta in error.epoch_not_match.current_regions]
+        current = [region_of(meta) for meta in error.epoch_not_match.current_regions]
         if self._regions.apply_epoch_not_match(request.region, current, peer.store_id, self._rt.now()):
             await backoffer.backoff(backoff.REGION_MISS, "the store is behind the region's epoch")
             return
@@ -301,9 +301,3 @@ def _prefer_others(request: Request, peer: Peer) -> None:
 async def _wait(verdict: Verdict, call: Call) -> None:
     if verdict.rule.wait is not None:
         await call.backoffer.backoff(verdict.rule.wait, verdict.text, at_least_s=verdict.at_least_s)
-
-
-def _region(meta: metapb.Region) -> Region:
-    peers = tuple(Peer(peer.id, peer.store_id, peer.role, peer.is_witness) for peer in meta.peers)
-    epoch = meta.region_epoch
-    return Region(meta.id, meta.start_key, meta.end_key, epoch.conf_ver, epoch.version, peers)

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable, Coroutine, Sequence
-from typing import Any, Final, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar, cast
 
 from google.protobuf.message import Message
 
@@ -33,8 +33,14 @@ from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig, Priority, ReplicaRead
 from pytikv.types import Consistency, Timestamp
 
+if TYPE_CHECKING:
+    from pytikv.client.watch.stores import Stores
+
 ItemT = TypeVar("ItemT")
 T = TypeVar("T")
+
+WATCHES: Final = "watches"
+"""Key in `TxnBackend.shared`: the feeds of the open watches, as the keys of a dictionary."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -214,6 +220,10 @@ class TxnBackend(Backend, Protocol):
 
     async def is_scattered(self, region_id: int, deadline: float) -> bool:
         """Return whether PD has finished scattering a region."""
+        ...
+
+    def watched_stores(self, *, any_version: bool) -> Stores:
+        """Return the regions and change streams for a new watch. `any_version`: see the option of `watch`."""
         ...
 
     async def check_consistency(self) -> Consistency:

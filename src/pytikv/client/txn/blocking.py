@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 
     from pytikv.client.option_types import ViewOptions
     from pytikv.client.txn.option_types import SnapshotOptions, TransactionOptions
+    from pytikv.client.watch.blocking import Watch
 
 __all__ = ["Snapshot", "Transaction", "TransactionAttempts", "TransactionClient"]
 
@@ -160,6 +161,64 @@ class TransactionClient(Administration[AsyncTransactionClient]):
         return BatchWriter(
             self._core.batch(max_items=max_items, max_bytes=max_bytes, concurrency=concurrency), self._rt
         )
+
+    def watch(
+        self,
+        prefix: bytes | None = None,
+        *,
+        start: bytes | None = None,
+        end: bytes | None = None,
+        start_ts: int | None = None,
+        ordered: bool = True,
+        keep: str | None = None,
+        keep_ttl: int = 86400,
+        progress: float | None = None,
+        buffer_bytes: int = 64 << 20,
+        skip_source: int | None = None,
+        api_v1: bool = False,
+        any_version: bool = False,
+    ) -> Watch:
+        """Return the committed changes of the keys with `prefix`, or of `[start, end)`, for a `with` statement.
+
+        Each change comes once, and whole transactions come in commit order. `delete_range` is not reported.
+
+        Args:
+            prefix: the beginning of the keys. Without a prefix or a range, all keys are watched.
+            start: the first key.
+            end: the end of the range, which is excluded.
+            start_ts: deliver the changes after this timestamp, such as a snapshot's `ts` or a stored `resume_ts`. None:
+                after the beginning of the watch.
+            ordered: with False, each change comes as soon as it is committed, and only each key is in order.
+            keep: the name of a GC barrier that keeps the changes until they are confirmed with `done`. Each reader in
+                the cluster needs its own name.
+            keep_ttl: how many seconds the barrier stays after the watch has ended.
+            progress: `transactions` returns a progress mark after so many seconds without a change.
+            buffer_bytes: the memory for changes that were not read yet. A larger backlog stays in the stores and is
+                fetched in several passes. The changes of one transaction must fit.
+            skip_source: leave out the transactions that have this `txn_source`, from 1 to 255.
+            api_v1: allow a store with API v1. There, a raw put into a watched region can crash TiKV.
+            any_version: allow the versions of TiKV that a watch can crash, for builds that have the fix.
+
+        Raises InvalidArgument, UnsupportedByServer, and SnapshotTooOld if `start_ts` is below the GC safe point.
+        """
+        # By hand: a blocking watch has begun when this method returns.
+        from pytikv.client.watch.blocking import Watch
+
+        core = self._core.watch(
+            prefix,
+            start=start,
+            end=end,
+            start_ts=start_ts,
+            ordered=ordered,
+            keep=keep,
+            keep_ttl=keep_ttl,
+            progress=progress,
+            buffer_bytes=buffer_bytes,
+            skip_source=skip_source,
+            api_v1=api_v1,
+            any_version=any_version,
+        )
+        return Watch(self._rt.run(core.__aenter__()), self._rt)
 
     def current_timestamp(self) -> Timestamp:
         """Return a new timestamp from PD, larger than all earlier timestamps."""

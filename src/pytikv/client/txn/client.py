@@ -17,7 +17,7 @@ from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.observed import recorded
 from pytikv.client.txn.admin.facade import AsyncAdministration
 from pytikv.client.txn.attempts import Attempts
-from pytikv.client.txn.backend import TxnBackend, open_txn_backend
+from pytikv.client.txn.backend import WATCHES, TxnBackend, open_txn_backend
 from pytikv.client.txn.background import Background
 from pytikv.client.txn.factories import PLAIN, Factories
 from pytikv.client.txn.options import TxnOptions, read_options, txn_options
@@ -25,7 +25,7 @@ from pytikv.client.txn.reads.snapshot import AsyncSnapshot
 from pytikv.client.txn.record_batches import AsyncBatchWriter
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.client.txn.writes.heartbeat import Heartbeats
-from pytikv.errors import WrongType
+from pytikv.errors import ClientClosed, WrongType
 from pytikv.observe.telemetry import Telemetry
 from pytikv.settings.client_config import view_options
 from pytikv.types import MAX_TIMESTAMP, Timestamp
@@ -35,6 +35,7 @@ if TYPE_CHECKING:
 
     from pytikv.client.option_types import ViewOptions
     from pytikv.client.txn.option_types import SnapshotOptions, TransactionOptions
+    from pytikv.client.watch.watch import AsyncWatch
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -70,6 +71,8 @@ class AsyncTransactionClient(AsyncAdministration):
             BackgroundGc.start_for(backend)
 
     async def _finish(self, backend: TxnBackend) -> None:
+        if feeds := list(backend.shared.get(WATCHES, ())):
+            await backend.rt.gather(*(feed.close(ClientClosed("the client was closed")) for feed in feeds))
         if backend.config.gc_interval is not None:
             from pytikv.client.txn.admin.gc import BackgroundGc
 
@@ -186,6 +189,65 @@ class AsyncTransactionClient(AsyncAdministration):
         a transaction. `concurrency` is the number of transactions at once.
         """
         return AsyncBatchWriter(self, max_items=max_items, max_bytes=max_bytes, concurrency=concurrency)
+
+    def watch(
+        self,
+        prefix: bytes | None = None,
+        *,
+        start: bytes | None = None,
+        end: bytes | None = None,
+        start_ts: int | None = None,
+        ordered: bool = True,
+        keep: str | None = None,
+        keep_ttl: int = 86_400,
+        progress: float | None = None,
+        buffer_bytes: int = 64 << 20,
+        skip_source: int | None = None,
+        api_v1: bool = False,
+        any_version: bool = False,
+    ) -> AsyncWatch:
+        """Return the committed changes of the keys with `prefix`, or of `[start, end)`, for a `with` statement.
+
+        Each change comes once, and whole transactions come in commit order. `delete_range` is not reported.
+
+        Args:
+            prefix: the beginning of the keys. Without a prefix or a range, all keys are watched.
+            start: the first key.
+            end: the end of the range, which is excluded.
+            start_ts: deliver the changes after this timestamp, such as a snapshot's `ts` or a stored `resume_ts`. None:
+                after the beginning of the watch.
+            ordered: with False, each change comes as soon as it is committed, and only each key is in order.
+            keep: the name of a GC barrier that keeps the changes until they are confirmed with `done`. Each reader in
+                the cluster needs its own name.
+            keep_ttl: how many seconds the barrier stays after the watch has ended.
+            progress: `transactions` returns a progress mark after so many seconds without a change.
+            buffer_bytes: the memory for changes that were not read yet. A larger backlog stays in the stores and is
+                fetched in several passes. The changes of one transaction must fit.
+            skip_source: leave out the transactions that have this `txn_source`, from 1 to 255.
+            api_v1: allow a store with API v1. There, a raw put into a watched region can crash TiKV.
+            any_version: allow the versions of TiKV that a watch can crash, for builds that have the fix.
+
+        Raises InvalidArgument, UnsupportedByServer, and SnapshotTooOld if `start_ts` is below the GC safe point.
+        """
+        # The import is here because most programs never watch.
+        from pytikv.client.txn.watching import new_watch
+
+        return new_watch(
+            self._connection,
+            self._backend,
+            prefix,
+            start,
+            end,
+            start_ts=start_ts,
+            ordered=ordered,
+            keep=keep,
+            keep_ttl=keep_ttl,
+            progress=progress,
+            buffer_bytes=buffer_bytes,
+            skip_source=skip_source,
+            api_v1=api_v1,
+            any_version=any_version,
+        )
 
     @recorded
     async def current_timestamp(self) -> Timestamp:

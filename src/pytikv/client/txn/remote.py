@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from google.protobuf.message import Message
 
@@ -49,6 +49,9 @@ from pytikv.settings.url import Target
 from pytikv.types import Consistency
 from pytikv.wire.batch_commands import Tell
 from pytikv.wire.errors import RpcError
+
+if TYPE_CHECKING:
+    from pytikv.client.watch.stores import Stores
 
 __all__ = ["RemoteTxn", "open_txn"]
 
@@ -239,6 +242,12 @@ class RemoteTxn(RemoteView):
             except TikvError as error:
                 call.settle(error)
                 raise
+
+    def watched_stores(self, *, any_version: bool) -> Stores:
+        # The import is here because most programs never watch.
+        from pytikv.client.watch.remote import ClusterStores
+
+        return ClusterStores(self._cluster, self.codec, any_version=any_version)
 
     async def check_consistency(self) -> Consistency:
         raise UnsupportedByServer("only an embedded store can be checked: open it as embedded:///PATH")

@@ -10,11 +10,17 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from pytikv.client.arguments import check_count, check_key, check_keys, check_range
+from pytikv.client.arguments import (
+    MAX_BARRIER_TTL_S,
+    check_barrier_name,
+    check_count,
+    check_key,
+    check_keys,
+    check_range,
+)
 from pytikv.client.base import AsyncBase
 from pytikv.client.observed import recorded
 from pytikv.client.txn.backend import GcState, TxnBackend
-from pytikv.errors import InvalidArgument, WrongType
 from pytikv.types import MAX_TIMESTAMP, Consistency
 
 if TYPE_CHECKING:
@@ -22,8 +28,6 @@ if TYPE_CHECKING:
     from pytikv.client.txn.admin.locks import LockInfo
     from pytikv.client.txn.admin.mvcc import MvccInfo
     from pytikv.client.txn.admin.range_task import OnProgress, Progress
-
-_MAX_TTL_S = (1 << 62) - 1
 
 
 class AsyncAdministration(AsyncBase[TxnBackend]):
@@ -64,15 +68,15 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
 
         Raises InvalidArgument if the safe point is already later, and for a name with `.` or `..` between slashes.
         """
-        _check_name(name)
+        check_barrier_name(name)
         check_count("ts", ts, high=MAX_TIMESTAMP - 1)
-        check_count("ttl", ttl, high=_MAX_TTL_S)
+        check_count("ttl", ttl, high=MAX_BARRIER_TTL_S)
         await self._backend.set_gc_barrier(name, ts, ttl, self._deadline())
 
     @recorded
     async def delete_gc_barrier(self, name: str) -> None:
         """Remove a barrier. The barrier need not exist."""
-        _check_name(name)
+        check_barrier_name(name)
         await self._backend.delete_gc_barrier(name, self._deadline())
 
     @recorded
@@ -196,14 +200,6 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
 
     def _wire_range(self, start: bytes | None, end: bytes | None) -> tuple[bytes, bytes]:
         return self._backend.codec.encode_range(*check_range(start, end))
-
-
-def _check_name(name: object) -> None:
-    if not isinstance(name, str):
-        raise WrongType(f"the name of a barrier must be a string, not {type(name).__name__}")
-    # PD before 9.0 makes the name part of a path, and all versions use `gc_worker` for the safe point itself.
-    if name.strip("/") in ("", "gc_worker") or {".", ".."} & set(name.split("/")):
-        raise InvalidArgument(f"{name!r} is not allowed as the name of a barrier")
 
 
 def _check_ts(ts: int | None) -> int | None:

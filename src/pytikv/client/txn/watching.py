@@ -1,0 +1,108 @@
+"""Connects a watch (`client.watch`) to a transactional backend. Imported by the first call of `watch`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Any, Final
+
+from pytikv.client.connections.rpcs import KV_CHECK_SECONDARY_LOCKS
+from pytikv.client.lifetime import Connection
+from pytikv.client.requests.call import RegionStale
+from pytikv.client.txn.admin.locks import scan_page
+from pytikv.client.txn.backend import WATCHES, TxnBackend, send_to_key
+from pytikv.client.txn.key_errors import user_key
+from pytikv.client.txn.locks.resolver import LockResolver
+from pytikv.client.watch.feed import start_feed
+from pytikv.client.watch.options import Plan, check_flag, watched_range
+from pytikv.client.watch.stores import Holder
+from pytikv.client.watch.watch import AsyncWatch
+from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+from pytikv.types import Timestamp
+
+__all__ = ["new_watch"]
+
+_WRITES: Final = (kvrpcpb.Put, kvrpcpb.Del)
+"""Other kinds of locks do not hold a resolved timestamp back."""
+_MAX_CONFIRMED: Final = 64
+
+
+def new_watch(
+    connection: Connection,
+    backend: TxnBackend,
+    prefix: bytes | None,
+    start: bytes | None,
+    end: bytes | None,
+    *,
+    api_v1: bool,
+    any_version: bool,
+    **options: Any,
+) -> AsyncWatch:
+    """Return a watch that has not begun. `options` are fields of `Plan`."""
+    check_flag("any_version", any_version)
+    start_key, end_key = watched_range(backend.codec, prefix, start, end, api_v1=api_v1)
+    plan = Plan(start_key, end_key, len(backend.codec.prefix), backend.config.timeout, **options)
+    stores, running = backend.watched_stores(any_version=any_version), backend.shared.setdefault(WATCHES, {})
+    return AsyncWatch(connection, plan, partial(start_feed, backend.rt, plan, stores, _History(backend), running))
+
+
+class _History:
+    """`History` on a backend."""
+
+    def __init__(self, backend: TxnBackend) -> None:
+        self._backend = backend
+
+    def _deadline(self) -> float:
+        return self._backend.call().backoffer.deadline
+
+    async def now(self) -> Timestamp:
+        return await self._backend.timestamp(self._deadline())
+
+    async def safe_point(self) -> int:
+        state = await self._backend.gc_state(self._deadline())
+        return max(state.txn_safe_point, state.gc_safe_point)
+
+    async def set_barrier(self, name: str, ts: int, ttl_s: int) -> None:
+        await self._backend.set_gc_barrier(name, ts, ttl_s, self._deadline())
+
+    async def resolve_expired(self, start_key: bytes, end_key: bytes, ts: int) -> Holder | bool:
+        backend, now, had_locks = self._backend, await self.now(), False
+        # A region may reach into other keyspaces.
+        low, high = backend.codec.encode_range(b"", b"")
+        position, end_key = max(start_key, low), min(end_key or high, high or end_key)
+        while True:
+            call = backend.call()
+            piece = await backend.first_piece(position, end_key, call)
+            try:
+                page, rest = await scan_page(backend, piece, now, call)
+            except RegionStale:
+                continue
+            old = [lock for lock in page if lock.lock_type in _WRITES and lock.lock_version <= ts]
+            had_locks |= bool(old)
+            if (holder := await self._resolve(old)) is not None:
+                return holder
+            # A dead client may have left many transactions, which would otherwise stop the watch one after another.
+            await self._resolve([lock for lock in page if lock.lock_type in _WRITES and lock.lock_version > ts])
+            if rest is None and piece.end_key == end_key:
+                return had_locks
+            position = rest or piece.end_key
+            if end_key and position >= end_key:
+                return had_locks
+
+    async def _resolve(self, locks: list[kvrpcpb.LockInfo]) -> Holder | None:
+        """Resolve the locks that have expired. Return the oldest transaction that is still running."""
+        if not locks:
+            return None
+        resolver = LockResolver.of(self._backend)
+        wait_ms = await resolver.resolve_for_write(locks, 0, self._backend.call())
+        if not wait_ms:
+            return None
+        running = [lock for lock in locks if resolver.statuses.get(lock.lock_version) is None] or locks
+        oldest = min(running, key=lambda lock: lock.lock_version)
+        return Holder(oldest.lock_version, user_key(oldest.key, self._backend.codec), wait_ms / 1000)
+
+    async def confirm_ended(self, locks: Sequence[tuple[int, bytes]]) -> None:
+        # This command leaves a lock or a commit as it is. Otherwise it writes a protected rollback, which has a record.
+        for start_ts, key in locks[:_MAX_CONFIRMED]:
+            request = kvrpcpb.CheckSecondaryLocksRequest(keys=[key], start_version=start_ts)
+            await send_to_key(self._backend, KV_CHECK_SECONDARY_LOCKS, key, request, self._backend.call())

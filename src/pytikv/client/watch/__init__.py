@@ -1,0 +1,1 @@
+"""Watches: the committed changes of a key range, from TiKV's change-data-capture service."""

@@ -1,0 +1,102 @@
+# `make generate` writes the public methods of these classes, except what is marked "By hand":
+#   Watch from client/watch/watch.py:AsyncWatch
+"""The watch of a blocking client. A change that is ready is returned without entering the runtime."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from types import TracebackType
+
+from pytikv.client.watch.changes import Change, ChangeSet, Lag
+from pytikv.client.watch.watch import AsyncWatch, Handled
+from pytikv.errors import ClientClosed
+from pytikv.rt.caller import CallerRuntime
+from pytikv.types import Timestamp
+
+__all__ = ["Watch"]
+
+
+class Watch:
+    """The changes of a range, returned by `watch`. It has one reader at a time; any thread may call `close`.
+
+    The loop ends only with `close`, with Ctrl-C, or with an error: SnapshotTooOld if garbage collection removed changes
+    that were not delivered yet, WatchBroken, UnsupportedByServer, ClientClosed, or DeadlineExceeded inside
+    `pytikv.deadline`. The watch mends everything else itself, and `lag` shows what it waits for.
+    """
+
+    __slots__ = ("_core", "_rt")
+
+    def __init__(self, core: AsyncWatch, rt: CallerRuntime) -> None:
+        """For internal use: call `watch` instead."""
+        self._core = core
+        self._rt = rt
+
+    def __enter__(self) -> Watch:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        self.close()
+
+    def __iter__(self) -> Watch:
+        return self
+
+    def __next__(self) -> Change:
+        if self._wait(None):
+            return self._core._pop()
+        raise StopIteration
+
+    def _wait(self, timeout: float | None) -> bool:
+        core = self._core
+        return core._has_ready() or (not core._is_closed and self._rt.run(core._fill(timeout)))
+
+    def _next_transaction(self) -> ChangeSet | None:
+        core = self._core
+        self._wait(core._plan.progress)
+        return None if core._is_closed else core._pop_transaction()
+
+    @property
+    def start_ts(self) -> Timestamp:
+        """The timestamp after which the changes begin."""
+        return self._core.start_ts
+
+    @property
+    def resume_ts(self) -> Timestamp:
+        """The position after all changes that were returned so far. It also moves while a read waits in vain."""
+        return self._core.resume_ts
+
+    @property
+    def lag(self) -> Lag:
+        """How far the watch is behind, and why. Reading this property sends no request."""
+        return self._core.lag
+
+    def poll(self, timeout: float = 0.0) -> Change | None:
+        """Return the next change, or None if none comes within `timeout` seconds or the watch is closed."""
+        return self._rt.run(self._core.poll(timeout))
+
+    def transactions(self) -> Iterator[ChangeSet]:
+        """Return the changes grouped by transaction, in commit order.
+
+        With the option `progress`, an empty set comes whenever nothing has changed for so many seconds. Raises
+        InvalidArgument for a watch with `ordered=False`.
+        """
+        # By hand: the loop is a plain iterator.
+        self._core._check_ordered()
+        return iter(self._next_transaction, None)
+
+    def done(self, handled: Handled | None = None) -> None:
+        """Confirm a change, a transaction or a progress mark, and all before it. None: all that were returned.
+
+        Call this after you have stored its `resume_ts`. The GC barrier of `keep` moves there, within a second. Without
+        `keep`, nothing happens.
+        """
+        self._rt.run(self._core.done(handled))
+
+    def close(self) -> None:
+        """End the watch. A loop that waits for a change ends at once. The barrier of `keep` stays until it expires."""
+        # By hand: the client may be closed already, or this may be a forked child.
+        self._core._is_closed = True
+        with contextlib.suppress(ClientClosed):
+            self._rt.run(self._core.close())

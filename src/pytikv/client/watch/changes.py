@@ -1,0 +1,56 @@
+"""What a watch returns: changes, transactions and its lag."""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import Literal, NamedTuple
+
+from pytikv.types import Timestamp
+
+__all__ = ["Change", "ChangeSet", "Lag", "LagReason"]
+
+LagReason = Literal["none", "scan", "lock", "unavailable", "reader"]
+
+
+class Change(NamedTuple):
+    """A committed write of one key."""
+
+    key: bytes
+    value: bytes | None
+    """The new value. None: the key was deleted."""
+    old: bytes | None
+    """The value before. None: the key did not exist or its value was empty; TiKV does not tell which."""
+    commit_ts: Timestamp
+    resume_ts: Timestamp
+    """The position to store after this change was handled. A watch from there misses nothing."""
+    start_ts: Timestamp
+    """Identifies the transaction. Several transactions can have the same `commit_ts`."""
+    source: int
+    """The transaction's option `txn_source`."""
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class ChangeSet:
+    """The changes that one transaction made in the watched range, in key order.
+
+    A set without changes is a progress mark. All its timestamps are the watch's position.
+    """
+
+    changes: tuple[Change, ...]
+    commit_ts: Timestamp
+    resume_ts: Timestamp
+    """The position to store after these changes were handled."""
+    start_ts: Timestamp
+    source: int = 0
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Lag:
+    """How far a watch is behind PD's time, and why."""
+
+    seconds: float
+    reason: LagReason
+    """`none`: the usual wait for the stores. `scan`: a store is sending history. `lock`: a transaction has not ended.
+    `unavailable`: a region cannot be reached. `reader`: the program has not read what is ready."""
+    detail: str = ""
+    """Names the region, the transaction or the error."""

@@ -1,0 +1,274 @@
+"""The background work of one watch: a task that subscribes, checks the safe point, and does the periodic chores.
+
+In a blocking client the task runs in the housekeeper's thread, because the stores must be read between the calls of
+`next` too. `stop` and `lag` may be called from any thread.
+
+A store does not notice that garbage collection has removed a part of the history that it scans. So after each scan the
+feed asks PD for the safe point, and delivers nothing of that subscription before.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Awaitable, Callable
+from itertools import islice
+from operator import attrgetter
+from typing import Final
+
+from pytikv.calls.current import forget_ambient
+from pytikv.client.watch import decisions
+from pytikv.client.watch.changes import Lag, LagReason
+from pytikv.client.watch.frontier import Frontier, Part
+from pytikv.client.watch.inbox import Inbox
+from pytikv.client.watch.keeper import Keeper
+from pytikv.client.watch.options import Plan
+from pytikv.client.watch.stalls import Stalls
+from pytikv.client.watch.stores import History, Stores
+from pytikv.client.watch.subscriptions import Subscriptions
+from pytikv.errors import ClientClosed, InvalidArgument, SnapshotTooOld, TikvError, format_key
+from pytikv.observe.telemetry import forget_record
+from pytikv.rt.interface import Runtime
+from pytikv.rt.shared import SharedFuture
+from pytikv.types import LOGICAL_BITS, Timestamp
+
+__all__ = ["Feed", "start_feed"]
+
+TICK_S: Final = 0.25
+_MAX_SCANS: Final = 32
+"""A store runs six scans at a time. More subscriptions would only wait there and look silent."""
+_CLOCK_EVERY_S: Final = 60.0
+_CLOSE_S: Final = 2.0
+_ATTEMPTS: Final = 10
+
+
+class _Stopped(Exception):
+    """Ends the feed's task."""
+
+
+async def start_feed(rt: Runtime, plan: Plan, stores: Stores, history: History, running: dict[Feed, None]) -> Feed:
+    """Check a plan against the cluster and start its feed. The feed is in `running` until it has ended."""
+    await stores.check(rt.now() + plan.timeout_s)
+    attempts = 0
+    while True:
+        now = await history.now()
+        start_ts = now if plan.start_ts is None else plan.start_ts
+        if start_ts > now:
+            raise InvalidArgument(f"start_ts {start_ts} is in the future: PD's time is {int(now)}")
+        try:
+            await _secure_start(plan, history, start_ts)
+            break
+        except SnapshotTooOld:
+            # A collection with a very short life time can pass even a new timestamp.
+            attempts += 1
+            if plan.start_ts is not None or attempts == _ATTEMPTS:
+                raise
+    return Feed(rt, plan, stores, history, start_ts, now, running)
+
+
+async def _secure_start(plan: Plan, history: History, start_ts: int) -> None:
+    if plan.keep is not None:
+        try:
+            await history.set_barrier(plan.keep, max(start_ts, 1), plan.keep_ttl)
+        except InvalidArgument:
+            _check_history(start_ts, await history.safe_point())
+            raise
+    _check_history(start_ts, await history.safe_point())
+
+
+def _check_history(ts: int, safe_point: int) -> None:
+    if ts < safe_point:
+        raise SnapshotTooOld(
+            f"the watch needs the changes after {int(ts)}, but garbage collection has reached {int(safe_point)}: read "
+            "a new snapshot and watch from its timestamp. The option keep holds garbage collection back"
+        )
+
+
+def _seconds(ts: int) -> float:
+    return (ts >> LOGICAL_BITS) / 1000
+
+
+class Feed:
+    """Fills `inbox` with the changes after `start_ts`, until `stop` is called or an error ends the feed."""
+
+    def __init__(
+        self,
+        rt: Runtime,
+        plan: Plan,
+        stores: Stores,
+        history: History,
+        start_ts: int,
+        now: Timestamp,
+        running: dict[Feed, None],
+    ) -> None:
+        self._rt = rt
+        self._plan = plan
+        self._stores = stores
+        self._history = history
+        self._running = running
+        self.start_ts = start_ts
+        self.inbox = Inbox(start_ts, self._on_read, ordered=plan.ordered)
+        self.keeper = None if plan.keep is None else Keeper(rt, history, plan.keep, plan.keep_ttl, max(start_ts, 1))
+        self._frontier = Frontier(plan.start_key, plan.end_key, start_ts, limit=plan.buffer_bytes, ordered=plan.ordered)
+        self._subscriptions = Subscriptions(
+            rt, stores, self._frontier, self.inbox, timeout_s=plan.timeout_s, wake=self._wake, fail=self._fail
+        )
+        self._clock = (_seconds(now), rt.now())
+        """PD's time and the runtime's time at one moment."""
+        self._woken: SharedFuture[None] = SharedFuture()
+        self._stopping: SharedFuture[None] = SharedFuture()
+        self._ended: SharedFuture[None] = SharedFuture()
+        rt.spawn(self._run(), name="watch")
+        running[self] = None
+
+    def stop(self, error: Exception | None = None) -> None:
+        """End the feed without waiting. The reader gets no more changes, but `error` if there is one."""
+        self.inbox.end(error, discard=True)
+        self._stopping.set_result(None)
+
+    async def close(self, error: Exception | None = None) -> None:
+        """Like `stop`, then wait for the tasks and store the last confirmed position."""
+        is_first = self._running.pop(self, False) is None
+        self.stop(error)
+        with contextlib.suppress(TimeoutError):
+            await self._rt.wait(self._ended, self._rt.now() + 2 * _CLOSE_S)
+        if is_first and self.keeper is not None:
+            # A barrier that cannot be moved now stays where it is, which loses nothing.
+            with contextlib.suppress(TimeoutError, ClientClosed):
+                await self._rt.with_deadline(self.keeper.store(), self._rt.now() + _CLOSE_S)
+
+    def abandon(self) -> None:
+        """Like `close`, without waiting."""
+        self._running.pop(self, None)
+        self.stop()
+
+    def _fail(self, error: Exception) -> None:
+        self.inbox.end(error)
+        self._stopping.set_result(None)
+
+    def _wake(self) -> None:
+        self._woken.set_result(None)
+
+    def _on_read(self) -> None:
+        # Waking costs a system call, and only parked parts wait for the reader.
+        if len(self._subscriptions.of) < len(self._frontier.parts):
+            self._wake()
+
+    async def _run(self) -> None:
+        forget_ambient()
+        forget_record()
+        stalls = Stalls(self._rt, self._history, self._frontier, self._subscriptions)
+        chores = [stalls.look, self._tend] + ([] if self.keeper is None else [self.keeper.tend])
+        try:
+            try:
+                await self._rt.gather(self._until_stopped(), self._keep_subscribed(), *map(self._repeat, chores))
+            except Exception as error:
+                self.inbox.end(error)
+            finally:
+                readers = self._subscriptions.close()
+            deadline = self._rt.now() + _CLOSE_S
+            with contextlib.suppress(TimeoutError):
+                for reader in readers:
+                    await self._rt.wait(reader, deadline)
+        finally:
+            self.inbox.end(ClientClosed("the client was closed"))
+            self._ended.set_result(None)
+
+    async def _until_stopped(self) -> None:
+        await self._rt.wait(self._stopping, None)
+        raise _Stopped
+
+    async def _repeat(self, chore: Callable[[], Awaitable[None]]) -> None:
+        while True:
+            await self._rt.sleep(TICK_S)
+            await chore()
+
+    async def _tend(self) -> None:
+        self._subscriptions.end_silent()
+        if self._rt.now() - self._clock[1] > _CLOCK_EVERY_S:
+            pd_s = self._pd_seconds()
+            self._clock = (pd_s, self._rt.now())
+            with contextlib.suppress(TikvError):
+                self._clock = (_seconds(await self._history.now()), self._rt.now())
+
+    # --- subscribing --------------------------------------------------------------------------------------------------
+
+    async def _keep_subscribed(self) -> None:
+        while True:
+            self._woken = SharedFuture()
+            await self._verify_scans()
+            now, room = self._rt.now(), _MAX_SCANS - len(self._subscriptions.scanning)
+            due = list(islice((part for part in self._idle() if part.due_at <= now), max(room, 0)))
+            for part in due:
+                await self._subscribe(part)
+            if not due:
+                later = [part.due_at for part in self._idle() if part.due_at > now]
+                with contextlib.suppress(TimeoutError):
+                    await self._rt.wait(self._woken, min([*later, now + 4 * TICK_S]))
+
+    def _idle(self) -> list[Part]:
+        return list(self._frontier.idle(self.inbox.unread))
+
+    async def _subscribe(self, part: Part) -> None:
+        """Subscribe the region at the start of a part."""
+        plan = self._plan
+        try:
+            place = await self._stores.locate(part.start_key, part.end_key, self._rt.now() + plan.timeout_s)
+        except TikvError as error:
+            if not decisions.is_passing(error):
+                raise
+            self._subscriptions.note_failure(part, str(error), TICK_S)
+            return
+        # After a merge, the subscription of a neighbour may have replaced the part.
+        if self._frontier.is_idle(part):
+            end_key = min(place.end_key or plan.end_key, plan.end_key or place.end_key)
+            self._subscriptions.subscribe(place, max(place.start_key, plan.start_key), end_key)
+
+    async def _verify_scans(self) -> None:
+        scanning = self._subscriptions.scanning
+        finished = [subscription for subscription in scanning if subscription.matcher.is_initialized]
+        if not finished:
+            return
+        try:
+            safe_point = await self._history.safe_point()
+        except TikvError as error:
+            if not decisions.is_passing(error):
+                raise
+            for subscription in finished:
+                subscription.part.trouble = f"PD does not tell the safe point: {error}"
+            return
+        finished = [subscription for subscription in finished if subscription in scanning]
+        for subscription in finished:
+            _check_history(subscription.matcher.checkpoint, safe_point)
+        self._subscriptions.verify(finished)
+
+    # --- lag ----------------------------------------------------------------------------------------------------------
+
+    def _pd_seconds(self) -> float:
+        pd_s, then = self._clock
+        return pd_s + self._rt.now() - then
+
+    def lag(self, oldest_unread: int | None) -> Lag:
+        """Return the lag. `oldest_unread`: the commit timestamp of the first change that the reader has not taken."""
+        now_s = self._pd_seconds()
+        part = min(list(self._frontier.parts), key=attrgetter("resolved"))
+        behind_s = max(0.0, now_s - _seconds(part.resolved))
+        if oldest_unread is not None:
+            unread_s = now_s - _seconds(oldest_unread)
+            if part.is_parked or unread_s > 2 * behind_s + 4 * TICK_S:
+                return Lag(max(unread_s, behind_s), "reader", "changes are waiting to be read")
+            return Lag(max(unread_s, behind_s), *self._hold_up(part))
+        return Lag(behind_s, *self._hold_up(part))
+
+    def _hold_up(self, part: Part) -> tuple[LagReason, str]:
+        subscription = self._subscriptions.of.get(part)
+        if part.is_crowded:
+            return "lock", "the uncommitted writes of running transactions fill the buffer"
+        if part.trouble and not part.is_verified:
+            return "unavailable", part.trouble
+        if subscription is None or not part.is_verified:
+            return "scan", "" if subscription is None else f"region {subscription.place.region_id}"
+        if (holder := subscription.holder) is not None:
+            return "lock", f"the transaction {holder.start_ts} has locked {format_key(holder.key)}"
+        if subscription.empty_looks:
+            return "lock", f"region {subscription.place.region_id} waits for a lock that is gone"
+        return "none", ""

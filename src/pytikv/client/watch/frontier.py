@@ -1,0 +1,271 @@
+"""Which versions may be delivered, and which parts of the range need a subscription. No I/O; callers pass the time.
+
+The range is divided into *parts*, one for each region. A part has all versions up to its `resolved` timestamp, and is
+subscribed again from there whenever its subscription ends. The *frontier* is the lowest of these timestamps. An ordered
+watch delivers the versions at or below the frontier.
+
+An unordered watch delivers a part's versions as soon as its scan is over. It remembers the last delivered version of
+each key until the frontier has passed that version, because a new subscription repeats it. While these notes fill a
+quarter of the buffer, the watch waits for the frontier too.
+
+If the buffer overflows, the newest versions are dropped (`shed`). Their parts get a *ceiling*, collect only what lies
+below it, and are then *parked*: they have no subscription until the reader has taken everything before them.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from bisect import bisect_left, bisect_right
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from operator import attrgetter, itemgetter
+from typing import Final
+
+from pytikv.client.watch.matcher import Matcher, Version
+from pytikv.proto import cdcpb_pb2 as cdcpb
+from pytikv.types import MAX_TIMESTAMP
+
+__all__ = ["Frontier", "Part", "TooLarge", "size_of"]
+
+_NOTE_BYTES: Final = 130
+"""What Python needs to remember a delivered key, beside the key."""
+_start_key: Final = attrgetter("start_key")
+_resolved: Final = attrgetter("resolved")
+_size: Final = itemgetter(6)
+
+
+def size_of(versions: Iterable[Version]) -> int:
+    """Return the bytes that versions take in memory."""
+    return sum(map(_size, versions))
+
+
+class TooLarge(Exception):
+    """The changes of the next commit timestamp do not fit into the buffer."""
+
+
+@dataclasses.dataclass(eq=False, slots=True)
+class Part:
+    """The wire keys `[start_key, end_key)` of the watched range."""
+
+    start_key: bytes
+    end_key: bytes
+    resolved: int
+    versions: list[Version] = dataclasses.field(default_factory=list)
+    """Versions that were not delivered yet. Without a subscription, none lies above `resolved`."""
+    matcher: Matcher | None = None
+    """The state of the subscription, if there is one."""
+    is_verified: bool = False
+    """Whether the scan is over, and garbage collection had removed nothing from it."""
+    is_parked: bool = False
+    is_crowded: bool = False
+    """Whether the part was parked because uncommitted writes alone filled the buffer."""
+    due_at: float = 0.0
+    """When to subscribe again."""
+    failures: int = 0
+    """How many subscriptions in a row have ended without a resolved timestamp."""
+    silences: int = 0
+    """How many of those were given up because nothing came."""
+    trouble: str = ""
+    """Why the last subscription failed."""
+
+    @property
+    def is_spent(self) -> bool:
+        """Whether the subscription has delivered everything below its ceiling."""
+        return self.matcher is not None and self.resolved >= self.matcher.ceiling
+
+
+class Frontier:
+    """The parts of one watch, and the versions that wait in them. `limit`: the size of the buffer in bytes."""
+
+    def __init__(self, start_key: bytes, end_key: bytes, start_ts: int, *, limit: int, ordered: bool) -> None:
+        self.ts = start_ts
+        """All versions at or below this timestamp were returned by `release`."""
+        self.parts = [Part(start_key, end_key, start_ts)]
+        """In key order, without gaps."""
+        self.held = 0
+        """The bytes of all rows that wait in the parts."""
+        self._limit = limit
+        self._idle = dict.fromkeys(self.parts)
+        self._delivered: dict[bytes, int] | None = None if ordered else {}
+        self._delivered_bytes = 0
+
+    # --- subscriptions ------------------------------------------------------------------------------------------------
+
+    def idle(self, unread: int) -> Iterator[Part]:
+        """Yield the parts that need a subscription, each at its `due_at`. `unread`: the bytes that the reader has."""
+        return (part for part in self._idle if not part.is_parked or (not unread and part.resolved <= self.ts))
+
+    def is_idle(self, part: Part) -> bool:
+        """Return whether a part still exists and has no subscription."""
+        return part in self._idle
+
+    def overlapping(self, start_key: bytes, end_key: bytes) -> list[Part]:
+        """Return the parts that have keys of a range inside the watched range."""
+        return self.parts[self._span(start_key, end_key)]
+
+    def _span(self, start_key: bytes, end_key: bytes) -> slice:
+        low = bisect_right(self.parts, start_key, key=_start_key) - 1
+        return slice(low, bisect_left(self.parts, end_key, key=_start_key) if end_key else len(self.parts))
+
+    def begin(self, start_key: bytes, end_key: bytes) -> Part:
+        """Make a range one part with a new subscription. The parts that it overlaps must be idle."""
+        span = self._span(start_key, end_key)
+        old = self.parts[span]
+        slowest = min(old, key=_resolved)
+        part = Part(start_key, end_key, slowest.resolved, failures=slowest.failures, silences=slowest.silences)
+        part.matcher = Matcher(start_key, end_key, part.resolved)
+        new = [part]
+        if old[0].start_key < start_key:
+            new.insert(0, dataclasses.replace(old[0], end_key=start_key, versions=[]))
+        if old[-1].end_key != end_key:
+            new.append(dataclasses.replace(old[-1], start_key=end_key, versions=[]))
+        for gone in old:
+            del self._idle[gone]
+            for version in gone.versions:
+                new[bisect_right(new, version[2], key=_start_key) - 1].versions.append(version)
+        self._drop_above(part, part.resolved)
+        self._idle.update((rest, None) for rest in new if rest is not part)
+        self.parts[span] = new
+        return part
+
+    def end(self, part: Part) -> None:
+        """End a part's subscription, and drop what the next subscription will send again."""
+        assert part.matcher is not None
+        part.is_parked = part.is_spent
+        self.held -= part.matcher.size
+        part.matcher, part.is_verified = None, False
+        self._drop_above(part, part.resolved)
+        self._idle[part] = None
+
+    def take(self, part: Part, rows: Iterable[cdcpb.Event.Row]) -> None:
+        """Add rows of a part's subscription. Raises like `Matcher.take`; then end the subscription."""
+        matcher = part.matcher
+        assert matcher is not None
+        self.held -= matcher.size
+        try:
+            versions = matcher.take(rows)
+        finally:
+            self.held += matcher.size
+        if versions:
+            part.versions += versions
+            self.held += size_of(versions)
+
+    def report(self, part: Part, ts: int) -> None:
+        """Note a resolved timestamp of a part's subscription. A new subscription may report a lower one."""
+        matcher = part.matcher
+        if matcher is not None and matcher.is_initialized:
+            matcher.reported = max(matcher.reported, ts)
+            if part.is_verified:
+                part.resolved = max(part.resolved, min(matcher.reported, matcher.ceiling))
+
+    def verify(self, part: Part) -> None:
+        """Note that the safe point was not above the part's checkpoint after its scan."""
+        part.is_verified = True
+        self.report(part, 0)
+
+    # --- delivering ---------------------------------------------------------------------------------------------------
+
+    def release(self) -> list[Version]:
+        """Move the frontier, and return the versions that it has passed, in commit order."""
+        ts = min(map(_resolved, self.parts))
+        if ts <= self.ts:
+            return []
+        self.ts = ts
+        passed: list[Version] = []
+        for part in self.parts:
+            if part.versions:
+                passed += [version for version in part.versions if version[0] <= ts]
+                part.versions = [version for version in part.versions if version[0] > ts]
+        self.held -= size_of(passed)
+        passed.sort()
+        if self._delivered is None:
+            return passed
+        passed = self._new_ones(passed, self._delivered)
+        self._delivered = {key: last for key, last in self._delivered.items() if last > ts}
+        self._delivered_bytes = sum(map(len, self._delivered)) + _NOTE_BYTES * len(self._delivered)
+        for part in self.parts:
+            passed += self.release_early(part)
+        return passed
+
+    def release_early(self, part: Part) -> list[Version]:
+        """Return the versions of a part that an unordered watch delivers before the frontier has passed them."""
+        if self._delivered is None or not part.versions or not part.is_verified:
+            return []
+        if self._delivered_bytes > self._limit // 4:
+            return []
+        versions, part.versions = part.versions, []
+        self.held -= size_of(versions)
+        versions.sort()
+        return self._new_ones(versions, self._delivered)
+
+    def _new_ones(self, versions: list[Version], delivered: dict[bytes, int]) -> list[Version]:
+        new = []
+        for version in versions:
+            key = version[2]
+            last = delivered.get(key, 0)
+            if version[0] > last:
+                delivered[key] = version[0]
+                new.append(version)
+                if not last:
+                    self._delivered_bytes += len(key) + _NOTE_BYTES
+        return new
+
+    # --- making room --------------------------------------------------------------------------------------------------
+
+    def shed(self, unread: int) -> list[Part]:
+        """Drop the newest rows if the buffer is too full, and return the parts that lost some. Raises TooLarge.
+
+        End the subscriptions of those that are now spent.
+        """
+        if self.held + unread <= self._limit:
+            return []
+        ceiling = self._ceiling(unread)
+        losers = [part for part in self.parts if any(ts > ceiling for ts, _ in self._rows(part))]
+        for part in losers:
+            part.resolved = min(part.resolved, ceiling)
+            part.is_crowded = ceiling <= self.ts and not unread
+            self._drop_above(part, ceiling)
+            if part.matcher is None:
+                part.is_parked = True
+            else:
+                self.held -= part.matcher.size
+                part.matcher.lower_ceiling(ceiling)
+                self.held += part.matcher.size
+        return losers
+
+    def _ceiling(self, unread: int) -> int:
+        """Return the timestamp up to which the rows fill half of the buffer."""
+        sizes: Counter[int] = Counter()
+        for part in self.parts:
+            for ts, size in self._rows(part):
+                sizes[ts] += size
+        room = self._limit // 2 - unread
+        for place, ts in enumerate(sorted(sizes)):
+            room -= sizes[ts]
+            if room >= 0:
+                continue
+            if place == 0 and not unread:
+                # The oldest rows may use the whole buffer, because the watch cannot go on without them.
+                if sizes[ts] <= self._limit:
+                    return ts
+                self._check_fits(ts)
+            return ts - 1
+        return MAX_TIMESTAMP
+
+    def _check_fits(self, ts: int) -> None:
+        """Raise TooLarge if the versions at `ts` are the next to deliver, and overflow the buffer."""
+        versions = {version[2]: version for part in self.parts for version in part.versions if version[0] == ts}
+        if ts == self.ts + 1 and size_of(versions.values()) > self._limit:
+            raise TooLarge(f"the changes that were committed at {ts} take more than {self._limit} bytes")
+
+    def _rows(self, part: Part) -> Iterator[tuple[int, int]]:
+        """Yield the earliest possible commit timestamp and the size of each row that waits in a part."""
+        for version in part.versions:
+            yield version[0], version[6]
+        if part.matcher is not None:
+            for start_ts, size in part.matcher.waiting():
+                yield max(start_ts, part.resolved) + 1, size
+
+    def _drop_above(self, part: Part, ts: int) -> None:
+        self.held -= size_of(version for version in part.versions if version[0] > ts)
+        part.versions = [version for version in part.versions if version[0] <= ts]

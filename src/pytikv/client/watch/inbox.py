@@ -1,0 +1,148 @@
+"""The changes that are ready for the reader. The feed adds them in the background, and the reader may be any thread.
+
+Versions become `Change` objects only when the reader takes them, a few hundred at a time. So a large backlog does not
+stop the event loop or the housekeeper's thread for long.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import deque
+from collections.abc import Callable
+from operator import itemgetter
+from typing import Final, NamedTuple
+
+from pytikv.client.watch.changes import Change
+from pytikv.client.watch.frontier import size_of
+from pytikv.client.watch.matcher import Version
+from pytikv.rt.locks import mutex
+from pytikv.rt.shared import SharedFuture
+from pytikv.types import Timestamp
+
+__all__ = ["Batch", "Inbox", "changes_of"]
+
+_BATCH: Final = 512
+_commit_ts: Final = itemgetter(0)
+
+
+class Batch(NamedTuple):
+    """Versions in the order of delivery. In an ordered watch, they include all versions of their commit timestamps."""
+
+    versions: list[Version]
+    size: int
+    position: int
+    """All versions up to this timestamp were in earlier batches."""
+
+
+def changes_of(batch: Batch, prefix_bytes: int, *, ordered: bool, skip_source: int | None) -> deque[Change]:
+    """Convert a batch for users. Versions that the store sent twice are dropped."""
+    changes: deque[Change] = deque()
+    add, new = changes.appendleft, tuple.__new__
+    commit = start = Timestamp(0)
+    before = resume = Timestamp(batch.position)
+    next_key = None
+    # The loop runs backwards, because only the last change of a commit timestamp moves the position there.
+    for commit_ts, start_ts, key, value, old, source, _ in reversed(batch.versions):
+        if source == skip_source:
+            continue
+        if commit_ts != commit:
+            commit = Timestamp(commit_ts)
+            if ordered:
+                resume = commit
+        elif key == next_key:
+            continue
+        elif ordered:
+            if before != commit_ts - 1:
+                before = Timestamp(commit_ts - 1)
+            resume = before
+        if start_ts != start:
+            start = Timestamp(start_ts)
+        next_key = key
+        add(new(Change, (key[prefix_bytes:], value, old or None, commit, resume, start, source)))
+    return changes
+
+
+class Inbox:
+    """A queue of batches from one feed to one reader. `on_empty` is called when the reader has finished the last."""
+
+    def __init__(self, start_ts: int, on_empty: Callable[[], None], *, ordered: bool) -> None:
+        self.position = start_ts
+        """All versions up to this timestamp were added."""
+        self.unread = 0
+        """The bytes of the batches that wait, and of the batch that the reader took last."""
+        self.error: Exception | None = None
+        """What has ended the feed."""
+        self.is_ended = False
+        self._on_empty = on_empty
+        self._ordered = ordered
+        self._lock = mutex()
+        self._batches: deque[Batch] = deque()
+        self._taken = 0
+        self._arrival: SharedFuture[None] | None = None
+
+    def add(self, versions: list[Version], position: int) -> None:
+        """Add versions. All versions up to `position` are among them or were added before."""
+        batches, low = [], 0
+        while low < len(versions):
+            high = low + _BATCH
+            if self._ordered and high < len(versions):
+                high = bisect_right(versions, versions[high - 1][0], lo=high, key=_commit_ts)
+            some = versions[low:high]
+            batches.append(Batch(some, size_of(some), self.position))
+            low = high
+        with self._lock:
+            if self.is_ended:
+                return
+            self.position = position
+            for batch in batches:
+                self._batches.append(batch)
+                self.unread += batch.size
+        if batches:
+            self._wake()
+
+    def end(self, error: Exception | None, *, discard: bool = False) -> None:
+        """End the queue. The reader gets `error` after the waiting batches, or with `discard` at once."""
+        with self._lock:
+            if discard or not self.is_ended:
+                self.is_ended, self.error = True, error
+            if discard and self._batches:
+                self.position = 0
+                self._batches.clear()
+        self._wake()
+
+    def _wake(self) -> None:
+        with self._lock:
+            arrival, self._arrival = self._arrival, None
+        if arrival is not None:
+            arrival.set_result(None)
+
+    def peek(self) -> Batch:
+        """Finish the accepted batch and return the next. If none waits, the result is empty and has the position."""
+        with self._lock:
+            finished, self._taken = self._taken, 0
+            self.unread -= finished
+            batch = self._batches[0] if self._batches else Batch([], 0, self.position)
+        if finished and not batch.versions:
+            self._on_empty()
+        return batch
+
+    def accept(self, batch: Batch) -> None:
+        """Remove the batch that `peek` returned. It counts as unread until the next `peek`."""
+        with self._lock:
+            if self._batches:
+                self._taken = batch.size
+                self._batches.popleft()
+
+    def arrival(self) -> SharedFuture[None] | None:
+        """Return a future for the next batch or the end, or None if there is no need to wait."""
+        with self._lock:
+            if self._batches or self.is_ended:
+                return None
+            if self._arrival is None:
+                self._arrival = SharedFuture()
+            return self._arrival
+
+    def oldest(self) -> int | None:
+        """Return the commit timestamp of the first version that waits, or None."""
+        with self._lock:
+            return self._batches[0].versions[0][0] if self._batches else None

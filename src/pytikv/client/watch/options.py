@@ -1,0 +1,81 @@
+"""Checks the arguments of `watch` before anything is sent."""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import Final
+
+from pytikv.client.arguments import (
+    MAX_BARRIER_TTL_S,
+    check_barrier_name,
+    check_bytes,
+    check_count,
+    check_range,
+    check_seconds,
+    prefix_end,
+)
+from pytikv.client.watch.decisions import check_api_v1
+from pytikv.codec.api import KeyCodec
+from pytikv.errors import InvalidArgument, WrongType
+from pytikv.types import MAX_TIMESTAMP
+
+__all__ = ["Plan", "check_flag", "watched_range"]
+
+MIN_BUFFER_BYTES: Final = 4096
+_MAX_SOURCE: Final = 255
+"""TiKV hides the transactions with a larger `txn_source` from all watchers."""
+
+
+def check_flag(name: str, value: object) -> None:
+    """Raise WrongType unless `value` is True or False."""
+    if not isinstance(value, bool):
+        raise WrongType(f"{name} must be True or False, not {type(value).__name__}")
+
+
+def watched_range(
+    codec: KeyCodec, prefix: bytes | None, start: bytes | None, end: bytes | None, *, api_v1: bool
+) -> tuple[bytes, bytes]:
+    """Return the wire keys of a prefix or a range. Raises WrongType, InvalidArgument, UnsupportedByServer."""
+    check_flag("api_v1", api_v1)
+    low, high = check_range(start, end)
+    if prefix is not None:
+        check_bytes("prefix", prefix)
+        if start is not None or end is not None:
+            raise InvalidArgument("watch either a prefix or the range from start to end, not both")
+        low, high = prefix, prefix_end(prefix)
+    if high and low >= high:
+        raise InvalidArgument("the range to watch is empty: start must be below end")
+    if not codec.prefix:
+        check_api_v1(low, high, is_allowed=api_v1)
+    return codec.encode_range(low, high)
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Plan:
+    """What to watch, and how. Keys are in wire form; see `AsyncTransactionClient.watch` for the other fields."""
+
+    start_key: bytes
+    end_key: bytes
+    prefix_bytes: int
+    """The length of the keyspace's prefix."""
+    timeout_s: float
+    start_ts: int | None
+    ordered: bool
+    keep: str | None
+    keep_ttl: int
+    progress: float | None
+    buffer_bytes: int
+    skip_source: int | None
+
+    def __post_init__(self) -> None:
+        if self.start_ts is not None:
+            check_count("start_ts", self.start_ts, low=0, high=MAX_TIMESTAMP)
+        check_flag("ordered", self.ordered)
+        if self.keep is not None:
+            check_barrier_name(self.keep)
+        check_count("keep_ttl", self.keep_ttl, high=MAX_BARRIER_TTL_S)
+        if self.progress is not None and not check_seconds("progress", self.progress):
+            raise InvalidArgument("progress must be more than 0 seconds, or None")
+        check_count("buffer_bytes", self.buffer_bytes, low=MIN_BUFFER_BYTES)
+        if self.skip_source is not None:
+            check_count("skip_source", self.skip_source, high=_MAX_SOURCE)

@@ -1,0 +1,143 @@
+"""Regions and streams of a cluster, for one watch.
+
+Each stream has a connection of its own, so that a scan does not delay the client's other requests. The stream is an
+EventFeedV2. A store before TiKV 7.3 refuses that call and gets an EventFeed, which cannot end single subscriptions.
+
+Source: TiKV components/cdc/src/service.rs.
+"""
+
+# ruff: noqa: D102 (see `Stores` and `Link`)
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from google.protobuf.message import DecodeError
+
+from pytikv.client.connections.pool import ConnectionPool
+from pytikv.client.connections.rpc_errors import AnswerTooLarge
+from pytikv.client.pd.messages import peer_from, region_of
+from pytikv.client.regions import features
+from pytikv.client.requests.by_region import RegionMap
+from pytikv.client.requests.cluster import Cluster
+from pytikv.client.watch.stores import Place
+from pytikv.codec.api import KeyCodec
+from pytikv.errors import ConfigError, ConnectionFailed, RegionUnavailable, TikvError, UnsupportedByServer
+from pytikv.proto import cdcpb_pb2 as cdcpb
+from pytikv.wire.channel import ClientChannel
+from pytikv.wire.errors import MessageTooLarge, RpcError, Status
+
+__all__ = ["ClusterStores"]
+
+_FEED: Final = b"/cdcpb.ChangeData/EventFeed"
+_FEED_V2: Final = b"/cdcpb.ChangeData/EventFeedV2"
+_MULTIPLEXING: Final = (("features", "stream-multiplexing"),)
+_PROTOCOL_VERSION: Final = "7.5.0"
+"""Stores choose the features of a stream by the version of TiCDC that the requests name."""
+_READ_OLD_VALUE: Final = b"\x40\x01"
+"""The field `extra_op`, without which TiKV 5 sends no old values."""
+
+
+class ClusterStores:
+    """`Stores` for a cluster. `any_version`: do not refuse the versions of TiKV that a watch can crash."""
+
+    def __init__(self, cluster: Cluster, codec: KeyCodec, *, any_version: bool) -> None:
+        self._cluster = cluster
+        self._codec = codec
+        self._any_version = any_version
+        self._border = RegionMap(cluster.rt, codec, cluster.regions, cluster.locator).border
+        self._old: set[int] = set()
+        """The stores without EventFeedV2."""
+
+    async def check(self, deadline: float) -> None:
+        stores = await self._cluster.stores.refresh_all(deadline)
+        if not self._any_version:
+            features.require_safe_watch(stores)
+
+    async def locate(self, key: bytes, end_key: bytes, deadline: float) -> Place:
+        codec = self._codec
+        region = await self._cluster.locator.locate(codec.region_key(key), deadline, codec.region_border(end_key))
+        borders = self._border(region.start_key), self._border(region.end_key)
+        return Place(region.id, *region.epoch, region.leader.store.id, *borders, region)
+
+    def moved(self, place: Place, error: cdcpb.Error | None) -> None:
+        regions, now = self._cluster.regions, self._cluster.rt.now()
+        if error is not None and error.not_leader.leader.store_id:
+            regions.switch_leader(place.region, peer_from(error.not_leader.leader), now)
+        elif error is not None and error.HasField("epoch_not_match"):
+            current = [region_of(meta) for meta in error.epoch_not_match.current_regions]
+            regions.apply_epoch_not_match(place.region, current, place.store_id, now)
+        elif place.region.valid:
+            regions.invalidate(place.region, now)
+
+    async def open(self, store_id: int, deadline: float) -> _Link:
+        # The store may have joined, moved or got another version since the watch began.
+        await self.check(deadline)
+        store = await self._cluster.stores.resolve(store_id, deadline)
+        if not store.address:
+            raise RegionUnavailable(f"store {store_id} has left the cluster")
+        pool = self._cluster.connections
+        channel = await pool.open_dedicated(store.address, deadline)
+        fall_back = None if store_id in self._old else lambda: self._old.add(store_id)
+        try:
+            return _Link(pool, channel, self._cluster.cluster_id, fall_back)
+        except RpcError as error:
+            pool.close_dedicated(channel)
+            raise ConnectionFailed(str(error)) from None
+
+    def can_deregister(self, store_id: int) -> bool:
+        return store_id not in self._old
+
+
+class _Link:
+    """A stream on its own connection. `fall_back` is called if the store lacks EventFeedV2; None opens an EventFeed."""
+
+    def __init__(
+        self, pool: ConnectionPool, channel: ClientChannel, cluster_id: int, fall_back: Callable[[], None] | None
+    ) -> None:
+        self._pool = pool
+        self._channel = channel
+        self._fall_back = fall_back
+        header = cdcpb.Header(cluster_id=cluster_id, ticdc_version=_PROTOCOL_VERSION)
+        self._header = cdcpb.ChangeDataRequest(header=header).SerializeToString()
+        if fall_back is None:
+            self._header += _READ_OLD_VALUE
+            self._stream = channel.stream(_FEED, deadline=None)
+        else:
+            self._stream = channel.stream(_FEED_V2, deadline=None, metadata=_MULTIPLEXING)
+
+    def send(self, request: cdcpb.ChangeDataRequest) -> None:
+        try:
+            self._stream.send(self._header + request.SerializeToString())
+        except RpcError as error:
+            self._stream.fail(error)
+
+    async def receive(self, deadline: float) -> cdcpb.ChangeDataEvent:
+        try:
+            data = await self._stream.recv(deadline)
+        except RpcError as error:
+            if not self._stream.done:
+                raise TimeoutError from None
+            raise self._error(error) from None
+        if data is None:
+            raise ConnectionFailed(f"{self._channel.address}: the store ended the stream of changes")
+        try:
+            return cdcpb.ChangeDataEvent.FromString(data)
+        except DecodeError:
+            raise ConnectionFailed(f"{self._channel.address}: the store sent a malformed message") from None
+
+    def _error(self, error: RpcError) -> TikvError:
+        address = self._channel.address
+        if isinstance(error, MessageTooLarge):
+            return AnswerTooLarge(f"{address}: {error.details}")
+        if error.status == Status.UNIMPLEMENTED:
+            if self._fall_back is None:
+                return UnsupportedByServer(f"the store at {address} has no change-data service, which a watch needs")
+            self._fall_back()
+        elif error.status in (Status.PERMISSION_DENIED, Status.UNAUTHENTICATED):
+            return ConfigError(f"the store at {address} refuses the watch: {error.details}; check the option tls")
+        return ConnectionFailed(f"the stream of changes from {address} ended: {error}")
+
+    def close(self) -> None:
+        self._pool.close_dedicated(self._channel)

@@ -1,0 +1,96 @@
+"""Gets the resolved timestamp of a region moving again.
+
+A lock holds the timestamp back until its transaction ends, and nobody else may ever meet the lock of a dead client. So
+the watch resolves expired locks, as a writer would. Running transactions are left alone.
+
+TiKV can also count a lock that is gone: if a secondary key is rolled back at the commit timestamp of an older version,
+no record is written, and the change feed does not notice. If the watch saw that lock, it makes the store write the
+record. Otherwise it subscribes again, which helps if the region has no other watcher.
+"""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from typing import Final
+
+from pytikv.client.requests.by_region import run_bounded
+from pytikv.client.watch import decisions
+from pytikv.client.watch.frontier import Frontier, Part
+from pytikv.client.watch.stores import History, Holder
+from pytikv.client.watch.streams import Subscription
+from pytikv.client.watch.subscriptions import Subscriptions
+from pytikv.errors import TikvError
+from pytikv.rt.interface import Runtime
+
+__all__ = ["Stalls"]
+
+STALL_S: Final = 2.0
+"""A region is searched for locks when its resolved timestamp has stood still for so long."""
+_MAX_WAIT_FACTOR: Final = 5
+_CONCURRENCY: Final = 4
+_LOOKS_BEFORE_RESTART: Final = 3
+
+logger: Final = logging.getLogger("pytikv")
+
+
+class Stalls:
+    """Looks after the parts of one watch whose resolved timestamps stand still."""
+
+    def __init__(self, rt: Runtime, history: History, frontier: Frontier, subscriptions: Subscriptions) -> None:
+        self._rt = rt
+        self._history = history
+        self._frontier = frontier
+        self._subscriptions = subscriptions
+        self._next_look: dict[Part, float] = {}
+
+    async def look(self) -> None:
+        """Look once at each part that is due."""
+        now = self._rt.now()
+        self._next_look = {part: at for part, at in self._next_look.items() if at > now}
+        due = [part for part in self._frontier.parts if part not in self._next_look and self._is_stalled(part, now)]
+        await run_bounded(self._rt, [partial(self._look_at, part) for part in due], _CONCURRENCY)
+
+    def _is_stalled(self, part: Part, now: float) -> bool:
+        subscription = self._subscriptions.of.get(part)
+        if subscription is None:
+            return part.is_crowded
+        return part.is_verified and now - subscription.advanced_at > STALL_S
+
+    async def _look_at(self, part: Part) -> None:
+        self._next_look[part] = self._rt.now() + STALL_S
+        subscription = self._subscriptions.of.get(part)
+        try:
+            if subscription is None:
+                await self._history.resolve_expired(part.start_key, part.end_key, 0)
+            else:
+                await self._unblock(subscription)
+        except TikvError as error:
+            if not decisions.is_passing(error):
+                raise
+            logger.info("a watch could not resolve the locks of a region: %s", error)
+
+    async def _unblock(self, subscription: Subscription) -> None:
+        part, place, matcher = subscription.part, subscription.place, subscription.matcher
+        stuck_at = matcher.reported
+        locked = matcher.locked_keys(stuck_at)
+        # Before TiKV 8.5, locks outside the watched range count too.
+        found = await self._history.resolve_expired(place.start_key, place.end_key, stuck_at)
+        if matcher.reported != stuck_at or part.matcher is not matcher:
+            return
+        subscription.holder = found if isinstance(found, Holder) else None
+        if isinstance(found, Holder):
+            wait_s = min(max(found.expires_in_s, STALL_S / 2), STALL_S * _MAX_WAIT_FACTOR)
+            self._next_look[part] = self._rt.now() + wait_s
+        # A store that reports nothing at all is silent, not stuck.
+        if found is not False or subscription.heard_at <= subscription.advanced_at:
+            subscription.empty_looks = 0
+            return
+        subscription.empty_looks += 1
+        if subscription.empty_looks < _LOOKS_BEFORE_RESTART:
+            await self._history.confirm_ended(locked)
+        else:
+            # The pause gives the store time to forget the region's locks.
+            self._subscriptions.end(subscription, STALL_S / 4)
+            part.trouble = f"region {place.region_id}: the resolved timestamp stands still without a lock"
+            logger.warning("a watch subscribes again: %s", part.trouble)

@@ -1,0 +1,118 @@
+"""What a watch needs from a cluster or an embedded store, and the implementation for a store with one region."""
+
+# ruff: noqa: D102 (see the protocols)
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any, NamedTuple, Protocol
+
+from pytikv.proto import cdcpb_pb2 as cdcpb
+from pytikv.types import Timestamp
+
+__all__ = ["History", "Holder", "Link", "OneStore", "Place", "Stores"]
+
+
+class Place(NamedTuple):
+    """A region and its leader. The borders are wire keys; an empty `end_key` means no limit."""
+
+    region_id: int
+    version: int
+    conf_ver: int
+    store_id: int
+    start_key: bytes
+    end_key: bytes
+    region: Any = None
+    """For the `Stores` that found the region."""
+
+
+class Link(Protocol):
+    """A stream of the change-data service, to one store."""
+
+    def send(self, request: cdcpb.ChangeDataRequest) -> None:
+        """Queue a request. If the stream is broken, `receive` raises the error."""
+
+    async def receive(self, deadline: float) -> cdcpb.ChangeDataEvent:
+        """Return the next message. Raises TimeoutError at `deadline`, and a TikvError when the stream has ended."""
+        ...
+
+    def close(self) -> None:
+        """End the stream with all its subscriptions."""
+
+
+class Stores(Protocol):
+    """Finds regions and opens streams, for one watch."""
+
+    async def check(self, deadline: float) -> None:
+        """Raise UnsupportedByServer if a watch can crash one of the stores."""
+
+    async def locate(self, key: bytes, end_key: bytes, deadline: float) -> Place:
+        """Return the region of a wire key. The watch continues up to `end_key`."""
+        ...
+
+    def moved(self, place: Place, error: cdcpb.Error | None) -> None:
+        """Note that a place is outdated. `error` may name the new regions or the new leader."""
+
+    async def open(self, store_id: int, deadline: float) -> Link:
+        """Open a stream. Raises like `check`."""
+        ...
+
+    def can_deregister(self, store_id: int) -> bool:
+        """Return whether the store can end a single subscription of a stream."""
+        ...
+
+
+class Holder(NamedTuple):
+    """A running transaction whose lock holds a region's resolved timestamp back."""
+
+    start_ts: int
+    key: bytes
+    """The user's form of the locked key."""
+    expires_in_s: float
+
+
+class History(Protocol):
+    """The time, the safe point and the locks of a cluster or an embedded store. Each call has the client's timeout."""
+
+    async def now(self) -> Timestamp:
+        """Return a new timestamp."""
+        ...
+
+    async def safe_point(self) -> int:
+        """Return the timestamp below which garbage collection may have removed versions."""
+        ...
+
+    async def set_barrier(self, name: str, ts: int, ttl_s: int) -> None:
+        """Hold garbage collection at `ts`. Raises InvalidArgument if the safe point is already later."""
+
+    async def resolve_expired(self, start_key: bytes, end_key: bytes, ts: int) -> Holder | bool:
+        """Resolve the expired locks in a range of wire keys.
+
+        Return a running transaction that began at `ts` or before, otherwise whether such a transaction had locks.
+        """
+        ...
+
+    async def confirm_ended(self, locks: Sequence[tuple[int, bytes]]) -> None:
+        """Make the store record the rollback of locks (start_ts, wire key) that were removed without a record."""
+
+
+class OneStore:
+    """`Stores` for an embedded store."""
+
+    def __init__(self, open_link: Callable[[], Link]) -> None:
+        self._open_link = open_link
+
+    async def check(self, deadline: float) -> None:
+        pass
+
+    async def locate(self, key: bytes, end_key: bytes, deadline: float) -> Place:
+        return Place(1, 1, 1, 1, b"", b"")
+
+    def moved(self, place: Place, error: cdcpb.Error | None) -> None:
+        pass
+
+    async def open(self, store_id: int, deadline: float) -> Link:
+        return self._open_link()
+
+    def can_deregister(self, store_id: int) -> bool:
+        return True

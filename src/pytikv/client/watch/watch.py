@@ -1,0 +1,236 @@
+"""The watch that users iterate, for asyncio. It reads what its `Feed` has put into the inbox."""
+
+from __future__ import annotations
+
+import contextlib
+import warnings
+from collections import deque
+from collections.abc import AsyncIterator, Callable, Coroutine, Generator
+from types import TracebackType
+from typing import Any, Final, Protocol
+
+from pytikv.calls.current import current_deadline
+from pytikv.client.arguments import check_seconds
+from pytikv.client.lifetime import Connection
+from pytikv.client.watch.changes import Change, ChangeSet, Lag
+from pytikv.client.watch.feed import Feed
+from pytikv.client.watch.inbox import changes_of
+from pytikv.client.watch.options import Plan
+from pytikv.errors import ClientClosed, DeadlineExceeded, InvalidArgument, WatchBroken, WrongType
+from pytikv.types import Timestamp
+
+__all__ = ["AsyncWatch", "Handled"]
+
+_MAX_WAIT_S: Final = 3600.0
+
+
+class Handled(Protocol):
+    """A change, a transaction or a progress mark."""
+
+    @property
+    def resume_ts(self) -> int:
+        """The position after it."""
+        ...
+
+
+class AsyncWatch:
+    """The changes of a range, returned by `watch`. It has one reader at a time; anybody may call `close`.
+
+    The loop ends only with `close`, or with an error: SnapshotTooOld if garbage collection removed changes that were
+    not delivered yet, WatchBroken, UnsupportedByServer, ClientClosed, or DeadlineExceeded inside `pytikv.deadline`.
+    The watch mends everything else itself, and `lag` shows what it waits for.
+    """
+
+    def __init__(self, connection: Connection, plan: Plan, start: Callable[[], Coroutine[Any, Any, Feed]]) -> None:
+        """For internal use: call `watch` instead."""
+        self._connection = connection
+        self._rt = connection.rt
+        self._plan = plan
+        self._start = start
+        self._started: Feed | None = None
+        self._is_closed = False
+        self._ready: deque[Change] = deque()
+        """The rest of the batch that was taken last."""
+        self._position = 0
+
+    def __del__(self) -> None:
+        if self._started is not None and not self._is_closed and self._connection.is_open:
+            self._started.abandon()
+            warnings.warn("a pytikv watch was not closed", ResourceWarning, source=self, stacklevel=2)
+
+    def __await__(self) -> Generator[Any, None, AsyncWatch]:
+        return self.__aenter__().__await__()
+
+    async def __aenter__(self) -> AsyncWatch:
+        if self._started is None and not self._is_closed:
+            self._check_client()
+            feed = self._started = await self._start()
+            self._position = feed.start_ts
+            if self._is_closed or not self._connection.is_open:
+                feed.abandon()
+                self._check_client()
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        await self.close()
+
+    def __aiter__(self) -> AsyncWatch:
+        return self
+
+    async def __anext__(self) -> Change:
+        if self._has_ready() or await self._fill(None):
+            return self._pop()
+        raise StopAsyncIteration
+
+    @property
+    def start_ts(self) -> Timestamp:
+        """The timestamp after which the changes begin."""
+        return Timestamp(self._feed.start_ts)
+
+    @property
+    def resume_ts(self) -> Timestamp:
+        """The position after all changes that were returned so far. It also moves while a read waits in vain."""
+        return Timestamp(self._position or self._feed.start_ts)
+
+    @property
+    def lag(self) -> Lag:
+        """How far the watch is behind, and why. Reading this property sends no request."""
+        feed = self._feed
+        try:
+            oldest: int | None = self._ready[0].commit_ts
+        except IndexError:
+            oldest = feed.inbox.oldest()
+        return feed.lag(oldest)
+
+    async def poll(self, timeout: float = 0.0) -> Change | None:
+        """Return the next change, or None if none comes within `timeout` seconds or the watch is closed."""
+        check_seconds("timeout", timeout)
+        return self._pop() if self._has_ready() or await self._fill(timeout) else None
+
+    def transactions(self) -> AsyncIterator[ChangeSet]:
+        """Return the changes grouped by transaction, in commit order.
+
+        With the option `progress`, an empty set comes whenever nothing has changed for so many seconds. Raises
+        InvalidArgument for a watch with `ordered=False`.
+        """
+        self._check_ordered()
+        return _Transactions(self)
+
+    async def done(self, handled: Handled | None = None) -> None:
+        """Confirm a change, a transaction or a progress mark, and all before it. None: all that were returned.
+
+        Call this after you have stored its `resume_ts`. The GC barrier of `keep` moves there, within a second. Without
+        `keep`, nothing happens.
+        """
+        keeper, position = self._feed.keeper, self._position if handled is None else getattr(handled, "resume_ts", None)
+        if not isinstance(position, int):
+            raise WrongType(f"done needs a change or a transaction of the watch, not {type(handled).__name__}")
+        if position > self._position:
+            raise InvalidArgument(f"the watch has not reached the position {int(position)}")
+        self._check_client()
+        if keeper is not None and (keeper.confirm(position) or self._is_closed):
+            await keeper.store()
+
+    async def close(self) -> None:
+        """End the watch. A loop that waits for a change ends at once. The barrier of `keep` stays until it expires."""
+        self._is_closed = True
+        if self._started is not None and self._connection.is_open:
+            await self._started.close()
+
+    @property
+    def _feed(self) -> Feed:
+        if self._started is None:
+            raise InvalidArgument("the watch has not begun: use it in an `async with` statement, or await it")
+        return self._started
+
+    def _check_client(self) -> None:
+        if not self._connection.is_open:
+            raise ClientClosed("the watch's client was closed, or belongs to the parent process")
+
+    def _check_ordered(self) -> None:
+        if not self._plan.ordered:
+            raise InvalidArgument("transactions() needs an ordered watch: remove ordered=False")
+
+    def _has_ready(self) -> bool:
+        return bool(self._ready) and not self._is_closed and self._connection.is_open
+
+    def _pop(self) -> Change:
+        change = self._ready.popleft()
+        self._position = change.resume_ts
+        return change
+
+    def _pop_transaction(self) -> ChangeSet:
+        """Return the next transaction, or a progress mark if no change is ready."""
+        ready = self._ready
+        if not ready:
+            position = Timestamp(self._position)
+            return ChangeSet((), position, position, position)
+        changes = [last := ready.popleft()]
+        while ready and ready[0].start_ts == last.start_ts and ready[0].commit_ts == last.commit_ts:
+            changes.append(last := ready.popleft())
+        self._position = last.resume_ts
+        return ChangeSet(tuple(changes), last.commit_ts, last.resume_ts, last.start_ts, last.source)
+
+    async def _fill(self, timeout: float | None) -> bool:
+        """Wait until a change is ready. Return False after `timeout` seconds, or if the watch is closed."""
+        rt, ambient = self._rt, current_deadline()
+        until = float("inf") if timeout is None else rt.now() + timeout
+        if not rt.exclusive_connections:
+            # A reader that never has to wait must not keep the feed and other tasks from running.
+            await rt.sleep(0)
+        while not self._is_closed:
+            self._check_client()
+            inbox = self._feed.inbox
+            # The flag is read first, because batches may be added until it is set.
+            is_ended = inbox.is_ended
+            if self._take():
+                return True
+            if is_ended and not self._is_closed:
+                raise self._explained(inbox.error)
+            if rt.now() >= until:
+                return False
+            if ambient is not None and rt.now() >= ambient:
+                raise DeadlineExceeded("no change came before the deadline; the watch goes on")
+            if (arrival := inbox.arrival()) is not None:
+                with contextlib.suppress(TimeoutError):
+                    await rt.wait(arrival, min(until, rt.now() + _MAX_WAIT_S, ambient or until))
+        return False
+
+    def _take(self) -> bool:
+        """Take the next batch that has changes, if there is one."""
+        plan, inbox = self._plan, self._feed.inbox
+        while not self._ready:
+            batch = inbox.peek()
+            if not batch.versions:
+                self._position = max(self._position, batch.position)
+                return False
+            # Ctrl-C must not lose the batch, so it leaves the inbox only after the conversion.
+            changes = changes_of(batch, plan.prefix_bytes, ordered=plan.ordered, skip_source=plan.skip_source)
+            inbox.accept(batch)
+            self._ready = changes
+        return True
+
+    def _explained(self, error: Exception | None) -> Exception:
+        if isinstance(error, WatchBroken):
+            error.resume_ts = self.resume_ts
+        return error or ClientClosed("the client was closed")
+
+
+class _Transactions:
+    """The iterator of `AsyncWatch.transactions`. Unlike a generator, it survives a cancelled wait."""
+
+    def __init__(self, watch: AsyncWatch) -> None:
+        self._watch = watch
+
+    def __aiter__(self) -> _Transactions:
+        return self
+
+    async def __anext__(self) -> ChangeSet:
+        watch = self._watch
+        if not watch._has_ready():
+            await watch._fill(watch._plan.progress)
+        if watch._is_closed:
+            raise StopAsyncIteration
+        return watch._pop_transaction()

@@ -1,0 +1,95 @@
+"""What a watch delivers, on both twins, embedded and served. The witness of `conftest.py` checks the rest."""
+
+import pytest
+
+import pytikv
+from tests.client.watch.conftest import read_up_to, take, told, write
+from tests.support.places import _leave_locks
+from tests.support.waiting import until
+
+TWO_PHASE = {"one_pc": False, "async_commit": False}
+LONG = b"L" * 300
+
+
+def test_changes_come_in_commit_order_with_their_old_values(db, watcher):
+    write(db, {b"u_a": b"before"})
+    db.split([b"u_b"])
+    with watcher.watch(prefix=b"u_") as changes:
+        first = write(db, {b"u_b": LONG, b"u_a": b"1", b"other": b"x"}, **TWO_PHASE)
+        second = write(db, {b"u_a": None, b"u_c": b""}, one_pc=False)
+        third = write(db, {b"u_b": b"2"}, pessimistic=True, txn_source=7)
+        found = take(changes, 5)
+        assert told(found) == [
+            (b"u_a", b"1", b"before"),
+            (b"u_b", LONG, None),
+            (b"u_a", None, b"1"),
+            (b"u_c", b"", None),
+            (b"u_b", b"2", LONG),
+        ]
+        assert [change.commit_ts for change in found] == [first, first, second, second, third]
+        assert [change.resume_ts for change in found] == [first - 1, first, second - 1, second, third]
+        assert found[-1].source == 7
+        assert changes.poll() is None
+
+
+def test_a_snapshot_and_a_watch_from_its_timestamp_have_no_gap_and_no_duplicate(db, watcher):
+    write(db, {b"a": b"1", b"b": b"1"})
+    snapshot = db.snapshot()
+    write(db, {b"a": b"2", b"z": b"outside"})
+    with watcher.watch(start=b"a", end=b"c", start_ts=snapshot.ts) as changes:
+        last = write(db, {b"b": None})
+        assert changes.start_ts == snapshot.ts
+        assert told(read_up_to(changes, last)) == [(b"a", b"2", b"1"), (b"b", None, b"1")]
+
+
+def test_a_watch_from_a_resume_ts_repeats_only_the_unfinished_transaction(db, watcher):
+    with watcher.watch() as changes:
+        write(db, {b"a": b"1"})
+        write(db, {b"a": b"2", b"b": b"2"})
+        stopped = take(changes, 2)[-1]
+        assert changes.resume_ts == stopped.resume_ts
+    with watcher.watch(start_ts=stopped.resume_ts) as changes:
+        assert told(take(changes, 2)) == [(b"a", b"2", b"1"), (b"b", b"2", None)]
+
+
+def test_transactions_are_whole_and_marks_come_while_nothing_changes(db, watcher):
+    db.split([b"k0300"])
+    with watcher.watch(progress=0.02, skip_source=9) as changes:
+        write(db, {b"mine": b"1"}, txn_source=9, one_pc=False)
+        large = write(db, {b"k%04d" % n: b"v" for n in range(700)}, txn_source=3, one_pc=False)
+        small = write(db, {b"a": b"1"})
+        now, found = db.current_timestamp(), []
+        with pytikv.deadline(20):
+            for txn in changes.transactions():
+                found.append(txn)
+                if not txn.changes and txn.resume_ts > now:
+                    break
+    sets = [(len(txn.changes), txn.commit_ts, txn.resume_ts, txn.source) for txn in found if txn.changes]
+    assert sets == [(700, large, large, 3), (1, small, small, 0)]
+    assert [txn.resume_ts for txn in found] == sorted(txn.resume_ts for txn in found)
+
+
+def test_an_unordered_watch_does_not_wait_for_a_lock_and_lag_names_the_lock(db, watcher):
+    with watcher.watch(ordered=False) as at_once, watcher.watch() as ordered:
+        locked = _leave_locks(db, [b"held"])
+        until(lambda: ordered.lag.reason == "lock")
+        for value in (b"1", b"2"):
+            write(db, {b"a": value})
+        found = take(at_once, 2)
+        assert told(found) == [(b"a", b"1", None), (b"a", b"2", b"1")]
+        assert found[-1].resume_ts < found[0].commit_ts
+        assert ordered.poll(0.02) is None
+        assert f"{int(locked)} has locked b'held'" in ordered.lag.detail
+        assert ordered.lag.seconds > 0.02
+        with pytest.raises(pytikv.InvalidArgument, match="ordered=False"):
+            at_once.transactions()
+        db.resolve_locks()
+        assert told(take(ordered, 2)) == told(found)
+        until(lambda: ordered.lag.reason == "none")
+
+
+def test_each_keyspace_has_its_own_changes(place, db, connect):
+    with place.connect(keyspace="shop") as shop, connect(place.url, keyspace="shop") as client, client.watch() as watch:
+        write(db, {b"a": b"default"})
+        last = write(shop, {b"": b"first", b"\xff\xff": b"last"})
+        assert told(read_up_to(watch, last)) == [(b"", b"first", None), (b"\xff\xff", b"last", None)]
