@@ -12,6 +12,7 @@ from pytikv.model import Sweeper
 from pytikv.model.patterns import Adaptive
 
 from . import accounts, sales, web
+from .jobs import confirming_orders
 from .tables import Product, logins, products
 
 SAMPLES = [Product(sku="desk", price_cents=24900, stock=5), Product(sku="lamp", price_cents=3900, stock=1000)]
@@ -34,7 +35,7 @@ def make_app(connect: Callable[[], AbstractAsyncContextManager[AsyncTransactionC
     @asynccontextmanager
     async def lifespan(app: FastAPI) -> AsyncIterator[dict[str, object]]:
         with pytikv.logging.json(service="shop", root=True, calls="errors"):
-            async with connect() as db, Sweeper(db, [logins]):
+            async with connect() as db, Sweeper(db, [logins]), confirming_orders(db):
                 await db.run(add_samples)
                 yield {"db": db, "adaptive": Adaptive(db)}
 

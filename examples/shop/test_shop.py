@@ -1,6 +1,7 @@
 """Tests of the shop. pytikv's fixtures give each test a new, real store."""
 
 import json
+import queue
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 from uuid import uuid4
@@ -10,7 +11,7 @@ from fastapi.testclient import TestClient
 
 import pytikv
 
-from . import accounts, hashes, web
+from . import accounts, hashes, jobs, web
 from .app import make_app
 
 ADA = {"email": "ada@example.org", "password": "analytical engine"}
@@ -101,6 +102,23 @@ def test_customers_page_through_their_own_orders_newest_first(shop):
     log_in(shop, ADA | {"email": "grace@example.org"})
     assert shop.get("/orders").json()["rows"] == []
     assert shop.get("/orders", params={"cursor": first["cursor"]}).status_code == 400
+
+
+def test_orders_are_confirmed_although_the_mailer_fails_once(async_tikv_db, monkeypatch):
+    async def send_confirmation(order):
+        if failures:
+            raise failures.pop()
+        sent.put(str(order.id))
+
+    sent, failures = queue.Queue(), [ConnectionError("the mail server is down")]
+    monkeypatch.setattr(jobs, "send_confirmation", send_confirmation)
+    monkeypatch.setattr(jobs, "RETRY_S", 0.01)
+    with TestClient(make_app(lambda: async_tikv_db)) as shop:
+        log_in(shop)
+        for _ in range(3):
+            assert buy(shop).json()["id"] == sent.get(timeout=30)
+        _, *earlier = shop.get("/orders").json()["rows"]
+    assert [order["status"] for order in earlier] == ["confirmed"] * 2
 
 
 def test_logs_have_the_trace_id_and_metrics_count_calls(async_tikv_db, capsys):

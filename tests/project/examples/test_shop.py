@@ -158,6 +158,8 @@ def test_stock_and_orders_add_up_although_a_leader_is_killed_under_load(tmp_path
         for thread in threads:
             thread.result()
 
+        until(lambda: log.read_text().count('"order confirmed"') >= len(buyers.bought), PATIENCE_S)
+        until(lambda: {order["status"] for order in all_orders(shop)} == {"confirmed"}, PATIENCE_S)
         orders = all_orders(shop)
         assert sorted((order["id"], order["quantity"]) for order in orders) == sorted(buyers.bought.items())
         stock = {product["sku"]: product["stock"] for product in shop.get("/products").json()["rows"]}
@@ -166,5 +168,9 @@ def test_stock_and_orders_add_up_although_a_leader_is_killed_under_load(tmp_path
 
     lines = [json.loads(line) for line in log.read_text().splitlines() if line.startswith("{")]
     assert all(line["trace_id"] for line in lines if line["message"].startswith("PUT"))
-    conflicts = [line for line in lines if line.get("error_code") == "WriteConflict"]
+    confirmed = [line["order"] for line in lines if line["message"] == "order confirmed"]
+    assert set(confirmed) == set(buyers.bought)
+    # Only an interruption of the job may repeat a confirmation.
+    assert len(confirmed) - len(set(confirmed)) <= log.read_text().count("confirming orders failed")
+    conflicts = [line for line in lines if line["logger"] == "pytikv" and line.get("error_code") == "WriteConflict"]
     assert all("gave up" in line["message"] for line in conflicts)
