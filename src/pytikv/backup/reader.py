@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Final
 
@@ -16,6 +16,7 @@ from pytikv.backup.parts import Block
 from pytikv.backup.spans import Span, position
 from pytikv.backup.stores import Store, edge_key, patiently
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
+from pytikv.client.pages import BatchSize, Paging, Pair
 from pytikv.client.raw.blocking import RawClient
 from pytikv.client.txn.barrier import HeldBarrier
 from pytikv.client.txn.blocking import Snapshot
@@ -35,7 +36,6 @@ class Reader:
     def __init__(self, store: Store, spans: Sequence[Span], ts: Timestamp | None, job: Job) -> None:
         self.ts = ts
         self._views = {span.kind: store.view(span.kind, ts) for span in spans}
-        self._page_views = {span.kind: store.view(span.kind, ts, PAGE_BYTES) for span in spans}
         self._large = threading.Lock()
         self._ttls = store.raw.with_options(priority="low") if "raw" in self._views and store.has_ttl() else None
         self._job = job
@@ -46,29 +46,37 @@ class Reader:
     def read(self, span: Span, pairs: int = 1) -> Iterator[Block]:
         """Iterate over the blocks of `span`. The last one ends where `span` does, and may be empty.
 
-        `pairs` is the size of the first request. Stores limit a response only by its number of pairs, so the requests
-        begin small and grow while the values are small.
+        `pairs` is the size of the first request.
         """
+        for block in map(_without_markers, self._blocks(span, pairs)):
+            yield self._with_expiry(self._ttls, block) if span.kind == "raw" and self._ttls and block.keys else block
+
+    def _blocks(self, span: Span, pairs: int) -> Iterator[Block]:
+        """Iterate over the pages of a scan. Large values are read singly, and by one thread at a time."""
+        view, start = self._views[span.kind], span.start
+        paging = Paging(
+            pairs, long_after=0, most=BLOCK_PAIRS, page_bytes=self._block_bytes, max_bytes=PAGE_BYTES, falls_back=False
+        )
+        pages = _scan(view, start, span.end, None, paging)
         is_large = False
         while True:
-            block = patiently(partial(self._next, span, pairs, is_large=is_large))
-            count, size = len(block.keys), block.size
-            is_large = count > 0 and len(block.values[-1]) > BLOCK_BYTES
-            pairs = max(1, min(2 * count, BLOCK_PAIRS, count * self._block_bytes // (size or 1)))
-            block = _without_markers(block)
-            yield self._with_expiry(self._ttls, block) if span.kind == "raw" and self._ttls and block.keys else block
-            if block.end == span.end:
+            if not is_large:
+                try:
+                    page = patiently(pages)
+                except AnswerTooLarge:
+                    is_large = True
+            if is_large:
+                with self._large:
+                    page = patiently(_scan(view, start, span.end, 1, 1))
+            if not page:
+                break
+            start = page[-1][0] + b"\0"
+            yield Block(start, [key for key, _ in page], [value for _, value in page], [])
+            if start == span.end:
                 return
-            span = Span(span.kind, block.end, span.end)
-
-    def _next(self, span: Span, pairs: int, *, is_large: bool) -> Block:
-        """Return the first pairs of `span`. Large values are read singly, and by one thread at a time."""
-        block = Block(span.end, [], [], [])
-        if not is_large:
-            with contextlib.suppress(AnswerTooLarge):
-                return _fill(block, self._page_views[span.kind], span, pairs)
-        with self._large:
-            return _fill(block, self._views[span.kind], span, 1)
+            if is_large and len(page[0][1]) <= BLOCK_BYTES:
+                is_large, pages = False, _scan(view, start, span.end, None, paging._replace(first=1))
+        yield Block(span.end, [], [], [])
 
     def _with_expiry(self, client: RawClient, block: Block) -> Block:
         """Add the expiry times to raw pairs, and leave out those that are gone by now.
@@ -117,18 +125,12 @@ class Reader:
         return sum(sizes) * spans / len(sizes) if sizes else 0.0
 
 
-def _fill(block: Block, view: RawClient | Snapshot, span: Span, limit: int) -> Block:
-    """Append the next `limit` pairs of `span` to a block that ends with `span`, or fewer if the values are large."""
-    keys, values, size = block.keys, block.values, 0
-    start, most = keys[-1] + b"\0" if keys else span.start, len(keys) + limit
-    for key, value in view.scan(start, span.end, limit=limit, batch_size=limit):
-        keys.append(key)
-        values.append(value)
-        size += len(key) + len(value)
-        if size >= 2 * BLOCK_BYTES or len(keys) == most:
-            block.end = key + b"\0"
-            break
-    return block
+def _scan(
+    view: RawClient | Snapshot, start: bytes, end: bytes, limit: int | None, batch_size: BatchSize
+) -> Callable[[], list[Pair]]:
+    """Return a function that returns the next page of a scan. The function may be called again after an error."""
+    pages = view._core._scan(start, end, limit, False, False, batch_size)
+    return lambda: view._rt.run(pages.next_page())
 
 
 def _without_markers(block: Block) -> Block:

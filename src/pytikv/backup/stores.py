@@ -64,7 +64,7 @@ class Store:
 
     def __init__(self, target: ConnectTarget, stack: contextlib.ExitStack) -> None:
         self._stack = stack
-        self._clients: dict[tuple[Kind, int], RawClient | TransactionClient] = {}
+        self._clients: dict[Kind, RawClient | TransactionClient] = {}
         self._only: Kind | None = None
         if isinstance(target, (TransactionClient, AsyncTransactionClient)):
             self._only = "txn"
@@ -77,7 +77,7 @@ class Store:
         else:
             options = {"max_message_bytes": _MAX_RESPONSE_BYTES, **_without_haste(target)}
             self._first = stack.enter_context(RawClient.connect(target, **options))
-        self._clients["raw" if isinstance(self._first, RawClient) else "txn", _MAX_RESPONSE_BYTES] = self._first
+        self._clients["raw" if isinstance(self._first, RawClient) else "txn"] = self._first
         config = self._first.config
         self.origin = Origin(self._first.url, self._first.cluster_id, config.keyspace, config.api_version or 1)
         self.is_embedded = self.origin.url.startswith("embedded://")
@@ -96,17 +96,16 @@ class Store:
         """The transactional client."""
         return cast("TransactionClient", self.client("txn"))
 
-    def client(self, kind: Kind, max_bytes: int = _MAX_RESPONSE_BYTES) -> RawClient | TransactionClient:
-        """Return a client that accepts responses of `max_bytes`. The first use connects, and must not be in a task."""
-        key = kind, _MAX_RESPONSE_BYTES if self.is_embedded else max_bytes
-        if key not in self._clients:
+    def client(self, kind: Kind) -> RawClient | TransactionClient:
+        """Return the client for a kind. The first use connects, and must not be in a task."""
+        if kind not in self._clients:
             connect: Any = TransactionClient.connect if kind == "txn" else RawClient.connect
-            self._clients[key] = self._stack.enter_context(connect(self._first, max_message_bytes=key[1]))
-        return self._clients[key]
+            self._clients[kind] = self._stack.enter_context(connect(self._first, max_message_bytes=_MAX_RESPONSE_BYTES))
+        return self._clients[kind]
 
-    def view(self, kind: Kind, ts: int | None = None, max_bytes: int = _MAX_RESPONSE_BYTES) -> RawClient | Snapshot:
+    def view(self, kind: Kind, ts: int | None = None) -> RawClient | Snapshot:
         """Return what reads a kind with low priority. `ts` (None: now) applies to transactional data."""
-        client = self.client(kind, max_bytes)
+        client = self.client(kind)
         if isinstance(client, RawClient):
             return client.with_options(priority="low")
         return patiently(lambda: client.snapshot(ts, priority="low", not_fill_cache=True, cache=False))
@@ -173,7 +172,7 @@ class Store:
     def count(self, span: Span) -> int:
         """Return the number of keys in `span` now."""
         scan = self.view(span.kind).scan
-        return patiently(lambda: sum(1 for _ in scan(span.start, span.end, keys_only=True, batch_size=1024)))
+        return patiently(lambda: sum(1 for _ in scan(span.start, span.end, keys_only=True)))
 
     def regions(self, spans: Sequence[Span]) -> list[Span]:
         """Divide spans at the borders of regions."""

@@ -66,7 +66,7 @@ class Paging(NamedTuple):
     """
 
     first: int = 256
-    """The pairs of the first page. So many pairs may be requested whatever their size."""
+    """The pairs of the first page."""
     growth: int = 16
     """The pages of a short scan have up to so many times `first` pairs."""
     long_after: int | None = 1024
@@ -75,7 +75,9 @@ class Paging(NamedTuple):
     """The pairs of the largest page."""
     page_bytes: int = 2 << 20
     max_bytes: int = 16 << 20
-    """A long scan refuses a larger response with more than `first` pairs, and requests `first` pairs instead."""
+    """A long scan refuses a larger response, unless its caller waits for a page of at most `first` pairs."""
+    falls_back: bool = True
+    """Whether a refused page is requested again with `first` pairs. False: every larger page raises AnswerTooLarge."""
     reads_ahead: bool = True
 
     def shared_by(self, scans: int) -> Paging:

@@ -86,40 +86,47 @@ class Scan:
         source, paging, ambient = self._source, self._paging, current_ambient()
         # A caller that gives each step its own deadline could not use a page that was read ahead.
         is_steady, self._ambient = ambient == self._ambient, ambient
-        was_long = paging.is_long(self._count)
-        early = await self._take_ahead(is_steady) if self._ahead is not None else None
-        page = early or await self._reading(span)(False)
+        if not paging.is_long(self._count):
+            self._accept(await source.read(span, self._limit(), None, False))
+            return
+        had_task = self._ahead is not None
+        page = await self._read_long(span, is_steady)
         self._accept(page)
-        is_worthwhile = was_long and is_steady and paging.reads_ahead and source.is_remote and not page.is_blocked
-        if is_worthwhile and self._span is not None:
-            if early is None:
+        is_usual = is_steady and not page.is_blocked and page.found.size <= paging.max_bytes // 2
+        if is_usual and paging.reads_ahead and source.is_remote and self._span is not None:
+            if not had_task:
                 # A blocking call returns its connection when it waits, so that the task can use the same connection.
                 await source.rt.sleep(0)
-            self._ahead = _ReadAhead(source.rt, partial(self._reading(self._span), True))
+            read = partial(_read_bounded, source, self._span, self._limit(), paging.max_bytes, is_ahead=True)
+            self._ahead = _ReadAhead(source.rt, read)
             await self._ahead.until_sent()
 
-    async def _take_ahead(self, is_steady: bool) -> Page | None:
-        """Return the page that was read ahead, or None if the page must be requested again."""
-        ahead = self._ahead
-        assert ahead is not None
-        page = await ahead.page(self._source.options) if is_steady else None
-        self._ahead = None
-        if isinstance(page, Exception):
-            raise page
-        return page
+    async def _read_long(self, span: Span, is_steady: bool) -> Page:
+        """Return the next page of a long scan. If the values have become much larger, read a page like the first."""
+        source, paging, limit = self._source, self._paging, self._limit()
+        end = end_of_call(source.rt.now(), source.options)
+        try:
+            early = await self._ahead.page(end) if self._ahead is not None and is_steady else None
+            self._ahead = None
+            if isinstance(early, Exception):
+                raise early
+            if early is not None:
+                return early
+            if limit > paging.first or not paging.falls_back:
+                return await _read_bounded(source, span, limit, paging.max_bytes, is_ahead=False)
+        except AnswerTooLarge:
+            if not paging.falls_back:
+                raise
+        with deadline(max(0.0, end - source.rt.now())):
+            return await source.read(span, min(limit, paging.first), None, False)
 
-    def _reading(self, span: Span) -> Callable[[bool], Coroutine[Any, Any, Page]]:
-        """Return a function that reads the next page. The function does not keep the scan alive."""
-        paging = self._paging
-        limit = self._size if self._left is None else min(self._size, self._left)
-        if limit > paging.first and paging.is_long(self._count):
-            return partial(_read_bounded, self._source, span, limit, paging)
-        return partial(self._source.read, span, limit, None)
+    def _limit(self) -> int:
+        return self._size if self._left is None else min(self._size, self._left)
 
     def _accept(self, page: Page) -> None:
         """Move behind `page`."""
         pairs, size = len(page.found.keys), self._size
-        if page.limit < (size if self._left is None else min(size, self._left)):
+        if page.limit < self._limit():
             size = page.limit
         self._page, self._span = page, page.rest
         self._count += pairs
@@ -131,53 +138,49 @@ class Scan:
             self._size = self._paging.size_after(page, size, is_long=self._paging.is_long(self._count))
 
 
-async def _read_bounded(source: PageSource, span: Span, limit: int, paging: Paging, is_ahead: bool) -> Page:
-    """Read a page that has grown. If the values have become much larger, read a page like the first instead."""
-    end = end_of_call(source.rt.now(), source.options)
-    with contextlib.suppress(AnswerTooLarge):
-        return await source.read(span, limit, paging.max_bytes, is_ahead)
-    with deadline(max(0.0, end - source.rt.now())):
-        return await source.read(span, paging.first, None, is_ahead)
+async def _read_bounded(source: PageSource, span: Span, limit: int, max_bytes: int, *, is_ahead: bool) -> Page:
+    page = await source.read(span, limit, max_bytes, is_ahead)
+    # An embedded store finishes the value that exceeds the limit.
+    if page.found.size > max_bytes:
+        raise AnswerTooLarge("the page of a scan is too large")
+    return page
 
 
 class _ReadAhead:
     """A background task that reads a page. The task is cancelled some time after this object is dropped."""
 
-    __slots__ = ("__weakref__", "_result", "_rt", "_sent", "task")
+    __slots__ = ("__weakref__", "_result", "_rt", "_sent", "_task")
 
     def __init__(self, rt: Runtime, read: Callable[[], Coroutine[Any, Any, Page]]) -> None:
         self._rt = rt
         self._sent: SharedFuture[None] = SharedFuture()
         self._result: SharedFuture[Page | Exception | None] = SharedFuture()
-        tasks: list[Any] = []
-        work = _run(rt, read, self._sent, self._result, partial(_cancel_if_dropped, weakref.ref(self), tasks))
-        self.task = rt.spawn(work, name="read a scan ahead")
-        tasks.append(self.task)
+        owner = weakref.ref(self)
+
+        def cancel_if_dropped() -> None:
+            if owner() is None:
+                task.cancel()
+
+        work = _run(rt, read, self._sent, self._result, cancel_if_dropped)
+        self._task = task = rt.spawn(work, name="read a scan ahead")
 
     async def until_sent(self) -> None:
         """Wait until the request has left, or waits for something else first."""
         with contextlib.suppress(TimeoutError):
             await self._rt.wait(self._sent, self._rt.now() + _SEND_S)
 
-    async def page(self, options: Timed) -> Page | Exception | None:
-        """Return the page, the error to raise, or None if the page must be requested again."""
-        now = self._rt.now()
-        end = end_of_call(now, options)
-        if end <= now:
+    async def page(self, end: float) -> Page | Exception | None:
+        """Return the page, the error to raise, or None if the page must be requested again. `end`: the deadline."""
+        if end <= self._rt.now():
             return None
-        if self.task.done() or self._result.done():
+        if self._task.done() or self._result.done():
             result = self._result.result() if self._result.done() else None
-            # The reason for an earlier error may be gone, and the caller's `timeout` has only begun.
-            return result if isinstance(result, Page) else None
+            # The reason for another error may be gone, and the caller's `timeout` has only begun.
+            return result if isinstance(result, (Page, AnswerTooLarge)) else None
         try:
             return await self._rt.wait(self._result, end + _LATE_S)
         except TimeoutError:
             return DeadlineExceeded("the next page of the scan did not arrive in time")
-
-
-def _cancel_if_dropped(owner: weakref.ref[_ReadAhead], tasks: list[Any]) -> None:
-    if owner() is None and tasks:
-        tasks[0].cancel()
 
 
 async def _run(

@@ -104,7 +104,7 @@ class _Commands:
         self.commit = partial(storage.runner.commit_at_once, is_limited=False)
         self.execute: Callable[[str, Message], Done | Waiting] = storage.execute
         self.get: Callable[[bytes, int], bytes | None] = storage.get
-        self.scan: Callable[[kvrpcpb.ScanRequest], Columns | None] = storage.reads.scan_columns
+        self.scan: Callable[[kvrpcpb.ScanRequest, int | None], Columns | None] = storage.reads.scan_columns
 
     def disable(self, message: str) -> None:
         def refuse(*_: object) -> Any:
@@ -342,7 +342,7 @@ class EmbeddedTxn(EmbeddedView):
             if self._turn < 0:
                 await self._end_turn()
             try:
-                found = await self._run(request.limit, self._commands.scan, request)
+                found = await self._run(request.limit, self._commands.scan, request, call.max_response_bytes)
             except ScanTooLarge:
                 raise AnswerTooLarge(_LARGE_PAGE) from None
             if found is not None:

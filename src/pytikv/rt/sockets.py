@@ -34,6 +34,7 @@ logger: Final = logging.getLogger("pytikv")
 _HIGH_WATER_BYTES: Final = 1 << 20
 _LOW_WATER_BYTES: Final = 1 << 18
 READ_BYTES: Final = 1 << 16
+_LARGE_READ_BYTES: Final = 1 << 20
 _NOW: Final = socket.MSG_DONTWAIT | getattr(socket, "MSG_NOSIGNAL", 0)
 _SLICE_S: Final = 1.0
 _TIMEVAL: Final = struct.Struct("ll")
@@ -77,6 +78,7 @@ class SocketTransport:
         self._closing = False
         self.direct = self._is_plain  # see `Pollable.direct`
         self._slice_s = 0.0
+        self._read_bytes = READ_BYTES
 
     # --- for users of the transport ---
 
@@ -166,12 +168,14 @@ class SocketTransport:
         if self.closed:
             return False
         try:
-            data = self._recv(READ_BYTES, socket.MSG_DONTWAIT)
+            data = self._recv(self._read_bytes, socket.MSG_DONTWAIT)
         except (BlockingIOError, InterruptedError):
             return False
         except OSError as error:
             self._lose(error)
             return True
+        # Each read lets another thread take the GIL, so a large message is read in large parts.
+        self._read_bytes = _LARGE_READ_BYTES if len(data) >= READ_BYTES else READ_BYTES
         if not data:
             self._lose(None)
         elif data := self._plain(data):

@@ -199,7 +199,7 @@ class TxnReads:
         snapshot.close()
         return found
 
-    def scan_columns(self, request: kvrpcpb.ScanRequest) -> Columns | None:
+    def scan_columns(self, request: kvrpcpb.ScanRequest, max_bytes: int | None) -> Columns | None:
         """Like `kv_scan` without a context, for a client in this process. None: `kv_scan` must report a lock."""
         start, end = (request.end_key, request.start_key) if request.reverse else (request.start_key, request.end_key)
         lower, upper = _clip(start, end, EVERYTHING)
@@ -215,7 +215,7 @@ class TxnReads:
             request.version,
             key_only=request.key_only,
             reverse=request.reverse,
-            max_bytes=self.max_scan_bytes,
+            max_bytes=self.max_scan_bytes if max_bytes is None else min(max_bytes, self.max_scan_bytes),
         )
         found = scanner.columns(request.limit)
         snapshot.close()

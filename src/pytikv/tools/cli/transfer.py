@@ -42,7 +42,6 @@ from pytikv.transfer.workbooks import read_sheet
 __all__ = ["register"]
 
 _BAD_SHOWN = 10
-_SCAN_BATCH = 1024
 
 
 class OnBad(enum.StrEnum):
@@ -241,9 +240,9 @@ def export(
     with raw_client(url, reads=True) as client, output.progress(known=False) as bar:
         task = bar.add_task(f"export {Path(file).name}", total=None, detail="")
         pairs = (
-            client.scan_prefix(unescape(prefix), limit=limit or None, batch_size=_SCAN_BATCH)
+            client.scan_prefix(unescape(prefix), limit=limit or None)
             if prefix
-            else client.scan(unescape(start), unescape(end), limit=limit or None, batch_size=_SCAN_BATCH)
+            else client.scan(unescape(start), unescape(end), limit=limit or None)
         )
         count = dump(
             noting_expiry(client, pairs),
