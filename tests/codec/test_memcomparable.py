@@ -46,3 +46,12 @@ def test_an_empty_border_stays_empty() -> None:
     assert memcomparable.decode_border(b"") == b""
     with pytest.raises(ValueError, match="after its encoding"):
         memcomparable.decode_border(memcomparable.encode(b"a") + b"x")
+
+
+@given(st.lists(st.binary(max_size=20), min_size=1, max_size=4), st.integers(0, 26), st.binary(max_size=10))
+def test_decoding_many_at_once_accepts_the_same_as_decoding_each(keys, at, damage):
+    encodings = [memcomparable.encode(key) for key in keys]
+    assert memcomparable.decode_all(encodings) == keys
+    encodings[0] = encodings[0][:at] + damage + encodings[0][at + 1 :]
+    found = memcomparable.decode_all(encodings)
+    assert found is None or [memcomparable.encode(key) for key in found] == encodings

@@ -75,12 +75,12 @@ def v2_data_key(key: bytes, ts: int) -> bytes:
     return memcomparable.encode(key) + (_MAX - ts).to_bytes(8, "big")
 
 
-def v2_user_key(data_key: bytes) -> bytes:
-    """Return the wire key of a stored key. Raises StorageError."""
+def v2_user_key(encoded: bytes) -> bytes:
+    """Return the wire key of a stored key without its timestamp. Raises StorageError."""
     try:
-        key, ts = memcomparable.decode(data_key)
-        if len(ts) == 8:
+        key, rest = memcomparable.decode(encoded)
+        if not rest:
             return key
     except ValueError:
         pass
-    raise StorageError(f"damaged raw key: {format_key(data_key)}")
+    raise StorageError(f"damaged raw key: {format_key(encoded)}")

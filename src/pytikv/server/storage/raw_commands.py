@@ -129,6 +129,7 @@ class RawStorage:
                 size += len(value)
                 if size > max_bytes and len(keys) < limit:
                     raise ScanTooLarge
+        keys = self._wire_keys(keys)
         return Columns(keys, values, size + sum(map(len, keys)))
 
     def checksum(
@@ -144,7 +145,8 @@ class RawStorage:
         """
         total_crc = total_kvs = total_bytes = next_check = 0
         for lower, upper in ranges:
-            for key, value in self._visible(CF_DEFAULT, self._clip(lower, upper, within), False, False):
+            for stored_key, value in self._visible(CF_DEFAULT, self._clip(lower, upper, within), False, False):
+                key = self._wire_key(stored_key)
                 total_crc ^= crc64(key + value)
                 total_kvs += 1
                 total_bytes += len(key) + len(value)
@@ -348,8 +350,16 @@ class RawStorage:
     def _visible(
         self, family: str, bounds: tuple[bytes, bytes], reverse: bool, key_only: bool
     ) -> Iterator[tuple[bytes, bytes]]:
-        """Iterate over visible wire keys and values."""
+        """Iterate over the visible keys, as they are stored but without a version, and their values."""
         raise NotImplementedError
+
+    def _wire_key(self, key: bytes) -> bytes:
+        """Return the wire key for a key from `_visible`."""
+        return key
+
+    def _wire_keys(self, keys: list[bytes]) -> list[bytes]:
+        """Like `_wire_key` for each key."""
+        return keys
 
     def _garbage(
         self, entries: Sequence[tuple[bytes, bytes]], safe_point: int

@@ -103,10 +103,21 @@ class RawStorageV2(RawStorage):
         self, family: str, bounds: tuple[bytes, bytes], reverse: bool, key_only: bool
     ) -> Iterator[tuple[bytes, bytes]]:
         pairs = self.engine.scan(family, *bounds, reverse=reverse)
-        for data_key, stored in _newest_from_below(pairs) if reverse else _newest_from_above(pairs):
-            value = self._decode(stored)
-            if value is not None:
-                yield v2_user_key(data_key), b"" if key_only else value
+        seen = None
+        # Upwards, the newest version of a key comes first.
+        for data_key, stored in _newest_from_below(pairs) if reverse else pairs:
+            encoded = data_key[:-8]
+            if encoded != seen:
+                seen = encoded
+                value = stored[:-1] if stored[-1:] == b"\x00" else self._decode(stored)
+                if value is not None:
+                    yield encoded, b"" if key_only else value
+
+    def _wire_key(self, key: bytes) -> bytes:
+        return v2_user_key(key)
+
+    def _wire_keys(self, keys: list[bytes]) -> list[bytes]:
+        return memcomparable.decode_all(keys) or [v2_user_key(key) for key in keys]
 
     def _garbage(
         self, entries: Sequence[tuple[bytes, bytes]], safe_point: int
@@ -134,16 +145,6 @@ class RawStorageV2(RawStorage):
                 if stored[-1:] != b"\x00" and self._decode(stored) is None:
                     newest = (data_key,)
         return garbage, newest
-
-
-def _newest_from_above(pairs: Iterator[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
-    """Yield the newest version of each key, which comes first in ascending order."""
-    seen = None
-    for data_key, stored in pairs:
-        encoded = data_key[:-8]
-        if encoded != seen:
-            seen = encoded
-            yield data_key, stored
 
 
 def _newest_from_below(pairs: Iterator[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:

@@ -1,0 +1,141 @@
+"""Long scans of both APIs and both twins, with a server on real sockets and embedded."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import threading
+
+import pytest
+
+import pytikv
+from pytikv.client.pages import Paging
+from pytikv.observe import telemetry
+from tests.support.serving import Serving
+
+PAIRS = {b"k%04d" % n: b"v" * (n % 40 if n > 2500 else 9) for n in range(3000)}
+EAGER = Paging(first=4, long_after=4, most=64)
+
+
+@pytest.fixture(params=["raw", "txn"])
+def kind(request):
+    return request.param
+
+
+@pytest.fixture
+def start():
+    """Return the URL of a new store: "embedded", or a server with an API version."""
+    with contextlib.ExitStack() as stack:
+        yield lambda place: "embedded://:memory:" if place == "embedded" else stack.enter_context(Serving(place)).url
+
+
+def connect(kind, url, pairs=PAIRS, **options):
+    if kind == "raw":
+        client = pytikv.RawClient.connect(url, **options)
+        client.batch_put(pairs)
+        return client
+    client = pytikv.TransactionClient.connect(url, **options)
+    with client.begin() as txn:
+        for key, value in pairs.items():
+            txn.put(key, value)
+    return client
+
+
+def reader(client):
+    return client.snapshot() if hasattr(client, "snapshot") else client
+
+
+@pytest.mark.parametrize("place", ["1", "2", "embedded"])
+def test_results(start, kind, place):
+    url = start(place)
+    with connect(kind, url) as client:
+        client.split([b"k1500"])
+        assert list(reader(client).scan()) == list(PAIRS.items())
+        assert list(reader(client).scan(reverse=True, keys_only=True, limit=2900)) == [
+            (key, b"") for key in sorted(PAIRS, reverse=True)[:2900]
+        ]
+
+
+def test_a_blocking_scan_reads_ahead_between_calls_and_can_be_dropped(start, kind):
+    arrived = threading.Semaphore(0)
+
+    async def note(rpc, proceed):
+        data = await proceed(rpc)
+        if rpc.name.endswith("Scan"):
+            arrived.release()
+        return data
+
+    few = dict(itertools.islice(PAIRS.items(), 300))
+    with connect(kind, start("2"), few, interceptors=note, max_connections=2) as client:
+        for _ in range(4):
+            scan = reader(client).scan(batch_size=EAGER)
+            assert len(list(itertools.islice(scan, 5))) == 5
+            assert all(arrived.acquire(timeout=10) for _ in range(3)), "two pages were used, and the third has arrived"
+            assert reader(client).get(b"k0000") == PAIRS[b"k0000"]
+        # Scans are dropped while their requests are on the way, and the last scan outlives the client.
+        for _ in range(10):
+            scan = reader(client).scan(batch_size=EAGER)
+            assert len(list(itertools.islice(scan, 5))) == 5
+    with pytest.raises(pytikv.ClientClosed):
+        list(scan)
+
+
+def test_an_asyncio_scan_is_sent_before_the_caller_works_and_can_be_dropped(start, kind):
+    url, sent = start("2"), []
+
+    async def note(rpc, proceed):
+        sent.append(rpc.name)
+        return await proceed(rpc)
+
+    async def body():
+        cls = pytikv.AsyncRawClient if kind == "raw" else pytikv.AsyncTransactionClient
+        async with await cls.connect(url, interceptors=note) as client:
+            assert [pair async for pair in reader(client).scan(batch_size=EAGER)] == list(few.items())
+            sent.clear()
+            async for key, _ in reader(client).scan(batch_size=EAGER):
+                if key == b"k0004":
+                    break
+            assert len(sent) == 3
+
+    few = dict(itertools.islice(PAIRS.items(), 300))
+    connect(kind, url, few).close()
+    asyncio.run(body())
+
+
+@pytest.mark.parametrize("place", ["2", "embedded"])
+def test_a_page_that_has_grown_is_refused_if_its_values_are_large(start, kind, place):
+    pairs = {b"k%03d" % n: bytes(20_000 if 100 <= n < 130 else 1) for n in range(200)}
+    paging = EAGER._replace(page_bytes=30_000, max_bytes=100_000)
+    with connect(kind, start(place), pairs) as client:
+        scan = reader(client)._core._scan(None, None, None, False, False, paging)
+        pages = list(iter(lambda: client._rt.run(scan.next_page()), []))
+    assert dict(itertools.chain(*pages)) == pairs
+    assert max(sum(len(value) for _, value in page) for page in pages) <= 100_000
+
+
+def test_a_transaction_scans_what_it_had_written_at_the_start(start):
+    few = dict(itertools.islice(PAIRS.items(), 300))
+    with connect("txn", start("2"), few) as client, client.begin() as txn:
+        txn.put(b"k0200", b"own")
+        found = {}
+        for key, value in txn.scan(batch_size=EAGER):
+            found[key] = value
+            txn.put(b"k%04d" % (int(key[1:]) + 70), b"later")
+        assert found == few | {b"k0200": b"own"}
+
+
+def test_each_request_is_observed_once(start, kind):
+    class Sink(telemetry.Sink):
+        def on_step(self, record, step):
+            if step.name.endswith("Scan"):
+                steps.append((record.method, step.status))
+
+    steps, sink = [], Sink()
+    with connect(kind, start("2"), dict(itertools.islice(PAIRS.items(), 100))) as client:
+        telemetry.install(sink)
+        try:
+            assert len(list(reader(client).scan(batch_size=EAGER))) == 100
+        finally:
+            telemetry.remove(sink)
+    assert steps == [("raw_scan" if kind == "raw" else "snapshot_scan", "ok")] * 4
