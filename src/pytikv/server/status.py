@@ -17,6 +17,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from pytikv._version import __version__
+from pytikv.server.feed.hub import FeedSettings
 from pytikv.server.http import HttpRequest, HttpResponse, json_response, text_response
 from pytikv.server.metrics.exposition import MetricsPage
 from pytikv.server.metrics.store import StoreMetrics
@@ -42,6 +43,7 @@ class StoreSettings:
     region_split_keys: int
     heartbeat_s: float
     ttl_round_s: float
+    feed: FeedSettings
     tls: bool = False
     max_key_size_bytes: int = 8192
     pd_endpoints: tuple[str, ...] = ()
@@ -105,6 +107,11 @@ def _config(settings: StoreSettings) -> dict[str, Any]:
             "status-addr": settings.status_addr,
             "advertise-status-addr": settings.status_addr,
             "grpc-compression-type": "none",
+        },
+        "cdc": {
+            "min-ts-interval": _duration(settings.feed.min_ts_interval_s),
+            "sink-memory-quota": _size(settings.feed.memory_quota_bytes),
+            "incremental-scan-concurrency-limit": settings.feed.scan_limit,
         },
         "storage": {
             "data-dir": settings.data_dir,

@@ -7,6 +7,7 @@ once. A server is used by one event loop, and only once.
 from __future__ import annotations
 
 import contextlib
+import itertools
 from abc import abstractmethod
 from collections.abc import Callable, Coroutine, Mapping
 from typing import Any, Final, Protocol, TypeVar
@@ -18,6 +19,7 @@ from pytikv.server.cleanup import ROUND_S
 from pytikv.server.engine.interface import Buffers, Engine
 from pytikv.server.engine.opening import open_engine
 from pytikv.server.feed.hub import FeedHub, FeedSettings
+from pytikv.server.feed.metrics import feed_families
 from pytikv.server.health import health_routes
 from pytikv.server.http import HttpRequest, HttpResponse
 from pytikv.server.main import BaseServer
@@ -121,10 +123,12 @@ class StoreHost(BaseServer[_C]):
             region_split_keys=config.region_split_keys,
             heartbeat_s=heartbeat_s,
             ttl_round_s=ROUND_S,
+            feed=config.feed,
             tls=config.tls is not None,
             pd_endpoints=pd_endpoints,
         )
-        page = MetricsPage(store_families(store, self.metrics, self.feeds, VERSION, self.rt.time()))
+        families = store_families(store, self.metrics, VERSION, self.rt.time())
+        page = MetricsPage(lambda: itertools.chain(families(), feed_families(self.feeds)))
         return timed(status_handler(settings, page), self.metrics, self.rt.now)
 
     def _start_background(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:

@@ -102,7 +102,8 @@ def tikv_server(pytestconfig: pytest.Config) -> Iterator[ServerProcess]:
     """A development server in its own process, shared by the session."""
     from pytikv.testing.server import ServerProcess
 
-    with ServerProcess(api_version=_api_version(pytestconfig) or "1") as server:
+    # With TiKV's interval, an ordered watch would wait up to a second for each change.
+    with ServerProcess(None, "--cdc-min-ts-interval", "0.05", api_version=_api_version(pytestconfig) or "1") as server:
         yield server
 
 

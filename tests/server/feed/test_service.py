@@ -1,6 +1,8 @@
 """The change feed of `pytikv serve`. `tests/conformance/test_feeds.py` compares its rows with those of a real TiKV."""
 
+import json
 import math
+from types import SimpleNamespace
 
 import pytest
 
@@ -10,7 +12,7 @@ from pytikv.proto import cdcpb_pb2 as cdcpb
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.engine.interface import CF_WRITE
 from pytikv.server.feed import subscription
-from pytikv.server.metrics.store_families import store_families
+from pytikv.server.feed.metrics import feed_families
 from pytikv.server.mvcc.keys import data_key
 from pytikv.wire.errors import RpcError, Status
 from tests.support.feed_calls import errors_of, play, resolved_of, rows_of, told
@@ -280,12 +282,13 @@ async def test_a_stopping_server_ends_the_stream_at_once(scene):
 
 
 @in_scene()
-async def test_metrics_show_the_feeds(scene):
+async def test_the_status_endpoints_show_the_feeds(scene):
     call = await scene.watch()
     await scene.watch()
     await call.read()
-    families = store_families(scene.store, scene.server.metrics, scene.hub, "", 0.0)()
-    values = {family.name: [sample[-1] for sample in family.samples] for family in families if "cdc" in family.name}
+    config = scene.server._status_handler(scene.store, (), 1.0)(SimpleNamespace(method="GET", segments=(b"config",)))
+    assert json.loads(config.body)["cdc"]["min-ts-interval"] == "100ms"
+    values = {family.name: [sample[-1] for sample in family.samples] for family in feed_families(scene.hub)}
     assert values["tikv_cdc_captured_region_total"] == [1]
     assert values["tikv_cdc_scan_tasks"] == values["tikv_cdc_sink_memory_bytes"] == [0]
     assert len(values["tikv_cdc_grpc_message_sent_bytes"]) == 2

@@ -60,7 +60,8 @@ class _EventFeed(StreamHandler):
 
     def _checked(self, message: bytes) -> cdcpb.ChangeDataRequest:
         request = decode(cdcpb.ChangeDataRequest, message)
-        if any(field.field_number == _NOTIFY_TXN_STATUS for field in UnknownFieldSet(request)):
+        unknown = UnknownFieldSet(request)
+        if _NOTIFY_TXN_STATUS in [unknown[at].field_number for at in range(len(unknown))]:
             raise RpcError(Status.INVALID_ARGUMENT, "NotifyTxnStatus is not supported; it would crash a real TiKV")
         if self._feed.waiting_requests >= _MAX_WAITING_REQUESTS:
             raise RpcError(Status.RESOURCE_EXHAUSTED, "the client sends requests and does not read the responses")

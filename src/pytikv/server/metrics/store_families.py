@@ -16,7 +16,6 @@ from collections.abc import Callable, Iterator, Mapping
 from pytikv.errors import StorageError
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.server.engine.interface import CF_DEFAULT, CF_LOCK, CF_RAFT, CF_WRITE
-from pytikv.server.feed.hub import FeedHub
 from pytikv.server.metrics.model import NO_LABELS, Family, Histogram, Labels, counter, gauge, histogram
 from pytikv.server.metrics.store import StoreMetrics, command_of
 from pytikv.server.store import Store
@@ -43,7 +42,7 @@ def store_stats(store: Store) -> pdpb.StoreStats:
 
 
 def store_families(
-    store: Store, metrics: StoreMetrics, feeds: FeedHub, version: str, started_at_s: float
+    store: Store, metrics: StoreMetrics, version: str, started_at_s: float
 ) -> Callable[[], Iterator[Family]]:
     """Return a function that creates all metrics for a store's endpoint."""
 
@@ -59,7 +58,6 @@ def store_families(
         yield from _scheduler(store, metrics)
         yield from _locks(store, metrics)
         yield from _background(metrics, store)
-        yield from _feeds(feeds)
         try:
             yield from _sizes(store)
         except StorageError:
@@ -179,22 +177,6 @@ def _locks(store: Store, metrics: StoreMetrics) -> Iterator[Family]:
         _by("type", {"wait_for": metrics.waits.count + waiters}),
     )
     yield counter("tikv_lock_manager_error_counter", "Refused waits.", _by("type", {"deadlock": metrics.deadlocks}))
-
-
-def _feeds(hub: FeedHub) -> Iterator[Family]:
-    with hub.mutex:
-        regions = {queue.region_id for queue in hub.queues}
-    yield gauge("tikv_cdc_captured_region_total", "Regions that somebody watches.", _plain(len(regions)))
-    yield gauge(
-        "tikv_cdc_scan_tasks", "Subscriptions whose scan has not ended.", _by("type", {"ongoing": len(hub.scanning)})
-    )
-    yield gauge("tikv_cdc_sink_memory_bytes", "Writes that wait for watchers.", _plain(hub.queued_bytes))
-    yield gauge(
-        "tikv_cdc_sink_memory_capacity",
-        "Limit of writes that wait for watchers.",
-        _plain(hub.settings.memory_quota_bytes),
-    )
-    yield counter("tikv_cdc_grpc_message_sent_bytes", "Bytes sent to watchers.", _by("type", hub.sent_bytes))
 
 
 def _background(metrics: StoreMetrics, store: Store) -> Iterator[Family]:
