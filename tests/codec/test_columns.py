@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
-from pytikv.codec.columns import decode_columns
+from pytikv.codec.columns import decode_batch, decode_columns
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
 
@@ -29,3 +29,55 @@ def test_errors_are_left_to_the_usual_class(fields):
 
 def test_invalid_protobuf_is_left_to_the_usual_class():
     assert decode_columns(b"\x12\x05\x12", b"a") is None
+
+
+# --- batches ----------------------------------------------------------------------------------------------------------
+
+RESPONSES = [kvrpcpb.RawBatchGetResponse, kvrpcpb.BatchGetResponse]
+DETAILS = b"\x22\x04\x0a\x02\x08\x01"
+
+
+def encoded(pairs, response=kvrpcpb.BatchGetResponse):
+    return response(pairs=[kvrpcpb.KvPair(key=key, value=value) for key, value in pairs]).SerializeToString()
+
+
+@given(st.dictionaries(st.binary(min_size=1, max_size=140), st.binary(min_size=1, max_size=300), max_size=6))
+def test_pairs_of_any_size_are_read_with_or_without_details(pairs):
+    expected = (list(pairs), list(pairs.values()))
+    requested = [b"missing", *reversed(pairs)]
+    assert decode_batch(encoded(pairs.items(), kvrpcpb.RawBatchGetResponse), requested) == expected
+    assert decode_batch(encoded(pairs.items()) + DETAILS, requested) == expected
+
+
+def test_the_requested_keys_are_reused():
+    requested = [b"b", b"a"]
+    keys, values = decode_batch(encoded([(b"b", b"1"), (b"a", b"22")]), requested)
+    assert keys is requested
+    assert values == [b"1", b"22"]
+
+
+@given(st.dictionaries(st.binary(max_size=1), st.none() | st.binary(max_size=1), max_size=4))
+@example({b"": b""})
+@example({b"": b"v", b"k": b""})
+@example({b"a": b"", b"b": b""})
+def test_empty_keys_and_values_are_never_misread(stored):
+    pairs = [(key, value) for key, value in stored.items() if value is not None]
+    read = decode_batch(encoded(pairs), list(stored))
+    assert read is None or list(zip(*read, strict=True)) == pairs
+
+
+@pytest.mark.parametrize("response", RESPONSES)
+def test_errors_of_a_batch_are_left_to_the_usual_class(response):
+    pair = kvrpcpb.KvPair(key=b"k", value=b"v")
+    # An error without fields counts too.
+    failures = [{"region_error": {}}, {"pairs": [pair, {"error": {}}]}, {"pairs": [{"key": b"k", "error": {}}]}]
+    if response is kvrpcpb.BatchGetResponse:
+        failures.append({"pairs": [pair], "error": {}})
+    for failure in failures:
+        assert decode_batch(response(**failure).SerializeToString(), [b"k"]) is None
+
+
+def test_a_truncated_response_is_left_to_the_usual_class():
+    data = encoded([(b"key", b"value")])
+    for size in range(1, len(data)):
+        assert decode_batch(data[:size], [b"key"]) is None

@@ -6,13 +6,11 @@ Decoders agree with protobuf, or leave the response to protobuf.
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
-from hypothesis.strategies import DataObject
 
 from pytikv.codec.hot_raw import (
     UNUSUAL,
     context_field,
     decode_get,
-    decode_pairs,
     encode_delete,
     encode_get,
     encode_pairs,
@@ -95,16 +93,6 @@ def test_borders_of_lengths(size: int) -> None:
     assert encode_put(b"k" * size, value) == kvrpcpb.RawPutRequest(key=b"k" * size, value=value).SerializeToString()
 
 
-def parsed(data: bytes) -> list[tuple[bytes, bytes]]:
-    return [(pair.key, pair.value) for pair in kvrpcpb.RawBatchGetResponse.FromString(data).pairs]
-
-
-def answer(pairs: list[tuple[bytes, bytes]]) -> bytes:
-    return kvrpcpb.RawBatchGetResponse(
-        pairs=[kvrpcpb.KvPair(key=key, value=value) for key, value in pairs]
-    ).SerializeToString()
-
-
 @given(st.lists(st.tuples(keys, st.one_of(keys, st.binary(min_size=16_380, max_size=16_390))), max_size=8), ttls, cfs)
 def test_pairs_are_encoded(pairs: list[tuple[bytes, bytes]], ttl: int, cf: str) -> None:
     rest = kvrpcpb.RawBatchPutRequest(cf=cf, for_cas=True, ttls=[ttl])
@@ -112,57 +100,3 @@ def test_pairs_are_encoded(pairs: list[tuple[bytes, bytes]], ttl: int, cf: str) 
     whole.MergeFrom(rest)
     ours = encode_pairs([key for key, _ in pairs], [value for _, value in pairs]) + rest.SerializeToString()
     assert ours == whole.SerializeToString()
-
-
-@given(st.data(), st.sampled_from([1, 14, 127, 128, 300]), st.sampled_from([1, 100, 127, 128, 16_000]))
-def test_pairs_of_one_layout_are_read(data: DataObject, key_size: int, value_size: int) -> None:
-    key, value = (st.binary(min_size=size, max_size=size) for size in (key_size, value_size))
-    pairs = data.draw(st.lists(st.tuples(key, value), min_size=1, max_size=5))
-    read = decode_pairs(answer(pairs))
-    if key_size + value_size < 9:
-        assert read is UNUSUAL or list(zip(*read, strict=True)) == pairs
-    else:
-        assert read is not UNUSUAL
-        assert list(zip(*read, strict=True)) == pairs
-
-
-@given(st.lists(st.tuples(st.binary(max_size=3), st.binary(max_size=3)), max_size=6))
-def test_pairs_of_other_layouts_are_never_misread(pairs: list[tuple[bytes, bytes]]) -> None:
-    read = decode_pairs(answer(pairs))
-    assert read is UNUSUAL or list(zip(*read, strict=True)) == pairs
-
-
-@given(
-    st.lists(st.tuples(st.binary(min_size=2, max_size=2), st.binary(min_size=3, max_size=3)), min_size=1, max_size=4),
-    st.lists(
-        st.tuples(st.integers(0, 1000), st.sampled_from(b"\x00\x01\x02\x03\x08\x09\x0a\x12\x1a\x80\xff")), max_size=3
-    ),
-    st.binary(max_size=3),
-)
-@example([(b"kk", b"vvv")], [(1, 0x80)], b"")
-@example([(b"kk", b"vvv")], [(2, 0x0A)], b"")
-def test_spoilt_pairs_are_never_misread(
-    pairs: list[tuple[bytes, bytes]], spoilt: list[tuple[int, int]], tail: bytes
-) -> None:
-    data = bytearray(answer(pairs))
-    for position, byte in spoilt:
-        data[position % len(data)] = byte
-    read = decode_pairs(bytes(data + tail))
-    if read is not UNUSUAL:
-        assert list(zip(*read, strict=True)) == parsed(bytes(data + tail))
-
-
-@given(st.binary(max_size=24))
-def test_any_bytes_are_never_misread_as_pairs(data: bytes) -> None:
-    read = decode_pairs(data)
-    if read is not UNUSUAL:
-        assert list(zip(*read, strict=True)) == parsed(data)
-
-
-def test_other_responses_to_a_batch() -> None:
-    error = kvrpcpb.RawBatchGetResponse()
-    error.region_error.not_leader.region_id = 2
-    refusal = kvrpcpb.RawBatchGetResponse()
-    refusal.pairs.add().error.abort = "no such thing"
-    for unusual in (kvrpcpb.RawBatchGetResponse(), error, refusal):
-        assert decode_pairs(unusual.SerializeToString()) is UNUSUAL

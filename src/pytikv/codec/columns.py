@@ -1,10 +1,10 @@
-"""Decodes the pairs of a scan's response as two columns, without a Python object for each KvPair.
+"""Decodes the pairs of a scan or a batch get as two columns, without a Python object for each KvPair.
 
 Protobuf merges all occurrences of a field that is not repeated. So a message that declares the pairs as *one* KvPair
 with repeated keys and values collects them in two lists. An empty value is not sent, so the columns line up only if all
 values or none are empty. Other responses, and those with errors, are left to the usual message class.
 
-Field numbers: kvproto's RawScanResponse, ScanResponse, KvPair.
+Field numbers: kvproto's RawScanResponse, ScanResponse, RawBatchGetResponse, BatchGetResponse, KvPair.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import Any
 
 from google.protobuf.message import DecodeError
 
-__all__ = ["Columns", "decode_columns"]
+__all__ = ["Columns", "decode_batch", "decode_columns"]
 
 
 class Columns:
@@ -47,21 +47,41 @@ def decode_columns(data: bytes, lowest_key: bytes) -> Columns | None:
     `lowest_key` is the lower end of the request's range.
     """
     # An empty key is not sent either, and nothing would show that it is missing.
-    if not lowest_key:
+    pairs = _merged_pairs(data) if lowest_key else None
+    return None if pairs is None else Columns(*pairs, len(data))
+
+
+def decode_batch(data: bytes, requested: Sequence[bytes]) -> tuple[Sequence[bytes], Sequence[bytes]] | None:
+    """Return the keys and values of a RawBatchGetResponse or BatchGetResponse, or None as `decode_columns` does.
+
+    If the response has exactly the `requested` keys, that object is returned, whose keys have their hashes cached.
+    """
+    pairs = _merged_pairs(data)
+    if pairs is None:
         return None
+    keys = pairs[0][:]
+    if keys == requested:
+        keys = requested
+    elif b"" in requested:
+        return None
+    return keys, pairs[1][:] or [b""] * len(keys)
+
+
+def _merged_pairs(data: bytes) -> tuple[Sequence[bytes], Sequence[bytes]] | None:
+    """Return the keys and the values that are not empty, or None if there is an error or the two do not line up."""
     try:
         response = _response_class().FromString(data)
     except DecodeError:
         return None
     pairs = response.pairs
-    if response.region_error or response.error or pairs.error or len(pairs.value) not in (0, len(pairs.key)):
-        return None
-    return Columns(pairs.key, pairs.value, len(data))
+    keys, values = pairs.key, pairs.value
+    has_error = response.region_error or response.scan_error or response.batch_error or pairs.error
+    return None if has_error or len(values) not in (0, len(keys)) else (keys, values)
 
 
 @cache
 def _response_class() -> Any:
-    # These modules take some milliseconds to import, and many programs never scan.
+    # These modules take some milliseconds to import, and many programs read single keys only.
     from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
     field = descriptor_pb2.FieldDescriptorProto
@@ -69,7 +89,7 @@ def _response_class() -> Any:
     pairs, response = file.message_type.add(name="Pairs"), file.message_type.add(name="Response")
     for message, numbers in (
         (pairs, {"error": 1, "key": 2, "value": 3}),
-        (response, {"region_error": 1, "error": 3}),
+        (response, {"region_error": 1, "scan_error": 3, "batch_error": 5}),
     ):
         for name, number in numbers.items():
             message.field.add(name=name, number=number, type=field.TYPE_BYTES, label=field.LABEL_REPEATED)

@@ -4,8 +4,7 @@ A request is the serialized `Context` as field 1, which callers cache (`context_
 which the functions here encode to the same bytes as protobuf. Field numbers: kvproto's RawGetRequest, RawPutRequest,
 RawDeleteRequest, RawBatchPutRequest, KvPair, and the responses.
 
-Batches are encoded and decoded by loops that run in C. For decoding, all keys must have one size and all values
-another, as in many tables. Protobuf creates an object for each pair and takes twice as long.
+The pairs of a batch are encoded by loops that run in C. `codec.columns` decodes pairs.
 
 Decoders handle the responses of a healthy store. For everything else (a region error, an error text, unknown fields,
 another order of fields) they return UNUSUAL, and the caller parses the message with protobuf. They never raise.
@@ -14,7 +13,6 @@ another order of fields) they return UNUSUAL, and the caller parses the message 
 from __future__ import annotations
 
 import enum
-import struct
 from collections.abc import Sequence
 from functools import lru_cache
 from itertools import chain
@@ -28,7 +26,6 @@ __all__ = [
     "Unusual",
     "context_field",
     "decode_get",
-    "decode_pairs",
     "encode_delete",
     "encode_get",
     "encode_pairs",
@@ -49,7 +46,6 @@ UNUSUAL: Final = Unusual.UNUSUAL
 
 _NOT_FOUND = b"\x20\x01"  # field 4, true
 _VALUE = 0x1A  # field 3, bytes
-_BLOCK = 20  # pairs decoded by one call
 
 
 def read_length(data: bytes, pos: int) -> tuple[int, int]:
@@ -137,51 +133,3 @@ def decode_get(data: bytes) -> bytes | Unusual | None:
         return data[2:] if size == length + 2 else UNUSUAL
     length, start = read_length(data, 1)
     return data[start:] if start + length == size else UNUSUAL
-
-
-def decode_pairs(data: bytes) -> tuple[list[bytes], list[bytes]] | Unusual:
-    """Decode a RawBatchGetResponse: return its keys and values in order, or UNUSUAL.
-
-    All pairs must have the layout of the first pair: the same size, and the same bytes outside the key and value.
-    """
-    layout = _layout(data)
-    if layout is None:
-        return UNUSUAL
-    head, key_size, middle, value_size = layout
-    size = head + key_size + middle + value_size
-    count = len(data) // size
-    value_head = head + key_size
-    for column in (*range(head), *range(value_head, value_head + middle)):
-        if data[column::size] != data[column : column + 1] * count:
-            return UNUSUAL
-    block, single = _readers(head, key_size, middle, value_size)
-    view = memoryview(data)
-    whole = len(data) - len(data) % block.size
-    flat = [*chain.from_iterable(block.iter_unpack(view[:whole]))]
-    flat += chain.from_iterable(single.iter_unpack(view[whole:]))
-    return flat[::2], flat[1::2]
-
-
-@lru_cache(maxsize=64)
-def _readers(head: int, key_size: int, middle: int, value_size: int) -> tuple[struct.Struct, struct.Struct]:
-    """Return one Struct that unpacks `_BLOCK` pairs of a layout at once, and another for a single pair."""
-    pair = f"{head}x{key_size}s{middle}x{value_size}s"
-    return struct.Struct(pair * _BLOCK), struct.Struct(pair)
-
-
-def _layout(data: bytes) -> tuple[int, int, int, int] | None:
-    """Return the sizes of the first pair's parts (head, key, head of the value, value), or None if others differ."""
-    if len(data) < 8:
-        return None
-    pair_size, pos = read_length(data, 1)
-    stop = pos + pair_size
-    if data[0] != 0x12 or len(data) % stop or data[pos] != 0x12:
-        return None
-    key_size, head = read_length(data, pos + 1)
-    pos = head + key_size
-    if pos + 3 > stop or data[pos] != _VALUE:
-        return None
-    value_size, value = read_length(data, pos + 1)
-    if value + value_size != stop or not key_size or not value_size:
-        return None
-    return head, key_size, value - pos, value_size

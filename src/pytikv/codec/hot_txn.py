@@ -1,8 +1,8 @@
-"""Fast encoding of KvGet requests, and fast decoding of KvGet and KvBatchGet responses, without protobuf objects.
+"""Fast encoding of KvGet requests and decoding of their responses, without protobuf objects.
 
 Works like `codec.hot_raw`. A store appends execution details (`exec_details_v2`) to a response; up to `_DETAILS_MAX`
 bytes of them are skipped. Any other unexpected field gives UNUSUAL.
-Field numbers: kvproto's GetRequest, GetResponse, BatchGetRequest, BatchGetResponse.
+Field numbers: kvproto's GetRequest, GetResponse.
 """
 
 from __future__ import annotations
@@ -10,14 +10,12 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import Final
 
-from pytikv.codec import hot_raw
 from pytikv.codec.envelope import varint
 from pytikv.codec.hot_raw import KEY_HEADS, UNUSUAL, Unusual, read_length
 
 _VALUE: Final = 0x1A  # field 3, bytes
 _NOT_FOUND: Final = b"\x20\x01"  # field 4, true
-_GET_DETAILS: Final = 0x32  # field 6, a message
-_BATCH_GET_DETAILS: Final = 0x22  # field 4, a message
+_DETAILS: Final = 0x32  # field 6, a message
 _NEED_COMMIT_TS: Final = b"\x20\x01"  # field 4, true
 _DETAILS_MAX: Final = 4096
 
@@ -43,9 +41,9 @@ def decode_get(data: bytes) -> bytes | Unusual | None:
     if size > 1 and data[0] == _VALUE and data[1] < 0x80:
         stop = data[1] + 2
         rest = size - stop
-        if not rest or (2 < rest < 130 and data[stop] == _GET_DETAILS and data[stop + 1] == rest - 2):
+        if not rest or (2 < rest < 130 and data[stop] == _DETAILS and data[stop + 1] == rest - 2):
             return data[2:stop]
-        if _is_details(data, stop, _GET_DETAILS):
+        if _is_details(data, stop):
             return data[2:stop]
         return UNUSUAL
     return _decode_get(data)
@@ -60,33 +58,14 @@ def _decode_get(data: bytes) -> bytes | Unusual | None:
         length, start = read_length(data, 1)
         stop = start + length
         value = data[start:stop]
-    if stop == len(data) or _is_details(data, stop, _GET_DETAILS):
+    if stop == len(data) or _is_details(data, stop):
         return value
     return UNUSUAL
 
 
-def decode_pairs(data: bytes) -> tuple[list[bytes], list[bytes]] | Unusual:
-    """Decode a BatchGetResponse: return its keys and values in order, or UNUSUAL. See `hot_raw.decode_pairs`."""
-    if len(data) < 8 or data[0] != 0x12:
-        return UNUSUAL
-    size, start = read_length(data, 1)
-    # This is the size of the first pair. `hot_raw.decode_pairs` requires the same size of all pairs.
-    size += start
-    # Usually the response has no execution details.
-    if not len(data) % size:
-        pairs = hot_raw.decode_pairs(data)
-        if pairs is not UNUSUAL:
-            return pairs
-    end = len(data) - len(data) % size if size <= len(data) else 0
-    last = max(0, end - _DETAILS_MAX)
-    while end > last and not _is_details(data, end, _BATCH_GET_DETAILS):
-        end -= size
-    return hot_raw.decode_pairs(data[:end] if end > last else data)
-
-
-def _is_details(data: bytes, pos: int, tag: int) -> bool:
-    """Return whether the rest of the response, from `pos` on, is exactly one message with this tag."""
-    if len(data) - pos > _DETAILS_MAX or pos >= len(data) or data[pos] != tag:
+def _is_details(data: bytes, pos: int) -> bool:
+    """Return whether the rest of the response, from `pos` on, is exactly the execution details."""
+    if len(data) - pos > _DETAILS_MAX or pos >= len(data) or data[pos] != _DETAILS:
         return False
     length, start = read_length(data, pos + 1)
     return start + length == len(data)

@@ -16,19 +16,16 @@ from pytikv.client.pages import PageSize
 from pytikv.client.raw.backend import Write
 from pytikv.client.regions.store_errors import check_pairs, check_written
 from pytikv.client.requests.by_region import KeyOf
-from pytikv.codec.hot_raw import UNUSUAL, decode_pairs, encode_pairs
+from pytikv.codec.columns import decode_batch
+from pytikv.codec.hot_raw import encode_pairs
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.settings.client_config import ClientConfig
 
 __all__ = ["DeleteBatch", "GetBatch", "PutBatch"]
 
 
-def _cut_keys(keys: Sequence[bytes], size: int) -> Iterator[Sequence[bytes]]:
-    if len(keys) <= size:
-        yield keys
-        return
-    for start in range(0, len(keys), size):
-        yield keys[start : start + size]
+def _cut_keys(keys: Sequence[bytes], size: int) -> list[Sequence[bytes]]:
+    return [keys] if len(keys) <= size else [keys[start : start + size] for start in range(0, len(keys), size)]
 
 
 class GetBatch:
@@ -50,22 +47,24 @@ class GetBatch:
         self._prefix_size = prefix_size
         self._size = size
 
-    def cut(self, keys: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
+    def cut(self, keys: Sequence[bytes]) -> list[Sequence[bytes]]:
         return _cut_keys(keys, self._size.pairs)
 
     def encode(self, keys: Sequence[bytes]) -> bytes:
-        return kvrpcpb.RawBatchGetRequest(keys=keys, cf=self._config.cf).SerializeToString()
+        request = kvrpcpb.RawBatchGetRequest()
+        request.keys.extend(keys)
+        request.cf = self._config.cf
+        return request.SerializeToString()
 
     def take(self, data: bytes) -> None:
         """See `Batch`. An error comes as a pair."""
-        read = decode_pairs(data)
-        if read is UNUSUAL:
+        read = decode_batch(data, self._wire)
+        if read is None:
             found = self._parse(data)
         else:
-            keys: Sequence[bytes]
             keys, values = read
             # The caller's key objects are reused because their hashes are cached.
-            if keys == self._wire:
+            if keys is self._wire:
                 keys = self._keys
             elif size := self._prefix_size:
                 keys = [key[size:] for key in keys]
@@ -94,7 +93,7 @@ class DeleteBatch:
         self.key_of: KeyOf = None
         self._config = config
 
-    def cut(self, keys: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
+    def cut(self, keys: Sequence[bytes]) -> list[Sequence[bytes]]:
         return _cut_keys(keys, self._config.batch_keys)
 
     def encode(self, keys: Sequence[bytes]) -> bytes:

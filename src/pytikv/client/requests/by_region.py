@@ -96,9 +96,8 @@ class RegionMap:
         # A region without borders is the only region.
         if region is not None and not region.start_key and not region.end_key:
             return [(region, items)]
-        first, last = min(items, key=key_of), max(items, key=key_of)
-        if key_of is not None:
-            first, last = key_of(first), key_of(last)
+        keys = items if key_of is None else list(map(key_of, items))
+        first, last = min(keys), max(keys)
         if region is None or first != key:
             region = self._cached(first) or await self.find(first, call, last + b"\x00")
         end = self.border(region.end_key)

@@ -1,7 +1,7 @@
 """The transactional backend for a cluster: sends requests to the stores and to PD.
 
 Messages are kvproto's, except for the two hot reads: KvGet uses hand-made bytes on the fast path of
-`client.requests.remote_view`, and KvBatchGet responses are read by loops in C (`codec.hot_txn`).
+`client.requests.remote_view`, and KvBatchGet responses are read as columns (`codec.columns`).
 
 The encoded form of up to `_CACHED_CONTEXTS` request contexts is cached. Contexts that name locks are not stored with
 the routes to the replicas, because each serves one reader for a moment.
@@ -38,9 +38,9 @@ from pytikv.client.txn.pd_gc import PdGc
 from pytikv.client.txn.plan import PREWRITE_BYTES
 from pytikv.client.txn.writes.secondaries import Post
 from pytikv.codec.api import KeyCodec
-from pytikv.codec.columns import decode_columns
+from pytikv.codec.columns import decode_batch, decode_columns
 from pytikv.codec.hot_raw import UNUSUAL
-from pytikv.codec.hot_txn import decode_get, decode_pairs, encode_get
+from pytikv.codec.hot_txn import decode_get, encode_get
 from pytikv.errors import ConnectionFailed, TikvError, UnsupportedByServer
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.rt.interface import Runtime
@@ -164,8 +164,8 @@ class RemoteTxn(RemoteView):
         request = kvrpcpb.BatchGetRequest(keys=keys, version=version, need_commit_ts=need_commit_ts)
         body = request.SerializeToString()
         data = await self._sender.send(rpcs.KV_BATCH_GET, region, body, call, self._extra(context))
-        pairs = UNUSUAL if need_commit_ts else decode_pairs(data)
-        return rpcs.KV_BATCH_GET.read(data) if pairs is UNUSUAL else pairs
+        pairs = None if need_commit_ts else decode_batch(data, keys)
+        return pairs or rpcs.KV_BATCH_GET.read(data)
 
     async def scan(self, region: Any, request: kvrpcpb.ScanRequest, call: Call, context: RequestContext) -> Any:
         extra = NO_EXTRA if context is DEFAULT_CONTEXT else self._extra(context)

@@ -266,10 +266,9 @@ class AsyncTransaction(AsyncScans):
         Raises TransactionTooLarge. Some other clients read an empty value as a missing key, and pipelined transactions
         refuse empty values.
         """
-        check_key(key)
-        check_value(value)
-        with self._life:
-            await self._write(key, value)
+        if not self._put_at_once(key, value):
+            with self._life:
+                await self._write(key, value)
 
     async def insert(self, key: bytes, value: bytes) -> None:
         """Write a pair whose key must not exist. Otherwise like `put`.
@@ -297,11 +296,11 @@ class AsyncTransaction(AsyncScans):
             await self._write(key, None)
 
     def _put_at_once(self, key: bytes, value: bytes) -> bool:
-        """Like `put`, if no lock or flush can be needed; otherwise do nothing and return False."""
-        if self._locks is not None or self._pipeline is not None:
-            return False
+        """Like `put`, if no lock or flush can be needed; otherwise only check the arguments and return False."""
         check_key(key)
         check_value(value)
+        if self._locks is not None or self._pipeline is not None:
+            return False
         with self._life:
             self._buffer.put(key, value)
         return True
@@ -518,7 +517,7 @@ class AsyncTransaction(AsyncScans):
             self._outcome = Outcome.NOT_APPLIED
         pipeline = self._pipeline
         try:
-            call = self._backend.call(self._deadline())
+            call = self._backend.call()
             if pipeline is None or not pipeline.has_flushed:
                 assert self._start_ts is not None
                 committer = committer_of(

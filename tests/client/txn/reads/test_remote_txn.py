@@ -204,8 +204,10 @@ def test_batch_get(make: Any) -> None:
 
     assert model.rt.run(read([b"k0", b"k3", b"x"])) == ([b"k0", b"k3"], [b"v0", b"v3"])
     model.data[b"k3"] = b"longer"
+    assert model.rt.run(read([b"k0", b"k3"])) == ([b"k0", b"k3"], [b"v0", b"longer"])
+    model.data[b"k3"] = b""
     answer = model.rt.run(read([b"k0", b"k3"]))
-    assert [pair.value for pair in answer.pairs] == [b"v0", b"longer"]
+    assert [pair.value for pair in answer.pairs] == [b"v0", b""]
     answer = model.rt.run(read([b"k0"], need_commit_ts=True))
     assert answer.pairs[0].value == b"v0"
 

@@ -124,7 +124,9 @@ class SnapshotReader:
             wire = [prefix + key for key in missing] if prefix else missing
             await self._read(wire, self.backend.call(self._deadline(began)), found)
             await self._ensure_visible(began)
-            values = dict(zip(missing, map(found.get, wire), strict=True))
+            # Usually all keys exist and come in the order of the request.
+            is_as_asked = not prefix and list(found) == missing
+            values = found if is_as_asked else dict(zip(missing, map(found.get, wire), strict=True))
             if self._keeps:
                 self._keep(values, sum(map(len, missing)) + sum(map(len, found.values())))
             if len(found) == len(keys):
