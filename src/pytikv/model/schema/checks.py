@@ -2,12 +2,17 @@
 
 Each batch is compared at one snapshot. Before a repair, a problem is checked again in a transaction, since it may be
 gone. If two rows claim a unique entry, its current owner keeps it.
+
+The pass over the rows finds the entries that are missing or wrong, and sums up the others (`_Balance`). The pass over
+an index subtracts all its entries. An entry can be dangling only where a difference remains, so only the rows of such
+entries are read again.
 """
 
 from __future__ import annotations
 
 import dataclasses
 import functools
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
@@ -27,6 +32,7 @@ __all__ = ["Check", "CheckReport", "Claims", "Problem"]
 
 _KEPT_PROBLEMS: Final = 100
 _ATTEMPTS: Final = 20
+_BUCKETS: Final = 1 << 14
 
 
 @loads_older_pickles
@@ -112,6 +118,28 @@ class Claims:
         return [key for (key, _), owner in pairs if owner not in trusted and (owner, key) not in claimed]
 
 
+class _Balance:
+    """Compares two sets of entries in bounded memory, by sums of their 64-bit hashes in `_BUCKETS` buckets."""
+
+    def __init__(self) -> None:
+        self._sums: defaultdict[int, int] = defaultdict(int)
+
+    def add(self, entries: Iterable[Found], sign: int) -> None:
+        """Add entries to one set (`sign` 1) or to the other (-1)."""
+        sums = self._sums
+        for digest in map(hash, entries):
+            sums[digest % _BUCKETS] += sign * digest
+
+    @property
+    def is_even(self) -> bool:
+        """Whether both sets are equal."""
+        return not any(self._sums.values())
+
+    def in_doubt(self, entries: Iterable[Found]) -> list[Found]:
+        """Return those entries that may be in only one of the sets."""
+        return [entry for entry in entries if self._sums.get(hash(entry) % _BUCKETS)]
+
+
 class Check:
     """One check of a table."""
 
@@ -122,6 +150,7 @@ class Check:
         self._on_progress = on_progress
         self._report = CheckReport()
         self._known: set[bytes] = set()  # the keys of the problems so far, so that none is counted twice
+        self._balances: defaultdict[str, _Balance] = defaultdict(_Balance)  # by index
 
     async def run(self, db: AsyncTransactionClient) -> CheckReport:
         """Check all rows, then all entries."""
@@ -135,12 +164,22 @@ class Check:
             whole = await rows.stored.whole(snapshot.batch_get, [rows.stored.at(*pair) for pair in found])
             await self._deal_with(db, await self._wrong_rows(snapshot, names, whole), found)
         for name in names:
-            async for snapshot, found in batches(db, rows.layout.ranges(name), self._batch):
-                report.entries += len(found)
-                keys = await Claims(rows, snapshot, name).dangling(found, trusts_unknown=True)
-                problems = [Problem("dangling", name, key, None) for key in keys if key not in self._known]
-                await self._deal_with(db, problems, found)
+            await self._check_entries(db, name)
         return report
+
+    async def _check_entries(self, db: AsyncTransactionClient, name: str) -> None:
+        """Find the entries of an index that belong to no row."""
+        ranges, balance = self._rows.layout.ranges(name), self._balances[name]
+        async for _, found in batches(db, ranges, self._batch):
+            self._report.entries += len(found)
+            balance.add(found, -1)
+            await self._deal_with(db, (), found)
+        if balance.is_even:
+            return
+        async for snapshot, found in batches(db, ranges, self._batch):
+            keys = await Claims(self._rows, snapshot, name).dangling(balance.in_doubt(found), trusts_unknown=True)
+            problems = [Problem("dangling", name, key, None) for key in keys if key not in self._known]
+            await self._deal_with(db, problems, found)
 
     async def _wrong_rows(self, txn: Reader, names: Sequence[str], rows: Sequence[StoredRow]) -> list[Problem]:
         """Return the rows that cannot be read, and the entries that the other rows should have but do not."""
@@ -156,15 +195,20 @@ class Check:
             else:
                 is_old = stored.is_old(row.values[0])
                 wanted += stored.entries_of(layout, row, names, is_whole=True).entries if is_old else entries
-        held = await txn.batch_get({entry.key for entry in wanted}) if wanted else {}
+        held = await txn.batch_get([entry.key for entry in wanted]) if wanted else {}
+        right: defaultdict[str, list[Found]] = defaultdict(list)
         for entry in wanted:
             there = held.get(entry.key)
-            if there != entry.value:
+            if there == entry.value:
+                right[entry.index_name].append((entry.key, there))
+            else:
                 kind = "missing" if there is None else "wrong"
                 claims = Claims(self._rows, txn, entry.index_name)
                 if there is not None and entry.is_exclusive and await claims.is_taken(entry, there):
                     kind = "duplicate"
                 problems.append(Problem(kind, entry.index_name, entry.key, entry.value))
+        for name, pairs in right.items():
+            self._balances[name].add(pairs, 1)
         return problems
 
     async def _deal_with(self, db: AsyncTransactionClient, problems: Sequence[Problem], found: Sequence[Found]) -> None:

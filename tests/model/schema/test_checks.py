@@ -1,0 +1,87 @@
+"""A check compares sums of entries first, and reads a row again only if one of its entries is in doubt."""
+
+import dataclasses
+
+import pytest
+
+import pytikv
+from pytikv.model import Table
+from pytikv.model.schema import checks
+
+
+@dataclasses.dataclass
+class Person:
+    id: int
+    age: int
+
+
+URL = "embedded://:memory:checks"
+PEOPLE = [Person(number, number % 7) for number in range(40)]
+
+
+@pytest.fixture
+def db():
+    with pytikv.TransactionClient.connect(URL) as client:
+        yield client
+
+
+@pytest.fixture
+def people(db):
+    table = Table("person", Person, key="id", index=["age"])
+    with db.begin() as txn:
+        table.put_many(txn, PEOPLE)
+    return table
+
+
+@pytest.fixture
+def doubted(monkeypatch):
+    """The keys of the entries whose rows are read again."""
+    keys, dangling = [], checks.Claims.dangling
+
+    def noting(self, found, **options):
+        keys.extend(key for key, _ in found)
+        return dangling(self, found, **options)
+
+    monkeypatch.setattr(checks.Claims, "dangling", noting)
+    return keys
+
+
+def entry_of(table, person):
+    return table.rows.layout.entries(person, table.rows.encoded_of(person), (person.id,))[0]
+
+
+def test_a_sound_table_has_no_entry_in_doubt(db, people, doubted):
+    report = people.check(db, batch=16)
+    assert (report.rows, report.entries, report.found, doubted) == (40, 40, 0, [])
+
+
+@pytest.mark.parametrize(("buckets", "most_in_doubt"), [(1, 40), (checks._BUCKETS, 5)])
+def test_a_dangling_entry_is_found_although_the_number_of_entries_is_right(
+    db, people, doubted, monkeypatch, buckets, most_in_doubt
+):
+    monkeypatch.setattr(checks, "_BUCKETS", buckets)
+    missing, dangling = entry_of(people, PEOPLE[3]), entry_of(people, Person(3, 50))
+    with db.begin() as txn:
+        txn.delete(missing.key)
+        txn.put(dangling.key, dangling.value)
+    report = people.check(db, batch=16)
+    assert [(one.kind, one.key) for one in report.problems] == [("missing", missing.key), ("dangling", dangling.key)]
+    assert report.entries == 40
+    assert len(doubted) <= most_in_doubt
+
+
+def test_writes_during_a_check_are_no_problems_and_hide_none(db, people):
+    dangling = entry_of(people, Person(99, 3))
+    with db.begin() as txn:
+        txn.put(dangling.key, dangling.value)
+    steps = iter(range(20))
+
+    def write(progress):
+        step = next(steps)
+        with db.begin() as txn:
+            people.put(txn, Person(step, 10 + step))
+            people.delete(txn, 20 + step)
+
+    with pytikv.TransactionClient.connect(URL) as other:
+        report = people.check(other, batch=16, on_progress=write)
+    assert [(one.kind, one.key) for one in report.problems] == [("dangling", dangling.key)]
