@@ -52,6 +52,7 @@ nav:
       - Use tables and indexes: howto/tables.md
       - Change a table: howto/change-a-table.md
       - Import and export files: howto/import-export.md
+      - Analyse tables: howto/analyse-tables.md
       - Handle errors: howto/errors.md
       - Set deadlines: howto/deadlines.md
       - Pass on request contexts: howto/context.md

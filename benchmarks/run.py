@@ -11,6 +11,7 @@ import dataclasses
 import time
 from collections.abc import Callable
 
+import arrow_measures
 import backup_measures
 import client_go_measures
 import cluster_measures
@@ -141,6 +142,7 @@ def _plan(effort: contest.Effort, versions: dict[str, str]) -> dict[str, Callabl
         "leftover locks": lambda: txn_measures.leftover_locks(effort),
         "tables": lambda: model_measures.measure(effort),
         "sweep": lambda: sweep_measures.measure(effort),
+        "arrow": lambda: arrow_measures.measure(effort),
         "load": lambda: load_measures.measure(effort),
         "backup": lambda: backup_measures.measure(effort),
         "everything off": instructions.measure,

@@ -8,6 +8,7 @@ More tools are in modules of their own: `batch` (write records of several tables
 
 from __future__ import annotations
 
+from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows
 from pytikv.model.catalog.duties import IndexStatus
 from pytikv.model.deployment import Step, apply, plan
 from pytikv.model.errors import CursorError, RowError, RowExists, SchemaError, UniqueViolation
@@ -22,6 +23,8 @@ from pytikv.model.sweeper import Sweeper
 from pytikv.model.table import Page, Table
 
 __all__ = [
+    "ArrowRows",
+    "AsyncArrowRows",
     "CheckReport",
     "CursorError",
     "Desc",

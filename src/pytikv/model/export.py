@@ -1,5 +1,5 @@
 # `make generate` writes the blocking overloads in this file, each from the asyncio overload below it.
-"""Export all rows of a table, as of one timestamp, as JSON lines or CSV.
+"""Export all rows of a table, as of one timestamp, as JSON lines, CSV or Parquet.
 
     report = export(db, users, "users.jsonl.gz")
 
@@ -12,22 +12,24 @@ timestamp. A GC barrier keeps that timestamp readable during the export, and for
 garbage collection has passed it nevertheless (SnapshotTooOld), delete the directory and start again.
 
 A row that `load` would not read back equal stops the export with a RowError. Only types that JSON cannot tell apart
-cause this, such as bytes in a field of type Any, which the codec msgpack can store.
+cause this, such as bytes in a field of type Any, which the codec msgpack can store. So does a value that does not fit
+its column in Parquet.
 
 Standard output (``-``) is written row by row and cannot be resumed.
 """
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import functools
 import gzip
 import json
 import shutil
 import sys
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from pathlib import Path
-from typing import Any, BinaryIO, Final, TypeVar, cast, overload
+from typing import Any, BinaryIO, Final, Protocol, cast, overload
 
 from pytikv.client.arguments import check_count
 from pytikv.client.requests.by_region import run_bounded
@@ -36,20 +38,18 @@ from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import InvalidArgument
 from pytikv.model.dispatch import in_client
-from pytikv.model.errors import RowError, shown
-from pytikv.model.files.json_objects import ObjectReader
-from pytikv.model.files.text_rows import TextRows
-from pytikv.model.records.equality import comparer_of
-from pytikv.model.regions import TablePart, part_pages, table_parts
+from pytikv.model.errors import RowError
+from pytikv.model.files.arrow_input import require_pyarrow
+from pytikv.model.files.lines import Lines
+from pytikv.model.queries.pages import RowPages
+from pytikv.model.queries.planner import Plan
+from pytikv.model.regions import TablePart, part_pages, part_plan, table_parts
+from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.table import Table
-from pytikv.transfer.csv_rows import QuotedText
-from pytikv.transfer.csv_writer import line_writer
 from pytikv.transfer.dumper import exported_file, replace_atomically
-from pytikv.transfer.readers import guess_format
+from pytikv.transfer.formats import output_format
 
 __all__ = ["ExportReport", "export"]
-
-R = TypeVar("R")
 
 _CONCURRENCY: Final = 4
 _MANIFEST: Final = "manifest.json"
@@ -86,6 +86,7 @@ def export(
     format: str | None = None,
     delimiter: str = ",",
     null: str = "",
+    types: Mapping[str, Any] | None = None,
     ts: int | None = None,
     concurrency: int = _CONCURRENCY,
     on_progress: OnExport | None = None,
@@ -99,6 +100,7 @@ def export(
     format: str | None = None,
     delimiter: str = ",",
     null: str = "",
+    types: Mapping[str, Any] | None = None,
     ts: int | None = None,
     concurrency: int = _CONCURRENCY,
     on_progress: OnExport | None = None,
@@ -111,6 +113,7 @@ def export(
     format: str | None = None,
     delimiter: str = ",",
     null: str = "",
+    types: Mapping[str, Any] | None = None,
     ts: int | None = None,
     concurrency: int = _CONCURRENCY,
     on_progress: OnExport | None = None,
@@ -120,11 +123,12 @@ def export(
     Args:
         db: The client.
         table: The table.
-        target: A file, compressed if it ends in `.gz` or `.zip`; `-` for standard output; or a directory for
-            several files.
-        format: "csv" or "jsonl". None: by the name of the file.
+        target: A file, or a directory for several files. CSV and JSON are compressed if the name ends in `.gz` or
+            `.zip`, and `-` writes them to standard output.
+        format: "csv", "jsonl" or "parquet". None: by the name of the file.
         delimiter: Separator in CSV.
         null: Text for None in CSV.
+        types: Other types for some columns of Parquet, as for `Table.arrow`.
         ts: Timestamp of the data. None: now.
         concurrency: Number of parts that are read at once, 1 to 64.
         on_progress: Function that is called with the report as it grows.
@@ -132,83 +136,78 @@ def export(
     Raises:
         InvalidArgument: The target belongs to an unfinished export of other data.
         RowError: A value would not be loaded back equal.
+        ConfigError: Parquet needs the extra `arrow`.
         SnapshotTooOld: Garbage collection removed data of this timestamp.
         OSError: The file cannot be written.
     """
     check_count("concurrency", concurrency, low=1, high=64)
     name = str(target)
-    chosen = format or ("jsonl" if name == "-" else guess_format(name))
-    if chosen not in ("csv", "jsonl"):
-        raise InvalidArgument(f"format must be csv or jsonl, not {chosen!r}")
-    form = _Form(table, chosen, delimiter, null)
-    if name == "-":
-        return in_client(db, _to_stdout, table, form, ts, on_progress)
+    chosen = output_format(name, format)
+    form: Files
+    if chosen == "parquet":
+        require_pyarrow("Parquet files")
+        from pytikv.model.arrow.parquet import ParquetFiles
+
+        form = ParquetFiles(table.rows, types)
+    else:
+        if types:
+            raise InvalidArgument(f"only Parquet has types of columns, not {chosen}")
+        lines = Lines(table.rows.records, table.schema.key_fields, chosen, delimiter, null)
+        if name == "-":
+            return in_client(db, _to_stdout, table, lines, ts, on_progress)
+        form = _TextFiles(table.rows, lines, is_packed=name.lower().endswith(".gz"))
     return in_client(db, _to_files, table, form, Path(target), Path(target).is_dir(), ts, concurrency, on_progress)
 
 
-class _Form:
-    """Formats rows as lines."""
+class Files(Protocol):
+    """Writes the files of one format. Parts with another `identity` cannot be joined with them."""
 
-    def __init__(self, table: Table[Any], format: str, delimiter: str, null: str) -> None:
-        self.format = format
-        self._records = records = table.rows.records
-        self._key_of = table.rows.layout.key_of
-        self._texts = texts = TextRows(records, null=null)
-        self._line = line_writer(delimiter, null)
-        self._read_object = ObjectReader(texts, records, lambda note: None)
-        self._read_cells = texts.columns(texts.header).one
-        self._is_deep = records.is_deep
+    suffix: str
+    identity: str
 
-    def head(self) -> bytes:
-        return b"" if self.format == "jsonl" else self._line(self._texts.header).encode()
+    async def write(self, txn: Reader, plan: Plan, out: BinaryIO, tell: Callable[[int], None]) -> None:
+        """Write the rows of a part. `tell` is called with the number of rows of each page."""
 
-    def lines(self, rows: list[Any]) -> bytes:
-        if self.format == "jsonl":
-            objects = list(map(self._texts.to_json, rows))
-            self._check(rows, objects, lambda line: self._read_object(line.decode()))
-            return b"".join([line + b"\n" for line in objects])
-        cells = list(map(self._texts.to_cells, rows))
-        self._check(rows, cells, lambda row: self._read_cells([self._as_read(cell) for cell in row]))
-        return "".join(map(self._line, cells)).encode("utf-8", "surrogateescape")
+    def join(self, parts: Sequence[Path], out: BinaryIO) -> None:
+        """Write one complete file with the rows of some parts."""
 
-    def _as_read(self, cell: str | None) -> str:
-        if cell is None:
-            return self._texts.null
-        return QuotedText(cell) if cell in self._texts.nulls else cell
 
-    def _check(self, rows: list[Any], written: list[Any], read: Callable[[Any], Any]) -> None:
-        """Raise RowError if a row would not be loaded as it is."""
-        if self._records.kind == "protobuf":
-            return
-        comparer = comparer_of(self._records.cls)
-        # Plain values always fit. One row of each page shows whether the class's constructor changes them.
-        for row, text in zip(rows if self._is_deep else rows[:1], written, strict=False):
-            try:
-                back = read(text)
-            except RowError as error:
-                raise self._refused(row, error.field, str(error)) from None
-            change = None if comparer.is_equal(row, back) else comparer.change(row, back)
-            if change is not None:
-                raise self._refused(row, change.name, f"{shown(change.given)} would be loaded as {shown(change.back)}")
+class _TextFiles:
+    def __init__(self, rows: Rows[Any], lines: Lines, *, is_packed: bool) -> None:
+        self.identity = lines.format
+        self.suffix = lines.format + (".gz" if is_packed else "")
+        self._rows = rows
+        self._lines = lines
+        self._is_packed = is_packed
 
-    def _refused(self, row: Any, name: str, why: str) -> RowError:
-        key = ", ".join(map(shown, self._key_of(row)))
-        return self._records.error(f"cannot be exported as {self.format} in the row with the key {key}: {why}", name)
+    async def write(self, txn: Reader, plan: Plan, out: BinaryIO, tell: Callable[[int], None]) -> None:
+        pages = RowPages(txn, self._rows, plan)
+        with gzip.GzipFile(fileobj=out, mode="wb") if self._is_packed else contextlib.nullcontext(out) as data:
+            while rows := await pages.next_page():
+                data.write(self._lines.of(rows))
+                tell(len(rows))
+
+    def join(self, parts: Sequence[Path], out: BinaryIO) -> None:
+        head = self._lines.head()
+        out.write(gzip.compress(head) if self._is_packed else head)
+        for path in parts:
+            with path.open("rb") as part:
+                shutil.copyfileobj(part, out, 1 << 20)
 
 
 async def _to_stdout(
-    db: AsyncTransactionClient, table: Table[Any], form: _Form, ts: int | None, on_progress: OnExport | None
+    db: AsyncTransactionClient, table: Table[Any], lines: Lines, ts: int | None, on_progress: OnExport | None
 ) -> ExportReport:
     async with AsyncHeldBarrier(db, "export", ts) as held:
         parts = await table_parts(db, table, held)
         report = ExportReport(parts[0].ts, len(parts))
         out = sys.stdout.buffer
         sys.stdout.flush()
-        out.write(form.head())
+        out.write(lines.head())
         for part in parts:
             pages = part_pages(db, table, part)
             while rows := await pages.next_page():
-                out.write(form.lines(rows))
+                out.write(lines.of(rows))
                 _tell(report, len(rows), on_progress)
             report.done_parts += 1
     out.flush()
@@ -224,17 +223,16 @@ class _Work:
 
     path: Path
     parts: list[TablePart]
-    form: _Form
-    is_packed: bool
+    form: Files
 
     def file(self, number: int) -> Path:
-        return self.path / f"{number:05}.{self.form.format}{'.gz' if self.is_packed else ''}"
+        return self.path / f"{number:05}.{self.form.suffix}"
 
 
 async def _to_files(
     db: AsyncTransactionClient,
     table: Table[Any],
-    form: _Form,
+    form: Files,
     target: Path,
     is_directory: bool,
     ts: int | None,
@@ -264,7 +262,7 @@ async def _to_files(
         # A correction of the row would not be visible at this timestamp, so the export cannot be resumed.
         shutil.rmtree(work.path)
         raise refusal
-    report.files = _publish(work, target) if is_directory else [_join(work, target)]
+    report.files = _publish(work, target) if is_directory else [_join(work, range(len(work.parts)), target)]
     shutil.rmtree(work.path)
     return report
 
@@ -275,30 +273,29 @@ def _tell(report: ExportReport, count: int, on_progress: OnExport | None) -> Non
         on_progress(report)
 
 
-async def _open_work(db: AsyncTransactionClient, table: Table[Any], form: _Form, target: Path, ts: int | None) -> _Work:
+async def _open_work(db: AsyncTransactionClient, table: Table[Any], form: Files, target: Path, ts: int | None) -> _Work:
     """Open the working directory of an earlier run, or create one."""
     path = target.with_name(f".{target.name}.export")
-    is_packed = target.name.lower().endswith(".gz")
     if (path / _MANIFEST).is_file():
         held = _read_manifest(path)
-        work = _Work(path, held["parts"], form, is_packed)
+        work = _Work(path, held["parts"], form)
         first = work.parts[0]
-        same = (first.table, first.fingerprint, held["format"]) == (table.name, table.schema.fingerprint, form.format)
+        same = (first.table, first.fingerprint, held["format"]) == (table.name, table.schema.fingerprint, form.identity)
         if not same or (ts is not None and ts != first.ts):
             raise InvalidArgument(f"{path} belongs to an unfinished export of other data: finish or delete it")
         return work
-    work = _Work(path, await table_parts(db, table, ts), form, is_packed)
+    work = _Work(path, await table_parts(db, table, ts), form)
     path.mkdir(exist_ok=True)
     _write_manifest(path, table, form, work.parts, {})
     return work
 
 
-def _write_manifest(path: Path, table: Table[Any], form: _Form, parts: list[TablePart], counts: dict[int, int]) -> None:
+def _write_manifest(path: Path, table: Table[Any], form: Files, parts: list[TablePart], counts: dict[int, int]) -> None:
     borders = [[part.head.hex(), part.start.hex(), part.end.hex()] for part in parts]
     state = {
         "table": table.name,
         "fingerprint": table.schema.fingerprint,
-        "format": form.format,
+        "format": form.identity,
         "ts": parts[0].ts,
         "parts": borders,
         "rows": counts,
@@ -324,37 +321,24 @@ async def _write_part(
     db: AsyncTransactionClient, table: Table[Any], work: _Work, number: int, tell: Callable[[int], None]
 ) -> int:
     """Export one part into its file. Return the number of rows."""
-    pages = part_pages(db, table, work.parts[number])
-    count = 0
-    with replace_atomically(work.file(number)) as raw:
-        out: BinaryIO = gzip.GzipFile(fileobj=raw, mode="wb") if work.is_packed else raw  # type: ignore[assignment]
-        while rows := await pages.next_page():
-            out.write(work.form.lines(rows))
-            count += len(rows)
-            tell(len(rows))
-        if work.is_packed:
-            out.close()
+    part, count = work.parts[number], 0
+
+    def counted(rows: int) -> None:
+        nonlocal count
+        count += rows
+        tell(rows)
+
+    with replace_atomically(work.file(number)) as out:
+        await work.form.write(db.snapshot(part.ts), part_plan(table, part), out, counted)
     return count
 
 
-def _join(work: _Work, target: Path) -> Path:
+def _join(work: _Work, numbers: Sequence[int], target: Path) -> Path:
     with exported_file(target) as out:
-        head = work.form.head()
-        out.write(gzip.compress(head) if work.is_packed else head)
-        for number in range(len(work.parts)):
-            with work.file(number).open("rb") as part:
-                shutil.copyfileobj(part, out, 1 << 20)
+        work.form.join(list(map(work.file, numbers)), out)
     return target
 
 
 def _publish(work: _Work, target: Path) -> list[Path]:
     """Write each part as a file into the target directory."""
-    files = []
-    for number in range(len(work.parts)):
-        source = work.file(number)
-        place = target / source.name
-        with replace_atomically(place) as out, source.open("rb") as part:
-            out.write(work.form.head())
-            shutil.copyfileobj(part, out, 1 << 20)
-        files.append(place)
-    return files
+    return [_join(work, [number], target / work.file(number).name) for number in range(len(work.parts))]

@@ -3,6 +3,7 @@
 
     parts = regions(db, users)                       # in one process
     for user in scan_part(db, users, part): ...      # in others, each with its own client and parts
+    pyarrow.table(arrow_part(db, users, part))       # or as an Arrow stream
 
 Together the parts contain every row once, as of `TablePart.ts`. In their order, rows are sorted by key within a shard.
 A part is small and can be pickled. It can be read until garbage collection passes its timestamp (SnapshotTooOld);
@@ -15,18 +16,20 @@ from __future__ import annotations
 
 import dataclasses
 import itertools
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Sequence
 from typing import Any, TypeVar, overload
 
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import InvalidArgument
+from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows, arrow_rows
 from pytikv.model.dispatch import in_client
 from pytikv.model.queries.pages import RowPages, Wish, iterate_rows
+from pytikv.model.queries.planner import Plan
 from pytikv.model.storage.layout import Span
 from pytikv.model.table import Table
 
-__all__ = ["TablePart", "part_pages", "regions", "scan_part", "table_parts"]
+__all__ = ["TablePart", "arrow_part", "part_pages", "part_plan", "regions", "scan_part", "table_parts"]
 
 R = TypeVar("R")
 
@@ -98,13 +101,50 @@ def _scan_blocking(db: TransactionClient, pages: RowPages[R]) -> Iterator[R]:
         yield from page
 
 
+@overload  # generated
+def arrow_part(
+    db: TransactionClient,
+    table: Table[R],
+    part: TablePart,
+    *,
+    fields: Sequence[str] | None = None,
+    types: Mapping[str, Any] | None = None,
+    where: Callable[[R], bool] | None = None,
+) -> ArrowRows: ...
+@overload
+def arrow_part(
+    db: AsyncTransactionClient,
+    table: Table[R],
+    part: TablePart,
+    *,
+    fields: Sequence[str] | None = None,
+    types: Mapping[str, Any] | None = None,
+    where: Callable[[R], bool] | None = None,
+) -> AsyncArrowRows: ...
+def arrow_part(
+    db: Any,
+    table: Table[R],
+    part: TablePart,
+    *,
+    fields: Sequence[str] | None = None,
+    types: Mapping[str, Any] | None = None,
+    where: Callable[[R], bool] | None = None,
+) -> Any:
+    """Return the rows of a part as an Arrow stream, as `Table.arrow` does. Raises what `scan_part` raises."""
+    return arrow_rows(db.snapshot(part.ts), table.rows, part_plan(table, part), Wish(where=where, fields=fields), types)
+
+
 def part_pages(
     db: AsyncTransactionClient, table: Table[R], part: TablePart, where: Callable[[R], bool] | None = None
 ) -> RowPages[R]:
     """Return the pages of a part's rows. Raises InvalidArgument."""
+    return RowPages(db.snapshot(part.ts), table.rows, part_plan(table, part), Wish(where=where))
+
+
+def part_plan(table: Table[Any], part: TablePart) -> Plan:
+    """Return the plan that reads a part. Raises InvalidArgument."""
     if (part.table, part.fingerprint) != (table.name, table.schema.fingerprint):
         raise InvalidArgument(
             f"the part belongs to table {part.table!r}, which is not declared like table {table.name!r} here"
         )
-    plan = dataclasses.replace(table._plan({}), spans=[[Span(part.head, part.start, part.end)]])
-    return RowPages(db.snapshot(part.ts), table.rows, plan, Wish(where=where))
+    return dataclasses.replace(table._plan({}), spans=[[Span(part.head, part.start, part.end)]])

@@ -24,8 +24,10 @@ from __future__ import annotations
 from collections.abc import Coroutine, Iterable, Mapping, Sequence
 from typing import Any, TypeVar, overload
 
-from pytikv.client.txn.blocking import Transaction
+from pytikv.client.txn.blocking import Snapshot, Transaction
+from pytikv.client.txn.reads.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows, arrow_rows
 from pytikv.model.dispatch import AsyncReader, BlockingReader, in_transaction, in_writer
 from pytikv.model.queries.cursors import Cursors
 from pytikv.model.queries.planner import Planner
@@ -226,6 +228,26 @@ class Table(TableQueries[R], TableUpkeep[R]):
         The fields of the key work too. Raises RowError if no unique index has exactly these fields.
         """
         return in_transaction(txn, self.rows.by, fields)
+
+    @overload  # generated
+    def arrow(self, snapshot: Snapshot, *, types: Mapping[str, Any] | None = None, **query: Any) -> ArrowRows: ...
+    @overload
+    def arrow(
+        self, snapshot: AsyncSnapshot, *, types: Mapping[str, Any] | None = None, **query: Any
+    ) -> AsyncArrowRows: ...
+    def arrow(self, snapshot: Any, *, types: Mapping[str, Any] | None = None, **query: Any) -> Any:
+        """Return the rows of a query as an Arrow stream, for pandas, Polars or DuckDB. Needs the extra `arrow`.
+
+        Nothing is read before the first batch is requested. The types of the columns follow from the class. A value
+        that does not fit its column raises RowError when it is read.
+
+        Args:
+            snapshot: A snapshot. A transaction is refused, because it may change between two readings.
+            types: Other Arrow types for some fields, or their names: `{"price": "decimal(12, 2)"}`. "timestamp[us]"
+                holds times without a time zone, and "string" holds any value.
+            query: The conditions and options of `query`, such as `fields`, `order_by` and `limit`.
+        """
+        return arrow_rows(snapshot, self.rows, *self._planned(query), types)
 
     # --- writing ------------------------------------------------------------------------------------------------------
 

@@ -1,4 +1,4 @@
-"""Tell the format of an input file. Workbooks and Parquet are recognized by their content, whatever their name is."""
+"""Tell the format of a file. Workbooks and Parquet are recognized by their content, whatever their names are."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import Final
 from pytikv.errors import InvalidArgument
 from pytikv.transfer.opening import guess_format
 
-__all__ = ["WORKBOOKS", "input_format"]
+__all__ = ["WORKBOOKS", "input_format", "output_format"]
 
 WORKBOOKS: Final = ("xlsx", "xls", "ods")
 _BINARY: Final = (*WORKBOOKS, "parquet")
@@ -31,18 +31,37 @@ def input_format(name: str, given: str | None, note: Callable[[str], None]) -> s
     is_file = name != "-" and path.is_file()
     if is_file and (found := _by_content(path)):
         return found
-    is_packed = path.suffix.lower() in (".gz", ".zip")
-    claimed = given or _SUFFIXES.get((Path(path.stem) if is_packed else path).suffix.lower())
+    claimed = given or _by_suffix(path)
     if claimed not in _BINARY:
         return claimed or guess_format(name)
     if name != "-":
         path.stat()
-    if not is_file or is_packed:
+    if not is_file or _is_packed(path):
         raise InvalidArgument(f"{claimed} cannot be read from a stream, a directory or an archive: name a plain file")
     if claimed == "parquet" or not _is_text(path):
         return claimed
     note(f"{path.name} is not a workbook but a text file, and is read as CSV")
     return "csv"
+
+
+def output_format(name: str, given: str | None) -> str:
+    """Return csv, jsonl or parquet for the export of a table. Raises InvalidArgument."""
+    chosen = given or ("jsonl" if name == "-" else _by_suffix(Path(name)) or guess_format(name))
+    if chosen not in ("csv", "jsonl", "parquet"):
+        raise InvalidArgument(f"format must be csv, jsonl or parquet, not {chosen!r}")
+    if chosen == "parquet" and (name == "-" or _is_packed(Path(name))):
+        raise InvalidArgument(
+            "Parquet has its own compression and cannot be a stream: name a file that ends in .parquet"
+        )
+    return chosen
+
+
+def _is_packed(path: Path) -> bool:
+    return path.suffix.lower() in (".gz", ".zip")
+
+
+def _by_suffix(path: Path) -> str | None:
+    return _SUFFIXES.get((Path(path.stem) if _is_packed(path) else path).suffix.lower())
 
 
 def _by_content(path: Path) -> str | None:

@@ -3,7 +3,7 @@
 The `python` blocks of a page share one namespace and run in order. Addresses of servers are replaced by those of the
 test, and paths below /tmp by its folder. They run again with a server in place of the stores in memory, because only
 the URL should have to change. In `console` blocks, each line after `$ ` runs with `PYTIKV_URL` set to the test server,
-except commands that install something or never end. These commands find each `python` block that has a title as a file
+except commands that install something or never end. Both kinds find each `python` block that has a title as a file
 of that name. Other blocks do not run.
 
 A `text` block with `title="Output"` must match the standard output of the block right before it. As in doctest, `...`
@@ -119,9 +119,16 @@ def program(page: Path, addresses: dict[str, str]) -> str:
     return source
 
 
+def write_titled_blocks(page: Path, folder: Path) -> None:
+    for block in blocks(page, "python"):
+        if block.title:
+            (folder / block.title).write_text(block.text)
+
+
 def run_program(page: Path, source: str, folder: Path) -> None:
     assert ":2379" not in source, f"{page}: an example would connect to a server that the test did not start"
     environment = {k: v for k, v in os.environ.items() if not k.startswith("PYTIKV_")}
+    write_titled_blocks(page, folder)
     script = folder / "page.py"
     script.write_text(source)
     command = [sys.executable, "-W", "error", str(script)]
@@ -170,9 +177,7 @@ def test_python_examples_on_a_server(page: Path, keyspaces_url: str, tmp_path: P
 @pytest.mark.process
 @pytest.mark.parametrize("page", with_python(PAGES, "console"), ids=lambda p: str(p.relative_to(ROOT)))
 def test_console_examples(page: Path, server_url: str, tmp_path: Path) -> None:
-    for block in blocks(page, "python"):
-        if block.title:
-            (tmp_path / block.title).write_text(block.text)
+    write_titled_blocks(page, tmp_path)
     for block in blocks(page, "console"):
         check_output(page, block, "".join(run_command(command, tmp_path, server_url) for command in commands(block)))
 

@@ -1,4 +1,4 @@
-"""`import` of workbooks."""
+"""Workbooks and Parquet on the command line."""
 
 from __future__ import annotations
 
@@ -41,3 +41,33 @@ def test_the_advice_names_options_and_extras(run, tmp_path, monkeypatch):
     done = run("import", path, "--format", "csv")
     assert 'xlsx workbooks need python-calamine: run pip install "pytikv[excel]"' in done.err
     assert "encoding" not in done.err
+
+
+TABLES = """
+import dataclasses, datetime
+from pytikv.model import Table
+
+@dataclasses.dataclass
+class Visit:
+    id: int
+    at: datetime.datetime
+
+visits, copies = Table("visit", Visit, key="id"), Table("visit-copy", Visit, key="id")
+"""
+
+
+def test_a_table_from_a_workbook_to_parquet_and_back(run, tmp_path, monkeypatch):
+    (tmp_path / "visit_tables.py").write_text(TABLES)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend(str(tmp_path))
+    monkeypatch.setenv("PYTIKV_TABLES", "visit_tables")
+    write_workbook(tmp_path / "a.xlsx", one=[["id", "at"]], two=[["id", "at"], [1, datetime.datetime(2026, 3, 4, 9)]])
+    try:
+        assert run("table", "load", "visit", "a.xlsx", "--sheet", "two").code == 0
+        assert "as in --type 'at=timestamp[us]'" in run("table", "export", "visit", "a.parquet").err
+        assert run("table", "export", "visit", "a.parquet", "--type", "at").code == 2
+        assert run("table", "export", "visit", "a.parquet", "--type", "at=timestamp[us]").code == 0
+        assert run("table", "load", "visit-copy", "a.parquet").code == 0
+        assert run("table", "get", "visit-copy", "1", "--json").json() == {"id": 1, "at": "2026-03-04T09:00:00"}
+    finally:
+        sys.modules.pop("visit_tables", None)

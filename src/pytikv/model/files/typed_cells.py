@@ -15,13 +15,13 @@ from typing import Any, Final, TypeVar
 from pytikv.model.files.columns import DEFAULT, Column, RowReader
 from pytikv.model.files.notations import Form, in_zone
 from pytikv.model.files.text_rows import AS_JSON, TextRows
-from pytikv.model.records.classes import fits
+from pytikv.model.records.classes import Records, fits
 from pytikv.model.records.fields import Field
 from pytikv.model.records.hints import arms, class_of, reachable
 from pytikv.transfer.cells import Unreadable, cell_text, check_digits
 from pytikv.transfer.csv_rows import QuotedText
 
-__all__ = ["allows_none", "typed_reader"]
+__all__ = ["allows_none", "null_is_none", "typed_reader"]
 
 R = TypeVar("R")
 
@@ -35,6 +35,14 @@ def allows_none(field: Field) -> bool:
     if field.classes is not None:
         return type(None) in field.classes
     return any(class_of(arm) in (None, type(None)) for arm in arms(field.hint))
+
+
+def null_is_none(records: Records[Any], name: str) -> bool:
+    """Tell whether null in a column `field:json` means None. Otherwise it means that the field is not set."""
+    field = records.fields.get(name)
+    if field is None or records.kind == "protobuf":
+        return False
+    return allows_none(field) and not any(getattr(arm, "__name__", "") == "UnsetType" for arm in arms(field.hint))
 
 
 def typed_reader(
@@ -52,7 +60,7 @@ def typed_reader(
 
     def typed(column: Column) -> _JsonCells | _TypedCells:
         if names[column.at].endswith(AS_JSON):
-            return _JsonCells(column, texts.null)
+            return _JsonCells(column, "null" if null_is_none(texts.records, column.name) else texts.null)
         return _TypedCells(texts, column, has_null_texts)
 
     return texts.columns(names, forms, note).with_cells(typed)

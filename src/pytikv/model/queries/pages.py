@@ -134,10 +134,9 @@ class RowPages(Generic[R]):
 
     @property
     def is_direct(self) -> bool:
-        """Whether each pair of `next_stored` is a whole row of the result."""
-        plan, wish, schema = self.plan, self._wish, self._rows.schema
-        is_filtered = plan.filters or wish.where is not None or wish.limit is not None or schema.expires is not None
-        return plan.index is None and not is_filtered and not schema.groups
+        """Whether each pair of `next_stored` is the main value of a row of the result, unless that has expired."""
+        plan, wish = self.plan, self._wish
+        return plan.index is None and not plan.filters and wish.where is None and wish.limit is None
 
     async def next_page(self) -> list[Any]:
         """Return the next rows. The list is empty only at the end."""

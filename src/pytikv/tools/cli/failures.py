@@ -50,6 +50,7 @@ _IN_PYTHON: tuple[tuple[str, str], ...] = (
     (r"pass (columns|delimiter|sheet)=\.\.\.", r"add --\1"),
     (r"pass (decimal|format)='(\w+)' or \1='(\w+)'", r"add --\1 \2 or --\1 \3"),
     (r"pass date_format='([DMY/]+)' or '([DMY/]+)'", r"add --date-format \1 or \2"),
+    (r"as in types=\{'(\w+)': '([^']+)'\}", r"as in --type '\1=\2'"),
     (r"pass null=''", "add --null ''"),
     (r"as in encoding='(\w+)'", r"as in --encoding \1"),
     (r"of a file: time_zone='UTC'", "of a file: --time-zone UTC"),

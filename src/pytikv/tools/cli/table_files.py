@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from pytikv.tools.cli import output
-from pytikv.tools.cli.failures import FAILED, INTERRUPTED, fail, for_commands
+from pytikv.tools.cli.failures import FAILED, INTERRUPTED, USAGE, Failure, fail, for_commands
 from pytikv.tools.cli.file_options import (
     ColumnsOption,
     DateFormatOption,
@@ -148,10 +148,16 @@ def _finish(report: LoadReport, *, resumable: bool, as_json: bool) -> None:
 
 def export(
     name: NameArgument,
-    file: Annotated[str, typer.Argument(help="File (.csv, .jsonl, also .gz or .zip), directory for parts, or -.")],
+    file: Annotated[
+        str, typer.Argument(help="File (.parquet; .csv, .jsonl, also .gz or .zip), directory for parts, or -.")
+    ],
     format_: TableExportFormatOption = None,
     delimiter: DelimiterOption = ",",
     null: Annotated[str, typer.Option(help="Text for None.")] = "",
+    types: Annotated[
+        list[str] | None,
+        typer.Option("--type", metavar="FIELD=TYPE", help="Type of a Parquet column, such as 'price=decimal(12,2)'."),
+    ] = None,
     at: Annotated[int | None, typer.Option(metavar="TIMESTAMP", help="Timestamp of the data. Default: now.")] = None,
     jobs: Annotated[int, typer.Option(min=1, max=64, help="Number of parts to read at once.")] = 4,
     tables: TablesOption = None,
@@ -174,6 +180,7 @@ def export(
             format=format_.value if format_ else None,
             delimiter=delimiter_of(delimiter),
             null=null,
+            types=_types(types or []),
             ts=at,
             concurrency=jobs,
             on_progress=lambda now: bar.update(
@@ -186,3 +193,9 @@ def export(
     else:
         where = "standard output" if file == "-" else file if len(files) == 1 else f"{len(files)} files in {file}"
         output.note(f"{output.amount(report.rows, 'row')} written to {where}")
+
+
+def _types(words: list[str]) -> dict[str, str]:
+    if not all("=" in word for word in words):
+        raise Failure("--type takes a field and a type, as in --type at=timestamp[us]", code=USAGE)
+    return dict(word.split("=", 1) for word in words)

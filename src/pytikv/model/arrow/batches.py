@@ -1,0 +1,69 @@
+"""Read the rows of a query as Arrow batches, one for each page."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+from pytikv.model.arrow.columns import Columns
+from pytikv.model.arrow.json_pages import json_pages
+from pytikv.model.queries.pages import RowPages, Wish
+from pytikv.model.queries.planner import Plan
+from pytikv.model.rows.by_key import Reader, Rows
+from pytikv.model.rows.expiry import time_of
+
+__all__ = ["BatchFormat", "BatchPages"]
+
+
+class BatchFormat:
+    """The columns of a table's batches, and their decoders. Immutable. Raises RowError and WrongType."""
+
+    def __init__(self, rows: Rows[Any], fields: Sequence[str] | None, types: Mapping[str, Any] | None) -> None:
+        if fields is not None:
+            rows.check_fields(fields)
+        self.rows = rows
+        self.columns = Columns(rows.records, rows.schema.key_fields, fields, types)
+        self.schema = self.columns.schema
+        self.json_pages = json_pages(rows, self.columns)
+
+
+class BatchPages:
+    """One reading of a query. It starts with the first `next_batch`. Use it in one task or thread at a time.
+
+    `check` is called with the rows and the batch of each page that the codec has decoded.
+    """
+
+    def __init__(
+        self,
+        txn: Reader,
+        format: BatchFormat,
+        plan: Plan,
+        wish: Wish,
+        check: Callable[[list[Any], Any], None] | None = None,
+    ) -> None:
+        self._txn = txn
+        self._format = format
+        self._check = check
+        self._pages = RowPages(txn, format.rows, plan, wish._replace(fields=format.columns.read_fields))
+
+    async def next_batch(self) -> Any:
+        """Return the next batch, which is never empty, or None at the end."""
+        decoder, pages = self._format.json_pages, self._pages
+        if decoder is None or not pages.is_direct:
+            return self._of_rows(await pages.next_page())
+        while found := await pages.next_stored():
+            now = None if self._format.rows.schema.expires is None else await time_of(self._txn)
+            batch = decoder.batch([value for _, value in found], now)
+            if batch is None:
+                batch = self._of_rows(await pages.decoded(found))
+            if batch is not None and batch.num_rows:
+                return batch
+        return None
+
+    def _of_rows(self, rows: list[Any]) -> Any:
+        if not rows:
+            return None
+        batch = self._format.columns.batch(rows)
+        if self._check is not None:
+            self._check(rows, batch)
+        return batch

@@ -1,0 +1,89 @@
+"""Write the batches of an export as Parquet files. Memory is limited to one row group for each open file."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import shutil
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any, BinaryIO, Final
+
+import pyarrow as pa
+from pyarrow import parquet
+
+from pytikv.model.arrow.batches import BatchFormat, BatchPages
+from pytikv.model.files.arrow_input import arrow_values
+from pytikv.model.files.read_back import ReadBack
+from pytikv.model.files.text_rows import TextRows
+from pytikv.model.files.typed_cells import typed_reader
+from pytikv.model.queries.pages import Wish
+from pytikv.model.queries.planner import Plan
+from pytikv.model.rows.by_key import Reader, Rows
+
+__all__ = ["ParquetFiles"]
+
+_GROUP_BYTES: Final = 16 << 20
+
+
+class ParquetFiles:
+    """The Parquet files of one table. Implements `export.Files`."""
+
+    suffix = "parquet"
+
+    def __init__(self, rows: Rows[Any], types: Mapping[str, Any] | None) -> None:
+        self._format = BatchFormat(rows, None, types)
+        self._schema = self._format.schema
+        self._read = typed_reader(TextRows(rows.records), self._schema.names, {}, None, has_null_texts=False).one
+        self._read_back = ReadBack(rows.records, rows.schema.key_fields, "parquet")
+        self.identity = f"parquet {hashlib.sha256(repr(list(self._schema)).encode()).hexdigest()[:16]}"
+
+    async def write(self, txn: Reader, plan: Plan, out: BinaryIO, tell: Callable[[int], None]) -> None:
+        """Write the rows of a part as a file of their own."""
+        pages = BatchPages(txn, self._format, plan, Wish(), self._check)
+        with self._writing(out) as add:
+            while (batch := await pages.next_batch()) is not None:
+                add(batch)
+                tell(batch.num_rows)
+
+    def _check(self, records: list[Any], batch: Any) -> None:
+        records = self._read_back.sample(records)
+        cells = zip(*(arrow_values(array[: len(records)]) for array in batch.columns), strict=True)
+        self._read_back.check(records, cells, self._read)
+
+    def join(self, parts: Sequence[Path], out: BinaryIO) -> None:
+        """Write one file with the rows of some parts."""
+        if len(parts) == 1:
+            with parts[0].open("rb") as only:
+                shutil.copyfileobj(only, out, 1 << 20)
+            return
+        with self._writing(out) as add:
+            for part in parts:
+                with part.open("rb") as raw:
+                    file = parquet.ParquetFile(raw, pre_buffer=False, page_checksum_verification=True)
+                    for group in range(file.num_row_groups):
+                        for batch in file.read_row_group(group, use_threads=False).cast(self._schema).to_batches():
+                            add(batch)
+
+    @contextlib.contextmanager
+    def _writing(self, out: BinaryIO) -> Iterator[Callable[[Any], None]]:
+        """Yield a function that takes batches and gathers them into row groups."""
+        waiting: list[Any] = []
+        size = 0
+
+        def add(batch: Any) -> None:
+            nonlocal size
+            waiting.append(batch)
+            size += batch.nbytes
+            if size >= _GROUP_BYTES:
+                flush()
+                size = 0
+
+        def flush() -> None:
+            if waiting:
+                writer.write_table(pa.Table.from_batches(waiting, self._schema))
+                waiting.clear()
+
+        with parquet.ParquetWriter(out, self._schema, compression="zstd", write_page_checksum=True) as writer:
+            yield add
+            flush()

@@ -1,0 +1,119 @@
+"""The rows of a query for pandas, Polars, DuckDB and all other readers of Arrow streams (extra `arrow`)."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from typing import TYPE_CHECKING, Any
+
+from pytikv.client.txn.blocking import Snapshot
+from pytikv.client.txn.reads.snapshot import AsyncSnapshot
+from pytikv.errors import InvalidArgument, WrongType
+from pytikv.model.catalog.table_catalog import reads_newest
+from pytikv.model.files.arrow_input import require_pyarrow
+from pytikv.model.queries.pages import Wish
+from pytikv.model.queries.planner import Plan
+from pytikv.model.rows.by_key import Rows
+
+if TYPE_CHECKING:
+    from pytikv.model.arrow.batches import BatchPages
+
+__all__ = ["ArrowRows", "AsyncArrowRows", "arrow_rows"]
+
+
+class _Source:
+    def __init__(self, schema: Any, start: Callable[[], BatchPages]) -> None:
+        self._schema = schema
+        self._start = start
+
+    @property
+    def schema(self) -> Any:
+        """The `pyarrow.Schema`. It follows from the class, so nothing is read for it."""
+        return self._schema
+
+    def __arrow_c_schema__(self) -> object:
+        return self._schema.__arrow_c_schema__()
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {', '.join(f'{field.name}: {field.type}' for field in self._schema)}>"
+
+    def _table(self, batches: list[Any]) -> Any:
+        return require_pyarrow("Arrow streams").Table.from_batches(batches, self._schema)
+
+
+class ArrowRows(_Source):
+    """The rows of a query as an Arrow stream. Made by `Table.arrow` and `arrow_part`.
+
+    Pass it to `pyarrow.table`, `polars.DataFrame` or `pandas.DataFrame.from_arrow`, or name it in DuckDB's SQL. Each
+    reading starts anew at the same timestamp, in any thread, and may be dropped at any point. These libraries raise
+    errors of their own with the message of ours. `batches` and `read_all` raise the original error.
+    """
+
+    def __init__(self, schema: Any, start: Callable[[], BatchPages], snapshot: Snapshot) -> None:
+        """Use `Table.arrow` instead: this is for the library itself."""
+        super().__init__(schema, start)
+        self._snapshot = snapshot
+
+    def batches(self) -> Iterator[Any]:
+        """Iterate over the rows as `pyarrow.RecordBatch`es. Raises RowError if a value does not fit its column."""
+        pages = self._start()
+        while (batch := self._snapshot._rt.run(pages.next_batch())) is not None:
+            yield batch
+
+    def read_all(self) -> Any:
+        """Return all rows as a `pyarrow.Table`."""
+        return self._table(list(self.batches()))
+
+    def __arrow_c_stream__(self, requested_schema: object = None) -> object:
+        reader = require_pyarrow("Arrow streams").RecordBatchReader.from_batches(self._schema, self.batches())
+        # The protocol lets a source keep its types, and a cast to the requested ones could round.
+        if requested_schema is not None and (names := _names_in(requested_schema)) != self._schema.names:
+            raise InvalidArgument(f"the stream has the columns {self._schema.names}, not {names}: pass fields=...")
+        return reader.__arrow_c_stream__()
+
+
+def _names_in(capsule: object) -> list[str]:
+    holder = type("Holder", (), {"__arrow_c_schema__": lambda self: capsule})
+    return list(require_pyarrow("Arrow streams").schema(holder()).names)
+
+
+class AsyncArrowRows(_Source):
+    """The rows of a query in an asyncio snapshot. Made by `Table.arrow` and `arrow_part`.
+
+    Readers of Arrow streams cannot await, so give them the result of `read_all` or each of the `batches`.
+    """
+
+    async def batches(self) -> AsyncIterator[Any]:
+        """Iterate over the rows as `pyarrow.RecordBatch`es. Raises RowError if a value does not fit its column."""
+        pages = self._start()
+        while (batch := await pages.next_batch()) is not None:
+            yield batch
+
+    async def read_all(self) -> Any:
+        """Return all rows as a `pyarrow.Table`."""
+        return self._table([batch async for batch in self.batches()])
+
+    def __arrow_c_stream__(self, requested_schema: object = None) -> object:
+        raise WrongType(
+            "an Arrow stream cannot wait for an asyncio snapshot: use `await rows.read_all()` or "
+            "`async for batch in rows.batches()`, or the snapshot of a blocking client"
+        )
+
+
+def arrow_rows(snapshot: Any, rows: Rows[Any], plan: Plan, wish: Wish, types: Mapping[str, Any] | None) -> Any:
+    """Return the `ArrowRows` or `AsyncArrowRows` of a planned query."""
+    core = snapshot._core if isinstance(snapshot, Snapshot) else snapshot
+    if not isinstance(core, AsyncSnapshot):
+        raise WrongType(
+            f"the first argument must be a snapshot, not {type(snapshot).__name__}: a stream may be read twice and by "
+            "other threads. For the data at the start of a transaction, pass db.snapshot(txn.start_ts)"
+        )
+    if reads_newest(core) or (core._ts is None and core._options.isolation == "RC"):
+        raise InvalidArgument("each read of this snapshot sees newer data: pass a snapshot with one timestamp")
+    require_pyarrow("Arrow streams")
+    from pytikv.model.arrow.batches import BatchFormat, BatchPages
+
+    format = BatchFormat(rows, wish.fields, types)
+    start = functools.partial(BatchPages, core, format, plan, wish)
+    start()  # checks the arguments now, while errors keep their class
+    return AsyncArrowRows(format.schema, start) if core is snapshot else ArrowRows(format.schema, start, snapshot)

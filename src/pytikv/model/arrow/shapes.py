@@ -1,0 +1,295 @@
+"""The Arrow type of each field, and the conversion of its values. No I/O.
+
+The type follows from the class alone. A conversion never rounds: it raises ValueError for a value that does not fit. A
+field without a shape, such as a union, becomes a column of texts (see `columns`).
+"""
+
+from __future__ import annotations
+
+import collections.abc
+import datetime
+import decimal
+import enum
+import re
+import typing
+import uuid
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, Final, NamedTuple
+
+import msgspec
+import pyarrow as pa
+
+from pytikv.model.files.arrow_input import DECIMAL_DIGITS
+from pytikv.model.records.hints import arms, class_of, is_model, is_record, member_hints
+from pytikv.model.records.pydantic_values import model_form
+
+__all__ = ["INSTANT", "Shape", "arrow_type", "choices_of", "hint_shape", "message_shape", "scalar_shape"]
+
+INSTANT: Final = pa.timestamp("us", "UTC")
+_TYPES: Final[dict[type, Any]] = {
+    bool: pa.bool_(),
+    int: pa.int64(),
+    float: pa.float64(),
+    str: pa.string(),
+    bytes: pa.binary(),
+    uuid.UUID: pa.string(),
+    decimal.Decimal: pa.decimal128(*DECIMAL_DIGITS),
+    datetime.datetime: INSTANT,
+    datetime.date: pa.date32(),
+    datetime.time: pa.time64("us"),
+    datetime.timedelta: pa.duration("us"),
+}
+_OF_PYDANTIC: Final[dict[str, type]] = {
+    **dict.fromkeys(("AwareDatetime", "NaiveDatetime", "PastDatetime", "FutureDatetime"), datetime.datetime),
+    **dict.fromkeys(("PastDate", "FutureDate"), datetime.date),
+}
+_DECIMAL: Final = re.compile(r"decimal(?:128|256)?\((\d+), ?(\d+)\)")
+_SEQUENCES: Final = (list, tuple, set, frozenset, collections.deque, collections.abc.Sequence)
+
+
+class Shape(NamedTuple):
+    """An Arrow type, and a function that converts a value other than None for `pyarrow.array`.
+
+    `cls`: the class of the values, if they are scalars. `is_plain`: values of exactly this class need no conversion.
+    """
+
+    type: Any
+    convert: Callable[[Any], Any]
+    cls: Any = None
+    is_plain: bool = False
+
+    def all(self, values: Iterable[Any]) -> list[Any]:
+        """Convert values that may be None."""
+        convert = self.convert
+        return [value if value is None else convert(value) for value in values]
+
+
+def arrow_type(given: Any) -> Any:
+    """Return an Arrow type that is given as such or by its name, as `decimal(38, 2)`. Raises ValueError."""
+    if isinstance(given, pa.DataType):
+        return given
+    if match := _DECIMAL.fullmatch(str(given)):
+        return (pa.decimal128 if int(match[1]) <= DECIMAL_DIGITS[0] else pa.decimal256)(int(match[1]), int(match[2]))
+    return pa.type_for_alias(str(given))
+
+
+# --- scalars ----------------------------------------------------------------------------------------------------------
+
+
+def scalar_shape(cls: Any, kind: Any) -> Shape | None:
+    """Return the shape that stores the values of a class in an Arrow type, or None if that type would change them."""
+    if cls is datetime.datetime and pa.types.is_timestamp(kind) and kind.unit in ("us", "ns"):
+        return Shape(kind, _instant if kind.tz else _local_time, cls)
+    if (cls is int and pa.types.is_integer(kind)) or (cls in (int, decimal.Decimal) and pa.types.is_decimal(kind)):
+        return Shape(kind, _decimal if cls is decimal.Decimal else _checked(int), cls, cls is int)
+    if _TYPES.get(cls) != kind:
+        return None
+    special: dict[type, Callable[[Any], Any]] = {float: _float, uuid.UUID: str, datetime.time: _time_of_day}
+    return Shape(kind, special.get(cls) or _checked(cls), cls, cls not in (uuid.UUID, datetime.time))
+
+
+def _require(value: Any, cls: Any) -> Any:
+    # A default, a validator or `__post_init__` can give a field a value of another class.
+    if not isinstance(value, cls) or (cls is datetime.date and isinstance(value, datetime.datetime)):
+        raise ValueError(f"it is not of the declared type {cls.__name__}")
+    return value
+
+
+def _checked(cls: Any) -> Callable[[Any], Any]:
+    return lambda value: _require(value, cls)
+
+
+def _float(value: Any) -> float:
+    if not isinstance(value, int):
+        _require(value, float)
+    elif float(value) != value:
+        raise ValueError("a float cannot hold all its digits")
+    return float(value)
+
+
+def _decimal(value: Any) -> Any:
+    if type(value) is not int:
+        _require(value, decimal.Decimal)
+        if not value.is_finite():
+            raise ValueError("Arrow's decimals are finite")
+    return value or 0  # pyarrow refuses a zero with a large exponent
+
+
+def _instant(value: Any) -> Any:
+    _require(value, datetime.datetime)
+    if value.utcoffset() is None:
+        raise ValueError("it has no time zone, and the type for such times is timestamp[us]")
+    return value if value.tzinfo is datetime.UTC else value.astimezone(datetime.UTC)
+
+
+def _local_time(value: Any) -> Any:
+    _require(value, datetime.datetime)
+    if value.tzinfo is not None:
+        raise ValueError("it has a time zone")
+    return value
+
+
+def _time_of_day(value: Any) -> Any:
+    _require(value, datetime.time)
+    if value.tzinfo is not None:
+        raise ValueError("Arrow's times of day have no time zone")
+    return value
+
+
+def choices_of(arm: Any) -> list[Any] | None:
+    """Return the stored values of an enum or a Literal, or None for other types."""
+    if typing.get_origin(arm) is typing.Literal:
+        return [_value_of(one) for one in typing.get_args(arm) if one is not None]
+    return list(map(_value_of, arm)) if isinstance(arm, type) and issubclass(arm, enum.Enum) else None
+
+
+def _value_of(value: Any) -> Any:
+    return value.value if isinstance(value, enum.Enum) else value
+
+
+def _choice_shape(choices: Sequence[Any]) -> Shape | None:
+    classes = set(map(type, choices))
+    if len(classes) != 1 or not classes <= {str, int, bool}:
+        return None
+    (cls,) = classes
+    check = _checked(cls)
+    return Shape(_TYPES[cls], lambda value: check(_value_of(value)))
+
+
+# --- type hints -------------------------------------------------------------------------------------------------------
+
+
+def hint_shape(hint: Any, notes: Sequence[Any] = (), within: tuple[Any, ...] = ()) -> Shape | None:
+    """Return the shape of a type, or None if it has none.
+
+    `notes`: the constraints of a pydantic field. `within`: the enclosing types, since Arrow has no recursive ones.
+    """
+    found = [arm for arm in arms(hint) if arm is not type(None)]
+    if found in ([int, float], [float, int]):
+        found = [float]
+    if len(found) != 1 or found[0] in within:
+        return None
+    arm, within = found[0], (*within, found[0])
+    if (choices := choices_of(arm)) is not None:
+        return _choice_shape(choices)
+    cls = class_of(arm)
+    if cls is not None and cls.__module__ == "pydantic.types":
+        cls = _OF_PYDANTIC.get(cls.__name__)
+    if cls in _TYPES:
+        return scalar_shape(cls, _declared_type(cls, [arm, *notes, *_annotations(hint)]))
+    if is_record(cls):
+        return _record_shape(arm, within)
+    parts = [part for part in typing.get_args(arm) if part is not ...]
+    shapes = [hint_shape(part, (), within) for part in parts]
+    if cls in _SEQUENCES and len(parts) == 1 and (cls is not tuple or ... in typing.get_args(arm)):
+        return _list_shape(shapes[0])
+    is_map = cls is not None and issubclass(cls, collections.abc.Mapping) and len(parts) == 2
+    return _map_shape(*shapes) if is_map and type(None) not in arms(parts[0]) else None
+
+
+def _annotations(hint: Any) -> list[Any]:
+    """Return the metadata of `Annotated`, also within a union."""
+    return [*getattr(hint, "__metadata__", ()), *(one for part in typing.get_args(hint) for one in _annotations(part))]
+
+
+def _declared_type(cls: Any, notes: Sequence[Any]) -> Any:
+    for note in (one for outer in notes for one in (outer, *getattr(outer, "metadata", ()))):
+        is_naive = getattr(note, "__name__", "") == "NaiveDatetime" or getattr(note, "tz", None) is False
+        if cls is datetime.datetime and is_naive:
+            return pa.timestamp("us")
+        places = getattr(note, "decimal_places", None)
+        if cls is decimal.Decimal and places is not None and places <= DECIMAL_DIGITS[0]:
+            return pa.decimal128(DECIMAL_DIGITS[0], places)
+    return _TYPES[cls]
+
+
+def _list_shape(item: Shape | None) -> Shape | None:
+    if item is None:
+        return None
+
+    def convert(values: Any) -> list[Any]:
+        if isinstance(values, (str, bytes)):
+            raise ValueError("it is not a list")
+        found = item.all(values)
+        if isinstance(values, collections.abc.Set):
+            found.sort(key=repr if None in found or pa.types.is_nested(item.type) else None)
+        return found
+
+    return Shape(pa.list_(item.type), convert)
+
+
+def _map_shape(key: Shape | None, item: Shape | None) -> Shape | None:
+    if key is None or item is None or not (key.type in (pa.string(), pa.date32()) or pa.types.is_integer(key.type)):
+        return None
+    return Shape(
+        pa.map_(key.type, item.type), lambda held: list(zip(key.all(held), item.all(held.values()), strict=True))
+    )
+
+
+def _struct_shape(members: dict[str, Shape | None], values_of: Callable[[Any], Iterable[Any]]) -> Shape | None:
+    shapes = [shape for shape in members.values() if shape is not None]
+    if not shapes or len(shapes) < len(members):
+        return None
+
+    def convert(record: Any) -> tuple[Any, ...]:
+        pairs = zip(shapes, values_of(record), strict=True)
+        return tuple([value if value is None else shape.convert(value) for shape, value in pairs])
+
+    return Shape(pa.struct(zip(members, (shape.type for shape in shapes), strict=True)), convert)
+
+
+def _record_shape(arm: Any, within: tuple[Any, ...]) -> Shape | None:
+    """Return a struct whose members have their stored names, as in JSON."""
+    cls, hints = typing.get_origin(arm) or arm, member_hints(arm)
+    notes: dict[str, Any] = {}
+    if is_model(cls):
+        form = model_form(cls, True)
+        if cls.__pydantic_root_model__ or cls.model_config.get("extra") == "allow" or form.encoded or form.may_reshape:
+            return None
+        notes = {name: info.metadata for name, info in cls.model_fields.items()}
+    elif issubclass(cls, msgspec.Struct) and cls.__struct_config__.array_like:
+        return None
+    names = getattr(cls, "__struct_encode_fields__", hints)
+    shapes = [hint_shape(hint, notes.get(name, ()), within) for name, hint in hints.items()]
+    return _struct_shape(dict(zip(names, shapes, strict=True)), lambda record: [getattr(record, one) for one in hints])
+
+
+# --- protobuf ---------------------------------------------------------------------------------------------------------
+
+
+def message_shape(field: Any, within: tuple[Any, ...] = ()) -> Shape | None:
+    """Return the shape of a protobuf field, or None if it has none. An enum is its number, as in a message."""
+    message = field.message_type
+    if message is not None and message.GetOptions().map_entry:
+        return _map_shape(*(message_shape(part, within) for part in message.fields))
+    shape = _scalar_of(field) if message is None else _nested_message(message, within)
+    is_repeated = field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED
+    return _list_shape(shape) if is_repeated else shape
+
+
+def _scalar_of(field: Any) -> Shape | None:
+    classes = {field.CPPTYPE_STRING: bytes if field.type == field.TYPE_BYTES else str, field.CPPTYPE_BOOL: bool}
+    cls = (classes | {field.CPPTYPE_DOUBLE: float, field.CPPTYPE_FLOAT: float}).get(field.cpp_type, int)
+    return scalar_shape(cls, pa.uint64() if field.cpp_type == field.CPPTYPE_UINT64 else _TYPES[cls])
+
+
+def _nested_message(message: Any, within: tuple[Any, ...]) -> Shape | None:
+    if message.full_name == "google.protobuf.Timestamp":
+        return Shape(INSTANT, _microseconds)
+    # The other well-known types have JSON forms of their own.
+    if message in within or message.full_name.startswith("google.protobuf."):
+        return None
+
+    def values_of(held: Any) -> list[Any]:
+        return [
+            None if one.has_presence and not held.HasField(one.name) else getattr(held, one.name)
+            for one in message.fields
+        ]
+
+    return _struct_shape({one.name: message_shape(one, (*within, message)) for one in message.fields}, values_of)
+
+
+def _microseconds(moment: Any) -> int:
+    if moment.nanos % 1000:
+        raise ValueError("it has nanoseconds")
+    return int(moment.seconds * 1_000_000 + moment.nanos // 1000)

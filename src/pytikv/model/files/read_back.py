@@ -1,0 +1,46 @@
+"""Check that exported rows would be loaded as they are. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any
+
+from pytikv.model.errors import RowError, shown
+from pytikv.model.records.classes import Records
+from pytikv.model.records.equality import comparer_of
+
+__all__ = ["ReadBack"]
+
+
+class ReadBack:
+    """Checks the records of one table. `key` has the fields that name a row in an error."""
+
+    def __init__(self, records: Records[Any], key: Sequence[str], format: str) -> None:
+        self._records = records
+        self._key = key
+        self._format = format
+        self._is_deep = records.is_deep
+
+    def sample(self, records: list[Any]) -> list[Any]:
+        """Return the first records of a page, as many as must be checked."""
+        if self._records.kind == "protobuf":
+            return []
+        # Plain values always fit. One row of each page shows whether the class's constructor changes them.
+        return records if self._is_deep else records[:1]
+
+    def check(self, sample: list[Any], written: Iterable[Any], read: Callable[[Any], Any]) -> None:
+        """Raise RowError unless `read` returns each record from what was written for it."""
+        for record, form in zip(sample, written, strict=False):
+            try:
+                back = read(form)
+            except RowError as error:
+                raise self._refused(record, error.field, str(error)) from None
+            comparer = comparer_of(self._records.cls)
+            change = None if comparer.is_equal(record, back) else comparer.change(record, back)
+            if change is not None:
+                why = f"{shown(change.given)} would be loaded as {shown(change.back)}"
+                raise self._refused(record, change.name, why)
+
+    def _refused(self, record: Any, name: str, why: str) -> RowError:
+        key = ", ".join(shown(self._records.get(record, field)) for field in self._key)
+        return self._records.error(f"cannot be exported as {self._format} in the row with the key {key}: {why}", name)

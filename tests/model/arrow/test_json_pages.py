@@ -1,0 +1,233 @@
+"""pyarrow's JSON reader gives what the codec gives, values and errors, or leaves the page to the codec."""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import decimal
+import itertools
+import json
+import uuid
+from typing import Annotated, Literal
+
+import msgspec
+import pydantic
+import pytest
+from hypothesis import HealthCheck, event, given, settings
+from hypothesis import strategies as st
+
+from pytikv.model import RowError, Table
+from pytikv.model.arrow.batches import BatchFormat
+from pytikv.model.arrow.columns import Columns
+from pytikv.model.bulk import load
+from pytikv.model.export import export
+from tests.support.generated_classes import INTEGERS, MOMENTS, TEXTS, Colour, Level, Rights
+
+numbers = itertools.count()
+AWARE = MOMENTS.filter(lambda moment: moment.tzinfo)
+TYPES = [
+    (int, INTEGERS),
+    (float, st.floats(allow_nan=False, allow_infinity=False)),
+    (bool, st.booleans()),
+    (str, TEXTS | st.sampled_from(['{"a":null}', ',"a":null'])),
+    (datetime.datetime, AWARE),
+    (datetime.date, st.dates()),
+    (decimal.Decimal, st.decimals(-(10**9), 10**9, places=2)),
+    (uuid.UUID, st.uuids()),
+    (Colour, st.sampled_from(Colour)),
+    (Level, st.sampled_from(Level)),
+    (Rights, st.sampled_from(Rights)),
+    (Literal["a", "b"], st.sampled_from("ab")),
+    (list[int], st.lists(INTEGERS, max_size=2)),
+    (list[str], st.lists(TEXTS, max_size=2)),
+    (Annotated[int, msgspec.Meta(ge=1), pydantic.Field(ge=1)], st.integers(1, 2)),
+]
+ODD = [
+    *(b"null", b"true", b"0", b"-0", b"7", b"1.0", b"1e2", b"1e999", b"NaN", b"01", b"9223372036854775808"),
+    *(b"9007199254740993", b'"5"', b'"1e2"', b'"0.0000000001"', b'" 1"', b'"NaN"', b'"red"', b'"RED"', b'""'),
+    *(b'"\xff"', b'"\\ud800"', b'"\t"', b"[]", b"[null]", b"[1.5]", b'["a",1]', b'{"a":null}', b'1,"a":2'),
+    *(b'"2026-02-30"', b'"0000-01-01"', b'"2026-03-04"', b'"2026-03-04\\n"', b'"2026-03-04T12:00:00"'),
+    *(b'"2026-03-04 12:00Z"', b'"2026-03-04T24:00:00Z"', b'"2026-03-04T12:00:60Z"', b'"0001-01-01T00:00:00+01:00"'),
+    *(b'"2026-03-04T12:00:00.1234567Z"', b'"2026-03-04T12:00:00.5-00:30"', b'"2026-02-30T12:00:00Z"'),
+    *(b'"%s"' % text.encode() for text in (uuid.UUID(int=255).hex, str(uuid.UUID(int=255)).upper())),
+]
+"""Members as older releases and other programs may have stored them."""
+REQUIRED = object()
+
+
+def class_with(kind, fields):
+    if kind == "pydantic":
+        listed = {name: (hint, ... if default is REQUIRED else default) for name, hint, default in fields}
+        return pydantic.create_model("Row", id=int, **listed)
+    field = dataclasses.field if kind == "dataclass" else msgspec.field
+
+    def options(default):
+        return (
+            {}
+            if default is REQUIRED
+            else {"default_factory": default.copy}
+            if type(default) is list
+            else {"default": default}
+        )
+
+    listed = [("id", int), *((name, hint, field(**options(default))) for name, hint, default in fields)]
+    return (dataclasses.make_dataclass if kind == "dataclass" else msgspec.defstruct)("Row", listed, kw_only=True)
+
+
+def is_decoded_alike(table, fields, bodies):
+    """Return whether the reader took the page. If so, its batch must be that of the codec."""
+    format, codec = BatchFormat(table.rows, fields, None), table.rows.codec
+    values = [codec.head + body for body in bodies]
+    batch = format.json_pages and format.json_pages.batch(values, None)
+    if batch is not None:
+        names = format.columns.read_fields
+        rows = [codec.decode_one(value) if names is None else codec.decode_fields([value], names) for value in values]
+        batch.validate(full=True)
+        assert batch == format.columns.batch(rows), bodies
+    return batch is not None
+
+
+@pytest.mark.parametrize("kind", ["dataclass", "struct", "pydantic"])
+def test_every_odd_member_in_every_type(kind):
+    taken = 0
+    for hint, _ in TYPES:
+        table = Table(f"t{next(numbers)}", class_with(kind, [("a", hint | None, REQUIRED)]), key="id")
+        decoder = BatchFormat(table.rows, None, None).json_pages
+        for body in (b'{"id":1,"a":%s}' % member for member in ODD if decoder):
+            if decoder.batch([table.rows.codec.head + body], None) is not None:
+                taken += is_decoded_alike(table, None, [body])
+    assert taken > 50
+
+
+@settings(max_examples=100, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
+@given(data=st.data())
+def test_generated_classes_and_pages(data):
+    fields, strategies = [], {}
+    for name in "abc"[: data.draw(st.integers(1, 3))]:
+        hint, values = data.draw(st.sampled_from(TYPES))
+        if data.draw(st.booleans()):
+            hint, values = hint | None, st.none() | values
+        fields.append((name, hint, data.draw(st.just(REQUIRED) | values)))
+        strategies[name] = values.map(msgspec.json.encode)
+    cls = class_with(data.draw(st.sampled_from(["dataclass", "struct", "pydantic"])), fields)
+    rows = data.draw(st.lists(st.fixed_dictionaries(strategies), min_size=1, max_size=3))
+    for row, name in data.draw(st.lists(st.tuples(st.sampled_from(rows), st.sampled_from("abz")), max_size=2)):
+        row[name] = data.draw(st.none() | st.sampled_from(ODD))
+    bodies = [
+        b'{"id":1%s}' % b"".join(b',"%s":%s' % (name.encode(), held) for name, held in row.items() if held)
+        for row in rows
+    ]
+    table = Table(f"t{next(numbers)}", cls, key="id")
+    event(str(is_decoded_alike(table, data.draw(st.sampled_from([None, ["a"]])), bodies)))
+
+
+def test_a_missing_member_is_not_taken_for_a_stored_null():
+    table = Table("row", class_with("dataclass", [("a", int | None, 5)]), key="id")
+    assert is_decoded_alike(table, None, [b'{"id":1,"a":null}', b'{"a":null,"id":2}'])
+    for other in (b"1", b'{"a":null}', json.dumps(',"a":null').encode(), b'1,"z\\"a":null'):
+        assert not is_decoded_alike(table, None, [b'{"id":1,"z":%s}' % other])
+
+
+def test_bodies_that_are_not_one_object_each():
+    table = Table("row", class_with("dataclass", []), key="id")
+    for bodies in ([b'{"id":1}{"id":2}'], [b'{"id":1'], [b""], [b'{"id":1}x'], [b'{"id":1}{"id":2}', b'{"id":']):
+        assert not is_decoded_alike(table, None, bodies)
+
+
+# --- through the store ------------------------------------------------------------------------------------------------
+
+
+@dataclasses.dataclass
+class Old:
+    id: int
+    name: str
+
+
+@dataclasses.dataclass
+class New:
+    id: int
+    name: str = ""
+    title: str | None = "none"
+    until: datetime.datetime | None = None
+
+
+@dataclasses.dataclass
+class Renamed:
+    id: int
+    title: str
+
+
+@dataclasses.dataclass
+class Shouting(Old):
+    def __post_init__(self):
+        self.name = self.name.upper()
+
+
+class Validated(pydantic.BaseModel):
+    id: int
+    name: Annotated[str, pydantic.AfterValidator(str.upper)]
+
+
+class Configured(pydantic.BaseModel, str_to_upper=True):
+    id: int
+    name: str
+
+
+def values_of(table, snapshot):
+    return [{name: getattr(row, name) for name in table.rows.records.fields} for row in table.query(snapshot)]
+
+
+@pytest.mark.parametrize(
+    ("cls", "both", "options"),
+    [
+        (New, {}, {}),
+        (New, {}, {"version": 2, "upgrade": {0: lambda row: row | {"name": "upgraded"}}}),
+        (Renamed, {}, {"renamed": {"name": "title"}}),
+        (New, {"groups": {"apart": ["name"]}}, {}),
+        (New, {"codec": "msgpack"}, {}),
+        (New, {"compress": True}, {}),
+        (New, {"keys": "text"}, {}),
+        (Shouting, {}, {}),
+        (Validated, {}, {}),
+        (Configured, {}, {}),
+    ],
+)
+def test_old_rows_have_the_values_of_a_query(db, cls, both, options):
+    db.run(Table("row", Old, key="id", **both).put_many, [Old(at, "old" * at) for at in range(60)])
+    table = Table("row", cls, key="id", **both, **options)
+    names = list(table.rows.records.fields)
+    db.run(table.put_many, [cls(id=at, **{names[1]: "NEW"}) for at in range(60, 100)])
+    snapshot = db.snapshot()
+    assert table.arrow(snapshot).read_all().to_pylist() == values_of(table, snapshot)
+    for fields in ([names[1]], names[::-1]):
+        assert table.arrow(snapshot, fields=fields).read_all().to_pylist() == list(table.query(snapshot, fields=fields))
+
+
+def test_with_groups_a_missing_member_is_left_to_the_codec():
+    table = Table("row", New, key="id", groups={"apart": ["name"]})
+    assert is_decoded_alike(table, ["until"], [b'{"id":1,"until":null}'])
+    assert not is_decoded_alike(table, ["until"], [b'{"id":1}'])
+
+
+def test_a_stored_row_that_does_not_fit_is_the_error_of_a_query(db):
+    db.run(Table("row", Old, key="id").put, Old(7, "a"))
+    with pytest.raises(RowError, match="the row with the key 7"):
+        Table("row", Renamed, key="id").arrow(db.snapshot()).read_all()
+
+
+@pytest.mark.parametrize("codec", ["json", "msgpack"])
+def test_expired_rows_are_hidden_in_streams_and_exports(db, tmp_path, codec):
+    table = Table("row", New, key="id", expires="until", codec=codec)
+    times = [datetime.datetime(year, 1, 1, tzinfo=datetime.UTC) for year in (2001, 3001)]
+    db.run(table.put_many, [*(New(at, until=times[0]) for at in range(100)), New(100), New(101, until=times[1])])
+    assert table.arrow(db.snapshot(), fields=["id"]).read_all().to_pydict() == {"id": [100, 101]}
+    for name in ("a.parquet", "a.csv"):
+        assert export(db, table, tmp_path / name).rows == 2
+        assert load(db, Table("copy", New, key="id"), tmp_path / name).rows == 2
+
+
+def test_current_rows_are_decoded_without_records(db, monkeypatch):
+    table = Table("row", New, key="id", expires="until", version=65, shards=2)
+    db.run(table.put_many, [New(at, "é\n", None) for at in range(100)])
+    monkeypatch.setattr(Columns, "batch", None)
+    assert table.arrow(db.snapshot()).read_all().to_pylist() == values_of(table, db.snapshot())

@@ -1,0 +1,163 @@
+"""`Table.arrow` returns what `query` does, as a stream that can be read again, in any thread, or not to its end."""
+
+from __future__ import annotations
+
+import concurrent.futures
+import dataclasses
+import gc
+import subprocess
+import sys
+
+import duckdb
+import pandas as pd
+import polars as pl
+import pyarrow as pa
+import pytest
+
+import pytikv
+from pytikv.client.txn.reads.snapshot import AsyncSnapshot
+from pytikv.errors import ConfigError, InvalidArgument, WrongType
+from pytikv.model import Desc, Not, RowError
+from pytikv.model.bulk import load
+from pytikv.model.regions import arrow_part, regions
+from tests.support.bulk_tables import flights, made, sharded
+
+QUERIES = [
+    {},
+    {"fields": ["ticket", "delay"]},
+    {"fields": ["number"], "origin": "JFK", "order_by": Desc("number"), "limit": 7},
+    {"origin": Not("JFK"), "scan": True},
+    {"carrier": "AX", "number": (10, 50), "reverse": True},
+    {"fields": ["tags"], "where": lambda flight: flight.delay is None},
+    {"limit": 40},
+    {"carrier": "none"},
+]
+
+
+def as_dicts(rows):
+    return [row if isinstance(row, dict) else dataclasses.asdict(row) for row in rows]
+
+
+def test_the_rows_are_those_of_the_query(driver):
+    driver.do(load(driver.db, flights, made(200)))
+    driver.do(load(driver.db, sharded, made(200)))
+    snapshot = driver.db.snapshot()
+    for table, query in [*((flights, query) for query in QUERIES), (sharded, {})]:
+        source, wanted = table.arrow(snapshot, **query), as_dicts(driver.rows(table.query(snapshot, **query)))
+        assert driver.do(source.read_all()).to_pylist() == wanted, query
+        assert [row for batch in driver.rows(source.batches()) for row in batch.to_pylist()] == wanted
+
+
+def test_pandas_polars_and_duckdb_read_the_same_timestamp(db):
+    load(db, flights, made(100))
+    source = flights.arrow(db.snapshot())
+    load(db, flights, made(100, start=100))
+    assert pa.table(source).num_rows == len(pd.DataFrame.from_arrow(source)) == len(pl.DataFrame(source)) == 100
+    with duckdb.connect() as sql:
+        joined = "select count(*), sum(a.number) from source a join source b using (ticket)"
+        assert sql.sql(joined).fetchall() == [(100, sum(range(100)))]
+
+
+def test_nothing_is_read_before_the_first_batch(db, monkeypatch):
+    load(db, flights, made(3))
+    scans, scan = [], AsyncSnapshot._scan
+    monkeypatch.setattr(AsyncSnapshot, "_scan", lambda *arguments: scans.append(1) or scan(*arguments))
+    source = flights.arrow(db.snapshot(), fields=["number"])
+    reader = pa.RecordBatchReader.from_stream(source)
+    assert pa.schema(source) == reader.schema == pa.schema([pa.field("number", pa.int64(), nullable=False)])
+    assert not scans
+    assert reader.read_all().num_rows == 3
+    assert scans
+
+
+def test_a_requested_schema_must_have_the_same_columns(db):
+    source = flights.arrow(db.snapshot(), fields=["number"])
+    assert pa.RecordBatchReader.from_stream(source, schema=pa.schema({"number": pa.int8()})).schema == source.schema
+    with pytest.raises(InvalidArgument, match="the stream has the columns"):
+        pa.RecordBatchReader.from_stream(source, schema=pa.schema({"other": pa.int64()}))
+
+
+def test_threads_may_take_turns_and_drop_a_stream(server_url):
+    with pytikv.TransactionClient.connect(server_url) as db:
+        load(db, flights, made(1500), split=3)
+        source = flights.arrow(db.snapshot())
+        wanted = pa.table(source)
+
+        def in_new_thread(function):
+            with concurrent.futures.ThreadPoolExecutor(1) as pool:
+                return pool.submit(function).result()
+
+        reader, batches = pa.RecordBatchReader.from_stream(source), []
+        while batch := in_new_thread(lambda: next(reader, None)):
+            batches.append(batch)
+        assert len(batches) > 2
+        assert pa.Table.from_batches(batches) == wanted
+
+        dropped = [pa.RecordBatchReader.from_stream(source)]
+        assert next(dropped[0]).num_rows + next(dropped[0]).num_rows < 1500
+        in_new_thread(dropped.clear)
+        gc.collect(0)
+        with concurrent.futures.ThreadPoolExecutor(3) as pool:
+            assert list(pool.map(pa.table, [source] * 3)) == [wanted] * 3
+
+        parts = regions(db, flights)
+        assert len(parts) > 1
+        assert pa.concat_tables(pa.table(arrow_part(db, flights, part)) for part in parts) == wanted
+
+
+def test_a_part_takes_fields_and_a_function(driver):
+    driver.do(load(driver.db, flights, made(10)))
+    (part,) = driver.do(regions(driver.db, flights))
+    source = arrow_part(driver.db, flights, part, fields=["number"], where=lambda flight: flight.delay is None)
+    assert driver.do(source.read_all()).to_pydict() == {"number": [0, 5]}
+    with pytest.raises(InvalidArgument, match="belongs to table 'flight'"):
+        arrow_part(driver.db, sharded, part)
+
+
+def test_a_stream_can_be_loaded_with_the_same_client(db):
+    load(db, flights, made(100))
+    assert load(db, sharded, flights.arrow(db.snapshot())).rows == 100
+    assert list(sharded.query(db.snapshot())) == list(flights.query(db.snapshot()))
+
+
+def test_only_a_snapshot_with_one_timestamp_is_accepted(driver):
+    txn = driver.begin()
+    with pytest.raises(WrongType, match=r"db.snapshot\(txn.start_ts\)"):
+        flights.arrow(txn)
+    driver.do(txn.rollback())
+    for snapshot in (driver.db.snapshot(isolation="RC"), driver.db.snapshot(2**64 - 1)):
+        with pytest.raises(InvalidArgument, match="one timestamp"):
+            flights.arrow(snapshot)
+
+
+@pytest.mark.parametrize("driver", ["asyncio"], indirect=True)
+def test_an_asyncio_snapshot_says_how_to_read_it(driver):
+    with pytest.raises(WrongType, match="read_all"):
+        pa.table(flights.arrow(driver.db.snapshot()))
+
+
+def test_bad_arguments_are_refused_at_once(db, monkeypatch):
+    for query, error, text in [
+        ({"fields": ["nope"]}, RowError, "has no field 'nope'"),
+        ({"fields": "number"}, WrongType, "list of names"),
+        ({"fields": []}, RowError, "at least one field"),
+        ({"where": 5}, WrongType, "where"),
+        ({"types": {"nope": "string"}}, RowError, "has no field 'nope'"),
+        ({"types": {"delay": "float32"}}, RowError, "would change its values"),
+        ({"types": {"delay": "real"}}, RowError, "cannot have the type 'real'"),
+        ({"types": ["delay"]}, WrongType, "must be a dict"),
+    ]:
+        with pytest.raises(error, match=text):
+            flights.arrow(db.snapshot(), **query)
+    monkeypatch.setitem(sys.modules, "pyarrow", None)
+    with pytest.raises(ConfigError, match=r"pytikv\[arrow\]"):
+        flights.arrow(db.snapshot())
+
+
+@pytest.mark.process
+def test_the_libraries_are_imported_only_when_they_are_used():
+    code = (
+        "import sys, pytikv.model.bulk, pytikv.model.export, pytikv.model.regions, pytikv.tools.cli.transfer\n"
+        "assert not {'pyarrow', 'pandas', 'python_calamine'} & set(sys.modules)"
+    )
+    subprocess.run([sys.executable, "-c", code], check=True, timeout=60)
