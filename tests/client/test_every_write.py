@@ -339,7 +339,7 @@ WRITES_NOTHING = {
     "Transaction": "assert_exists assert_not_exists batch_get batch_get_for_update commit_ts delete exists_for_update "
     "get get_for_update insert is_open is_pessimistic is_pipelined lock_keys outcome put rollback savepoint scan "
     "scan_prefix start_ts",
-    "Table": "by count delete delete_many exists explain first get get_for_update get_many get_many_for_update "
+    "Table": "arrow by count delete delete_many exists explain first get get_for_update get_many get_many_for_update "
     "index_report index_states insert insert_many name needs_migration page put put_many query update",
     "Counter": "add value",
     "Sequence": "take_from_block",
