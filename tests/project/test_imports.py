@@ -14,13 +14,14 @@ from pytikv.tools.cli.commands import COMMANDS
 OPTIONAL = "asyncio grpc pyarrow prometheus_client opentelemetry rich rocksdict uvloop"
 RARE = """ssl tomllib pytikv.backup pytikv.cluster pytikv.k8s pytikv.client.txn.admin.gc
     pytikv.client.txn.admin.locks pytikv.client.txn.admin.mvcc pytikv.client.txn.admin.split"""
+UPKEEP = "pytikv.model.deployment pytikv.model.sweeper pytikv.model.bulk pytikv.client.watch"
 NETWORK = "hpack pytikv.client.connections.pool pytikv.client.pd.client pytikv.client.regions.cache pytikv.wire.channel"
 STORE = "pytikv.embedded pytikv.server"
 
 UNUSED = {
     "pass": f"{NETWORK} {STORE} typer google.protobuf pytikv.client",
     "pytikv.RawClient": f"{NETWORK} {STORE} typer",
-    "pytikv.TransactionClient; from pytikv.model import Table": f"{NETWORK} {STORE} typer difflib msgspec pydantic",
+    "pytikv.TransactionClient; from pytikv.model import Table": f"{NETWORK} {STORE} {UPKEEP} typer difflib msgspec",
     "pytikv.TransactionClient; import pytikv.client.txn.remote": f"{STORE} typer",
     "pytikv.RawClient.connect('embedded://:memory:').close()": f"{NETWORK} typer",
     """
@@ -39,6 +40,18 @@ def test_heavy_modules_stay_unimported(code, unused):
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     imported = set(done.stdout.split()) & set(f"{OPTIONAL} {RARE} {unused}".split())
     assert not imported
+
+
+def test_names_that_are_imported_late_can_be_reached():
+    program = """
+import pytikv.model
+pytikv.model.regions.table_parts, pytikv.model.bulk.load, pytikv.model.export.export, pytikv.model.patterns.Lease
+from pytikv import *
+from pytikv.model import *
+assert set(pytikv.model.__all__) <= set(dir(pytikv.model))
+assert not hasattr(pytikv.model, "nonsense")
+"""
+    subprocess.run([sys.executable, "-c", program], check=True)
 
 
 def test_each_module_adds_the_commands_that_are_listed_for_it():

@@ -8,19 +8,24 @@ More tools are in modules of their own: `batch` (write records of several tables
 
 from __future__ import annotations
 
+import importlib
+from typing import TYPE_CHECKING, Any
+
 from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows
 from pytikv.model.catalog.duties import IndexStatus
-from pytikv.model.deployment import Step, apply, plan
 from pytikv.model.errors import CursorError, RowError, RowExists, SchemaError, UniqueViolation
 from pytikv.model.queries.conditions import Not, Prefix
 from pytikv.model.queries.explaining import Explanation
-from pytikv.model.schema.checks import CheckReport, Problem
 from pytikv.model.storage.table_schema import Index
 from pytikv.model.storage.tuples import Desc
 from pytikv.model.storage.upgrades import Upgrade
 from pytikv.model.storage.walk import Progress
-from pytikv.model.sweeper import Sweeper
 from pytikv.model.table import Page, Table
+
+if TYPE_CHECKING:
+    from pytikv.model.deployment import Step, apply, plan
+    from pytikv.model.schema.checks import CheckReport, Problem
+    from pytikv.model.sweeper import Sweeper
 
 __all__ = [
     "ArrowRows",
@@ -47,3 +52,26 @@ __all__ = [
     "apply",
     "plan",
 ]
+
+_LAZY = {
+    "CheckReport": "pytikv.model.schema.checks",
+    "Problem": "pytikv.model.schema.checks",
+    "Step": "pytikv.model.deployment",
+    "Sweeper": "pytikv.model.sweeper",
+    "apply": "pytikv.model.deployment",
+    "plan": "pytikv.model.deployment",
+}
+"""The names for upkeep, which are imported when they are first used."""
+_MODULES = frozenset({"batch", "bulk", "deployment", "export", "patterns", "regions"})
+
+
+def __getattr__(name: str) -> Any:
+    if name in _MODULES:
+        return importlib.import_module(f"pytikv.model.{name}")
+    if name not in _LAZY:
+        raise AttributeError(f"module 'pytikv.model' has no attribute {name!r}")
+    return getattr(importlib.import_module(_LAZY[name]), name)
+
+
+def __dir__() -> list[str]:
+    return sorted({*globals(), *_LAZY})

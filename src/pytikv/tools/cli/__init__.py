@@ -6,6 +6,8 @@ library only when they run, so that `pytikv --help` is fast. `failures` lists th
 
 from __future__ import annotations
 
+import atexit
+import gc
 import io
 import sys
 
@@ -28,4 +30,6 @@ def main() -> None:
         # Print characters that the terminal's encoding lacks. Send each line at once, also into a pipe: scripts wait
         # for the `ready` line of commands that keep running.
         sys.stdout.reconfigure(errors="backslashreplace", line_buffering=True)
+    # Python would search all modules for cycles at the exit, which takes a tenth of the time of a short command.
+    atexit.register(gc.freeze)
     app(prog_name="pytikv")
