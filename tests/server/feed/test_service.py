@@ -21,6 +21,13 @@ INITIALIZED = ("INITIALIZED", b"", b"", b"")
 MEGABYTE = b"v" * (1 << 20)
 
 
+def clear_records(scene):
+    """Remove what is no record, because `watch_witness` reads the versions of every watched store."""
+    engine = scene.store.engine
+    for key, _ in list(engine.scan(CF_WRITE)):
+        engine.delete(CF_WRITE, key)
+
+
 def in_scene(**options):
     """Run an asynchronous test with a `Scene`."""
 
@@ -190,6 +197,7 @@ async def test_a_damaged_record_ends_only_its_subscription(scene):
     call.send(scene.request(0, b"b", b"c", request_id=2))
     await call.read()
     assert (errors_of(call.messages), told(call.messages)) == ([(1, "region_not_found")], [INITIALIZED])
+    clear_records(scene)
 
 
 @in_scene()
@@ -213,6 +221,7 @@ async def test_api_v1_has_none_of_the_faults_of_tikv(scene):
     ]
     assert (told(call.messages), errors_of(call.messages)) == (rows, [])
     assert resolved_of(call.messages)[-1] > commit_ts
+    clear_records(scene)
 
 
 @pytest.mark.parametrize(("api_version", "text"), [("1", "6.2.0"), ("2", "no feed of raw data")])
