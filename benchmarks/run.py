@@ -28,6 +28,7 @@ import observing
 import release_instructions
 import report
 import resilience_measures
+import scan_instructions
 import server_instructions
 import sweep_measures
 import txn_measures
@@ -148,6 +149,7 @@ def _plan(effort: contest.Effort, versions: dict[str, str]) -> dict[str, Callabl
         "everything off": instructions.measure,
         "costs told": server_instructions.measure,
         "since the release": release_instructions.measure,
+        "embedded scan": scan_instructions.measure,
         "guards": guard_measures.measure,
         "resilience": resilience_measures.measure,
         "cluster": lambda: cluster_measures.measure(effort),

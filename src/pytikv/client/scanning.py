@@ -24,7 +24,7 @@ from pytikv.calls.current import Ambient, Timed, current_ambient, deadline, end_
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.pages import Page, Paging, Pair, Span
 from pytikv.errors import DeadlineExceeded
-from pytikv.rt.interface import Runtime
+from pytikv.rt.interface import Runtime, Timer
 from pytikv.rt.shared import SharedFuture
 
 __all__ = ["PageSource", "Scan"]
@@ -190,6 +190,9 @@ async def _run(
     result: SharedFuture[Page | Exception | None],
     check: Callable[[], None],
 ) -> None:
+    """Put the page or the error into `result`, or None after a cancellation. Calls `check` regularly meanwhile."""
+    timer: Timer
+
     def watch() -> None:
         nonlocal timer
         if not sent.set_result(None):

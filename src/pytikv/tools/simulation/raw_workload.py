@@ -12,6 +12,7 @@ import dataclasses
 import random
 
 from pytikv import AsyncRawClient
+from pytikv.client.pages import Paging, drain
 from pytikv.errors import BatchError, Outcome, TikvError
 from pytikv.rt.interface import Runtime
 from pytikv.testing.history import History, Kind, Operation
@@ -144,9 +145,11 @@ class RawProcess:
         names = names[rng.randrange(len(names)) :]
         reverse, limit = rng.random() < 0.5, rng.choice([None, None, 1, 2])
         operations = [self._invoke(Kind.GET, key) for key in (reversed(names) if reverse else names)]
-        pairs = self._client.scan(names[0], limit=limit, reverse=reverse, batch_size=rng.randint(1, 3))
+        size = rng.randint(1, 3)
+        # The few keys of a simulation make a long scan only with such pages.
+        batch_size = Paging(1, long_after=1, most=2) if size == 1 else size - 1
         try:
-            found = [pair async for pair in pairs]
+            found = await drain(self._client._scan(names[0], None, limit, reverse, False, batch_size))
         except TikvError:
             for operation in operations:
                 self._history.failed(operation)

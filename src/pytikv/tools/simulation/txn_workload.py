@@ -27,6 +27,7 @@ from typing import Any, Final
 
 from pytikv import AsyncTransactionClient
 from pytikv.calls.current import deadline
+from pytikv.client.pages import Paging, drain
 from pytikv.errors import Outcome, TikvError
 from pytikv.rt.interface import Runtime
 from pytikv.testing.isolation import Op, OpKind, Txn, TxnHistory
@@ -238,8 +239,9 @@ class TxnProcess:
 
     async def _scan(self, run: Running, keys: Sequence[bytes], *, reverse: bool, limit: int | None) -> None:
         """Scan from the first to the last of `keys`. Missing keys count as read, as far as the scan came."""
-        pairs = run.source.scan(min(keys), max(keys) + b"\x00", reverse=reverse, limit=limit)
-        found: dict[bytes, bytes] = {key: value async for key, value in pairs}
+        # The few keys of a simulation make a long scan only with such pages.
+        paging = Paging(1, long_after=1) if len(keys) % 2 else None
+        found = dict(await drain(run.source._scan(min(keys), max(keys) + b"\x00", limit, reverse, False, paging)))
         last = None if limit is None or len(found) < limit else list(found)[-1]
         for key in sorted(keys, reverse=reverse):
             if last is None or (key >= last if reverse else key <= last):
