@@ -35,8 +35,8 @@ pc: Any = _compute
 _NATIVE: Final = (bool, int, float, str)
 _JSON_HEADS: Final = (bytes((CODECS["json"],)), b"")
 """The values of a table with text keys have no head."""
-_DATE: Final = r"[1-8]\d{3}-\d\d-\d\d"
-_TIME: Final = r"T[0-2]\d:[0-5]\d:[0-5]\d(\.\d{1,6})?"
+_YEAR_ONE: Final = (datetime.date.min - datetime.date(1970, 1, 1)).days
+_MOMENT: Final = r"[1-8]\d{3}-\d\d-\d\dT[0-2]\d:[0-5]\d:[0-5]\d(\.\d{1,6})?"
 _UUID: Final = "[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}"
 _HARMLESS_CONFIG: Final = frozenset(
     ("title", "frozen", "extra", "strict", "populate_by_name", "validate_by_name", "validate_by_alias")
@@ -90,18 +90,19 @@ class JsonPages:
         except (_Unusual, pa.ArrowException):
             return None
 
-    def _text(self, values: Sequence[bytes]) -> bytes:
-        """Return the bodies as lines."""
-        framed = b"\n".join((b"", *values, b""))
-        text = framed.replace(b"\n" + self._head + b"{", b"\n{")
-        if len(framed) - len(text) != len(values) * len(self._head):
-            raise _Unusual
-        return text
+    def _text(self, values: Sequence[bytes]) -> Any:
+        """Return a buffer with the bodies as lines."""
+        framed = pa.array(values, pa.large_binary())
+        _where_all(framed, pc.starts_with(framed, self._head + b"{"))
+        lines = pc.binary_replace_slice(framed, 0, len(self._head), b"\n")
+        return lines.buffers()[2][: lines.total_values_length]
 
 
-def _array(member: _Member, parsed: Any, text: bytes) -> Any:
+def _array(member: _Member, parsed: Any, text: Any) -> Any:
     array = parsed.column(member.name).chunk(0)
-    if array.null_count and not (member.allows_none and (member.defaults_to_none or _are_stored(member, array, text))):
+    if array.null_count and not (
+        member.allows_none and (member.defaults_to_none or _are_stored(member, array, bytes(text)))
+    ):
         raise _Unusual
     return member.finish(array)
 
@@ -186,6 +187,8 @@ def _reading(arm: Any, kind: Any) -> tuple[Any, Callable[[Any], Any]] | None:
         return None if known is None else (kind, lambda array: _where_all(array, pc.is_in(array.drop_null(), known)))
     if typing.get_origin(arm) is list and typing.get_args(arm)[0] in _NATIVE:
         return kind, _valid_lists
+    if arm is datetime.date:
+        return pa.string(), _dates
     pattern = _pattern(arm, kind)
     if pattern is None:
         return None
@@ -195,10 +198,10 @@ def _reading(arm: Any, kind: Any) -> tuple[Any, Callable[[Any], Any]] | None:
 def _pattern(arm: Any, kind: Any) -> str | None:
     """Return the texts that the codec and Arrow read alike, for a class that is stored as text."""
     if arm is datetime.datetime:
-        return _DATE + _TIME + (r"(Z|[+-][01]\d:[0-5]\d)" if kind.tz else "")
+        return _MOMENT + (r"(Z|[+-][01]\d:[0-5]\d)" if kind.tz else "")
     if arm is decimal.Decimal and kind.precision > kind.scale >= 0:
         return rf"-?\d{{1,{kind.precision - kind.scale}}}" + (rf"(\.\d{{1,{kind.scale}}})?" if kind.scale else "")
-    return {datetime.date: _DATE, uuid.UUID: _UUID}.get(arm) if isinstance(arm, type) else None
+    return _UUID if arm is uuid.UUID else None
 
 
 def _where_all(array: Any, marks: Any) -> Any:
@@ -212,6 +215,12 @@ def _valid(array: Any) -> Any:
     if pa.types.is_string(array.type):
         array.validate(full=True)
     return _where_all(array, pc.is_finite(array)) if pa.types.is_floating(array.type) else array
+
+
+def _dates(array: Any) -> Any:
+    # Arrow takes only YYYY-MM-DD, but also with the year 0.
+    dates = array.cast(pa.date32())
+    return _where_all(dates, pc.greater_equal(dates.view(pa.int32()), _YEAR_ONE))
 
 
 def _valid_lists(array: Any) -> Any:
