@@ -224,6 +224,8 @@ class _Work:
     path: Path
     parts: list[TablePart]
     form: Files
+    store: str
+    """The cluster and keyspace. In another store, the timestamp of the parts would show other rows or none."""
 
     def file(self, number: int) -> Path:
         return self.path / f"{number:05}.{self.form.suffix}"
@@ -248,7 +250,7 @@ async def _to_files(
         rows = await _write_part(db, table, work, number, lambda count: _tell(report, count, on_progress))
         counts[number] = rows
         report.done_parts += 1
-        _write_manifest(work.path, table, form, work.parts, counts)
+        _write_manifest(work, counts)
 
     missing = [number for number in range(len(work.parts)) if number not in counts]
     refusal: RowError | None = None
@@ -276,31 +278,34 @@ def _tell(report: ExportReport, count: int, on_progress: OnExport | None) -> Non
 async def _open_work(db: AsyncTransactionClient, table: Table[Any], form: Files, target: Path, ts: int | None) -> _Work:
     """Open the working directory of an earlier run, or create one."""
     path = target.with_name(f".{target.name}.export")
+    store = f"{db.cluster_id}/{db.config.keyspace or ''}"
     if (path / _MANIFEST).is_file():
         held = _read_manifest(path)
-        work = _Work(path, held["parts"], form)
+        work = _Work(path, held["parts"], form, store)
         first = work.parts[0]
         same = (first.table, first.fingerprint, held["format"]) == (table.name, table.schema.fingerprint, form.identity)
-        if not same or (ts is not None and ts != first.ts):
+        if not same or held.get("store", store) != store or (ts is not None and ts != first.ts):
             raise InvalidArgument(f"{path} belongs to an unfinished export of other data: finish or delete it")
         return work
-    work = _Work(path, await table_parts(db, table, ts), form)
+    work = _Work(path, await table_parts(db, table, ts), form, store)
     path.mkdir(exist_ok=True)
-    _write_manifest(path, table, form, work.parts, {})
+    _write_manifest(work, {})
     return work
 
 
-def _write_manifest(path: Path, table: Table[Any], form: Files, parts: list[TablePart], counts: dict[int, int]) -> None:
+def _write_manifest(work: _Work, counts: dict[int, int]) -> None:
+    parts = work.parts
     borders = [[part.head.hex(), part.start.hex(), part.end.hex()] for part in parts]
     state = {
-        "table": table.name,
-        "fingerprint": table.schema.fingerprint,
-        "format": form.identity,
+        "store": work.store,
+        "table": parts[0].table,
+        "fingerprint": parts[0].fingerprint,
+        "format": work.form.identity,
         "ts": parts[0].ts,
         "parts": borders,
         "rows": counts,
     }
-    with replace_atomically(path / _MANIFEST) as out:
+    with replace_atomically(work.path / _MANIFEST) as out:
         out.write(json.dumps(state).encode())
 
 

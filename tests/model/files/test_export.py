@@ -127,6 +127,13 @@ def test_a_killed_export_is_resumed(remote: Any, tmp_path: Path) -> None:
     assert numbers(target.read_bytes()) == BY_KEY
 
 
+def test_an_export_is_not_resumed_from_another_store(remote: Any, db: Any, tmp_path: Path) -> None:
+    with pytest.raises(ZeroDivisionError):
+        export(remote, flights, tmp_path / "out.jsonl", on_progress=lambda report: 1 / 0)
+    with pytest.raises(InvalidArgument, match="unfinished export of other data"):
+        export(db, flights, tmp_path / "out.jsonl")
+
+
 def test_parts_contain_every_row_once(remote: Any) -> None:
     for table, count in ((flights, 1000), (sharded, 200)):
         parts = regions(remote, table)
