@@ -51,7 +51,7 @@ def _attributes(element: ElementTree.Element) -> dict[str, str]:
     return {_local(name): value for name, value in element.items()}
 
 
-# --- xlsx (ECMA-376, part 1, section 18.3.1.4) ------------------------------------------------------------------------
+# --- xlsx (ECMA-376) --------------------------------------------------------------------------------------------------
 
 _XLSX_SIGN: Final = re.compile(rb"""t=["']e["']|<(?:\w+:)?f[ >/]""")
 
@@ -123,7 +123,7 @@ def _of_ods_row(row: ElementTree.Element) -> Iterator[tuple[int, str]]:
         column = columns.stop
 
 
-# --- xls (MS-XLS, section 2.4, in a compound file of MS-CFB) ----------------------------------------------------------
+# --- xls (MS-XLS, in a compound file of MS-CFB) -----------------------------------------------------------------------
 
 _BOUND_SHEET, _BOOL_ERR, _FORMULA, _END = 0x85, 0x205, 0x06, 0x0A
 _XLS_ERRORS: Final = {0: "#NULL!", 7: "#DIV/0!", 15: "#VALUE!", 23: "#REF!", 29: "#NAME?", 36: "#NUM!", 42: "#N/A"}

@@ -19,7 +19,7 @@ _BINARY: Final = (*WORKBOOKS, "parquet")
 _SUFFIXES: Final = {".xlsm": "xlsx", ".pq": "parquet"} | {f".{name}": name for name in _BINARY}
 _PARQUET: Final = b"PAR1"
 _COMPOUND_FILE: Final = bytes.fromhex("d0cf11e0a1b11ae1")
-"""Begins an `.xls` file and an encrypted `.xlsx` file (MS-CFB, section 2.2)."""
+"""Begins an `.xls` file and an encrypted `.xlsx` file (MS-CFB)."""
 _MEMBERS: Final = {"xl/workbook.xml": "xlsx", "META-INF/manifest.xml": "ods"}
 
 

@@ -95,6 +95,25 @@ def test_an_index_that_pandas_keeps_as_a_range(loaded, tmp_path, way):
     assert [row.id for row in loaded(frame if way == "frame" else tmp_path / "a.parquet")] == list(frame.index)
 
 
+def test_a_range_index_is_not_trusted_in_a_stream_that_may_be_a_part_of_the_frame(db, table):
+    whole = pa.Table.from_pandas(pd.DataFrame({"name": ["a", "b"]}, index=pd.RangeIndex(2, name="id")))
+    with pytest.raises(InvalidArgument, match="needs the column 'id'"):
+        load(db, table, whole.slice(1))
+
+
+def test_maps_that_pandas_has_turned_into_pairs(loaded):
+    maps = pa.array([[("a", 1)], []], pa.map_(pa.string(), pa.int64()))
+    assert [row.stock for row in loaded(pa.table({"id": [1, 2], "stock": maps}).to_pandas())] == [{"a": 1}, {}]
+
+
+def test_frames_of_dask(loaded):
+    import dask.dataframe
+
+    frame = dask.dataframe.from_pandas(pd.DataFrame({"id": [1, 2], "count": [7, 8]}).set_index("id"), npartitions=2)
+    with dask.config.set(scheduler="synchronous"):
+        assert loaded(frame) == [Row(1, count=7), Row(2, count=8)]
+
+
 def test_polars_with_string_views_and_categories(loaded):
     frame = pl.DataFrame(
         {

@@ -109,7 +109,7 @@ def _refusing(what: str) -> Iterator[None]:
 
 
 def _of_batches(schema: Any, batches: Callable[[list[str]], Iterable[Any]], what: str, rows: int | None) -> Frame:
-    names, index = schema.names, _range_index(schema)
+    names, index = schema.names, _range_index(schema, rows)
 
     def read(used: Sequence[int]) -> Iterator[Columns]:
         stored = [at for at in used if at < len(names)]
@@ -124,16 +124,16 @@ def _of_batches(schema: Any, batches: Callable[[list[str]], Iterable[Any]], what
                     done += piece.num_rows
                     yield found
 
-    if index is not None and rows not in (None, len(index[1])):
-        index = None
     return Frame(names if index is None else [*names, index[0]], read, rows)
 
 
-def _range_index(schema: Any) -> tuple[str, range] | None:
+def _range_index(schema: Any, rows: int | None) -> tuple[str, range] | None:
     """Return the name and the values of an index of evenly spaced numbers, which pandas saves only as metadata."""
     for one in (schema.pandas_metadata or {}).get("index_columns", ()):
         if isinstance(one, dict) and one.get("kind") == "range" and one["name"] not in (None, *schema.names):
-            return str(one["name"]), range(one["start"], one["stop"], one["step"])
+            numbers = range(one["start"], one["stop"], one["step"])
+            # A slice of the frame keeps the metadata of the whole.
+            return (str(one["name"]), numbers) if len(numbers) == rows else None
     return None
 
 

@@ -66,6 +66,11 @@ def typed_reader(
     return texts.columns(names, forms, note).with_cells(typed)
 
 
+def _are_pairs(items: list[Any]) -> bool:
+    """Tell whether a list is a map, as pandas gets it from Arrow."""
+    return all(type(item) is tuple for item in items) and len(dict(items)) == len(items)
+
+
 class _JsonCells:
     """The cells of a column named `field:json`."""
 
@@ -131,6 +136,8 @@ class _TypedCells:
             value = in_zone(value, self._texts.form.zone)
         if self._is_open:
             return value
+        if type(value) is list and dict in self._classes and list not in self._classes and _are_pairs(value):
+            value = dict(value)
         if isinstance(value, _NESTED):
             # JSON would turn a date into text where the type allows any value.
             is_whole = self._has_open_parts and type(value) in self._classes
