@@ -261,6 +261,11 @@ class ClientStream(Call):
         self._drain_waiter: Future[None] | None = None
         self._sent_end = False
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether no message waits for `recv`."""
+        return not self._arrived
+
     def send(self, message: bytes) -> None:
         """Queue a message.
 

@@ -93,3 +93,60 @@ def test_each_keyspace_has_its_own_changes(place, db, connect):
         write(db, {b"a": b"default"})
         last = write(shop, {b"": b"first", b"\xff\xff": b"last"})
         assert told(read_up_to(watch, last)) == [(b"", b"first", None), (b"\xff\xff", b"last", None)]
+
+
+@pytest.mark.parametrize("ordered", [True, False])
+def test_a_backlog_over_the_buffer_comes_in_several_passes(db, watcher, ordered):
+    start_ts = db.current_timestamp()
+    for number in range(30):
+        last = write(db, {b"%d" % (number % 4): LONG + b"%d" % number})
+    with watcher.watch(start_ts=start_ts, ordered=ordered, buffer_bytes=10_000) as changes:
+        assert len(read_up_to(changes, last)) == 30
+
+
+def test_a_transaction_over_the_buffer_ends_the_watch_after_all_earlier_changes(db, watcher):
+    with watcher.watch(buffer_bytes=4096) as changes:
+        write(db, {b"z": b"small"})
+        large = write(db, {b"%d" % number: LONG for number in range(20)})
+        assert told(take(changes, 1)) == [(b"z", b"small", None)]
+        with pytest.raises(pytikv.WatchBroken, match="Raise buffer_bytes") as caught:
+            take(changes, 1)
+    assert caught.value.resume_ts == large - 1
+    with watcher.watch(start_ts=caught.value.resume_ts) as changes:
+        assert len(read_up_to(changes, large)) == 20
+
+
+def collect(db):
+    """Collect as much garbage as the barriers allow, and return the safe point."""
+    then = db.current_timestamp().physical_ms
+    until(lambda: db.current_timestamp().physical_ms > then)
+    db.gc(0)
+    return db.gc_state().txn_safe_point
+
+
+def test_only_done_moves_the_barrier_and_a_start_below_the_safe_point_is_an_error(db, watcher):
+    with watcher.watch(keep="mailer") as changes:
+        commits = [write(db, {b"a": value}) for value in (b"1", b"2", b"3")]
+        found = take(changes, 3)
+        assert collect(db) == changes.start_ts
+        changes.done(found[0])
+        assert collect(db) == commits[0]
+        changes.done(found[1])
+        with pytest.raises(pytikv.InvalidArgument, match="has not reached"):
+            changes.done(found[2]._replace(resume_ts=db.current_timestamp()))
+        with pytest.raises(pytikv.WrongType):
+            changes.done(commits[2])
+    assert collect(db) == commits[1]
+    for keep in (None, "mailer"):
+        with pytest.raises(pytikv.SnapshotTooOld, match=f"after {int(commits[0])}"):
+            watcher.watch(start_ts=commits[0], keep=keep)
+    with watcher.watch(start_ts=commits[1], keep="mailer") as changes:
+        assert told(take(changes, 1)) == [(b"a", b"3", b"2")]
+
+
+def test_the_lock_of_a_dead_client_is_resolved(db, watcher):
+    with watcher.watch() as changes:
+        # The lock has expired, because its transaction seems to have begun over a minute ago.
+        _leave_locks(db, [b"held"], start_ts=db.current_timestamp() - (61_000 << 18))
+        assert told(read_up_to(changes, write(db, {b"a": b"1"}))) == [(b"a", b"1", None)]
+        until(lambda: not db.list_locks())

@@ -80,10 +80,11 @@ _CRASHED_BY_WATCH: Final = {
 
 7.1.6 and 7.5.5 panic when they filter rows by the watched range (tikv#18142). From 8.4.0 on, `push_lock` in
 components/cdc/src/delegate.rs asserts that a key has no other lock, which is false after some rollbacks (tikv#18498,
-tikv#19048). The assertion is also in the first previews of 9.0. Master builds call themselves beta.2, and have been
-free of the assertion since November 2025.
+tikv#19048). The previews of 9.0 have the assertion too. Master builds have been free of it since November 2025, but
+call themselves beta.2, so the released beta.2 is recognized by its commit.
 """
 _PREVIEWS_CRASHED_BY_WATCH: Final = ("9.0.0-alpha", "9.0.0-beta.1")
+_RELEASED_BETA_2: Final = "2029ff019ce6"
 
 
 def safe_for_watch_instead(version: str, git_hash: str) -> str | None:
@@ -91,8 +92,8 @@ def safe_for_watch_instead(version: str, git_hash: str) -> str | None:
     release = _release(version)
     if not git_hash or release is None:
         return None
-    if version.removeprefix("v").startswith(_PREVIEWS_CRASHED_BY_WATCH):
-        return "9.0.0-beta.2"
+    if version.removeprefix("v").startswith(_PREVIEWS_CRASHED_BY_WATCH) or git_hash.startswith(_RELEASED_BETA_2):
+        return "9.0 from November 2025"
     return next((fixed for (first, last), fixed in _CRASHED_BY_WATCH.items() if first <= release <= last), None)
 
 
@@ -103,7 +104,7 @@ def require_safe_watch(stores: Iterable[CachedStore]) -> None:
         if instead is not None and not is_tiflash(store.labels):
             raise UnsupportedByServer(
                 f"a watch can crash TiKV {store.version} at {store.address}, because of a bug in its change feed: "
-                f"upgrade to TiKV {instead}. If this build has the fix, pass any_version=True"
+                f"use TiKV {instead} or later. If this build has the fix, pass any_version=True"
             )
 
 

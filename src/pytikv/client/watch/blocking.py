@@ -10,7 +10,7 @@ from types import TracebackType
 
 from pytikv.client.watch.changes import Change, ChangeSet, Lag
 from pytikv.client.watch.watch import AsyncWatch, Handled
-from pytikv.errors import ClientClosed
+from pytikv.errors import ClientClosed, InvalidArgument
 from pytikv.rt.caller import CallerRuntime
 from pytikv.types import Timestamp
 
@@ -18,7 +18,7 @@ __all__ = ["Watch"]
 
 
 class Watch:
-    """The changes of a range, returned by `watch`. It has one reader at a time; any thread may call `close`.
+    """The changes of a range, returned by `watch`. It has one reader; any thread or signal handler may close it.
 
     The loop ends only with `close`, with Ctrl-C, or with an error: SnapshotTooOld if garbage collection removed changes
     that were not delivered yet, WatchBroken, UnsupportedByServer, ClientClosed, or DeadlineExceeded inside
@@ -96,7 +96,7 @@ class Watch:
 
     def close(self) -> None:
         """End the watch. A loop that waits for a change ends at once. The barrier of `keep` stays until it expires."""
-        # By hand: the client may be closed already, or this may be a forked child.
-        self._core._is_closed = True
-        with contextlib.suppress(ClientClosed):
-            self._rt.run(self._core.close())
+        # By hand: the client may be closed, and a signal handler cannot begin a call while the loop waits in another.
+        if self._core._stop() is not None:
+            with contextlib.suppress(ClientClosed, InvalidArgument):
+                self._rt.run(self._core.close())

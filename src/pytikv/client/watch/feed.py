@@ -33,7 +33,9 @@ from pytikv.types import LOGICAL_BITS, Timestamp
 
 __all__ = ["Feed", "start_feed"]
 
-TICK_S: Final = 0.25
+TICK_S: Final = 0.5
+_READER_SLACK_S: Final = 1.0
+"""The reader causes the lag if its changes are this much older than twice the stores' delay."""
 _MAX_SCANS: Final = 32
 """A store runs six scans at a time. More subscriptions would only wait there and look silent."""
 _CLOCK_EVERY_S: Final = 60.0
@@ -203,7 +205,7 @@ class Feed:
             if not due:
                 later = [part.due_at for part in self._idle() if part.due_at > now]
                 with contextlib.suppress(TimeoutError):
-                    await self._rt.wait(self._woken, min([*later, now + 4 * TICK_S]))
+                    await self._rt.wait(self._woken, min([*later, now + 2 * TICK_S]))
 
     def _idle(self) -> list[Part]:
         return list(self._frontier.idle(self.inbox.unread))
@@ -254,7 +256,7 @@ class Feed:
         behind_s = max(0.0, now_s - _seconds(part.resolved))
         if oldest_unread is not None:
             unread_s = now_s - _seconds(oldest_unread)
-            if part.is_parked or unread_s > 2 * behind_s + 4 * TICK_S:
+            if part.is_parked or unread_s > 2 * behind_s + _READER_SLACK_S:
                 return Lag(max(unread_s, behind_s), "reader", "changes are waiting to be read")
             return Lag(max(unread_s, behind_s), *self._hold_up(part))
         return Lag(behind_s, *self._hold_up(part))

@@ -66,7 +66,7 @@ class Part:
     silences: int = 0
     """How many of those were given up because nothing came."""
     trouble: str = ""
-    """Why the last subscription failed."""
+    """Why the last subscription failed, until a store responds."""
 
     @property
     def is_spent(self) -> bool:
@@ -84,6 +84,7 @@ class Frontier:
         """In key order, without gaps."""
         self.held = 0
         """The bytes of all rows that wait in the parts."""
+        self.is_ordered = ordered
         self._limit = limit
         self._idle = dict.fromkeys(self.parts)
         self._delivered: dict[bytes, int] | None = None if ordered else {}
@@ -112,7 +113,8 @@ class Frontier:
         span = self._span(start_key, end_key)
         old = self.parts[span]
         slowest = min(old, key=_resolved)
-        part = Part(start_key, end_key, slowest.resolved, failures=slowest.failures, silences=slowest.silences)
+        part = Part(start_key, end_key, slowest.resolved)
+        part.failures, part.silences, part.trouble = slowest.failures, slowest.silences, slowest.trouble
         part.matcher = Matcher(start_key, end_key, part.resolved)
         new = [part]
         if old[0].start_key < start_key:

@@ -69,7 +69,7 @@ class Inbox:
         self.position = start_ts
         """All versions up to this timestamp were added."""
         self.unread = 0
-        """The bytes of the batches that wait, and of the batch that the reader took last."""
+        """The bytes of all batches, including the one that is being read."""
         self.error: Exception | None = None
         """What has ended the feed."""
         self.is_ended = False
@@ -77,7 +77,6 @@ class Inbox:
         self._ordered = ordered
         self._lock = mutex()
         self._batches: deque[Batch] = deque()
-        self._taken = 0
         self._arrival: SharedFuture[None] | None = None
 
     def add(self, versions: list[Version], position: int) -> None:
@@ -116,22 +115,20 @@ class Inbox:
         if arrival is not None:
             arrival.set_result(None)
 
-    def peek(self) -> Batch:
-        """Finish the accepted batch and return the next. If none waits, the result is empty and has the position."""
+    def after(self, finished: Batch | None) -> Batch:
+        """Remove the batch that the reader has finished, and return the next. If none waits, the result is empty.
+
+        Calling this again changes nothing, so Ctrl-C cannot make the reader lose a batch.
+        """
         with self._lock:
-            finished, self._taken = self._taken, 0
-            self.unread -= finished
+            is_finished = bool(self._batches) and self._batches[0] is finished
+            if is_finished:
+                self.unread -= self._batches[0].size
+                self._batches.popleft()
             batch = self._batches[0] if self._batches else Batch([], 0, self.position)
-        if finished and not batch.versions:
+        if is_finished and not batch.versions:
             self._on_empty()
         return batch
-
-    def accept(self, batch: Batch) -> None:
-        """Remove the batch that `peek` returned. It counts as unread until the next `peek`."""
-        with self._lock:
-            if self._batches:
-                self._taken = batch.size
-                self._batches.popleft()
 
     def arrival(self) -> SharedFuture[None] | None:
         """Return a future for the next batch or the end, or None if there is no need to wait."""
@@ -142,7 +139,7 @@ class Inbox:
                 self._arrival = SharedFuture()
             return self._arrival
 
-    def oldest(self) -> int | None:
-        """Return the commit timestamp of the first version that waits, or None."""
+    def oldest(self, finished: Batch | None) -> int | None:
+        """Return the commit timestamp of the first version after the finished batch, or None."""
         with self._lock:
-            return self._batches[0].versions[0][0] if self._batches else None
+            return next((batch.versions[0][0] for batch in self._batches if batch is not finished), None)

@@ -49,7 +49,9 @@ class Keeper:
     async def store(self) -> None:
         """Set the barrier to the confirmed position. Errors are logged: lost history is noticed when it is needed."""
         position, now = self._confirmed, self._rt.now()
-        self._move_at, self._renew_at = now + MOVE_EVERY_S, now + self._renew_s
+        self._renew_at = now + self._renew_s
+        if position > self._stored:
+            self._move_at = now + MOVE_EVERY_S
         try:
             await self._history.set_barrier(self._name, position, self._ttl_s)
         except ClientClosed:

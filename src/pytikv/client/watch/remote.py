@@ -3,6 +3,9 @@
 Each stream has a connection of its own, so that a scan does not delay the client's other requests. The stream is an
 EventFeedV2. A store before TiKV 7.3 refuses that call and gets an EventFeed, which cannot end single subscriptions.
 
+Waking up for a small message costs several times more than the message, and takes that time from the client's other
+calls. An ordered watch waits for resolved timestamps anyway, so it lets a trickle of rows collect for `_REST_S`.
+
 Source: TiKV components/cdc/src/service.rs.
 """
 
@@ -37,6 +40,8 @@ _PROTOCOL_VERSION: Final = "7.5.0"
 """Stores choose the features of a stream by the version of TiCDC that the requests name."""
 _READ_OLD_VALUE: Final = b"\x40\x01"
 """The field `extra_op`, without which TiKV 5 sends no old values."""
+_REST_S: Final = 0.02
+_TRICKLE_BYTES: Final = 32 << 10
 
 
 class ClusterStores:
@@ -71,7 +76,7 @@ class ClusterStores:
         elif place.region.valid:
             regions.invalidate(place.region, now)
 
-    async def open(self, store_id: int, deadline: float) -> _Link:
+    async def open(self, store_id: int, deadline: float, *, is_urgent: bool) -> _Link:
         # The store may have joined, moved or got another version since the watch began.
         await self.check(deadline)
         store = await self._cluster.stores.resolve(store_id, deadline)
@@ -81,7 +86,7 @@ class ClusterStores:
         channel = await pool.open_dedicated(store.address, deadline)
         fall_back = None if store_id in self._old else lambda: self._old.add(store_id)
         try:
-            return _Link(pool, channel, self._cluster.cluster_id, fall_back)
+            return _Link(pool, channel, self._cluster.cluster_id, fall_back, is_urgent=is_urgent)
         except RpcError as error:
             pool.close_dedicated(channel)
             raise ConnectionFailed(str(error)) from None
@@ -94,11 +99,20 @@ class _Link:
     """A stream on its own connection. `fall_back` is called if the store lacks EventFeedV2; None opens an EventFeed."""
 
     def __init__(
-        self, pool: ConnectionPool, channel: ClientChannel, cluster_id: int, fall_back: Callable[[], None] | None
+        self,
+        pool: ConnectionPool,
+        channel: ClientChannel,
+        cluster_id: int,
+        fall_back: Callable[[], None] | None,
+        *,
+        is_urgent: bool,
     ) -> None:
         self._pool = pool
         self._channel = channel
         self._fall_back = fall_back
+        self._is_urgent = is_urgent
+        self._burst_bytes = 0
+        """The bytes of rows since the stream was last empty."""
         header = cdcpb.Header(cluster_id=cluster_id, ticdc_version=_PROTOCOL_VERSION)
         self._header = cdcpb.ChangeDataRequest(header=header).SerializeToString()
         if fall_back is None:
@@ -114,6 +128,8 @@ class _Link:
             self._stream.fail(error)
 
     async def receive(self, deadline: float) -> cdcpb.ChangeDataEvent:
+        if not self._is_urgent and self._stream.is_empty:
+            await self._rest()
         try:
             data = await self._stream.recv(deadline)
         except RpcError as error:
@@ -123,9 +139,21 @@ class _Link:
         if data is None:
             raise ConnectionFailed(f"{self._channel.address}: the store ended the stream of changes")
         try:
-            return cdcpb.ChangeDataEvent.FromString(data)
+            message = cdcpb.ChangeDataEvent.FromString(data)
         except DecodeError:
             raise ConnectionFailed(f"{self._channel.address}: the store sent a malformed message") from None
+        if message.events:
+            self._burst_bytes += len(data)
+        return message
+
+    async def _rest(self) -> None:
+        size, self._burst_bytes, transport = self._burst_bytes, 0, self._channel.transport
+        if 0 < size < _TRICKLE_BYTES and transport is not None and not self._stream.done:
+            transport.pause_reading()
+            try:
+                await self._channel.rt.sleep(_REST_S)
+            finally:
+                transport.resume_reading()
 
     def _error(self, error: RpcError) -> TikvError:
         address = self._channel.address

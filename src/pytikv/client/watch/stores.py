@@ -53,8 +53,8 @@ class Stores(Protocol):
     def moved(self, place: Place, error: cdcpb.Error | None) -> None:
         """Note that a place is outdated. `error` may name the new regions or the new leader."""
 
-    async def open(self, store_id: int, deadline: float) -> Link:
-        """Open a stream. Raises like `check`."""
+    async def open(self, store_id: int, deadline: float, *, is_urgent: bool) -> Link:
+        """Open a stream. Unless `is_urgent`, rows may wait for some milliseconds. Raises like `check`."""
         ...
 
     def can_deregister(self, store_id: int) -> bool:
@@ -111,7 +111,7 @@ class OneStore:
     def moved(self, place: Place, error: cdcpb.Error | None) -> None:
         pass
 
-    async def open(self, store_id: int, deadline: float) -> Link:
+    async def open(self, store_id: int, deadline: float, *, is_urgent: bool) -> Link:
         return self._open_link()
 
     def can_deregister(self, store_id: int) -> bool:

@@ -166,7 +166,8 @@ class Subscriptions:
         """Read a stream until it breaks, and return the reason. Raises the errors that end the watch."""
         link = None
         try:
-            link = await self._stores.open(stream.store_id, self._rt.now() + self._timeout_s)
+            deadline = self._rt.now() + self._timeout_s
+            link = await self._stores.open(stream.store_id, deadline, is_urgent=not self._frontier.is_ordered)
             stream.use(link)
             while True:
                 await self._read(stream, link)
@@ -175,11 +176,9 @@ class Subscriptions:
             self._note_oversized(stream, error)
             return str(error)
         except TikvError as error:
-            if link is None and decisions.is_passing(error):
-                return str(error)
-            if isinstance(error, ConnectionError):
-                return str(error)
-            raise
+            if not decisions.is_passing(error):
+                raise
+            return str(error)
         finally:
             if link is not None:
                 stream.use(None)
@@ -228,6 +227,7 @@ class Subscriptions:
         except LateRow as error:
             raise WatchBroken(f"region {event.region_id} broke the order of its changes: {error}") from None
         if was_scanning:
+            part.trouble = ""
             subscription.heard_at = subscription.advanced_at = subscription.stream.heard_at
             if matcher.is_initialized:
                 self._wake()
@@ -262,7 +262,7 @@ class Subscriptions:
                 subscription.advanced_at, subscription.holder, subscription.empty_looks = stream.heard_at, None, 0
             self._frontier.report(part, ts)
             parts.append(part)
-        if not self.scanning:
+        if not self.scanning and len(self.of) == len(self._frontier.parts):
             self._oversized.clear()
         self._deliver(parts)
 

@@ -14,7 +14,7 @@ from pytikv.client.arguments import check_seconds
 from pytikv.client.lifetime import Connection
 from pytikv.client.watch.changes import Change, ChangeSet, Lag
 from pytikv.client.watch.feed import Feed
-from pytikv.client.watch.inbox import changes_of
+from pytikv.client.watch.inbox import Batch, changes_of
 from pytikv.client.watch.options import Plan
 from pytikv.errors import ClientClosed, DeadlineExceeded, InvalidArgument, WatchBroken, WrongType
 from pytikv.types import Timestamp
@@ -49,8 +49,9 @@ class AsyncWatch:
         self._start = start
         self._started: Feed | None = None
         self._is_closed = False
+        self._batch: Batch | None = None
         self._ready: deque[Change] = deque()
-        """The rest of the batch that was taken last."""
+        """The changes of `_batch` that were not returned yet."""
         self._position = 0
 
     def __del__(self) -> None:
@@ -101,7 +102,7 @@ class AsyncWatch:
         try:
             oldest: int | None = self._ready[0].commit_ts
         except IndexError:
-            oldest = feed.inbox.oldest()
+            oldest = feed.inbox.oldest(self._batch)
         return feed.lag(oldest)
 
     async def poll(self, timeout: float = 0.0) -> Change | None:
@@ -135,9 +136,16 @@ class AsyncWatch:
 
     async def close(self) -> None:
         """End the watch. A loop that waits for a change ends at once. The barrier of `keep` stays until it expires."""
+        if (feed := self._stop()) is not None:
+            await feed.close()
+
+    def _stop(self) -> Feed | None:
+        """End the loop without waiting. Return the feed, unless there is none or the client has closed it."""
         self._is_closed = True
-        if self._started is not None and self._connection.is_open:
-            await self._started.close()
+        if self._started is None or not self._connection.is_open:
+            return None
+        self._started.stop()
+        return self._started
 
     @property
     def _feed(self) -> Feed:
@@ -202,14 +210,12 @@ class AsyncWatch:
         """Take the next batch that has changes, if there is one."""
         plan, inbox = self._plan, self._feed.inbox
         while not self._ready:
-            batch = inbox.peek()
+            batch = inbox.after(self._batch)
             if not batch.versions:
-                self._position = max(self._position, batch.position)
+                self._batch, self._position = None, max(self._position, batch.position)
                 return False
-            # Ctrl-C must not lose the batch, so it leaves the inbox only after the conversion.
             changes = changes_of(batch, plan.prefix_bytes, ordered=plan.ordered, skip_source=plan.skip_source)
-            inbox.accept(batch)
-            self._ready = changes
+            self._batch, self._ready = batch, changes
         return True
 
     def _explained(self, error: Exception | None) -> Exception:

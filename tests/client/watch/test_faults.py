@@ -1,0 +1,359 @@
+"""Watches of a simulated server, with TiKV's intervals in virtual time. The witness checks what they deliver."""
+
+import pytest
+
+import pytikv
+from pytikv.client.regions.features import safe_for_watch_instead
+from pytikv.client.txn.reads.visibility import Visibility
+from pytikv.client.watch import remote
+from pytikv.codec import memcomparable
+from pytikv.proto import cdcpb_pb2 as cdcpb
+from pytikv.proto.kvrpcpb_pb2 import PrewriteRequest
+from pytikv.server import serve
+from pytikv.server.config import ServeConfig
+from pytikv.server.feed import errors
+from pytikv.server.feed.rows import RangeRows
+from pytikv.testing.sim import World
+from pytikv.tools.simulation.disk import Disk
+from pytikv.wire.errors import MessageTooLarge, Status
+from tests.client.watch.conftest import told
+from tests.support.feed_calls import Scene, mutation, rows_of
+from tests.support.waiting import until_async
+
+PREFIX = b"x\0\0\0"
+
+
+class Watched(Scene):
+    """A server, and a client in another process. The test's commands go straight to the store."""
+
+    def __init__(self, world, server, db):
+        super().__init__(world.process("main"), server)
+        self.world, self.db = world, db
+
+    def set(self, key, value=b"v"):
+        return self.put((PREFIX + key, value))
+
+    async def up_to(self, watch, ts, seconds=10):
+        """Return the changes until the watch has reached `ts`."""
+        found, end = [], self.rt.now() + seconds
+        while watch.resume_ts < ts:
+            assert self.rt.now() < end, watch.lag
+            if (change := await watch.poll(0.1)) is not None:
+                found.append(change)
+        return found
+
+    async def until(self, condition):
+        await until_async(condition, rt=self.rt)
+
+    def end_subscriptions(self, error):
+        for queue in list(self.hub.queues):
+            queue.end(error)
+
+    def report_version(self, version):
+        meta = self.server.pd.stores.get(self.store.id).meta
+        meta.version, meta.git_hash = version, "0123abcd"
+
+
+@pytest.fixture
+def play(monkeypatch):
+    monkeypatch.setattr(Visibility, "notice_s", 0.0)
+
+    def run(test, **options):
+        addresses = {"pd_addr": "server:2379", "addr": "server:20160", "status_addr": "server:20180"}
+        config = ServeConfig(**addresses, insecure=True, api_version="2")
+        with World(0) as world:
+            server = serve.Server(world.process("server"), config, engine=Disk())
+            world.run(server.start(), process="server")
+
+            async def main():
+                rt = world.process("main")
+                db = await pytikv.AsyncTransactionClient._open(rt, "tikv://server:2379", {"api_version": 2, **options})
+                async with db:
+                    await test(Watched(world, server, db))
+                await until_async(lambda: not server.feeds.queues, rt=rt)
+
+            try:
+                world.run(main())
+            finally:
+                world.run(server.stop(), process="server")
+
+    return run
+
+
+@pytest.fixture
+def without_feed_v2(monkeypatch):
+    routes = serve.feed_routes
+
+    def old_routes(*arguments):
+        return {path: route for path, route in routes(*arguments).items() if not path.endswith(b"V2")}
+
+    monkeypatch.setattr(serve, "feed_routes", old_routes)
+
+
+both_orders = pytest.mark.parametrize("ordered", [True, False])
+
+
+@both_orders
+@pytest.mark.parametrize("is_old", [False, True])
+def test_nothing_is_missed_through_splits_errors_and_cut_streams(play, request, ordered, is_old):
+    if is_old:
+        request.getfixturevalue("without_feed_v2")
+
+    async def test(scene):
+        faults = [
+            lambda: scene.split(PREFIX + b"m"),
+            lambda: scene.end_subscriptions(errors.congested(1)),
+            lambda: scene.world.network.break_connections("main"),
+            lambda: scene.end_subscriptions(errors.server_is_busy("scans")),
+            lambda: scene.split(PREFIX + b"c"),
+            lambda: scene.end_subscriptions(errors.not_leader(1, None)),
+            lambda: scene.end_subscriptions(None),
+        ]
+        async with scene.db.watch(ordered=ordered) as watch:
+            for number, fault in enumerate(faults):
+                start_ts, _ = scene.prewrite([(PREFIX + key, b"%d" % number * 300) for key in (b"a", b"z")])
+                scene.set(b"d", b"%d" % number)
+                await scene.rt.sleep(0.7)
+                fault()
+                last = scene.commit([PREFIX + b"a", PREFIX + b"z"], start_ts)
+                await scene.rt.sleep(0.7)
+            assert len(await scene.up_to(watch, last)) == 3 * len(faults)
+
+    play(test)
+
+
+def test_a_cluster_that_cannot_be_reached_shows_in_lag_and_is_caught_up(play):
+    async def test(scene):
+        async with scene.db.watch() as watch:
+            await scene.up_to(watch, scene.set(b"a"))
+            scene.world.network.partition(["main"], ["server"])
+            last = scene.set(b"b")
+            assert await watch.poll(40) is None
+            assert (watch.lag.reason, round(watch.lag.seconds, -1)) == ("unavailable", 40)
+            scene.world.network.heal()
+            assert told(await scene.up_to(watch, last, 30)) == [(b"b", b"v", None)]
+            assert watch.lag.reason == "none"
+            assert watch.lag.seconds < 1.5
+
+    play(test)
+
+
+@pytest.mark.breaks_connections
+@pytest.mark.parametrize("is_scanning", [False, True])
+def test_a_stream_that_falls_silent_is_replaced(play, monkeypatch, is_scanning):
+    receive, links = remote._Link.receive, []
+
+    async def lose_messages(link, deadline):
+        links.append(link)
+        while True:
+            message = await receive(link, deadline)
+            if link is not links[0] or not (is_scanning or len(links) > 3):
+                return message
+
+    async def test(scene):
+        async with scene.db.watch() as watch:
+            await scene.rt.sleep(5)
+            assert len(await scene.up_to(watch, scene.set(b"a"), 35 if is_scanning else 12)) == 1
+
+    monkeypatch.setattr(remote._Link, "receive", lose_messages)
+    play(test)
+
+
+def test_the_locks_of_dead_clients_are_resolved_and_those_of_running_ones_are_not(play):
+    async def test(scene):
+        async with scene.db.watch(start=b"b") as watch:
+            committed, _ = scene.prewrite([(PREFIX + b"a", b"1"), (PREFIX + b"b", b"1")])
+            scene.commit([PREFIX + b"a"], committed)
+            for number in range(20):
+                scene.prewrite([(PREFIX + b"dead%d" % number, b"1")])
+            assert told(await scene.up_to(watch, scene.set(b"c"), 8)) == [(b"b", b"1", None), (b"c", b"v", None)]
+            running, put = scene.ts(), [mutation(PREFIX + b"slow", b"1")]
+            request = PrewriteRequest(mutations=put, primary_lock=put[0].key, start_version=running, lock_ttl=60_000)
+            scene.execute("KvPrewrite", request)
+            assert await watch.poll(30) is None
+            assert (watch.lag.reason, watch.lag.detail) == ("lock", f"the transaction {running} has locked b'slow'")
+            assert len(await scene.up_to(watch, scene.commit([PREFIX + b"slow"], running))) == 1
+
+    play(test)
+
+
+@pytest.mark.parametrize("saw_the_lock", [True, False])
+def test_a_lock_that_the_store_counts_after_its_removal_does_not_stop_the_watch(play, monkeypatch, saw_the_lock):
+    of_write = RangeRows.of_write
+
+    def like_tikv(rows, modifies, reader):
+        # TiKV forgets a lock only when it sees a record for the key.
+        before = dict(rows.locks)
+        for row in of_write(rows, modifies, reader):
+            if row is not None and row.type != cdcpb.Event.PREWRITE:
+                before.pop(memcomparable.encode(row.key), None)
+                rows.locks.pop(memcomparable.encode(row.key), None)
+            yield None if row is not None and not saw_the_lock and row.value == b"lost" else row
+        rows.locks.update(before)
+
+    async def test(scene):
+        async with scene.db.watch() as watch:
+            await scene.rt.sleep(1)
+            commit_ts = scene.set(b"b")
+            scene.prewrite([(PREFIX + b"a", b"lost"), (PREFIX + b"b", b"lost")], commit_ts)
+            scene.rollback([PREFIX + b"a", PREFIX + b"b"], commit_ts)
+            last, subscribed = scene.set(b"c"), list(scene.hub.queues)
+            await scene.until(lambda: watch.lag.detail.endswith("a lock that is gone"))
+            assert len(await scene.up_to(watch, last)) == 2
+            assert (list(scene.hub.queues) == subscribed) is saw_the_lock
+
+    monkeypatch.setattr(RangeRows, "of_write", like_tikv)
+    play(test)
+
+
+@both_orders
+@pytest.mark.parametrize("is_old", [False, True])
+def test_a_slow_reader_is_unsubscribed_and_catches_up_within_its_buffer(play, request, ordered, is_old):
+    if is_old:
+        request.getfixturevalue("without_feed_v2")
+
+    async def test(scene):
+        scene.split(PREFIX + b"3")
+        async with scene.db.watch(ordered=ordered, buffer_bytes=20_000) as watch:
+            feed, count, end = watch._feed, 0, scene.rt.now() + 60
+            for number in range(120):
+                last = scene.set(b"%d" % (number % 7), b"%03d" % number * 100)
+                await scene.rt.sleep(0.05)
+            await scene.rt.sleep(3)
+            assert (watch.lag.reason, bool(scene.hub.queues)) == ("reader", is_old)
+            while watch.resume_ts < last:
+                assert feed._frontier.held + feed.inbox.unread <= 20_000
+                assert scene.rt.now() < end
+                count += await watch.poll(0.5) is not None
+            assert count == 120
+
+    play(test)
+
+
+def test_uncommitted_writes_over_the_buffer_make_the_watch_wait_until_they_are_resolved(play):
+    async def test(scene):
+        async with scene.db.watch(buffer_bytes=5000) as watch:
+            scene.prewrite([(PREFIX + b"%d" % number, b"v" * 1000) for number in range(9)])
+            last = scene.set(b"a")
+            assert await watch.poll(2.5) is None
+            assert watch.lag.reason == "lock"
+            assert told(await scene.up_to(watch, last)) == [(b"a", b"v", None)]
+
+    play(test)
+
+
+@pytest.mark.breaks_connections
+def test_a_commit_over_max_message_bytes_comes_from_a_scan_or_ends_the_watch(play, monkeypatch):
+    receive = remote._Link.receive
+
+    async def one_message_for_a_live_commit(link, deadline):
+        message = await receive(link, deadline)
+        if not oversized and any(row.value == b"large" for row in rows_of([message])):
+            oversized.append(message)
+            raise link._error(MessageTooLarge(Status.RESOURCE_EXHAUSTED, "90 MB"))
+        return message
+
+    async def test(scene):
+        async with scene.db.watch() as watch:
+            await scene.rt.sleep(1)
+            assert len(await scene.up_to(watch, last := scene.set(b"a", b"large"))) == 1
+            assert oversized
+            commit_ts = scene.set(b"b", b"v" * 100_000)
+            with pytest.raises(pytikv.WatchBroken, match="raise the option max_message_bytes") as caught:
+                await watch.poll(30)
+            assert last <= caught.value.resume_ts < commit_ts
+
+    oversized = []
+    monkeypatch.setattr(remote._Link, "receive", one_message_for_a_live_commit)
+    play(test, max_message_bytes=65_536)
+
+
+@both_orders
+def test_a_collection_that_passes_an_unsubscribed_part_ends_the_watch_without_a_hole(play, ordered):
+    async def test(scene):
+        async with scene.db.watch(ordered=ordered) as watch:
+            await scene.up_to(watch, scene.set(b"a", b"1"))
+            scene.world.network.partition(["main"], ["server"])
+            scene.world.network.break_connections("main")
+            scene.set(b"a", b"2")
+            safe_point = scene.set(b"a", b"3")
+            scene.server.pd.advance_txn_safe_point(safe_point)
+            scene.txn.gc_step(safe_point)
+            scene.world.network.heal()
+            for _ in range(2):
+                with pytest.raises(pytikv.SnapshotTooOld, match=f"has reached {safe_point}"):
+                    await watch.poll(30)
+
+    play(test)
+
+
+def test_a_barrier_is_renewed_while_the_watch_is_open_and_expires_afterwards(play):
+    async def test(scene):
+        def collect():
+            return scene.server.pd.advance_txn_safe_point(scene.ts()).new
+
+        async with scene.db.watch(keep="mailer", keep_ttl=10) as watch:
+            first, second = scene.set(b"a"), scene.set(b"b")
+            changes = await scene.up_to(watch, second)
+            await scene.rt.sleep(25)
+            assert collect() == watch.start_ts
+            await watch.done(changes[0])
+            await watch.done(changes[1])
+            assert collect() == first
+            await scene.rt.sleep(1.6)
+            assert collect() == second
+        await scene.rt.sleep(8)
+        assert collect() == second
+        await scene.rt.sleep(4)
+        assert collect() > second
+
+    play(test)
+
+
+@pytest.mark.breaks_watches
+def test_a_change_below_the_resolved_timestamp_ends_the_watch(play):
+    async def test(scene):
+        async with scene.db.watch() as watch:
+            late = scene.ts(), scene.ts()
+            await scene.up_to(watch, scene.set(b"a"))
+            scene.prewrite([(PREFIX + b"b", b"v")], late[0])
+            scene.commit([PREFIX + b"b"], *late)
+            with pytest.raises(pytikv.WatchBroken, match=f"a change at {late[1]} came after"):
+                await watch.poll(5)
+
+    play(test)
+
+
+def test_a_version_that_a_watch_can_crash_is_refused_also_when_it_appears_later(play):
+    async def test(scene):
+        async with scene.db.watch() as watch:
+            await scene.up_to(watch, scene.set(b"a"))
+            scene.report_version("8.5.3")
+            scene.world.network.break_connections("main")
+            with pytest.raises(pytikv.UnsupportedByServer, match=r"can crash TiKV 8\.5\.3 .* use TiKV 8\.5\.4"):
+                await watch.poll(30)
+        with pytest.raises(pytikv.UnsupportedByServer, match="any_version"):
+            await scene.db.watch()
+        assert not scene.hub.queues
+        async with scene.db.watch(any_version=True) as watch:
+            assert len(await scene.up_to(watch, scene.set(b"b"))) == 1
+
+    play(test)
+
+
+def test_the_versions_that_a_watch_can_crash():
+    crashing = ["7.1.6", "v7.5.5", "8.4.0", "8.5.0", "8.5.3", "9.0.0-alpha", "9.0.0-beta.1"]
+    safe = ["6.5.12", "7.1.5", "7.5.4", "7.5.6", "8.1.2", "8.5.4", "8.5.7", "9.0.0-beta.2", "9.0.0", ""]
+    assert [version for version in crashing + safe if safe_for_watch_instead(version, "8e964719")] == crashing
+    assert safe_for_watch_instead("9.0.0-beta.2", "2029ff019ce689acc113f3bd886b08f861da0fbf")
+    assert not safe_for_watch_instead("8.5.0", "")
+
+
+def test_a_store_without_the_service_is_named(play, monkeypatch):
+    async def test(scene):
+        async with scene.db.watch() as watch:
+            with pytest.raises(pytikv.UnsupportedByServer, match="server:20160 has no change-data service"):
+                await watch.poll(5)
+
+    monkeypatch.setattr(serve, "feed_routes", lambda *_: {})
+    play(test)
