@@ -90,6 +90,7 @@ nav:
       - A raw request: design/request-path.md
       - A transaction: design/transactions.md
       - A table's row: design/tables.md
+      - A watch: design/watch.md
       - Runtimes: design/runtimes.md
       - Guards and interceptors: design/resilience.md
       - Observation: design/observability.md

@@ -201,6 +201,7 @@ class EmbeddedTxn(EmbeddedView):
             options.one_pc
             and options.commit_ts_check is None
             and options.commit_wait_until is None
+            and not options.txn_source
             and 0 < len(writes) * _KEY_BYTES + writes.byte_count <= _DIRECT_BYTES
             and now < end_of_call(now, self.config)
             and now - begun_s < _FRESH_S

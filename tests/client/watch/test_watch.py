@@ -55,8 +55,8 @@ def test_a_watch_from_a_resume_ts_repeats_only_the_unfinished_transaction(db, wa
 def test_transactions_are_whole_and_marks_come_while_nothing_changes(db, watcher):
     db.split([b"k0300"])
     with watcher.watch(progress=0.02, skip_source=9) as changes:
-        write(db, {b"mine": b"1"}, txn_source=9, one_pc=False)
-        large = write(db, {b"k%04d" % n: b"v" for n in range(700)}, txn_source=3, one_pc=False)
+        write(db, {b"mine": b"1"}, txn_source=9)
+        large = write(db, {b"k%04d" % n: b"v" for n in range(700)}, txn_source=3)
         small = write(db, {b"a": b"1"})
         now, found = db.current_timestamp(), []
         with pytikv.deadline(20):

@@ -208,7 +208,8 @@ class AsyncTransactionClient(AsyncAdministration):
     ) -> AsyncWatch:
         """Return the committed changes of the keys with `prefix`, or of `[start, end)`, for a `with` statement.
 
-        Each change comes once, and whole transactions come in commit order. `delete_range` is not reported.
+        Each change comes once, and whole transactions come in commit order. The stores do not report range deletes,
+        garbage collection, and transactions with a `txn_source` above 255.
 
         Args:
             prefix: the beginning of the keys. Without a prefix or a range, all keys are watched.
@@ -218,7 +219,7 @@ class AsyncTransactionClient(AsyncAdministration):
                 after the beginning of the watch.
             ordered: with False, each change comes as soon as it is committed, and only each key is in order.
             keep: the name of a GC barrier that keeps the changes until they are confirmed with `done`. Each reader in
-                the cluster needs its own name.
+                the cluster needs its own name. The barrier is no stored position: pass `start_ts` to continue.
             keep_ttl: how many seconds the barrier stays after the watch has ended.
             progress: `transactions` returns a progress mark after so many seconds without a change.
             buffer_bytes: the memory for changes that were not read yet. A larger backlog stays in the stores and is

@@ -66,28 +66,32 @@ class _History:
         await self._backend.set_gc_barrier(name, ts, ttl_s, self._deadline())
 
     async def resolve_expired(self, start_key: bytes, end_key: bytes, ts: int) -> Holder | bool:
-        backend, now, had_locks = self._backend, await self.now(), False
+        now, had_locks = await self.now(), False
         # A region may reach into other keyspaces.
-        low, high = backend.codec.encode_range(b"", b"")
-        position, end_key = max(start_key, low), min(end_key or high, high or end_key)
-        while True:
-            call = backend.call()
-            piece = await backend.first_piece(position, end_key, call)
-            try:
-                page, rest = await scan_page(backend, piece, now, call)
-            except RegionStale:
-                continue
-            old = [lock for lock in page if lock.lock_type in _WRITES and lock.lock_version <= ts]
+        low, high = self._backend.codec.encode_range(b"", b"")
+        position: bytes | None = max(start_key, low)
+        while position is not None:
+            locks, position = await self._page(position, min(end_key or high, high or end_key), now)
+            old = [lock for lock in locks if lock.lock_version <= ts]
             had_locks |= bool(old)
             if (holder := await self._resolve(old)) is not None:
                 return holder
             # A dead client may have left many transactions, which would otherwise stop the watch one after another.
-            await self._resolve([lock for lock in page if lock.lock_type in _WRITES and lock.lock_version > ts])
-            if rest is None and piece.end_key == end_key:
-                return had_locks
-            position = rest or piece.end_key
-            if end_key and position >= end_key:
-                return had_locks
+            await self._resolve([lock for lock in locks if lock.lock_version > ts])
+        return had_locks
+
+    async def _page(self, start_key: bytes, end_key: bytes, now: int) -> tuple[list[kvrpcpb.LockInfo], bytes | None]:
+        """Return the first locks of a range that will write, and the key to continue at (None: done)."""
+        call = self._backend.call()
+        while True:
+            piece = await self._backend.first_piece(start_key, end_key, call)
+            try:
+                locks, rest = await scan_page(self._backend, piece, now, call)
+            except RegionStale:
+                continue
+            rest = rest or piece.end_key
+            is_done = not rest or (end_key != b"" and rest >= end_key)
+            return [lock for lock in locks if lock.lock_type in _WRITES], None if is_done else rest
 
     async def _resolve(self, locks: list[kvrpcpb.LockInfo]) -> Holder | None:
         """Resolve the locks that have expired. Return the oldest transaction that is still running."""

@@ -89,8 +89,8 @@ class Watch:
     def done(self, handled: Handled | None = None) -> None:
         """Confirm a change, a transaction or a progress mark, and all before it. None: all that were returned.
 
-        Call this after you have stored its `resume_ts`. The GC barrier of `keep` moves there, within a second. Without
-        `keep`, nothing happens.
+        Call this after you have stored its `resume_ts`. The GC barrier of `keep` moves there: at once, or after a
+        second if it has just moved. Without `keep`, nothing happens.
         """
         self._rt.run(self._core.done(handled))
 

@@ -15,7 +15,7 @@ from itertools import islice
 from operator import attrgetter
 from typing import Final
 
-from pytikv.calls.current import forget_ambient
+from pytikv.calls.current import effective, forget_ambient
 from pytikv.client.watch import decisions
 from pytikv.client.watch.changes import Lag, LagReason
 from pytikv.client.watch.frontier import Frontier, Part
@@ -49,7 +49,7 @@ class _Stopped(Exception):
 
 async def start_feed(rt: Runtime, plan: Plan, stores: Stores, history: History, running: dict[Feed, None]) -> Feed:
     """Check a plan against the cluster and start its feed. The feed is in `running` until it has ended."""
-    await stores.check(rt.now() + plan.timeout_s)
+    await stores.check(effective(rt.now(), plan.timeout_s))
     attempts = 0
     while True:
         now = await history.now()

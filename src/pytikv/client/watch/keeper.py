@@ -34,16 +34,21 @@ class Keeper:
         self._renew_s = min(_RENEW_EVERY_S, ttl_s / _RENEWALS_PER_TTL)
         self._confirmed = self._stored = position
         self._move_at = float("-inf")
+        self._is_failing = False
         self._renew_at = rt.now() + self._renew_s
 
     def confirm(self, position: int) -> bool:
         """Note a confirmed position. Return whether to call `store` now; otherwise `tend` moves the barrier soon."""
         self._confirmed = max(self._confirmed, position)
+        # While PD is down, the reader must not wait for it after each change.
+        return self._may_move() and not self._is_failing
+
+    def _may_move(self) -> bool:
         return self._confirmed > self._stored and self._rt.now() >= self._move_at
 
     async def tend(self) -> None:
         """Move or renew the barrier if that is due."""
-        if self.confirm(0) or self._rt.now() >= self._renew_at:
+        if self._may_move() or self._rt.now() >= self._renew_at:
             await self.store()
 
     async def store(self) -> None:
@@ -57,6 +62,7 @@ class Keeper:
         except ClientClosed:
             raise
         except TikvError as error:
+            self._is_failing = True
             logger.warning("the GC barrier %s could not be renewed: %s", self._name, error)
         else:
-            self._stored = position
+            self._stored, self._is_failing = position, False

@@ -15,7 +15,6 @@ from functools import partial
 from typing import Final
 
 from pytikv.client.requests.by_region import run_bounded
-from pytikv.client.watch import decisions
 from pytikv.client.watch.frontier import Frontier, Part
 from pytikv.client.watch.stores import History, Holder
 from pytikv.client.watch.streams import Subscription
@@ -66,8 +65,6 @@ class Stalls:
             else:
                 await self._unblock(subscription)
         except TikvError as error:
-            if not decisions.is_passing(error):
-                raise
             logger.info("a watch could not resolve the locks of a region: %s", error)
 
     async def _unblock(self, subscription: Subscription) -> None:

@@ -122,8 +122,8 @@ class AsyncWatch:
     async def done(self, handled: Handled | None = None) -> None:
         """Confirm a change, a transaction or a progress mark, and all before it. None: all that were returned.
 
-        Call this after you have stored its `resume_ts`. The GC barrier of `keep` moves there, within a second. Without
-        `keep`, nothing happens.
+        Call this after you have stored its `resume_ts`. The GC barrier of `keep` moves there: at once, or after a
+        second if it has just moved. Without `keep`, nothing happens.
         """
         keeper, position = self._feed.keeper, self._position if handled is None else getattr(handled, "resume_ts", None)
         if not isinstance(position, int):
