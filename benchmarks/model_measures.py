@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 
 import harness
+import instructions
 from contest import Contender, Effort, Network
 from harness import Unavailable
 from report import Line
@@ -17,9 +18,21 @@ _TABLES = Contender("tables", "tables.py")
 _COUNTED = 10
 _ENCODE_GOAL_US = 1.5
 
+_BY_ROWS = "6c95a557"
+"""The last commit that decoded each row on its own."""
+_READS = {
+    "whole": ("whole table of six fields, a row", 10_000, 2.5 / 3.6),
+    "by_index": ("query by a value of an index, a row", 2_000, 6 / 11.5),
+    "by_range": ("query by a range of an index, a row", 2_000, 6 / 11.5),
+    "page": ("page of 25 rows by an index", 30, None),
+    "page_of_entries": ("page of 25 rows from the index only", 30, None),
+}
+"""The cases of `workers/table_reads.py`: name, counted operations, and the goal as a multiple of `_BY_ROWS`."""
+_PAGE_GOAL_CALLS = 1200
+
 
 def measure(effort: Effort) -> list[Line]:
-    """Reads and writes of rows over the network, requests of an insert, and keys as bytes."""
+    """Reads and writes of rows over the network, requests of an insert, keys as bytes, and queries."""
     try:
         with (
             harness.neutral_server(harness.ALL_CORES, regions=10, txn=True) as server,
@@ -28,17 +41,42 @@ def measure(effort: Effort) -> list[Line]:
             lines = _network(net) + _requests(net) + _keys(net)
     except Unavailable as error:
         lines = [Line("tables over the network", skipped=str(error))]
-    return lines
+    return lines + reads()
+
+
+def reads() -> list[Line]:
+    """Count the client's instructions and calls while it reads many rows."""
+    sizes = {case: size for case, (_, size, _) in _READS.items()} | {"page_of_rows": 30}
+    try:
+        with harness.neutral_server(txn=True) as server, instructions.source_at(_BY_ROWS) as before:
+            now, then = (
+                instructions.of_cases(source, "table_reads.py", server.url, sizes)
+                for source in (harness.ROOT / "src", before)
+            )
+    except Unavailable as error:
+        return [Line("reading many rows", skipped=str(error))]
+    lines = []
+    for case, (name, _, goal) in _READS.items():
+        new, old = now[case], then[case]
+        detail = f"{new.instructions:,.0f} against {old.instructions:,.0f}; {new.calls:,.1f} calls, not {old.calls:.0f}"
+        ratio = new.instructions / old.instructions
+        lines.append(Line(f"{name}, instructions against {_BY_ROWS}", "times", ratio, goal, detail=detail))
+    covered = now["page_of_entries"].instructions / now["page_of_rows"].instructions
+    return [
+        *lines,
+        Line("page of 25 rows by an index, calls", "calls", now["page"].calls, _PAGE_GOAL_CALLS),
+        Line("page from the index only, instructions against a page of rows", "times", covered, 1.0),
+    ]
 
 
 def _network(net: Network) -> list[Line]:
-    reads = net.compare(("tables", "get_and_decode"), ("tables", "table_get"))
+    gets = net.compare(("tables", "get_and_decode"), ("tables", "table_get"))
     writes = net.compare(("tables", "single"), ("tables", "batch_100"), probe=10)
     raw = net.compare(*(("tables", case) for case in ("raw_single", "raw_batch_100", "raw_batch_100_spread")), probe=10)
     name = "times as fast as 100 single writes"
     return [
         net.against(
-            reads,
+            gets,
             "table get, times a transaction's get and decoding",
             "tables/table_get",
             "tables/get_and_decode",

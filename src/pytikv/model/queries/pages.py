@@ -315,6 +315,7 @@ class RowPages(Generic[R]):
         assert index is not None
         entries = EntryPage(rows.layout, index, found, self._head_size)
         loaded: list[Any]
+        seen: list[Any]
         if needed is None:
             loaded = seen = await rows.load(txn, entries.encoded_keys)
         elif is_covered:

@@ -34,11 +34,11 @@ _EQUAL: Final = (*_SINGLE, "list")
 
 
 class Shape(NamedTuple):
-    """A query without its values. `left_out` names the indexes that it must not use."""
+    """A query without its values. `named` is the index that it must use, `left_out` those that it must not."""
 
     kinds: tuple[tuple[str, Kind], ...]
     order: tuple[Part, ...] = ()
-    index: str | None = None
+    named: str | None = None
     scan: bool = False
     left_out: frozenset[str] = frozenset()
 
@@ -88,12 +88,12 @@ class _Choice:
                 raise self._records.error("is indexed by its elements, so order_by cannot use it", part.field)
         paths = [path for index in self._candidates() if (path := self._in_order(self._path(index))) is not None]
         best = max(paths, key=_rank, default=None)
-        if best is not None and (best.served or not shape.kinds or shape.scan or shape.index is not None):
+        if best is not None and (best.served or not shape.kinds or shape.scan or shape.named is not None):
             return best
         raise self._no_order(has_order=best is not None) if self._order else self._no_path()
 
     def _candidates(self) -> Iterator[IndexSchema | None]:
-        name, indexes = self._shape.index, self._schema.indexes
+        name, indexes = self._shape.named, self._schema.indexes
         if name is not None:
             if name not in indexes:
                 raise self._records.error(f"has no index {name!r}; it has {', '.join(indexes) or 'none'}")
@@ -199,8 +199,8 @@ class _Choice:
         for part in self._order:
             if not self._can_index(part.field):
                 return error("cannot be a part of an index, so order_by cannot use it", part.field)
-        if self._shape.index is not None:
-            return error(f"cannot give the order {order} by index {self._shape.index!r}: leave out index=")
+        if self._shape.named is not None:
+            return error(f"cannot give the order {order} by index {self._shape.named!r}: leave out index=")
         index = self._wanted_index()
         path = self._in_order(self._path(index))
         is_descending = any(part.is_descending for part in index.parts)

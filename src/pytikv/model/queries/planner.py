@@ -172,7 +172,7 @@ class Planner:
             spans, ignored = [list(itertools.chain(*spans))], {low: ranges[low, high] for low, high in sorted(ranges)}
         held = frozenset[str]() if name is None else self._held[name]
         plan = Plan(path.index, spans, filters, self._elements, is_reversed, held, ignored)
-        if shape.index is None and name is not None:
+        if shape.named is None and name is not None:
             plan.without = functools.partial(self._without, shape, conditions, reverse)
         return plan
 

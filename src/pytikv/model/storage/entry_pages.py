@@ -13,7 +13,7 @@ from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.table_schema import IndexSchema, Part
-from pytikv.model.storage.tuples import decode_column, part_ends
+from pytikv.model.storage.tuples import decode_column, part_bounds
 
 __all__ = ["EntryPage"]
 
@@ -24,7 +24,7 @@ _WITH_KEY: Final = b"\x01\x05"
 
 
 class EntryPage:
-    """Some entries of an index, as pairs of key and value. `head_size`: the length of the head of their `Span`.
+    """One or more entries of an index, as pairs of key and value. `head_size`: the length of the head of their `Span`.
 
     The constructor and the methods raise RowError for an unreadable entry.
     """
@@ -51,13 +51,10 @@ class EntryPage:
 
     def _cuts_of(self, encoded: Sequence[bytes], start: int, parts: int) -> list[list[int]]:
         """Return where the first parts of some tuples begin, and where the last of them ends."""
-        cuts = [[start] * len(encoded)]
         try:
-            for _ in range(parts):
-                cuts.append(part_ends(encoded, cuts[-1]))
+            return part_bounds(encoded, start, parts)
         except InvalidArgument as error:
             raise self._layout._unreadable(self._index, error) from error
-        return cuts
 
     def _encoded_key(self, key: bytes, value: bytes) -> bytes:
         """Return the encoded key of the row of a unique entry, or of any entry with text keys."""
@@ -95,10 +92,9 @@ class EntryPage:
             return dict(zip((*index.fields, *layout.schema.key_fields), zip(*rows, strict=True), strict=True))
         found = self._columns(self._keys, self._cuts, index.parts, fields)
         if rest := [field for field in fields if field not in found]:
-            cuts = self._cuts_of(self.encoded_keys, 0, len(layout.schema.key))
-            if cuts[-1] != list(map(len, self.encoded_keys)):
-                raise layout._unreadable(index, InvalidArgument("it contains no key of a row"))
-            found |= self._columns(self.encoded_keys, cuts, layout.schema.key, rest)
+            keys = self.encoded_keys
+            cuts = [*self._cuts_of(keys, 0, len(layout.schema.key) - 1), list(map(len, keys))]
+            found |= self._columns(keys, cuts, layout.schema.key, rest)
         return found
 
     def _columns(
@@ -106,7 +102,9 @@ class EntryPage:
     ) -> dict[str, Sequence[Any]]:
         try:
             return {
-                part.field: decode_column(encoded, cuts[at], cuts[at + 1])
+                part.field: decode_column(
+                    [data[low:high] for data, low, high in zip(encoded, *cuts[at : at + 2], strict=True)]
+                )
                 for at, part in enumerate(parts)
                 if part.field in fields
             }

@@ -34,7 +34,7 @@ _TITLES = {
     "by_iata": "airports.by(iata)",
     "get_many": "flights.get_many, 100",
     "by_country": "airports.query(country)",
-    "page": "flights.page, 25 rows",
+    "page": "flights.page by index, 25",
     "covered": "  from the index only",
     "count": "flights.count",
     "insert": "insert in a transaction",

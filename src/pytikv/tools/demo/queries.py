@@ -146,9 +146,10 @@ class Questions:
         return flight.carrier, flight.day
 
     def _pages(self, times: int) -> None:
+        """Read pages of whole rows by the index that `_covered` uses, so that both differ only in reading the rows."""
         for latencies, snapshot in self._timed("page", times):
             carrier, day = self._carrier_day()
-            found = list(_pages(latencies, snapshot, carrier, day))
+            found = list(_pages(latencies, snapshot, carrier, day, index=BY_CARRIER))
             self._answers.compare_all(f"{carrier} on {day}", found, self._source.by_carrier_and_day[carrier, day])
 
     def _covered(self, times: int) -> None:
