@@ -145,6 +145,18 @@ def test_query(loaded: Run, words: list[str], found: list[int]) -> None:
     assert ids(loaded("table", "query", "user", *words, "--json")) == found
 
 
+def test_query_with_an_order_and_an_exclusion(loaded: Run) -> None:
+    def found(*words: str) -> list[int]:
+        return ids(loaded("table", "query", "user", *words, "--json"))
+
+    assert found("id=1..6", "age!=22", "age!=23", "--order-by", "id:desc") == [5, 4, 1]
+    assert found("age=23", "age=21", "--order-by", "id") == [1, 3]
+    assert found("id=1..4", "--order-by", "id", "--reverse") == [3, 2, 1]
+    assert "declare Index(" in loaded("table", "query", "user", "--order-by", "level").err
+    assert loaded("table", "query", "user", "age=1", "age!=2").code == 2
+    assert loaded("table", "query", "user", "id=1..6", "age!=22", "--analyze").out.endswith("read: 5, returned: 4\n")
+
+
 def test_query_in_other_forms(loaded: Run) -> None:
     assert loaded("table", "query", "user", "age=20..25", "--count").out == "5\n"
     assert loaded("table", "query", "user", "id=1", "--field", "email").out == "u1@x\n"

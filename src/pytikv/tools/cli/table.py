@@ -261,21 +261,25 @@ def query(
         list[str] | None,
         typer.Argument(
             metavar="CONDITION",
-            help="field=value, field=low..high (high excluded; either can be omitted), field^=prefix.",
+            help="field=value, field=low..high (high excluded; either can be omitted), field^=prefix, field!=value.",
         ),
     ] = None,
     limit: Annotated[int, typer.Option(min=0, help="Maximum number of rows. 0: all.")] = 100,
+    order_by: Annotated[
+        list[str] | None, typer.Option(metavar="FIELD", help="Order by FIELD or FIELD:desc. Can be repeated.")
+    ] = None,
     reverse: Annotated[bool, typer.Option("--reverse", help="Print in descending order.")] = False,
     index: Annotated[str | None, typer.Option(metavar="NAME", help="Name of the index to use.")] = None,
     scan: Annotated[bool, typer.Option("--scan", help="Read the whole table if no index fits.")] = False,
     count: Annotated[bool, typer.Option("--count", help="Print only the number of rows.")] = False,
     explain: Annotated[bool, typer.Option("--explain", help="Describe how the query would run.")] = False,
+    analyze: Annotated[bool, typer.Option("--analyze", help="Run it, and count the rows read and returned.")] = False,
     field: FieldsOption = None,
     tables: TablesOption = None,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
 ) -> None:
-    """Print the rows that meet all conditions, in the order of the key or index that is used.
+    """Print the rows that meet all conditions, in the given order or that of the index that is used.
 
     To search for several values of a field, repeat its condition.
     """
@@ -283,17 +287,32 @@ def query(
     texts = _texts(table)
     wanted = _conditions(table, texts, conditions or [])
     options: dict[str, Any] = {"reverse": reverse, "scan": scan, "index": index, "where": wanted}
+    if order_by:
+        options |= _order(order_by, reverse)
     if explain:
         output.line(table.explain(**options))
         return
     with transaction_client(url, reads=True) as db:
         snapshot = db.snapshot()
+        if analyze:
+            output.line(table.explain(snapshot, limit=limit or None, **options))
+            return
         if count:
             output.line(str(table.count(snapshot, **options)))
             return
         found = table.query(snapshot, limit=limit or None, **options)
         rows = (_chosen(texts.to_builtins(row), table, field) for row in found)
         _show_rows(rows, field or list(table.rows.records.fields), as_json=as_json)
+
+
+def _order(words: Sequence[str], reverse: bool) -> dict[str, Any]:
+    """Return the arguments of a query for the option --order-by."""
+    from pytikv.model import Desc
+
+    # The order always contains Desc, so that it is no condition if the class has a field called order_by.
+    is_turned = not words[0].endswith(":desc")
+    fields = [(word.removesuffix(":desc"), word.endswith(":desc") != is_turned) for word in words]
+    return {"order_by": tuple(Desc(name) if down else name for name, down in fields), "reverse": reverse != is_turned}
 
 
 def _show_rows(rows: Iterable[dict[str, Any]], fields: Sequence[str], *, as_json: bool) -> None:
@@ -305,12 +324,17 @@ def _show_rows(rows: Iterable[dict[str, Any]], fields: Sequence[str], *, as_json
 
 
 def _conditions(table: Table[Any], texts: TextRows[Any], words: Sequence[str]) -> dict[str, Any]:
+    from pytikv.model import Not
+
     found: dict[str, list[Any]] = {}
+    excluded: dict[str, bool] = {}
     for word in words:
         field, equals, text = word.partition("=")
         if not equals:
             raise Failure(f"invalid condition {word!r}: use field=value, field=low..high or field^=prefix", code=USAGE)
-        name = field.removesuffix("^")
+        name = field[:-1] if field.endswith(("^", "!")) else field
+        if excluded.setdefault(name, field.endswith("!")) != field.endswith("!"):
+            raise Failure(f"use either = or != for {name!r}", code=USAGE)
         if table.rows.records.part(name) is None:
             known = ", ".join(table.rows.records.fields)
             raise Failure(f"table {table.name!r} has no field {name!r}; it has {known}", code=USAGE)
@@ -318,7 +342,8 @@ def _conditions(table: Table[Any], texts: TextRows[Any], words: Sequence[str]) -
     for name, values in found.items():
         if len(values) > 1 and any(isinstance(value, tuple) or type(value).__name__ == "Prefix" for value in values):
             raise Failure(f"use one range or prefix for {name!r}, or several values", code=USAGE)
-    return {name: values[0] if len(values) == 1 else values for name, values in found.items()}
+    wanted = {name: values[0] if len(values) == 1 else values for name, values in found.items()}
+    return {name: Not(one) if excluded[name] else one for name, one in wanted.items()}
 
 
 def _condition(table: Table[Any], texts: TextRows[Any], name: str, text: str, *, is_prefix: bool) -> Any:
