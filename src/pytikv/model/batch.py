@@ -19,7 +19,7 @@ from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.record_batches import AsyncBatchWriter, BatchWriter, Item
 from pytikv.errors import WrongType
-from pytikv.model.dispatch import AsyncReader, BlockingReader, in_transaction
+from pytikv.model.dispatch import AsyncReader, BlockingReader, in_transaction, recorded
 from pytikv.model.table import Table
 
 __all__ = ["AsyncBatchWriter", "BatchWriter", "Item", "batch", "multi_get"]
@@ -92,9 +92,9 @@ async def _multi_get(
 ) -> dict[Table[Any], list[Any]]:
     rt = txn._backend.rt
     jobs = [
-        table.rows.get_fields(txn, list(keys), tuple(fields[table]))
+        recorded(table.schema, "multi_get", txn, table.rows.get_fields, list(keys), tuple(fields[table]))
         if table in fields
-        else table.rows.get_many(txn, keys)
+        else recorded(table.schema, "multi_get", txn, table.rows.get_many, keys)
         for table, keys in wanted.items()
     ]
     found: list[Any] = await rt.gather(*jobs)

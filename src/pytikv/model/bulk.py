@@ -41,6 +41,7 @@ from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import InvalidArgument, KeyExists, Outcome, TikvError, WrongType
 from pytikv.model.batch import AsyncBatchWriter
+from pytikv.model.dispatch import recorded_in_client
 from pytikv.model.files.row_source import Numbered, OpenedRows, Reading, RowStream, row_source
 from pytikv.model.table import Table
 from pytikv.transfer.checkpoint import Checkpoint
@@ -268,7 +269,7 @@ class _Loader:
         with self._source.open() as opened:
             self._pass(opened, done)
             more = self._fill(opened)
-            while db._rt.run(self._write(opened)) and more is _MORE:
+            while db._rt.run(self._wave(opened)) and more is _MORE:
                 more = self._fill(opened)
         return self._end(more)
 
@@ -279,7 +280,7 @@ class _Loader:
         with self._source.open() as opened:
             self._pass(opened, done)
             more = self._fill(opened)
-            while await self._write(opened) and more is _MORE:
+            while await self._wave(opened) and more is _MORE:
                 more = self._fill(opened)
         return self._end(more)
 
@@ -342,6 +343,9 @@ class _Loader:
         """Report a bad row. Return False if it exceeds `max_errors`."""
         self.report.errors.append(Refused(line, reason))
         return len(self.report.errors) <= self._max_errors
+
+    def _wave(self, opened: OpenedRows) -> Coroutine[Any, Any, bool]:
+        return recorded_in_client(self._table.schema, "load", self._db, self._write(opened))
 
     async def _write(self, opened: OpenedRows) -> bool:
         """Write the wave. Return False if the load must stop."""

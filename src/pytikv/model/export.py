@@ -37,7 +37,7 @@ from pytikv.client.txn.barrier import AsyncHeldBarrier
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import InvalidArgument
-from pytikv.model.dispatch import in_client
+from pytikv.model.dispatch import on_whole_table
 from pytikv.model.errors import RowError
 from pytikv.model.files.arrow_input import require_pyarrow
 from pytikv.model.files.lines import Lines
@@ -154,9 +154,21 @@ def export(
             raise InvalidArgument(f"only Parquet has types of columns, not {chosen}")
         lines = Lines(table.rows.records, table.schema.key_fields, chosen, delimiter, null)
         if name == "-":
-            return in_client(db, _to_stdout, table, lines, ts, on_progress)
+            return on_whole_table(table.schema, "export", db, _to_stdout, table, lines, ts, on_progress)
         form = _TextFiles(table.rows, lines, is_packed=name.lower().endswith(".gz"))
-    return in_client(db, _to_files, table, form, Path(target), Path(target).is_dir(), ts, concurrency, on_progress)
+    return on_whole_table(
+        table.schema,
+        "export",
+        db,
+        _to_files,
+        table,
+        form,
+        Path(target),
+        Path(target).is_dir(),
+        ts,
+        concurrency,
+        on_progress,
+    )
 
 
 class Files(Protocol):

@@ -28,7 +28,7 @@ from pytikv.client.txn.blocking import Snapshot, Transaction
 from pytikv.client.txn.reads.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows, arrow_rows
-from pytikv.model.dispatch import AsyncReader, BlockingReader, in_transaction, in_writer
+from pytikv.model.dispatch import AsyncReader, BlockingReader, reading, writing
 from pytikv.model.queries.cursors import Cursors
 from pytikv.model.queries.planner import Planner
 from pytikv.model.records.codecs import RowCodec
@@ -157,8 +157,8 @@ class Table(TableQueries[R], TableUpkeep[R]):
         tuple.
         """
         if fields is None:
-            return in_transaction(txn, self.rows.get, key)
-        return in_transaction(txn, self._get_fields, key, tuple(fields))
+            return reading(self.schema, "get", txn, self.rows.get, key)
+        return reading(self.schema, "get", txn, self._get_fields, key, tuple(fields))
 
     async def _get_fields(self, txn: AsyncReader, key: Any, fields: Sequence[str]) -> dict[str, Any] | None:
         return (await self.rows.get_fields(txn, [key], fields))[0]
@@ -181,8 +181,8 @@ class Table(TableQueries[R], TableUpkeep[R]):
         All rows are read in parallel. `fields` works as in `get`.
         """
         if fields is None:
-            return in_transaction(txn, self.rows.get_many, list(keys))
-        return in_transaction(txn, self.rows.get_fields, list(keys), tuple(fields))
+            return reading(self.schema, "get_many", txn, self.rows.get_many, list(keys))
+        return reading(self.schema, "get_many", txn, self.rows.get_fields, list(keys), tuple(fields))
 
     @overload  # generated
     def get_for_update(self, txn: Transaction, key: Any) -> R | None: ...
@@ -195,7 +195,7 @@ class Table(TableQueries[R], TableUpkeep[R]):
         that back could undo another transaction. An optimistic transaction fails to commit (WriteConflict) if
         somebody else changes the row meanwhile, even if it does not write the row itself.
         """
-        return in_writer(txn, self._get_for_update, key)
+        return writing(self.schema, "get_for_update", txn, self._get_for_update, key)
 
     async def _get_for_update(self, txn: AsyncTransaction, key: Any) -> R | None:
         return (await self.rows.get_for_update(txn, (key,)))[0]
@@ -208,7 +208,7 @@ class Table(TableQueries[R], TableUpkeep[R]):
     ) -> Coroutine[Any, Any, list[R | None]]: ...
     def get_many_for_update(self, txn: Any, keys: Iterable[Any]) -> Any:
         """Return rows like `get_for_update`, in the order of their keys. All are read and locked together."""
-        return in_writer(txn, self.rows.get_for_update, list(keys))
+        return writing(self.schema, "get_many_for_update", txn, self.rows.get_for_update, list(keys))
 
     @overload  # generated
     def exists(self, txn: BlockingReader, key: Any) -> bool: ...
@@ -216,7 +216,7 @@ class Table(TableQueries[R], TableUpkeep[R]):
     def exists(self, txn: AsyncReader, key: Any) -> Coroutine[Any, Any, bool]: ...
     def exists(self, txn: Any, key: Any) -> Any:
         """Return whether there is a row with this key."""
-        return in_transaction(txn, self.rows.exists, key)
+        return reading(self.schema, "exists", txn, self.rows.exists, key)
 
     @overload  # generated
     def by(self, txn: BlockingReader, **fields: Any) -> R | None: ...
@@ -227,7 +227,7 @@ class Table(TableQueries[R], TableUpkeep[R]):
 
         The fields of the key work too. Raises RowError if no unique index has exactly these fields.
         """
-        return in_transaction(txn, self.rows.by, fields)
+        return reading(self.schema, "by", txn, self.rows.by, fields)
 
     @overload  # generated
     def arrow(self, snapshot: Snapshot, *, types: Mapping[str, Any] | None = None, **query: Any) -> ArrowRows: ...
@@ -261,7 +261,7 @@ class Table(TableQueries[R], TableUpkeep[R]):
         Raises UniqueViolation if another row has the same value in a unique index, and RowError if the record does not
         fit. Nothing is written then, and the transaction stays usable.
         """
-        return in_writer(txn, self.rows.put, (record,), False)
+        return writing(self.schema, "put", txn, self.rows.put, (record,), False)
 
     @overload  # generated
     def put_many(self, txn: Transaction, records: Iterable[R]) -> None: ...
@@ -272,7 +272,7 @@ class Table(TableQueries[R], TableUpkeep[R]):
 
         The rows can exchange their unique values.
         """
-        return in_writer(txn, self.rows.put, tuple(records), False)
+        return writing(self.schema, "put_many", txn, self.rows.put, tuple(records), False)
 
     @overload  # generated
     def insert(self, txn: Transaction, record: R) -> None: ...
@@ -280,7 +280,7 @@ class Table(TableQueries[R], TableUpkeep[R]):
     def insert(self, txn: AsyncTransaction, record: R) -> Coroutine[Any, Any, None]: ...
     def insert(self, txn: Any, record: R) -> Any:
         """Write a new row. Raises RowExists if there is a row with its key, and otherwise the errors of `put`."""
-        return in_writer(txn, self.rows.put, (record,), True)
+        return writing(self.schema, "insert", txn, self.rows.put, (record,), True)
 
     @overload  # generated
     def insert_many(self, txn: Transaction, records: Iterable[R]) -> None: ...
@@ -288,7 +288,7 @@ class Table(TableQueries[R], TableUpkeep[R]):
     def insert_many(self, txn: AsyncTransaction, records: Iterable[R]) -> Coroutine[Any, Any, None]: ...
     def insert_many(self, txn: Any, records: Iterable[R]) -> Any:
         """Write new rows like `insert`, with all reads in parallel."""
-        return in_writer(txn, self.rows.put, tuple(records), True)
+        return writing(self.schema, "insert_many", txn, self.rows.put, tuple(records), True)
 
     @overload  # generated
     def update(self, txn: Transaction, key: Any, **changes: Any) -> R | None: ...
@@ -302,7 +302,7 @@ class Table(TableQueries[R], TableUpkeep[R]):
 
         Raises RowError for an unknown field, a wrong value or a change of the key, and UniqueViolation.
         """
-        return in_writer(txn, self.rows.update, key, changes)
+        return writing(self.schema, "update", txn, self.rows.update, key, changes)
 
     @overload  # generated
     def delete(self, txn: Transaction, key: Any) -> bool: ...
@@ -310,7 +310,7 @@ class Table(TableQueries[R], TableUpkeep[R]):
     def delete(self, txn: AsyncTransaction, key: Any) -> Coroutine[Any, Any, bool]: ...
     def delete(self, txn: Any, key: Any) -> Any:
         """Delete a row and its index entries. Return whether it existed."""
-        return in_writer(txn, self._delete_one, key)
+        return writing(self.schema, "delete", txn, self._delete_one, key)
 
     async def _delete_one(self, txn: AsyncTransaction, key: Any) -> bool:
         return await self.rows.delete(txn, (key,)) == 1
@@ -321,4 +321,4 @@ class Table(TableQueries[R], TableUpkeep[R]):
     def delete_many(self, txn: AsyncTransaction, keys: Iterable[Any]) -> Coroutine[Any, Any, int]: ...
     def delete_many(self, txn: Any, keys: Iterable[Any]) -> Any:
         """Delete rows. Return how many existed."""
-        return in_writer(txn, self.rows.delete, tuple(keys))
+        return writing(self.schema, "delete_many", txn, self.rows.delete, tuple(keys))

@@ -15,10 +15,11 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.reads.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.model.dispatch import AsyncReader, BlockingReader, in_client, in_transaction, no_transaction
+from pytikv.model.dispatch import AsyncReader, BlockingReader, no_transaction, on_whole_table, reading
 from pytikv.model.queries.cursors import Cursors
 from pytikv.model.queries.explaining import Explanation, explain_plan, explain_run
-from pytikv.model.queries.pages import RowPages, Wish, iterate_rows, settled
+from pytikv.model.queries.observing import noted, page_runner
+from pytikv.model.queries.pages import RowPages, Wish, settled
 from pytikv.model.queries.planner import Plan, Planner
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.schema.maintenance import Maintenance
@@ -117,7 +118,8 @@ class TableQueries(Generic[R]):
     def explain(
         self, txn: AsyncReader, /, *, fields: Sequence[str] | None = None, **query: Any
     ) -> Coroutine[Any, Any, Explanation]: ...
-    def explain(self, txn: Any = None, /, *, fields: Sequence[str] | None = None, **query: Any) -> Any:
+    # mypy does not see that a condition on a field called txn goes to `query`.
+    def explain(self, txn: Any = None, /, *, fields: Sequence[str] | None = None, **query: Any) -> Any:  # type: ignore[misc]
         """Describe how a query is run, such as "1 range of index 'age', filtered by city". Takes its arguments.
 
         Without a transaction it reads nothing, so it assumes that all indexes are built. With a transaction or snapshot
@@ -126,7 +128,7 @@ class TableQueries(Generic[R]):
         plan, wish = self._planned(query | {"fields": fields})
         if txn is None:
             return explain_plan(self.rows, plan, wish)
-        return in_transaction(txn, explain_run, self.rows, plan, wish)
+        return reading(self.rows.schema, "explain", txn, explain_run, self.rows, plan, wish)
 
     @overload  # generated
     def first(self, txn: BlockingReader, *, fields: Sequence[str], **query: Any) -> dict[str, Any] | None: ...
@@ -140,11 +142,12 @@ class TableQueries(Generic[R]):
     def first(self, txn: AsyncReader, **query: Any) -> Coroutine[Any, Any, R | None]: ...
     def first(self, txn: Any, **query: Any) -> Any:
         """Return the first row of a query, or None. Takes the arguments of `query` except `limit`."""
-        return in_transaction(txn, self._first, query)
+        return reading(self.rows.schema, "first", txn, self._first, query)
 
     async def _first(self, txn: AsyncReader, query: dict[str, Any]) -> Any:
         wish = Wish(limit=1, where=_function_in(query), fields=query.pop("fields", None))
-        found = await RowPages(txn, self.rows, self._plan(query), wish).next_page()
+        pages = RowPages(txn, self.rows, self._plan(query), wish)
+        found = await noted(pages, pages.next_page())
         return found[0] if found else None
 
     def _planned(self, query: dict[str, Any]) -> tuple[Plan, Wish]:
@@ -182,12 +185,13 @@ class TableQueries(Generic[R]):
 
         It reads the rows themselves only if a filter needs them.
         """
-        return in_transaction(txn, self._count, query)
+        return reading(self.rows.schema, "count", txn, self._count, query)
 
     async def _count(self, txn: AsyncReader, query: dict[str, Any]) -> int:
         self._order_in(query)  # the order does not change the count, so it needs no index
         wish = Wish(limit=_limit_in(query), where=_function_in(query), fields=(), count_only=True)
-        return await RowPages(txn, self.rows, self._plan(query), wish).count()
+        pages = RowPages(txn, self.rows, self._plan(query), wish)
+        return await noted(pages, pages.count())
 
     @overload  # generated
     def page(
@@ -211,14 +215,14 @@ class TableQueries(Generic[R]):
         Each page may be read in another transaction or process. Rows that are written meanwhile may or may not appear.
         """
         check_count("limit", limit, low=1)
-        return in_transaction(txn, self._page, limit, cursor, query)
+        return reading(self.rows.schema, "page", txn, self._page, limit, cursor, query)
 
     async def _page(self, txn: AsyncReader, limit: int, cursor: str | None, query: dict[str, Any]) -> Page[Any]:
         where, fields = _function_in(query), query.pop("fields", None)
         best = await settled(txn, self.rows, self._plan(query))
         plan, after = (best, None) if cursor is None else self._cursors.open(best, cursor)
         pages = RowPages(txn, self.rows, plan, Wish(None, after, where, fields), is_settled=plan is best)
-        rows, position = await pages.take(limit)
+        rows, position = await noted(pages, pages.take(limit))
         return Page(rows, None if position is None else self._cursors.seal(plan, position))
 
     @overload  # generated
@@ -241,7 +245,9 @@ class TableQueries(Generic[R]):
         function = _function_in(query)
         plan = self._plan(query)
         work = Maintenance(self.rows).delete_found
-        return in_client(db, work, plan, function, batch=batch, on_progress=on_progress)
+        return on_whole_table(
+            self.rows.schema, "delete_where", db, work, plan, function, batch=batch, on_progress=on_progress
+        )
 
 
 class Page(NamedTuple, Generic[R]):
@@ -270,10 +276,18 @@ def _iterate(txn: Any, rows: Rows[Any], plan: Plan, wish: Wish) -> Any:
     if isinstance(txn, (Transaction, Snapshot)):
         return _iterate_blocking(txn, RowPages(txn._core, rows, plan, wish))
     if isinstance(txn, (AsyncTransaction, AsyncSnapshot)):
-        return iterate_rows(RowPages(txn, rows, plan, wish))
+        return _iterate_async(RowPages(txn, rows, plan, wish))
     raise no_transaction(txn)
 
 
 def _iterate_blocking(txn: BlockingReader, pages: RowPages[Any]) -> Iterator[Any]:
-    while page := txn._rt.run(pages.next_page()):
+    run = page_runner(pages, "query")
+    while page := txn._rt.run(run(pages.next_page)):
         yield from page
+
+
+async def _iterate_async(pages: RowPages[Any]) -> AsyncIterator[Any]:
+    run = page_runner(pages, "query")
+    while page := await run(pages.next_page):
+        for row in page:
+            yield row

@@ -12,7 +12,7 @@ from typing import Any, Generic, TypeVar, overload
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.model.catalog.duties import IndexStatus
-from pytikv.model.dispatch import in_client
+from pytikv.model.dispatch import on_whole_table
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.schema.checks import Check, CheckReport
 from pytikv.model.schema.maintenance import Maintenance
@@ -48,7 +48,15 @@ class TableUpkeep(Generic[R]):
         Raises UniqueViolation if two rows have the same value, and SchemaError if a program that cannot maintain the
         index writes meanwhile.
         """
-        return in_client(db, Maintenance(self.rows).build_index, name, batch=batch, on_progress=on_progress)
+        return on_whole_table(
+            self.rows.schema,
+            "build_index",
+            db,
+            Maintenance(self.rows).build_index,
+            name,
+            batch=batch,
+            on_progress=on_progress,
+        )
 
     @overload  # generated
     def check(
@@ -69,7 +77,7 @@ class TableUpkeep(Generic[R]):
         The table may be in use. Indexes that are not built are skipped. The report contains the differences, and the
         rows that do not fit the class. Expired rows count until they are swept.
         """
-        return in_client(db, Check(self.rows, repair, batch, on_progress).run)
+        return on_whole_table(self.rows.schema, "check", db, Check(self.rows, repair, batch, on_progress).run)
 
     @overload  # generated
     def migrate(
@@ -103,7 +111,9 @@ class TableUpkeep(Generic[R]):
         record, except its key (RowError); until then, programs read the rows unconverted. Rows with text keys do not
         store a version, so each call converts all of them.
         """
-        return in_client(
+        return on_whole_table(
+            self.rows.schema,
+            "migrate",
             db,
             Maintenance(self.rows).migrate,
             convert=convert,
@@ -124,7 +134,9 @@ class TableUpkeep(Generic[R]):
 
         Rows that are written meanwhile may remain.
         """
-        return in_client(db, Maintenance(self.rows).truncate, batch=batch, on_progress=on_progress)
+        return on_whole_table(
+            self.rows.schema, "truncate", db, Maintenance(self.rows).truncate, batch=batch, on_progress=on_progress
+        )
 
     @overload  # generated
     def sweep(
@@ -148,7 +160,7 @@ class TableUpkeep(Generic[R]):
 
         Raises InvalidArgument if the table has no `expires`, and SchemaError if that index is not built.
         """
-        return in_client(db, Sweep(self.rows, batch, on_progress).run, full)
+        return on_whole_table(self.rows.schema, "sweep", db, Sweep(self.rows, batch, on_progress).run, full)
 
     @overload  # generated
     def drop_index(
@@ -164,7 +176,15 @@ class TableUpkeep(Generic[R]):
         On a cluster it first waits about 4 s, until all programs have stopped using the index. Raises InvalidArgument
         if this table still declares the index.
         """
-        return in_client(db, Maintenance(self.rows).drop_index, name, batch=batch, on_progress=on_progress)
+        return on_whole_table(
+            self.rows.schema,
+            "drop_index",
+            db,
+            Maintenance(self.rows).drop_index,
+            name,
+            batch=batch,
+            on_progress=on_progress,
+        )
 
     @overload  # generated
     def index_states(self, db: TransactionClient) -> dict[str, str]: ...
@@ -172,7 +192,7 @@ class TableUpkeep(Generic[R]):
     def index_states(self, db: AsyncTransactionClient) -> Coroutine[Any, Any, dict[str, str]]: ...
     def index_states(self, db: Any) -> Any:
         """Return the state of each index: "ready", "building", or "missing" until `build_index` runs."""
-        return in_client(db, self._index_states)
+        return on_whole_table(self.rows.schema, "index_states", db, self._index_states)
 
     async def _index_states(self, db: AsyncTransactionClient) -> dict[str, str]:
         return await self.rows.catalog.states(db._backend)
@@ -186,7 +206,7 @@ class TableUpkeep(Generic[R]):
 
         Raises SchemaError if the table has rows that were stored with another key or other shards.
         """
-        return in_client(db, self._index_report)
+        return on_whole_table(self.rows.schema, "index_report", db, self._index_report)
 
     async def _index_report(self, db: AsyncTransactionClient) -> dict[str, IndexStatus]:
         return await self.rows.catalog.report(db._backend)
@@ -197,4 +217,4 @@ class TableUpkeep(Generic[R]):
     def needs_migration(self, db: AsyncTransactionClient) -> Coroutine[Any, Any, bool]: ...
     def needs_migration(self, db: Any) -> Any:
         """Return whether a row has an older version than the table. Reads until it finds one, and writes nothing."""
-        return in_client(db, Maintenance(self.rows).needs_migration)
+        return on_whole_table(self.rows.schema, "needs_migration", db, Maintenance(self.rows).needs_migration)

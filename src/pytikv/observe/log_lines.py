@@ -7,6 +7,7 @@
     service     as given to `pytikv.logging.json`        start_ts            of the transaction
     error_code  `TikvError.code`, or the class's name    duration_ms         of the call
     outcome     not_applied, applied, undetermined       exception           the traceback
+    table       of the table operation around the call   index, rows_read, rows_returned   of a query
 
 Empty fields are omitted. Values passed as `extra=` appear under their own names, with an underscore in front if a field
 above has the same name. Keys (bytes) are escaped, or hidden after `redact_keys(True)`.
@@ -34,6 +35,7 @@ from typing import Any, Final
 
 from pytikv.errors import format_key
 from pytikv.observe.rpc_facts import is_store_rpc, region_of_step
+from pytikv.observe.tables import operation_around, query_facts, table_of
 from pytikv.observe.telemetry import CallRecord, span_id_of, trace_id_of
 from pytikv.settings.kinds import is_secret
 
@@ -201,6 +203,8 @@ def call_facts(record: CallRecord) -> dict[str, Any]:
     found: dict[str, Any] = {"trace_id": trace_id_of(record), "span_id": span_id_of(record)}
     found["tenant"] = record.context.tenant_id if record.context is not None else None
     found["method"] = record.method
+    found["table"] = table_of(record) or table_of(operation_around(record) or record)
+    found |= query_facts(record)
     rpcs = [step for step in record.steps if is_store_rpc(step)]
     if rpcs:
         found["region"] = region_of_step(rpcs[-1]) or noted.get("region") or None

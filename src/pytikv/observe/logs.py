@@ -26,6 +26,7 @@ from pytikv.errors import ConfigError, TransactionError, WrongType
 from pytikv.observe import telemetry
 from pytikv.observe.log_lines import FACTS, call_facts, error_facts, error_text, line
 from pytikv.observe.rate_limit import RateLimit
+from pytikv.observe.tables import table_of
 from pytikv.observe.telemetry import CallRecord, Sink, current_record, span_id_of, trace_id_of
 from pytikv.rt.clock import ambient_clock
 
@@ -70,7 +71,9 @@ class CallLog(Sink):
         self._limit = RateLimit(MAX_ERRORS_PER_SECOND)
 
     def on_end(self, record: CallRecord) -> None:
-        """Log a call."""
+        """Log a call. The operations of tables are left out, since the lines of their calls name the table."""
+        if table_of(record) is not None:
+            return
         error = record.error
         if error is not None and not (_is_conflict(error) and "retries_conflicts" in (record.attributes or ())):
             self._warn(record.method, error, lambda: call_facts(record), record.ended or record.began)

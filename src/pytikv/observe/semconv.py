@@ -9,6 +9,8 @@ named ``tikv.*``. Keys, values and tokens never become attributes; an error's te
         error.type  tikv.outcome  tikv.region_id(s)  tikv.store(s)  network.peer.address/port  tikv.retries
         tikv.backoff_ms  tikv.phase.NAME_ms  tikv.start_ts  tikv.commit_ts  tikv.mode  tikv.tenant_id
         tikv.request_source  tikv.resource_group
+    span of a table operation   "table_query order" for the table order, around the spans of its calls
+        as above, and db.collection.name; of a query: tikv.index  tikv.rows_read  db.response.returned_rows
     span of an RPC   tikvpb.Tikv/KvGet
         rpc.*  server.address  server.port  tikv.region_id  tikv.server_ms  tikv.server_wait_ms
 
@@ -23,6 +25,7 @@ from typing import Any, Final
 
 from pytikv.codec.address import split_address
 from pytikv.observe.rpc_facts import is_store_rpc, region_of_step, server_time_of_step, service_of
+from pytikv.observe.tables import table_of
 from pytikv.observe.telemetry import CallRecord, Step
 
 MAX_LISTED: Final = 16
@@ -32,6 +35,12 @@ Value = str | int | float | bool | Sequence[str] | Sequence[int]
 Attributes = Mapping[str, Value]
 
 _FROM_RECORD: Final = ("start_ts", "commit_ts", "mode")
+_OF_TABLES: Final = {
+    "table": "db.collection.name",
+    "index": "tikv.index",
+    "rows_read": "tikv.rows_read",
+    "rows_returned": "db.response.returned_rows",
+}
 _FROM_CONTEXT: Final = ("tenant_id", "request_source", "resource_group")
 
 
@@ -63,6 +72,12 @@ def call_name(target: str, method: str) -> str:
     return f"{method} {namespace}" if namespace else method
 
 
+def span_name(record: CallRecord) -> str:
+    """Return the name of a record's span. That of a table operation has the table instead of the namespace."""
+    table = table_of(record)
+    return call_name(record.telemetry.target, record.method) if table is None else f"{record.method} {table}"
+
+
 def call_attributes(record: CallRecord) -> dict[str, Value]:
     """Return the attributes known at the end of a call, in addition to `target_attributes`."""
     found: dict[str, Value] = {}
@@ -71,6 +86,8 @@ def call_attributes(record: CallRecord) -> dict[str, Value]:
     if isinstance(keys, int) and keys > 1:
         found["db.operation.batch.size"] = keys
     found |= {f"tikv.{name}": noted[name] for name in _FROM_RECORD if noted.get(name)}
+    if "table" in noted:
+        found |= {name: noted[fact] for fact, name in _OF_TABLES.items() if noted.get(fact) is not None}
     if record.context is not None:
         values = ((name, getattr(record.context, name, None)) for name in _FROM_CONTEXT)
         found |= {f"tikv.{name}": str(value)[:MAX_TEXT] for name, value in values if value}

@@ -11,12 +11,18 @@ for people. The JSON form (`pytikv.logging.json`) has the fields of a call and t
     causes       the distinct problems: failed RPCs as "KvGet s1:20160 UNAVAILABLE", back-offs by kind
     suppressed   number of slow calls since the last line that were not logged
 
+An operation of a table in a transaction or snapshot has one line, for all its calls together. It names the table, and
+for a query the index and the rows that were read and returned. If the pages of a `query` are slow only in sum, it has a
+line at its end, with `pages` instead of the phases. An operation on a whole table has a line without phases,
+besides those of its slow calls.
+
 Limits: `MAX_PER_SECOND` lines per second and process, `MAX_CAUSES` causes and `MAX_PHASES` phases per line (the
 longest, with the rest as "other").
 """
 
 from __future__ import annotations
 
+import copy
 import logging
 from collections import Counter, defaultdict
 from typing import Any, Final
@@ -25,11 +31,14 @@ from pytikv.observe import telemetry
 from pytikv.observe.attribution import Call, Part, attribute_call
 from pytikv.observe.log_lines import FACTS, call_facts
 from pytikv.observe.rate_limit import RateLimit
-from pytikv.observe.telemetry import CallRecord, Sink
+from pytikv.observe.tables import table_of
+from pytikv.observe.telemetry import MAX_STEPS, CallRecord, Sink
 
 MAX_PER_SECOND: Final = 10
 MAX_CAUSES: Final = 8
 MAX_PHASES: Final = 12
+_STEPS: Final = "slow_log"
+"""The name in `CallRecord.extra` of the steps of an operation's calls."""
 logger: Final = logging.getLogger("pytikv.slow")
 
 
@@ -42,24 +51,68 @@ class SlowLog(Sink):
     def on_end(self, record: CallRecord) -> None:
         """Log a slow call."""
         limit_s, ended = record.telemetry.slow_s, record.ended
-        if limit_s is None or ended is None or ended - record.began < limit_s:
+        if limit_s is None or ended is None or _joins_operation(record):
+            return
+        is_slow = ended - record.began >= limit_s
+        total = _query_total(record, ended - record.began)
+        if not is_slow and (total is None or total["duration_ms"] < limit_s * 1e3):
             return
         suppressed = self._limit.take(ended)
         if suppressed is None or not logger.isEnabledFor(logging.WARNING):
             return
-        facts = slow_facts(record)
-        spent = ", ".join(f"{name} {ms:g}" for name, ms in facts["phases"].items())
-        more = f"; {suppressed} more were not logged" if suppressed else ""
+        facts = slow_facts(record) if is_slow else call_facts(record) | (total or {})
         state = "" if record.status == "ok" else f" and failed ({record.status})"
+        more = f"; {suppressed} more were not logged" if suppressed else ""
         logger.warning(
-            "%s took %g ms%s: %s%s",
-            record.method,
+            "%s took %g ms%s%s%s",
+            f"{record.method} of table {facts['table']!r}" if "table" in facts else record.method,
             facts["duration_ms"],
             state,
-            spent,
+            _details(facts),
             more,
             extra={FACTS: {**facts, "suppressed": suppressed or None}},
         )
+
+
+def _details(facts: dict[str, Any]) -> str:
+    """Return the part of a message that follows the duration."""
+    parts = []
+    if "rows_read" in facts:
+        way = f"index {facts['index']!r}" if "index" in facts else "the key"
+        pages = f" in {facts['pages']} pages" if "pages" in facts else ""
+        parts.append(f"read {facts['rows_read']} rows by {way}{pages} and returned {facts['rows_returned']}")
+    if "phases" in facts:
+        parts.append(", ".join(f"{name} {ms:g}" for name, ms in facts["phases"].items()))
+    return f": {'; '.join(parts)}" if parts else ""
+
+
+def _joins_operation(record: CallRecord) -> bool:
+    """Give the steps of a call to the table operation that will be logged in its place. False: there is none."""
+    around = record.parent
+    if around is None or around.ended is not None or table_of(record) is not None or not _is_in_transaction(around):
+        return False
+    around.extra = {} if around.extra is None else around.extra
+    steps = around.extra.setdefault(_STEPS, [])
+    steps += record.steps[: MAX_STEPS - len(steps)]
+    return True
+
+
+def _is_in_transaction(record: CallRecord) -> bool:
+    """Tell whether a record is that of a table operation in a transaction or snapshot."""
+    return table_of(record) is not None and "start_ts" in (record.attributes or ())
+
+
+def _query_total(record: CallRecord, seconds: float) -> dict[str, Any] | None:
+    """Add a page of a query to the earlier ones. After the last page, return their sums if there were several."""
+    noted = record.attributes or {}
+    if "query" not in noted:
+        return None
+    total = noted["query"].setdefault(_STEPS, {"duration_ms": 0.0, "rows_read": 0, "rows_returned": 0, "pages": 0})
+    total["duration_ms"] = round(total["duration_ms"] + seconds * 1e3, 3)
+    total["rows_read"] += noted["rows_read"]
+    total["rows_returned"] += noted["rows_returned"]
+    total["pages"] += noted["rows_read"] > 0
+    return total if noted["is_end"] and total["pages"] > 1 else None
 
 
 # --- enabled while a client needs it ----------------------------------------------------------------------------------
@@ -90,6 +143,12 @@ def release(holder: object) -> None:
 
 def slow_facts(record: CallRecord) -> dict[str, Any]:
     """Return the fields of a line."""
+    if table_of(record) is not None:
+        if not _is_in_transaction(record):
+            return call_facts(record)
+        whole = copy.copy(record)
+        whole.steps = [*record.steps, *(record.extra or {}).get(_STEPS, ())]
+        record = whole
     kinds = Counter(step.kind for step in record.steps)
     causes: dict[str, None] = {}
     for step in record.steps:

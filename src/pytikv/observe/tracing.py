@@ -36,7 +36,7 @@ from pytikv.calls import current as ambient
 from pytikv.errors import ConfigError, WrongType
 from pytikv.observe import telemetry
 from pytikv.observe.log_lines import error_text
-from pytikv.observe.semconv import MAX_TEXT, call_attributes, call_name, step_attributes, step_name, target_attributes
+from pytikv.observe.semconv import MAX_TEXT, call_attributes, span_name, step_attributes, step_name, target_attributes
 from pytikv.observe.telemetry import MAX_STEPS, CallRecord, Sink, Step
 
 try:
@@ -126,7 +126,7 @@ class Tracing(Sink):
         began = record.began
         offset_s = record.telemetry.wall_time(began) - began
         span = self._tracer.start_span(
-            call_name(target, record.method),
+            span_name(record),
             _parent(record),
             SpanKind.CLIENT,
             target_attributes(target, record.method),

@@ -48,6 +48,7 @@ class ObservedTransaction(AsyncTransaction):
     """A transaction that records its calls."""
 
     __slots__ = ()
+    _is_observed = True
 
     def _facts(self) -> dict[str, Any]:
         return {"start_ts": self._start_ts, "mode": mode_of(self._options)}
@@ -113,6 +114,7 @@ class ObservedSnapshot(AsyncSnapshot):
     """A snapshot that records its calls."""
 
     __slots__ = ()
+    _is_observed = True
 
     def _facts(self) -> dict[str, Any]:
         return {"start_ts": self.ts}

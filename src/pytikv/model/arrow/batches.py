@@ -7,6 +7,7 @@ from typing import Any
 
 from pytikv.model.arrow.columns import Columns
 from pytikv.model.arrow.json_pages import json_pages
+from pytikv.model.queries.observing import page_runner
 from pytikv.model.queries.pages import RowPages, Wish
 from pytikv.model.queries.planner import Plan
 from pytikv.model.rows.by_key import Reader, Rows
@@ -45,9 +46,13 @@ class BatchPages:
         self._format = format
         self._check = check
         self._pages = RowPages(txn, format.rows, plan, wish._replace(fields=format.columns.read_fields))
+        self._run = page_runner(self._pages, "arrow")
 
     async def next_batch(self) -> Any:
         """Return the next batch, which is never empty, or None at the end."""
+        return await self._run(self._next_batch)
+
+    async def _next_batch(self) -> Any:
         decoder, pages = self._format.json_pages, self._pages
         if decoder is None or not pages.is_direct:
             return self._of_rows(await pages.next_page())
@@ -57,6 +62,7 @@ class BatchPages:
             if batch is None:
                 batch = self._of_rows(await pages.decoded(found))
             if batch is not None and batch.num_rows:
+                pages.rows_returned += batch.num_rows
                 return batch
         return None
 

@@ -2,7 +2,8 @@
 
 Names without a unit count things. `store` is the ``host:port`` of a store or PD; `status` is ``ok`` or an error code;
 `method` is the API and the operation (``raw_get``, ``txn_commit``). All labels have few values, so the number of series
-is limited: methods times codes, stores times RPCs times codes.
+is limited: methods times codes, stores times RPCs times codes. The operations of tables have metrics of their own,
+because they consist of calls. After `MAX_TABLES` names, further tables share the label `OTHER_TABLES`.
 
 The metrics belong to no registry: `sink.Metrics` collects them. Those that every call updates use the faster
 `CellHistogram`.
@@ -11,13 +12,16 @@ The metrics belong to no registry: `sink.Metrics` collects them. Those that ever
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Final
 
 from prometheus_client import Counter, Gauge, Histogram
 
 from pytikv._version import __version__
 from pytikv.observe.metrics.buckets import SIZES
 from pytikv.observe.metrics.histogram import CellHistogram
+
+MAX_TABLES: Final = 100
+OTHER_TABLES: Final = "(other)"
 
 
 class Families:
@@ -39,6 +43,16 @@ class Families:
         self.rpcs = CellHistogram(
             "tikv_rpc_duration_seconds", "Duration of requests to stores and PD.", ("store", "rpc", "status"), buckets
         )
+        self.operations = CellHistogram(
+            "tikv_table_operation_duration_seconds",
+            "Duration of the operations of tables. Each page of a query counts.",
+            ("table", "operation", "status"),
+            buckets,
+        )
+        self.rows_read = count(
+            "tikv_table_rows_read", "Rows and index entries that queries looked at.", "table", "operation"
+        )
+        self.rows_returned = count("tikv_table_rows_returned", "Rows that queries returned.", "table", "operation")
         self.retries = count("tikv_retries", "Retries, by kind of error.", "kind")
         self.backoff = count("tikv_backoff_seconds", "Time waited before retries, by kind of error.", "kind")
         self.lookups = count(

@@ -23,9 +23,10 @@ from prometheus_client.registry import Collector
 from pytikv.errors import ConfigError, WrongType
 from pytikv.observe import state, telemetry
 from pytikv.observe.metrics.buckets import DEFAULT_BUCKETS, IS_MULTIPROCESS, check_buckets
-from pytikv.observe.metrics.families import Families
+from pytikv.observe.metrics.families import MAX_TABLES, OTHER_TABLES, Families
 from pytikv.observe.metrics.gauges import SharedGauges, families_of_state
 from pytikv.observe.metrics.histogram import FULL, Cell, SharedCell
+from pytikv.observe.tables import METHOD_PREFIX
 from pytikv.observe.telemetry import CallRecord, Sink, Step, trace_id_of
 
 _CONFLICTS: Final = frozenset(
@@ -52,6 +53,7 @@ class Metrics(Sink, Collector):
     def _reset(self) -> None:
         self._families = families = Families(self.buckets)
         self._live: dict[int, CallRecord] = {}
+        self._tables: set[str] = set()
         self._requests: dict[tuple[str, ...], Cell | SharedCell] = families.requests.cells
         self._rpcs: dict[tuple[str, ...], Cell | SharedCell] = families.rpcs.cells
         self._on_kind: dict[str, Callable[[Step], None]] = {
@@ -72,7 +74,8 @@ class Metrics(Sink, Collector):
     # --- methods of a sink --------------------------------------------------------------------------------------------
 
     def on_begin(self, record: CallRecord) -> None:
-        self._live[id(record)] = record
+        if record.attributes is None or "table" not in record.attributes:
+            self._live[id(record)] = record
 
     def on_step(self, record: CallRecord, step: Step) -> None:
         kind, name, began, ended, status, store, _ = step
@@ -91,6 +94,9 @@ class Metrics(Sink, Collector):
             _mark(cell, ended - began, record)
 
     def on_end(self, record: CallRecord) -> None:
+        if record.attributes is not None and "table" in record.attributes:
+            self._on_table(record, record.attributes)
+            return
         self._live.pop(id(record), None)
         method, status = record.method, record.status
         cell = self._requests.get((method, status))
@@ -113,6 +119,28 @@ class Metrics(Sink, Collector):
         self._frames.append(size)
         if len(self._frames) >= FULL:
             self._frames.settle()
+
+    def _on_table(self, record: CallRecord, facts: dict[str, Any]) -> None:
+        """Count an operation of a table."""
+        table, read, families = facts["table"], facts.get("rows_read"), self._families
+        if "query" in facts:
+            if facts["is_end"] and not read and self in facts["query"]:
+                return  # the query only found that its last page was the last
+            facts["query"][self] = True
+        if table not in self._tables:
+            if len(self._tables) < MAX_TABLES:
+                self._tables.add(table)
+            else:
+                table = OTHER_TABLES
+        operation, seconds = record.method.removeprefix(METHOD_PREFIX), (record.ended or record.began) - record.began
+        cell = families.operations.cell(table, operation, record.status)
+        cell.append(seconds)
+        if len(cell) >= FULL:
+            cell.settle()
+        _mark(cell, seconds, record)
+        if read is not None:
+            families.rows_read.labels(table, operation).inc(read)
+            families.rows_returned.labels(table, operation).inc(facts["rows_returned"])
 
     def _on_facts(self, method: str, status: str, facts: dict[str, Any]) -> None:
         """Count the results of transactions, and the numbers of keys."""

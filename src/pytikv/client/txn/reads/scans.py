@@ -17,6 +17,8 @@ class AsyncScans:
     """The asyncio methods. A subclass has `_scan`."""
 
     __slots__ = ()
+    _is_observed = False
+    """Whether the transaction or snapshot records its calls (`client.txn.observed`)."""
 
     def _scan(
         self,
