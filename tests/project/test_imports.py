@@ -14,14 +14,14 @@ from pytikv.tools.cli.commands import COMMANDS
 OPTIONAL = "asyncio grpc pyarrow prometheus_client opentelemetry rich rocksdict uvloop"
 RARE = """ssl tomllib pytikv.backup pytikv.cluster pytikv.k8s pytikv.client.txn.admin.gc
     pytikv.client.txn.admin.locks pytikv.client.txn.admin.mvcc pytikv.client.txn.admin.split"""
-UPKEEP = "pytikv.model.deployment pytikv.model.sweeper pytikv.model.bulk pytikv.client.watch"
+OF_TABLES = "pytikv.model.arrow pytikv.model.deployment pytikv.model.sweeper pytikv.model.bulk pytikv.client.watch"
 NETWORK = "hpack pytikv.client.connections.pool pytikv.client.pd.client pytikv.client.regions.cache pytikv.wire.channel"
 STORE = "pytikv.embedded pytikv.server"
 
 UNUSED = {
     "pass": f"{NETWORK} {STORE} typer google.protobuf pytikv.client",
     "pytikv.RawClient": f"{NETWORK} {STORE} typer",
-    "pytikv.TransactionClient; from pytikv.model import Table": f"{NETWORK} {STORE} {UPKEEP} typer difflib msgspec",
+    "pytikv.TransactionClient; from pytikv.model import Table": f"{NETWORK} {STORE} {OF_TABLES} typer difflib msgspec",
     "pytikv.TransactionClient; import pytikv.client.txn.remote": f"{STORE} typer",
     "pytikv.RawClient.connect('embedded://:memory:').close()": f"{NETWORK} typer",
     """

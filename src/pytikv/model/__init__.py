@@ -11,7 +11,6 @@ from __future__ import annotations
 import importlib
 from typing import TYPE_CHECKING, Any
 
-from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows
 from pytikv.model.catalog.duties import IndexStatus
 from pytikv.model.errors import CursorError, RowError, RowExists, SchemaError, UniqueViolation
 from pytikv.model.queries.conditions import Not, Prefix
@@ -23,6 +22,7 @@ from pytikv.model.storage.walk import Progress
 from pytikv.model.table import Page, Table
 
 if TYPE_CHECKING:
+    from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows
     from pytikv.model.deployment import Step, apply, plan
     from pytikv.model.schema.checks import CheckReport, Problem
     from pytikv.model.sweeper import Sweeper
@@ -54,6 +54,8 @@ __all__ = [
 ]
 
 _LAZY = {
+    "ArrowRows": "pytikv.model.arrow.rows",
+    "AsyncArrowRows": "pytikv.model.arrow.rows",
     "CheckReport": "pytikv.model.schema.checks",
     "Problem": "pytikv.model.schema.checks",
     "Step": "pytikv.model.deployment",
@@ -61,7 +63,7 @@ _LAZY = {
     "apply": "pytikv.model.deployment",
     "plan": "pytikv.model.deployment",
 }
-"""The names for upkeep, which are imported when they are first used."""
+"""Names that few programs need. They are imported when they are first used."""
 _MODULES = frozenset({"batch", "bulk", "deployment", "export", "patterns", "regions"})
 
 

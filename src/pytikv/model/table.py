@@ -22,12 +22,11 @@ coroutine or an asynchronous iterator; type checkers know both. Changes are writ
 from __future__ import annotations
 
 from collections.abc import Coroutine, Iterable, Mapping, Sequence
-from typing import Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from pytikv.client.txn.blocking import Snapshot, Transaction
 from pytikv.client.txn.reads.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows, arrow_rows
 from pytikv.model.dispatch import AsyncReader, BlockingReader, reading, writing
 from pytikv.model.queries.cursors import Cursors
 from pytikv.model.queries.planner import Planner
@@ -42,6 +41,9 @@ from pytikv.model.storage.text_layout import TextLayout, check_text
 from pytikv.model.storage.upgrades import UpgradeFunction, Upgrades
 from pytikv.model.table_queries import Page, TableQueries
 from pytikv.model.whole_table import TableUpkeep
+
+if TYPE_CHECKING:
+    from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows
 
 __all__ = ["AsyncReader", "BlockingReader", "Page", "Table"]
 
@@ -247,6 +249,8 @@ class Table(TableQueries[R], TableUpkeep[R]):
                 holds times without a time zone, and "string" holds any value.
             query: The conditions and options of `query`, such as `fields`, `order_by` and `limit`.
         """
+        from pytikv.model.arrow.rows import arrow_rows
+
         return arrow_rows(snapshot, self.rows, *self._planned(query), types)
 
     # --- writing ------------------------------------------------------------------------------------------------------
