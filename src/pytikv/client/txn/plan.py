@@ -98,12 +98,15 @@ mutation_key: Final[Callable[[Mutation], bytes]] = operator.attrgetter("key")
 
 def plan_mutations(
     items: Iterable[tuple[bytes, Entry]],
-    encode_key: Callable[[bytes], bytes],
+    prefix: bytes,
     *,
     is_pessimistic: bool,
     expected: Mapping[bytes, int] | None = None,
 ) -> list[Mutation]:
-    """Return the mutations of a buffer. `expected`: the for_update_ts of locks in force-lock mode, by user key."""
+    """Return the mutations of a buffer.
+
+    `prefix` turns a user key into a wire key. `expected`: the for_update_ts of locks in force-lock mode, by user key.
+    """
     found = []
     for key, (kind, value, flags) in items:
         op = (_INSERT if flags & MUST_NOT_EXIST else _PUT) if kind is _WRITTEN else _op(kind, flags, is_pessimistic)
@@ -114,7 +117,7 @@ def plan_mutations(
             action = _CHECK_LOCK if flags & LOCKED else _CHECK_CONSTRAINT
         assertion = 1 if flags & ASSERT_EXIST else 2 if flags & ASSERT_NOT_EXIST else 0
         for_update_ts = expected.get(key, 0) if expected else 0
-        found.append(_new_mutation((op, encode_key(key), value, assertion, action, for_update_ts)))
+        found.append(_new_mutation((op, prefix + key, value, assertion, action, for_update_ts)))
     return found
 
 

@@ -35,11 +35,12 @@ The client knows tables only as `TableLike`, which `pytikv.model.Table` satisfie
 
 from __future__ import annotations
 
+import dataclasses
 import operator
 from collections import Counter
 from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
 from types import TracebackType
-from typing import Any, Final, NamedTuple, Protocol, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 from pytikv.client.arguments import check_count
 from pytikv.client.batch_result import BatchResult, unanswered
@@ -63,12 +64,13 @@ Item = tuple[str, Any]
 """A table's name and a row's key."""
 
 _Home = tuple[bytes, str]
-"""Identifies a table."""
+"""Identifies a table. The first two parts of a `_Place`."""
 _Place = tuple[bytes, str, bytes]
 """Identifies a row, and sorts as rows are stored."""
 
 
-class Operation(NamedTuple):
+@dataclasses.dataclass(slots=True)
+class Operation:
     """A put or deletion that its table has checked and encoded."""
 
     writer: RowWriter
@@ -77,11 +79,6 @@ class Operation(NamedTuple):
     size: int
     row: Any = None
     """The encoded row, which only `writer` understands. None: a deletion."""
-
-    @property
-    def home(self) -> _Home:
-        """The prefix and name of the table."""
-        return self.place[:2]
 
 
 class RowWriter(Protocol):
@@ -257,7 +254,7 @@ class AsyncBatchWriter:
             self.result.written += len(operations)
 
     async def _commit(self, operations: Sequence[Operation]) -> None:
-        homes = {operation.home for operation in operations}
+        homes = {operation.place[:2] for operation in operations}
         if not any(home in self._met or self._known.get(home, 0) >= self._known_most for home in homes):
             try:
                 await self._run(_insert, operations)

@@ -159,7 +159,7 @@ class Rows(NewRows[R]):
     def put_operation(self, record: R) -> Operation:
         """Check and encode a record. Raises RowError."""
         row, schema = self.new_row(record), self.schema
-        size = sum(map(len, row.puts)) + sum(map(len, row.puts.values()))
+        size = len(b"".join(row.puts)) + sum(map(len, row.puts.values()))
         item = (schema.name, given_key(row.key))
         return Operation(self, (schema.prefix, schema.name, row.encoded_key), item, size, row)
 

@@ -42,7 +42,8 @@ class NewRows(RowReads[R]):
         entries = layout.entries(record, encoded, key) if schema.indexes else []
         for entry in entries:
             puts[entry.key] = entry.value
-        if max(map(len, puts)) > _MAX_KEY:
+        # Joining the keys is the quickest way to see that none of them is too long.
+        if len(b"".join(puts)) > _MAX_KEY:
             self._check_lengths(key, row_key, entries)
         return NewRow(record, key, encoded, row_key, puts, entries)
 

@@ -26,6 +26,7 @@ import hashlib
 import types
 import zlib
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from typing import Any, Final, NamedTuple
 
 from pytikv.errors import InvalidArgument
@@ -71,6 +72,10 @@ class Entry(NamedTuple):
     index_name: str
     values: tuple[Any, ...]
     is_exclusive: bool
+
+
+# This saves the Python call that the constructor of a named tuple makes for each entry.
+_new_entry: Final[Callable[[tuple[bytes, bytes, str, tuple[Any, ...], bool]], Entry]] = partial(tuple.__new__, Entry)
 
 
 def given_key(parts: tuple[Any, ...]) -> Any:
@@ -221,12 +226,14 @@ class Layout:
     ) -> list[Entry]:
         """Return the entries of a record in all or some indexes. Raises RowError for values that do not fit."""
         indexes = self.schema.indexes
-        return [
-            self._entry(index, record, values, encoded_key, key)
-            for index in (indexes.values() if names is None else [indexes[name] for name in names])
-            if index.where is None or self._is_wanted(index, record)
-            for values in self._values(index, record)
-        ]
+        found = []
+        for name in indexes if names is None else names:
+            index = indexes[name]
+            if index.where is not None and not self._is_wanted(index, record):
+                continue
+            for values in self._values(index, record):
+                found.append(self._entry(index, record, values, encoded_key, key))  # noqa: PERF401 (quicker)
+        return found
 
     def entry_keys(self, name: str, record: Any, encoded_key: bytes, key: tuple[Any, ...]) -> list[bytes]:
         """Return the keys that a record's values have in an index. `record` needs only the fields of the index."""
@@ -268,12 +275,12 @@ class Layout:
     def _entry(
         self, index: IndexSchema, record: Any, values: tuple[Any, ...], encoded_key: bytes, key: tuple[Any, ...]
     ) -> Entry:
-        head, what = self._index_heads[index.name], self._index_names[index.name]
-        encoded = self._encode(index.parts, values, what)
+        head = self._index_heads[index.name]
+        encoded = self._encode(index.parts, values, self._index_names[index.name])
         is_exclusive = index.is_unique and None not in values
         if not is_exclusive and not index.covering:
             shard = self._shard(encoded_key) if self._shards else b""
-            return Entry(head + shard + encoded + encoded_key, _BARE, index.name, values, False)
+            return _new_entry((head + shard + encoded + encoded_key, _BARE, index.name, values, False))
         if not index.covering and self._is_key_plain and None not in key:
             value = _ENTRY_HEAD + b"\x05" + encoded_key + b"\0"  # a nested tuple, encoded like the key itself
             return Entry(

@@ -40,7 +40,7 @@ P = kvrpcpb.PrewriteRequest
 
 
 def planned(entry: Entry, *, pessimistic: bool = False) -> Mutation | None:
-    found = plan_mutations([(b"k", entry)], lambda key: b"x" + key, is_pessimistic=pessimistic)
+    found = plan_mutations([(b"k", entry)], b"x", is_pessimistic=pessimistic)
     return found[0] if found else None
 
 

@@ -34,7 +34,7 @@ def committer_of(
     """Return the committer of the buffer, or None if there is nothing to commit."""
     mutations = plan_mutations(
         buffer.items(),
-        backend.codec.encode_key,
+        backend.codec.prefix,
         is_pessimistic=locks is not None,
         expected=locks.expected if locks is not None else None,
     )

@@ -97,7 +97,7 @@ class Pipeline:
     async def flush(self, call: Call) -> None:
         """Write the buffer to the stores and empty it. A failure ends the transaction."""
         self.check()
-        mutations = plan_mutations(self._buffer.items(), self._backend.codec.encode_key, is_pessimistic=False)
+        mutations = plan_mutations(self._buffer.items(), self._backend.codec.prefix, is_pessimistic=False)
         if not mutations:
             return
         self._generation += 1
