@@ -408,3 +408,58 @@ def test_the_next_leader_of_a_combiner_is_the_caller_with_the_most_time() -> Non
             assert await rt.gather(ask(0, 3), ask(0.1, 3), ask(0.2, 5), ask(0.3, 3)) == [3, 0, 5, 0]
 
         world.run(scenario())
+
+
+def rounds_of_tasks(task_counts: list[int]) -> list[list[int]]:
+    """Let each number of tasks submit three items in a row. Returns the sizes of the flushes for each number."""
+    sizes: list[list[int]] = []
+
+    async def flush(items: list[int]) -> list[int]:
+        sizes[-1].append(len(items))
+        for _ in range(5):
+            await asyncio.sleep(0)
+        return items
+
+    async def scenario() -> None:
+        rt = AioRuntime()
+        combiner: Combiner[int, int] = Combiner(rt, flush, keeps_time=True)
+
+        async def work(number: int) -> None:
+            for _ in range(3):
+                assert await combiner.submit(number, rt.now() + 30) == number
+
+        for count in task_counts:
+            sizes.append([])
+            await asyncio.gather(*map(work, range(count)))
+
+    asyncio.run(scenario())
+    return sizes
+
+
+def test_tasks_that_submit_in_the_same_turn_share_a_flush_once_the_combiner_is_busy() -> None:
+    _, busy, alone, again = rounds_of_tasks([8, 8, 1, 8])
+    assert busy == [8, 8, 8]
+    assert alone == [1, 1, 1]
+    # After a quiet time, the first caller does not wait for others.
+    assert again[0] == 1
+
+
+def test_a_busy_combiner_goes_on_if_its_only_caller_leaves_before_the_flush() -> None:
+    async def flush(items: list[int]) -> list[int]:
+        await asyncio.sleep(0)
+        return items
+
+    async def scenario(turns: int) -> None:
+        rt = AioRuntime()
+        combiner: Combiner[int, int] = Combiner(rt, flush, keeps_time=True)
+        await asyncio.gather(*(combiner.submit(number, rt.now() + 30) for number in range(4)))
+        leaving = asyncio.ensure_future(combiner.submit(4, rt.now() + 30))
+        for _ in range(turns):
+            await asyncio.sleep(0)
+        leaving.cancel()
+        assert await combiner.submit(5, rt.now() + 5) == 5
+        await asyncio.wait([leaving])
+        assert combiner.waiting == 0
+
+    for turns in range(5):
+        asyncio.run(scenario(turns))

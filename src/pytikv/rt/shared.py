@@ -16,7 +16,9 @@ Locks are never held while calling other code. `max_batch` limits the batches of
 number of callers.
 
 The callers of a combiner are threads if its runtime has exclusive connections, otherwise tasks of one event loop. Tasks
-wait for simpler futures, and one timer watches all of their deadlines.
+wait for simpler futures, and one timer watches all of their deadlines. Tasks that shared a batch wake in the same turn
+of the loop, and often submit again at once. So after such a batch, the next leader is chosen only at the end of the
+turn. Otherwise the first task would flush alone, and all others would wait for two flushes.
 """
 
 from __future__ import annotations
@@ -213,6 +215,8 @@ class Combiner(Generic[Item, Result]):
         self._waiting: deque[_Entry[Item]] = deque()
         self._has_leader = False
         self._has_threads = rt.exclusive_connections
+        self._is_busy = False
+        """Whether the last batch came from several tasks."""
         self._tasks: dict[_Entry[Item], None] = {}
         """The entries of waiting tasks."""
         self._timer = LazyTimer(rt, self._expire)
@@ -228,8 +232,11 @@ class Combiner(Generic[Item, Result]):
         leads = False
         try:
             with self._lock:
-                if self._has_leader:
+                if self._has_leader or self._is_busy:
                     entry = _Entry(item, deadline, SharedFuture() if self._has_threads else self._rt.create_future())
+                    if not self._has_leader:
+                        self._rt.call_soon(self._pass_on)
+                        self._has_leader = True
                     self._waiting.append(entry)
                 else:
                     self._has_leader = leads = True
@@ -327,6 +334,7 @@ class Combiner(Generic[Item, Result]):
                 batch.append(self._waiting.popleft())
             for entry in batch:
                 entry.taken = True
+            self._is_busy = len(batch) > 1 and not self._has_threads
             return batch
 
     def _give_back(self, own: _Entry[Item], batch: list[_Entry[Item]]) -> None:

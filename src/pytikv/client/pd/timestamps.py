@@ -202,4 +202,4 @@ class TsoClient:
             )
         self._last = last
         self._low = (last, self._rt.now())
-        return [last] if count == 1 else [Timestamp(ts) for ts in range(first, last + 1, 1 << stamp.suffix_bits)]
+        return [last] if count == 1 else list(map(Timestamp, range(first, last + 1, 1 << stamp.suffix_bits)))
