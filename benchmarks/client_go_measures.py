@@ -26,6 +26,8 @@ class Row:
     case: str
     sample: int
     goal: float | None = None
+    delay_ms: int = 0
+    """If given, the row also runs with a server that delays each response."""
 
     @property
     def name(self) -> str:
@@ -40,7 +42,7 @@ ROWS = (
     Row("2PC over two regions", "2pc", 50),
     Row("1,000 keys in a transaction", "large", 3),
     Row("64 raw gets in flight", "raw_in_flight", 1280),
-    Row("64 transactions in flight", "txns_in_flight", 320, goal=1.0),
+    Row("64 transactions in flight", "txns_in_flight", 320, goal=1.0, delay_ms=5),
     Row("raw batch_get of 100 keys", "raw_batch_get", 100, goal=1.0),
     Row("snapshot batch_get of 100 keys", "batch_get", 100),
     Row("raw scan of 100,000 pairs", "raw_scan", 1, goal=0.9),
@@ -51,10 +53,10 @@ _THEIRS = Contender("client-go", "client_go.go")
 
 
 @contextlib.contextmanager
-def network(effort: Effort, arrangement: str) -> Iterator[Network]:
+def network(effort: Effort, arrangement: str, delay_ms: int = 0) -> Iterator[Network]:
     """Run the server and both workers, with the keys written. Raises Unavailable."""
     with (
-        harness.neutral_server(arrangement, regions=2, txn=True) as server,
+        harness.neutral_server(arrangement, regions=2, txn=True, delay_ms=delay_ms) as server,
         contextlib.closing(Network(server, [_OURS, _THEIRS], effort, arrangement)) as net,
     ):
         if net.missing:
@@ -69,8 +71,9 @@ def measure(effort: Effort, rows: Sequence[Row], versions: dict[str, str]) -> li
         with network(effort, harness.ONE_CORE) as net:
             versions[_THEIRS.name] = net.workers[_THEIRS.name].about["version"]
             on_one_core = [_time(net, row) for row in rows]
+        delayed = [_time_with_delay(effort, row) for row in rows if row.delay_ms]
         with network(effort, harness.ALL_CORES) as net:
-            return [*(_time(net, row) for row in rows), *on_one_core, *_costs(net.server.url, rows)]
+            return [*(_time(net, row) for row in rows), *on_one_core, *delayed, *_costs(net.server.url, rows)]
     except Unavailable as error:
         return [Line("client-go", skipped=str(error))]
 
@@ -85,6 +88,11 @@ def _time(net: Network, row: Row) -> Line:
             for entry in entries.values()
         )
     return line
+
+
+def _time_with_delay(effort: Effort, row: Row) -> Line:
+    with network(effort, harness.ALL_CORES, row.delay_ms) as net:
+        return _time(net, dataclasses.replace(row, title=f"{row.title}, responses after {row.delay_ms} ms"))
 
 
 def _costs(url: str, rows: Sequence[Row]) -> list[Line]:

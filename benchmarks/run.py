@@ -31,6 +31,7 @@ import resilience_measures
 import scan_instructions
 import server_instructions
 import sweep_measures
+import table_instructions
 import txn_measures
 from report import Line
 
@@ -142,6 +143,7 @@ def _plan(effort: contest.Effort, versions: dict[str, str]) -> dict[str, Callabl
         "transactions, our server": lambda: txn_measures.our_server(effort),
         "leftover locks": lambda: txn_measures.leftover_locks(effort),
         "tables": lambda: model_measures.measure(effort),
+        "tables, instructions for a row": table_instructions.measure,
         "sweep": lambda: sweep_measures.measure(effort),
         "arrow": lambda: arrow_measures.measure(effort),
         "load": lambda: load_measures.measure(effort),

@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Mapping
 from itertools import repeat
+from operator import countOf
 from typing import Any, Final
 
 from pytikv.errors import InvalidArgument, WrongType
@@ -83,7 +84,7 @@ def check_keys(keys: object) -> list[bytes]:
         raise WrongType(f"keys must be an iterable of bytes, not {_kind(keys)}")
     found = list(keys)
     # In the usual case, all keys are bytes, and this check is a single pass in C.
-    if set(map(type, found)) - {bytes}:
+    if countOf(map(type, found), bytes) != len(found):
         for key in found:
             check_key(key)
     return found if len(set(found)) == len(found) else list(dict.fromkeys(found))

@@ -1,0 +1,45 @@
+"""Counts the instructions for each row of a batch and of a check, beside those of the commit `BEFORE`.
+
+python benchmarks/table_instructions.py       print the table
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import harness
+import instructions
+import report
+from report import Line
+
+BEFORE: Final = "6c95a557"
+_ROWS: Final = 1_000
+_CASES: Final = {"batch_put": ("batch.put", 0.67), "check": ("check", 0.36)}
+"""Cases of `workers/table_rows.py`: a title and the goal."""
+
+
+def measure() -> list[Line]:
+    """Return one line for each case: the client's instructions as a multiple of those before."""
+    sizes = dict.fromkeys(_CASES, _ROWS)
+    try:
+        with instructions.source_at(BEFORE) as before, harness.neutral_server(txn=True) as server:
+            then, now = (
+                instructions.of_cases(source, "table_rows.py", server.url, sizes)
+                for source in (before, harness.ROOT / "src")
+            )
+    except harness.Unavailable as error:
+        return [Line("tables: instructions for a row", skipped=str(error))]
+    return [
+        Line(
+            f"{title} with two indexes, times the instructions before",
+            unit="x",
+            value=round(now[case].instructions / then[case].instructions, 2),
+            goal=goal,
+            detail=f"{now[case].instructions:,.0f} for a row against {then[case].instructions:,.0f} at {BEFORE}",
+        )
+        for case, (title, goal) in _CASES.items()
+    ]
+
+
+if __name__ == "__main__":
+    report.show(measure())
