@@ -95,7 +95,7 @@ def _refusing_damage(name: str, format: str) -> Iterator[None]:
         if not isinstance(error, Exception) and type(error).__name__ != "PanicException":
             raise
         raise InvalidArgument(
-            f"{name} cannot be read as {format}: it is damaged, incomplete or protected by a password ({error})"
+            f"{name} cannot be read as {format}: it is damaged, too large or protected by a password ({error})"
         ) from None
 
 

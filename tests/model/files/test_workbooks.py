@@ -170,7 +170,7 @@ def test_other_files_with_the_name_of_a_workbook(db, items, tmp_path):
 def test_a_damaged_workbook_is_refused(db, items, path):
     data = write_workbook(path, [["id"], *([n] for n in range(300))]).read_bytes()
     path.write_bytes(data[: len(data) // 2])
-    with pytest.raises(InvalidArgument, match="damaged, incomplete or protected"):
+    with pytest.raises(InvalidArgument, match="damaged, too large or protected"):
         load(db, items, path)
 
 
