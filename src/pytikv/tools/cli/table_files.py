@@ -31,23 +31,23 @@ if TYPE_CHECKING:
 __all__ = ["export", "load"]
 
 _ERRORS_SHOWN = 10
+_SourceArgument = Annotated[
+    str,
+    typer.Argument(help="File (.parquet, .xlsx, .xls, .ods; .csv, .jsonl, also .gz or .zip). - reads standard input."),
+]
+_NullOption = Annotated[
+    str | None, typer.Option(help="The only text that means None. Default: an empty cell, NULL or \\\\N.")
+]
 
 
 def load(
     name: NameArgument,
-    file: Annotated[
-        str,
-        typer.Argument(
-            help="File (.parquet, .xlsx, .xls, .ods; .csv, .jsonl, also .gz or .zip). - reads standard input."
-        ),
-    ],
+    file: _SourceArgument,
     format_: LoadFormatOption = None,
     sheet: SheetOption = None,
     delimiter: ReadDelimiterOption = None,
     columns: ColumnsOption = None,
-    null: Annotated[
-        str | None, typer.Option(help="The only text that means None. Default: an empty cell, NULL or \\\\N.")
-    ] = None,
+    null: _NullOption = None,
     encoding: Annotated[
         str | None,
         typer.Option(metavar="NAME", help="Character encoding of the file, such as cp1252. Default: detected."),
