@@ -41,7 +41,7 @@ _LOGINS = Table("login", Login, key="id", unique=["token"], expires="until", pre
 
 
 class Round(NamedTuple):
-    """Seconds for the large sweep, and for a small one before and after it."""
+    """Seconds for the large sweep, and for a small one in an empty store and after the large one."""
 
     large: float
     small_before: float
@@ -80,14 +80,18 @@ def lines(expired: int, count: int) -> list[Line]:
 
 def _round(expired: int, times: int) -> Round:
     now = datetime.datetime.now(datetime.UTC)
-    with tempfile.TemporaryDirectory() as folder, pytikv.TransactionClient.connect(f"embedded://{folder}") as db:
-        before = _small_sweep(db, now)
-        with db.batch() as batch:
+    with tempfile.TemporaryDirectory() as folder:
+        url = f"embedded://{folder}"
+        with pytikv.TransactionClient.connect(url) as db, db.batch() as batch:
             for key in range(expired * (times + 1)):
                 until = now + (_DAY if key % (times + 1) else -_DAY) + datetime.timedelta(milliseconds=key)
                 batch.put(_LOGINS, Login(key, f"token {key}", until))
-        # The rows were written behind the position. A full sweep finds them by the index, as if they had just expired.
-        return Round(_sweep(db, expired, full=True), before, _small_sweep(db, now))
+        # After a new start, the rows of a small store are in files too, as old rows are.
+        with pytikv.TransactionClient.connect(url) as db:
+            large = _sweep(db, expired)
+            after = _small_sweep(db, now)
+    with tempfile.TemporaryDirectory() as folder, pytikv.TransactionClient.connect(f"embedded://{folder}") as db:
+        return Round(large, _small_sweep(db, now), after)
 
 
 def _small_sweep(db: pytikv.TransactionClient, now: datetime.datetime) -> float:
@@ -98,9 +102,9 @@ def _small_sweep(db: pytikv.TransactionClient, now: datetime.datetime) -> float:
     return statistics.median(seconds)
 
 
-def _sweep(db: pytikv.TransactionClient, expected: int, *, full: bool = False) -> float:
+def _sweep(db: pytikv.TransactionClient, expected: int) -> float:
     start = time.perf_counter()
-    deleted = _LOGINS.sweep(db, full=full).changed
+    deleted = _LOGINS.sweep(db).changed
     assert deleted == expected, deleted
     return time.perf_counter() - start
 

@@ -14,7 +14,6 @@ extension conflicts with the deletion. Any number of sweeps may run at once.
 
 from __future__ import annotations
 
-import contextlib
 import datetime
 import json
 from collections.abc import Awaitable, Callable, Sequence
@@ -25,7 +24,6 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, TransactionAborted, WriteConflict
 from pytikv.model.catalog.row import READY
-from pytikv.model.errors import RowError
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import LATE_S, late_notes, noted_entries, time_at
 from pytikv.model.rows.writes import read_to_write, write_all
@@ -38,6 +36,7 @@ __all__ = ["FULL_EVERY_S", "Sweep", "expiry_index"]
 
 FULL_EVERY_S: Final = 3600
 
+_EARLIEST: Final = datetime.datetime.min.replace(tzinfo=datetime.UTC)
 _MICROSECOND: Final = datetime.timedelta(microseconds=1)
 _NOTES: Final = 64
 _ATTEMPTS: Final = 20
@@ -106,7 +105,7 @@ class Sweep:
     def _spans(self, after: int, upto: int) -> list[Span]:
         """Return the ranges of the entries whose times are after one timestamp (0: any) and not after another."""
         index = self._rows.schema.indexes[self._name]
-        low, high = time_at(after) + _MICROSECOND if after else None, time_at(upto) + _MICROSECOND
+        low, high = time_at(after) + _MICROSECOND if after else _EARLIEST, time_at(upto) + _MICROSECOND
         return self._layout.spans(self._name, *self._layout.between(index, index.parts, (), low, high, "a sweep"))
 
     async def _follow_notes(self, db: AsyncTransactionClient, swept: int, ahead: Span) -> None:
@@ -141,11 +140,8 @@ class Sweep:
 
     async def _step(self, txn: AsyncTransaction, entries: Sequence[bytes]) -> int:
         """Delete the expired rows of some entries, and return their number."""
-        index, owners = self._rows.schema.indexes[self._name], {}
-        for entry in entries:
-            # An entry that cannot be read is left to `check`.
-            with contextlib.suppress(RowError):
-                owners[entry] = self._layout.row_of_entry(index, entry)
+        index = self._rows.schema.indexes[self._name]
+        owners = {entry: self._layout.row_of_timed_entry(index, entry) for entry in entries}
         deleted = await self._rows.delete_expired(txn, set(owners.values()))
         if left := await txn.batch_get(list(owners)):
             await self._correct(txn, {entry: owners[entry] for entry in left})

@@ -44,6 +44,7 @@ _CATALOG: Final = 2
 _NOTES: Final = 3
 _SWEEPS: Final = 4
 _FIRST_SHARD: Final = 256  # from here on all shards take the same number of bytes
+_INSTANT_BYTES: Final = 9
 _ENTRY_HEAD: Final = b"\x01"
 _BARE: Final = _ENTRY_HEAD + encode((None,))
 
@@ -206,6 +207,11 @@ class Layout:
         """Return the key of the position of sweeps. Their late notes have this key as a prefix."""
         return self.schema.prefix + encode((self.schema.name, _SWEEPS, index))
 
+    def row_of_timed_entry(self, index: IndexSchema, key: bytes) -> bytes:
+        """Return the stored key of the row of an entry that has an instant as its only value, and is not unique."""
+        shard = len(self._shards[0]) if self._shards else 0
+        return self.row_key(key[len(self._index_heads[index.name]) + shard + _INSTANT_BYTES :])
+
     def _late_part(self, part: int) -> bytes:
         return encode((part,))
 
@@ -361,10 +367,6 @@ class Layout:
 
     def _unreadable(self, index: IndexSchema, error: Exception) -> RowError:
         return self._records.error(f"has an unreadable entry in index {index.name!r}: {error}")
-
-    def row_of_entry(self, index: IndexSchema, key: bytes) -> bytes:
-        """Return the stored key of the row of an entry that is not unique. Raises RowError."""
-        return self.row_key(self.encoded_key(self.read_entry(index, key, _BARE)[0]))
 
     def entry_parts(self, index: IndexSchema, key: bytes) -> tuple[tuple[Any, ...], tuple[Any, ...]]:
         """Split an entry's key into the index values and the rest, usually the row's key. Raises RowError."""

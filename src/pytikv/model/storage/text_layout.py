@@ -216,6 +216,10 @@ class TextLayout(Layout):
         """Implements `Layout.sweep_key`. No table has `_` in its name, so this is no table's catalog."""
         return self.catalog_key + f"_{index}".encode()
 
+    def row_of_timed_entry(self, index: IndexSchema, key: bytes) -> bytes:
+        """Implements `Layout.row_of_timed_entry`."""
+        return self.row_key(key[len(self._index_heads[index.name]) :].partition(b"_")[2])
+
     def _late_part(self, part: int) -> bytes:
         return b"_%020d" % part
 
