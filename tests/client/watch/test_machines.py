@@ -118,7 +118,7 @@ class Run:
         del self.store.live[part]
 
     def subscribe(self):
-        for part in list(self.frontier.idle(self.inbox.unread))[:1]:
+        for part in self.frontier.idle(self.inbox.unread)[:1]:
             low = max([START, *(key for key in self.borders if key <= part.start_key)])
             high = min([END, *(key for key in self.borders if key > part.start_key)])
             for other in self.frontier.overlapping(low, high):
@@ -187,6 +187,21 @@ def test_every_version_is_delivered_once_within_the_buffer(seeds, ordered, limit
         assert not list(differences(run.delivery, run.store.versions)), seed
         sheds += run.sheds
     assert bool(sheds) is (limit == 4096)
+
+
+def test_parked_parts_continue_together_when_the_reader_has_caught_up():
+    frontier = Frontier(b"a", b"c", 10, limit=4096, ordered=True)
+    parts = [frontier.begin(b"a", b"b"), frontier.begin(b"b", b"c")]
+    for part, ceiling in zip(parts, (12, 15), strict=True):
+        part.matcher.lower_ceiling(ceiling)
+        frontier.take(part, [INITIALIZED])
+        frontier.verify(part)
+        frontier.report(part, 30)
+        frontier.end(part)
+    assert frontier.idle(unread=0) == []
+    frontier.release()
+    assert frontier.idle(unread=1) == []
+    assert frontier.idle(unread=0) == parts
 
 
 def initialized(checkpoint=10):

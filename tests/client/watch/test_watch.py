@@ -3,6 +3,7 @@
 import pytest
 
 import pytikv
+from pytikv.client.watch.matcher import Matcher
 from tests.client.watch.conftest import read_up_to, take, told, write
 from tests.support.places import _leave_locks
 from tests.support.waiting import until
@@ -150,3 +151,14 @@ def test_the_lock_of_a_dead_client_is_resolved(db, watcher):
         _leave_locks(db, [b"held"], start_ts=db.current_timestamp() - (61_000 << 18))
         assert told(read_up_to(changes, write(db, {b"a": b"1"}))) == [(b"a", b"1", None)]
         until(lambda: not db.list_locks())
+
+
+@pytest.mark.parametrize("ordered", [True, False])
+def test_the_witness_notices_a_lost_row(db, witness, monkeypatch, ordered):
+    take_rows = Matcher.take
+    monkeypatch.setattr(Matcher, "take", lambda self, rows: take_rows(self, [row for row in rows if row.value != b"2"]))
+    with db.watch(ordered=ordered) as changes:
+        write(db, {b"a": b"1"})
+        assert len(read_up_to(changes, write(db, {b"b": b"2"}))) == 1
+    (finding,) = witness.findings()
+    assert "delivered None where the store has" in finding

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Awaitable, Callable
-from itertools import islice
 from operator import attrgetter
 from typing import Final
 
@@ -199,16 +198,14 @@ class Feed:
             self._woken = SharedFuture()
             await self._verify_scans()
             now, room = self._rt.now(), _MAX_SCANS - len(self._subscriptions.scanning)
-            due = list(islice((part for part in self._idle() if part.due_at <= now), max(room, 0)))
+            idle = self._frontier.idle(self.inbox.unread)
+            due = [part for part in idle if part.due_at <= now][: max(room, 0)]
             for part in due:
                 await self._subscribe(part)
             if not due:
-                later = [part.due_at for part in self._idle() if part.due_at > now]
+                later = [part.due_at for part in idle if part.due_at > now]
                 with contextlib.suppress(TimeoutError):
                     await self._rt.wait(self._woken, min([*later, now + 2 * TICK_S]))
-
-    def _idle(self) -> list[Part]:
-        return list(self._frontier.idle(self.inbox.unread))
 
     async def _subscribe(self, part: Part) -> None:
         """Subscribe the region at the start of a part."""

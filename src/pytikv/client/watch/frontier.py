@@ -92,9 +92,14 @@ class Frontier:
 
     # --- subscriptions ------------------------------------------------------------------------------------------------
 
-    def idle(self, unread: int) -> Iterator[Part]:
-        """Yield the parts that need a subscription, each at its `due_at`. `unread`: the bytes that the reader has."""
-        return (part for part in self._idle if not part.is_parked or (not unread and part.resolved <= self.ts))
+    def idle(self, unread: int) -> list[Part]:
+        """Return the parts that need a subscription, each at its `due_at`. `unread`: the bytes that the reader has."""
+        blocking = [part for part in self._idle if part.is_parked and part.resolved <= self.ts]
+        if blocking and not unread:
+            # All parked parts continue together, because each pass has to wait for a resolved timestamp.
+            for part in blocking if all(part.is_crowded for part in blocking) else self._idle:
+                part.is_parked = False
+        return [part for part in self._idle if not part.is_parked]
 
     def is_idle(self, part: Part) -> bool:
         """Return whether a part still exists and has no subscription."""
