@@ -60,12 +60,12 @@ class Reader:
         pages = _scan(view, start, span.end, None, paging)
         is_large = False
         while True:
+            page = None
             if not is_large:
-                try:
+                with contextlib.suppress(AnswerTooLarge):
                     page = patiently(pages)
-                except AnswerTooLarge:
-                    is_large = True
-            if is_large:
+            if page is None:
+                is_large = True
                 with self._large:
                     page = patiently(_scan(view, start, span.end, 1, 1))
             if not page:

@@ -13,12 +13,13 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
 from pytikv.codec import memcomparable
+from pytikv.codec.columns import Columns
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.engine.interface import Engine, WriteBatch
 from pytikv.server.engine.memory import MemoryEngine
 from pytikv.server.engine.rocks import RocksEngine
 from pytikv.server.mvcc.errors import KeyIsLocked, WriteConflictError
-from pytikv.server.mvcc.keys import TS_MAX, wire_key
+from pytikv.server.mvcc.keys import TS_MAX, wire_key, wire_keys
 from pytikv.server.mvcc.point_getter import PointGetter, read_version
 from pytikv.server.mvcc.read_rules import SNAPSHOT, ReadRules
 from pytikv.server.mvcc.reader import MvccReader
@@ -183,6 +184,8 @@ class MvccMachine(RuleBasedStateMachine):
         if key_only:
             expected = [(key, b"" if isinstance(value, bytes) else value) for key, value in expected]
         assert found == expected[:limit]
+        if limit and (columns := scanner.columns(limit)) is not None:
+            assert list(Columns(wire_keys(columns[0]), columns[1]).pairs(0)) == found
 
     @rule(ts=READ_TS, step=st.integers(1, 3), reverse=st.booleans())
     def read_a_sample(self, ts: int, step: int, reverse: bool) -> None:

@@ -110,6 +110,7 @@ def test_every_read_raises_max_ts_first(store: Store) -> None:
         lambda ts: reads.kv_get(kvrpcpb.GetRequest(key=b"a", version=ts)),
         lambda ts: reads.kv_batch_get(kvrpcpb.BatchGetRequest(keys=[b"a"], version=ts)),
         lambda ts: reads.kv_scan(kvrpcpb.ScanRequest(version=ts, limit=1)),
+        lambda ts: reads.scan_columns(kvrpcpb.ScanRequest(version=ts, limit=1), None),
         lambda ts: reads.kv_scan_lock(kvrpcpb.ScanLockRequest(max_version=ts, context=tidb)),
         lambda ts: reads.kv_buffer_batch_get(kvrpcpb.BufferBatchGetRequest(keys=[b"a"], version=ts)),
     ]
