@@ -35,7 +35,7 @@ import operator
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 from pytikv.client.txn.buffer import (
     ASSERT_EXIST,
@@ -292,14 +292,14 @@ def prewrite_request(terms: Terms, batch: Sequence[Mutation], txn_size: int) -> 
     request.max_commit_ts = terms.max_commit_ts
     request.use_async_commit = terms.is_async_commit
     request.try_one_pc = terms.is_one_pc
-    add: Callable[[], Any] = request.mutations.add
+    add = request.mutations.add
     for op, key, value, assertion, _, _ in batch:
         added = add()
         added.key, added.value = key, value
         if op:
-            added.op = op
+            added.op = op  # type: ignore[assignment]  # the stub knows the enum's members only
         if assertion:
-            added.assertion = assertion
+            added.assertion = assertion  # type: ignore[assignment]  # as above
     if terms.assertion_level:
         request.assertion_level = terms.assertion_level  # type: ignore[assignment]  # the stub knows the enum's members
     if terms.for_update_ts:

@@ -200,7 +200,7 @@ class Check:
         for entry in wanted:
             there = held.get(entry.key)
             if there == entry.value:
-                right[entry.index_name].append((entry.key, there))
+                right[entry.index_name].append((entry.key, entry.value))
             else:
                 kind = "missing" if there is None else "wrong"
                 claims = Claims(self._rows, txn, entry.index_name)
