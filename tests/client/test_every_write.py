@@ -340,7 +340,7 @@ WRITES_NOTHING = {
     "get get_for_update insert is_open is_pessimistic is_pipelined lock_keys outcome put rollback savepoint scan "
     "scan_prefix start_ts",
     "Table": "arrow by count delete delete_many exists explain first get get_for_update get_many get_many_for_update "
-    "index_report index_states insert insert_many name needs_migration page put put_many query update",
+    "index_report index_states insert insert_many name needs_migration page put put_many query update watch",
     "Counter": "add value",
     "Sequence": "take_from_block",
     "Lease": "guard",

@@ -142,6 +142,9 @@ class Witness:
         patch.setattr(owner, name, noted)
 
     def _note(self, watch, changes):
+        # The tests of tables compare their records with snapshots.
+        if type(watch) is not AsyncWatch:
+            return
         if not hasattr(watch, "witnessed"):
             watch.witnessed = Delivery(watch._plan, int(watch.start_ts))
             self._deliveries.append(watch.witnessed)

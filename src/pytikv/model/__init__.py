@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from pytikv.model.deployment import Step, apply, plan
     from pytikv.model.schema.checks import CheckReport, Problem
     from pytikv.model.sweeper import Sweeper
+    from pytikv.model.watch.changes import RecordChange
 
 __all__ = [
     "ArrowRows",
@@ -41,6 +42,7 @@ __all__ = [
     "Prefix",
     "Problem",
     "Progress",
+    "RecordChange",
     "RowError",
     "RowExists",
     "SchemaError",
@@ -58,6 +60,7 @@ _LAZY = {
     "AsyncArrowRows": "pytikv.model.arrow.rows",
     "CheckReport": "pytikv.model.schema.checks",
     "Problem": "pytikv.model.schema.checks",
+    "RecordChange": "pytikv.model.watch.changes",
     "Step": "pytikv.model.deployment",
     "Sweeper": "pytikv.model.sweeper",
     "apply": "pytikv.model.deployment",

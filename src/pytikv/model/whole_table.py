@@ -7,7 +7,7 @@ They take a client, blocking or asynchronous, and run many transactions. The pac
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from typing import Any, Generic, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack, overload
 
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -18,6 +18,11 @@ from pytikv.model.schema.checks import Check, CheckReport
 from pytikv.model.schema.maintenance import Maintenance
 from pytikv.model.schema.sweep import Sweep
 from pytikv.model.storage.walk import BATCH, OnProgress, Progress
+
+if TYPE_CHECKING:
+    from pytikv.client.watch.blocking import Watch
+    from pytikv.client.watch.watch import AsyncWatch
+    from pytikv.model.watch.changes import RecordChange, WatchOptions
 
 __all__ = ["TableUpkeep"]
 
@@ -218,3 +223,21 @@ class TableUpkeep(Generic[R]):
     def needs_migration(self, db: Any) -> Any:
         """Return whether a row has an older version than the table. Reads until it finds one, and writes nothing."""
         return on_whole_table(self.rows.schema, "needs_migration", db, Maintenance(self.rows).needs_migration)
+
+    @overload  # generated
+    def watch(self, db: TransactionClient, **options: Unpack[WatchOptions]) -> Watch[RecordChange[R]]: ...
+    @overload
+    def watch(self, db: AsyncTransactionClient, **options: Unpack[WatchOptions]) -> AsyncWatch[RecordChange[R]]: ...
+    def watch(self, db: Any, **options: Unpack[WatchOptions]) -> Any:
+        """Return the committed changes of the rows, for a `with` statement: one for each row and transaction.
+
+        The options, methods and errors are those of the client's `watch`, except the range. Every write is a change,
+        even if the record stays equal, as with `migrate`. A row that expires changes only when it is swept or replaced.
+
+        With field groups, an unordered watch reads the groups of each change from the store. If that fails, the error
+        is raised, and the next call tries again.
+        """
+        # The import is here because most programs never watch.
+        from pytikv.model.watch.records import watch_rows
+
+        return watch_rows(db, self.rows, options)

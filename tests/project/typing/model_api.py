@@ -7,7 +7,7 @@ from typing import Any, assert_type
 import pydantic
 
 import pytikv
-from pytikv.model import Desc, Index, Page, Prefix, RowExists, Table, UniqueViolation
+from pytikv.model import Desc, Index, Page, Prefix, RecordChange, RowExists, Table, UniqueViolation
 from pytikv.proto.metapb_pb2 import Region
 
 
@@ -81,6 +81,21 @@ async def asynchronous(txn: pytikv.AsyncTransaction, snapshot: pytikv.AsyncSnaps
     assert_type(await users.delete_many(txn, [1, 2]), int)
     async for user in users.query(txn):
         assert_type(user, User)
+
+
+def watching(db: pytikv.TransactionClient) -> None:
+    with users.watch(db, start_ts=1, keep="mailer") as changes:
+        assert_type(next(changes).record, User | None)
+        assert_type(changes.poll(), RecordChange[User] | None)
+        changes.done(next(changes.transactions()))
+    assert_type(next(db.watch()), pytikv.Change)
+
+
+async def watching_asynchronously(db: pytikv.AsyncTransactionClient) -> None:
+    async with users.watch(db) as changes:
+        async for txn in changes.transactions():
+            assert_type(txn.changes[0].old_record, User | None)
+            await changes.done(txn.changes[0])
 
 
 def errors(taken: UniqueViolation, there: RowExists) -> None:

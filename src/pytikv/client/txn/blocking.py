@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from pytikv.client.option_types import ViewOptions
     from pytikv.client.txn.option_types import SnapshotOptions, TransactionOptions
     from pytikv.client.watch.blocking import Watch
+    from pytikv.client.watch.changes import Change
 
 __all__ = ["Snapshot", "Transaction", "TransactionAttempts", "TransactionClient"]
 
@@ -177,7 +178,7 @@ class TransactionClient(Administration[AsyncTransactionClient]):
         skip_source: int | None = None,
         api_v1: bool = False,
         any_version: bool = False,
-    ) -> Watch:
+    ) -> Watch[Change]:
         """Return the committed changes of the keys with `prefix`, or of `[start, end)`, for a `with` statement.
 
         Each change comes once, and whole transactions come in commit order. The stores do not report range deletes,

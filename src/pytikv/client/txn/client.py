@@ -35,6 +35,7 @@ if TYPE_CHECKING:
 
     from pytikv.client.option_types import ViewOptions
     from pytikv.client.txn.option_types import SnapshotOptions, TransactionOptions
+    from pytikv.client.watch.changes import Change
     from pytikv.client.watch.watch import AsyncWatch
 
 T = TypeVar("T")
@@ -205,7 +206,7 @@ class AsyncTransactionClient(AsyncAdministration):
         skip_source: int | None = None,
         api_v1: bool = False,
         any_version: bool = False,
-    ) -> AsyncWatch:
+    ) -> AsyncWatch[Change]:
         """Return the committed changes of the keys with `prefix`, or of `[start, end)`, for a `with` statement.
 
         Each change comes once, and whole transactions come in commit order. The stores do not report range deletes,

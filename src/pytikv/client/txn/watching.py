@@ -13,6 +13,7 @@ from pytikv.client.txn.admin.locks import scan_page
 from pytikv.client.txn.backend import WATCHES, TxnBackend, send_to_key
 from pytikv.client.txn.key_errors import user_key
 from pytikv.client.txn.locks.resolver import LockResolver
+from pytikv.client.watch.changes import Change
 from pytikv.client.watch.feed import start_feed
 from pytikv.client.watch.options import Plan, check_flag, watched_range
 from pytikv.client.watch.stores import Holder
@@ -37,7 +38,7 @@ def new_watch(
     api_v1: bool,
     any_version: bool,
     **options: Any,
-) -> AsyncWatch:
+) -> AsyncWatch[Change]:
     """Return a watch that has not begun. `options` are fields of `Plan`."""
     check_flag("any_version", any_version)
     start_key, end_key = watched_range(backend.codec, prefix, start, end, api_v1=api_v1)

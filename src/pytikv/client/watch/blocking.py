@@ -7,8 +7,9 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 from types import TracebackType
+from typing import Generic
 
-from pytikv.client.watch.changes import Change, ChangeSet, Lag
+from pytikv.client.watch.changes import C, ChangeSet, Lag
 from pytikv.client.watch.watch import AsyncWatch, Handled
 from pytikv.errors import ClientClosed, InvalidArgument
 from pytikv.rt.caller import CallerRuntime
@@ -17,7 +18,7 @@ from pytikv.types import Timestamp
 __all__ = ["Watch"]
 
 
-class Watch:
+class Watch(Generic[C]):
     """The changes of a range, returned by `watch`. It has one reader; any thread or signal handler may close it.
 
     The loop ends only with `close`, with Ctrl-C, or with an error: SnapshotTooOld if garbage collection removed changes
@@ -27,12 +28,12 @@ class Watch:
 
     __slots__ = ("_core", "_rt")
 
-    def __init__(self, core: AsyncWatch, rt: CallerRuntime) -> None:
+    def __init__(self, core: AsyncWatch[C], rt: CallerRuntime) -> None:
         """For internal use: call `watch` instead."""
         self._core = core
         self._rt = rt
 
-    def __enter__(self) -> Watch:
+    def __enter__(self) -> Watch[C]:
         return self
 
     def __exit__(
@@ -40,10 +41,10 @@ class Watch:
     ) -> None:
         self.close()
 
-    def __iter__(self) -> Watch:
+    def __iter__(self) -> Watch[C]:
         return self
 
-    def __next__(self) -> Change:
+    def __next__(self) -> C:
         if self._wait(None):
             return self._core._pop()
         raise StopIteration
@@ -52,7 +53,7 @@ class Watch:
         core = self._core
         return core._has_ready() or (not core._is_closed and self._rt.run(core._fill(timeout)))
 
-    def _next_transaction(self) -> ChangeSet | None:
+    def _next_transaction(self) -> ChangeSet[C] | None:
         core = self._core
         self._wait(core._plan.progress)
         return None if core._is_closed else core._pop_transaction()
@@ -72,11 +73,11 @@ class Watch:
         """How far the watch is behind, and why. Reading this property sends no request."""
         return self._core.lag
 
-    def poll(self, timeout: float = 0.0) -> Change | None:
+    def poll(self, timeout: float = 0.0) -> C | None:
         """Return the next change, or None if none comes within `timeout` seconds or the watch is closed."""
         return self._rt.run(self._core.poll(timeout))
 
-    def transactions(self) -> Iterator[ChangeSet]:
+    def transactions(self) -> Iterator[ChangeSet[C]]:
         """Return the changes grouped by transaction, in commit order.
 
         With the option `progress`, an empty set comes whenever nothing has changed for so many seconds. Raises

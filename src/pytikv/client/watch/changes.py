@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import dataclasses
-from typing import Literal, NamedTuple
+from typing import Generic, Literal, NamedTuple, Protocol, TypeVar
 
 from pytikv.types import Timestamp
 
-__all__ = ["Change", "ChangeSet", "Lag", "LagReason"]
+__all__ = ["C", "Change", "ChangeSet", "Lag", "LagReason"]
 
 LagReason = Literal["none", "scan", "lock", "unavailable", "reader"]
 
@@ -29,14 +29,41 @@ class Change(NamedTuple):
     """The transaction's option `txn_source`."""
 
 
+class Committed(Protocol):
+    """What all kinds of changes have: those of keys, and those of the records of a table."""
+
+    @property
+    def commit_ts(self) -> Timestamp:
+        """See `Change`."""
+        ...
+
+    @property
+    def resume_ts(self) -> Timestamp:
+        """See `Change`."""
+        ...
+
+    @property
+    def start_ts(self) -> Timestamp:
+        """See `Change`."""
+        ...
+
+    @property
+    def source(self) -> int:
+        """See `Change`."""
+        ...
+
+
+C = TypeVar("C", bound=Committed)
+
+
 @dataclasses.dataclass(frozen=True, slots=True)
-class ChangeSet:
+class ChangeSet(Generic[C]):
     """The changes that one transaction made in the watched range, in key order.
 
     A set without changes is a progress mark. All its timestamps are the watch's position.
     """
 
-    changes: tuple[Change, ...]
+    changes: tuple[C, ...]
     commit_ts: Timestamp
     resume_ts: Timestamp
     """The position to store after these changes were handled."""

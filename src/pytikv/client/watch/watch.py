@@ -7,12 +7,12 @@ import warnings
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator
 from types import TracebackType
-from typing import Any, Final, Protocol
+from typing import Any, Final, Generic, Protocol, cast
 
 from pytikv.calls.current import current_deadline
 from pytikv.client.arguments import check_seconds
 from pytikv.client.lifetime import Connection
-from pytikv.client.watch.changes import Change, ChangeSet, Lag
+from pytikv.client.watch.changes import C, Change, ChangeSet, Lag
 from pytikv.client.watch.feed import Feed
 from pytikv.client.watch.inbox import Batch, changes_of
 from pytikv.client.watch.options import Plan
@@ -33,7 +33,7 @@ class Handled(Protocol):
         ...
 
 
-class AsyncWatch:
+class AsyncWatch(Generic[C]):
     """The changes of a range, returned by `watch`. It has one reader at a time; anybody may call `close`.
 
     The loop ends only with `close`, or with an error: SnapshotTooOld if garbage collection removed changes that were
@@ -50,7 +50,7 @@ class AsyncWatch:
         self._started: Feed | None = None
         self._is_closed = False
         self._batch: Batch | None = None
-        self._ready: deque[Change] = deque()
+        self._ready: deque[C] = deque()
         """The changes of `_batch` that were not returned yet."""
         self._position = 0
 
@@ -59,10 +59,10 @@ class AsyncWatch:
             self._started.abandon()
             warnings.warn("a pytikv watch was not closed", ResourceWarning, source=self, stacklevel=2)
 
-    def __await__(self) -> Generator[Any, None, AsyncWatch]:
+    def __await__(self) -> Generator[Any, None, AsyncWatch[C]]:
         return self.__aenter__().__await__()
 
-    async def __aenter__(self) -> AsyncWatch:
+    async def __aenter__(self) -> AsyncWatch[C]:
         if self._started is None and not self._is_closed:
             self._check_client()
             feed = self._started = await self._start()
@@ -77,10 +77,10 @@ class AsyncWatch:
     ) -> None:
         await self.close()
 
-    def __aiter__(self) -> AsyncWatch:
+    def __aiter__(self) -> AsyncWatch[C]:
         return self
 
-    async def __anext__(self) -> Change:
+    async def __anext__(self) -> C:
         if self._has_ready() or await self._fill(None):
             return self._pop()
         raise StopAsyncIteration
@@ -105,12 +105,12 @@ class AsyncWatch:
             oldest = feed.inbox.oldest(self._batch)
         return feed.lag(oldest)
 
-    async def poll(self, timeout: float = 0.0) -> Change | None:
+    async def poll(self, timeout: float = 0.0) -> C | None:
         """Return the next change, or None if none comes within `timeout` seconds or the watch is closed."""
         check_seconds("timeout", timeout)
         return self._pop() if self._has_ready() or await self._fill(timeout) else None
 
-    def transactions(self) -> AsyncIterator[ChangeSet]:
+    def transactions(self) -> AsyncIterator[ChangeSet[C]]:
         """Return the changes grouped by transaction, in commit order.
 
         With the option `progress`, an empty set comes whenever nothing has changed for so many seconds. Raises
@@ -164,12 +164,12 @@ class AsyncWatch:
     def _has_ready(self) -> bool:
         return bool(self._ready) and not self._is_closed and self._connection.is_open
 
-    def _pop(self) -> Change:
+    def _pop(self) -> C:
         change = self._ready.popleft()
         self._position = change.resume_ts
         return change
 
-    def _pop_transaction(self) -> ChangeSet:
+    def _pop_transaction(self) -> ChangeSet[C]:
         """Return the next transaction, or a progress mark if no change is ready."""
         ready = self._ready
         if not ready:
@@ -215,8 +215,12 @@ class AsyncWatch:
                 self._batch, self._position = None, max(self._position, batch.position)
                 return False
             changes = changes_of(batch, plan.prefix_bytes, ordered=plan.ordered, skip_source=plan.skip_source)
-            self._batch, self._ready = batch, changes
+            self._batch, self._ready = batch, self._converted(changes)
         return True
+
+    def _converted(self, changes: deque[Change]) -> deque[C]:
+        """Return the changes of a batch as the reader gets them. The watch of a table overrides this."""
+        return cast("deque[C]", changes)
 
     def _explained(self, error: Exception | None) -> Exception:
         if isinstance(error, WatchBroken):
@@ -224,16 +228,16 @@ class AsyncWatch:
         return error or ClientClosed("the client was closed")
 
 
-class _Transactions:
+class _Transactions(Generic[C]):
     """The iterator of `AsyncWatch.transactions`. Unlike a generator, it survives a cancelled wait."""
 
-    def __init__(self, watch: AsyncWatch) -> None:
+    def __init__(self, watch: AsyncWatch[C]) -> None:
         self._watch = watch
 
-    def __aiter__(self) -> _Transactions:
+    def __aiter__(self) -> _Transactions[C]:
         return self
 
-    async def __anext__(self) -> ChangeSet:
+    async def __anext__(self) -> ChangeSet[C]:
         watch = self._watch
         if not watch._has_ready():
             await watch._fill(watch._plan.progress)

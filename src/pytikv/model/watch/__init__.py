@@ -1,0 +1,1 @@
+"""`Table.watch`: the changes of a table as records."""

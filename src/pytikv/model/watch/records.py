@@ -1,0 +1,142 @@
+"""A watch that returns records. It is the watch of the client, with another kind of change.
+
+The range has only rows and field groups. An ordered watch joins the values that one transaction wrote for a row. An
+unordered watch cannot join them, because they come from different regions at different times. It follows only the rows,
+which are written with every change of a group (see the table format). Values that the feed did not bring are read from
+snapshots at the commit timestamp and just before it.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable, Sequence
+from itertools import pairwise, takewhile
+from typing import Any, TypeVar
+
+from pytikv.client.txn.blocking import TransactionClient
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.watch.blocking import Watch
+from pytikv.client.watch.changes import Change
+from pytikv.client.watch.watch import AsyncWatch
+from pytikv.errors import WrongType
+from pytikv.model.catalog.leases import snapshot_at
+from pytikv.model.rows.reads import RowReads
+from pytikv.model.storage.tuples import encode
+from pytikv.model.watch.changes import RecordChange, WatchOptions
+from pytikv.types import Timestamp
+
+__all__ = ["watch_rows"]
+
+R = TypeVar("R")
+
+
+def watch_rows(db: Any, rows: RowReads[Any], options: WatchOptions) -> Any:
+    """Return the watch of `Table.watch` for a client of either kind."""
+    if unknown := options.keys() - WatchOptions.__optional_keys__:
+        raise WrongType(f"the watch of a table has no option {min(unknown)!r}")
+    if isinstance(db, TransactionClient):
+        return Watch(db._rt.run(_RecordWatch(db._core, rows, options).__aenter__()), db._rt)
+    if isinstance(db, AsyncTransactionClient):
+        return _RecordWatch(db, rows, options)
+    raise WrongType(f"the first argument must be a transaction client, not {type(db).__name__}")
+
+
+class _RecordWatch(AsyncWatch[RecordChange[R]]):
+    """The changes of a table. A change is ready only when all its values are known."""
+
+    _started = None
+    """For `__del__`, in case the options are refused."""
+
+    def __init__(self, db: AsyncTransactionClient, rows: RowReads[R], options: WatchOptions) -> None:
+        self._rows = rows
+        self._backend = db._backend
+        # The groups come right after the rows.
+        ranges = rows.layout.everything()[: 2 if rows.schema.groups else 1]
+        self._rows_head, self._groups_head = ranges[0][0], ranges[-1][0]
+        self._group_ends = [encode((group,)) for group in rows.schema.groups]
+        self._empty_row = _empty_row(rows)
+        plain = db.watch(start=self._rows_head, end=ranges[-1 if options.get("ordered", True) else 0][1], **options)
+        super().__init__(plain._connection, plain._plan, plain._start)
+
+    def _converted(self, changes: deque[Change]) -> deque[RecordChange[R]]:
+        joined: dict[tuple[int, int, bytes], RecordChange[R]] = {}
+        for place, value, old, commit_ts, resume_ts, start_ts, source in changes:
+            if (row_key := self._row_of(place)) is None:
+                continue
+            if (change := joined.get((commit_ts, start_ts, row_key))) is None:
+                change = RecordChange(self._rows, row_key, commit_ts, resume_ts, start_ts, source)
+                joined[commit_ts, start_ts, row_key] = change
+                if self._group_ends:
+                    group_key = self._groups_head + row_key[len(self._rows_head) :]
+                    change._places = [row_key, *(group_key + end for end in self._group_ends)]
+                change._is_whole = not self._group_ends and self._empty_row is None
+            change._new[place] = value
+            if old is not None or place != self._empty_row:
+                change._old[place] = old
+        return self._delivered(map(joined.__getitem__, sorted(joined) if self._plan.ordered else joined))
+
+    def _row_of(self, place: bytes) -> bytes | None:
+        """Return the stored key of a value's row. None: the value is a group that only another release declares."""
+        if place.startswith(self._rows_head):
+            return place
+        end = next((end for end in self._group_ends if place.endswith(end)), None)
+        return None if end is None else self._rows_head + place[len(self._groups_head) : -len(end)]
+
+    def _delivered(self, changes: Iterable[RecordChange[R]]) -> deque[RecordChange[R]]:
+        """Leave out the rows that exist neither before nor after, and let the last change of a commit move there."""
+        kept = deque(change for change in changes if not _is_void(change))
+        if self._plan.ordered and kept:
+            for change, following in pairwise(kept):
+                is_last = following.commit_ts != change.commit_ts
+                change.resume_ts = change.commit_ts if is_last else Timestamp(change.commit_ts - 1)
+            kept[-1].resume_ts = kept[-1].commit_ts
+        return kept
+
+    def _has_ready(self) -> bool:
+        return super()._has_ready() and self._ready[0]._is_whole
+
+    async def _fill(self, timeout: float | None) -> bool:
+        until = None if timeout is None else self._rt.now() + timeout
+        while await super()._fill(None if until is None else max(until - self._rt.now(), 0.0)):
+            if not self._ready[0]._is_whole:
+                await self._complete()
+            if self._has_ready():
+                return True
+        return False
+
+    async def _complete(self) -> None:
+        """Read what the changes of the next commit lack. After an error or a cancellation, this can run again."""
+        commit_ts = self._ready[0].commit_ts
+        changes = list(takewhile(lambda change: change.commit_ts == commit_ts, self._ready))
+        await self._read(commit_ts, [(change._places, change._new) for change in changes])
+        await self._read(commit_ts - 1, [(change._places, change._old) for change in changes])
+        if any(map(_is_void, changes)):
+            self._ready = self._delivered(self._ready)
+        for change in reversed(changes):
+            change._is_whole = True
+
+    async def _read(self, ts: int, rows: Sequence[tuple[Sequence[bytes], dict[bytes, bytes | None]]]) -> None:
+        """Add the unknown values of rows, as they were at `ts`. A row that does not exist needs no groups."""
+        unknown = [
+            (place, values)
+            for places, values in rows
+            if values.get(places[0], b"") is not None
+            for place in places
+            if place not in values
+        ]
+        if unknown:
+            found = await snapshot_at(self._backend, ts).batch_get([place for place, _ in unknown])
+            for place, values in unknown:
+                values[place] = found.get(place)
+
+
+def _is_void(change: RecordChange[Any]) -> bool:
+    """Tell whether the row is known to exist neither before nor after, as when a transaction adds and deletes it."""
+    return change._new.get(change._row_key, b"") is None and change._old.get(change._row_key, b"") is None
+
+
+def _empty_row(rows: RowReads[Any]) -> bytes | None:
+    """Return the stored key of the only row whose value can be empty. TiKV reports such an old value as missing."""
+    if not rows.schema.is_text or rows.records.kind != "protobuf":
+        return None
+    return rows.layout.row_key(rows.layout.encoded_key(rows.layout.key_of(rows.records.cls())))
