@@ -29,7 +29,7 @@ def described() -> dict[str, Options]:
         words = re.match(r"(?:[a-z][a-z0-9|-]*(?: |$))+", entry, re.MULTILINE)
         assert words, entry
         for name in itertools.product(*(word.split("|") for word in words[0].split())):
-            pairs = re.findall(r"(--[a-z|-]+)(?: ((?:\[HOST:\]|[^\s\]|]|\|(?!-))+))?", entry)
+            pairs = re.findall(r"(--[a-z0-9|-]+)(?: ((?:\[HOST:\]|[^\s\]|]|\|(?!-))+))?", entry)
             found[" ".join(name)] |= {option: value for names, value in pairs for option in names.split("|")}
     return found
 

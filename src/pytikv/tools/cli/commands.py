@@ -18,6 +18,7 @@ COMMANDS: Final = {
     "bench": ["bench"],
     "raw": ["get", "put", "delete", "scan"],
     "txn": ["txn"],
+    "watch": ["watch"],
     "mvcc": ["mvcc"],
     "gc": ["gc"],
     "table": ["table"],

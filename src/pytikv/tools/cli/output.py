@@ -48,9 +48,14 @@ def write_raw(data: bytes) -> None:
 
 
 def print_json(record: Any) -> None:
-    """Print JSON on one line: dataclasses as objects, and bytes and characters that the terminal lacks escaped."""
+    """Print JSON on one line."""
+    line(json_text(record))
+
+
+def json_text(record: Any) -> str:
+    """Return JSON on one line: dataclasses as objects, and bytes and characters that the terminal lacks escaped."""
     is_utf8 = (sys.stdout.encoding or "").lower().replace("-", "") == "utf8"
-    line(json.dumps(record, default=_plain, ensure_ascii=not is_utf8))
+    return json.dumps(record, default=_plain, ensure_ascii=not is_utf8)
 
 
 def _plain(item: Any) -> Any:

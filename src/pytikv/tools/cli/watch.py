@@ -1,0 +1,143 @@
+"""`watch`: print the changes of keys or of a table as they are committed."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Annotated, Any, Final
+
+import typer
+
+from pytikv.tools.cli import output
+from pytikv.tools.cli.failures import USAGE, Failure
+from pytikv.tools.cli.options import (
+    DEFAULT_URL,
+    Encoding,
+    EncodingOption,
+    JsonOption,
+    RawOption,
+    UrlOption,
+    add_command,
+)
+from pytikv.tools.cli.session import transaction_client
+from pytikv.tools.cli.table_modules import TablesOption, find_table
+from pytikv.transfer.escape import unescape
+
+if TYPE_CHECKING:
+    from pytikv import Change, Watch
+    from pytikv.model import RecordChange
+    from pytikv.model.files.text_rows import TextRows
+    from pytikv.model.watch.changes import WatchOptions
+
+_POSITION_EVERY_S: Final = 1.0
+"""The position also moves while nothing changes, so that garbage collection does not pass it."""
+
+
+def watch(
+    prefix: Annotated[
+        str, typer.Argument(help="The beginning of the keys. Default: all keys.", show_default=False)
+    ] = "",
+    start_ts: Annotated[
+        int | None,
+        typer.Option(
+            "--from", metavar="TIMESTAMP", help="Begin after this timestamp. Default: now.", show_default=False
+        ),
+    ] = None,
+    table: Annotated[str | None, typer.Option(metavar="NAME", help="Print the rows of this table instead.")] = None,
+    tables: TablesOption = None,
+    unordered: Annotated[
+        bool, typer.Option("--unordered", help="Print each change at once. Only each key is in order.")
+    ] = False,
+    limit: Annotated[int | None, typer.Option(min=1, help="End after so many changes.", show_default=False)] = None,
+    api_v1: Annotated[
+        bool, typer.Option("--api-v1", help="Allow API v1, where a raw put into a watched region can crash TiKV.")
+    ] = False,
+    any_version: Annotated[
+        bool, typer.Option("--any-version", help="Allow the versions of TiKV that a watch can crash.")
+    ] = False,
+    raw: RawOption = False,
+    encoding: EncodingOption = Encoding.ESCAPED,
+    url: UrlOption = DEFAULT_URL,
+    as_json: JsonOption = False,
+) -> None:
+    """Print the changes that transactions commit, until Ctrl-C.
+
+    Each line has the commit timestamp, put or delete, the key and the new value. --json adds the old value. At the end,
+    standard error gets the timestamp for --from that continues after the last printed change.
+    """
+    shown = output.Shown(encoding, raw).check(as_json=as_json)
+    if table is not None and (prefix or raw or encoding != Encoding.ESCAPED):
+        raise Failure("--table cannot be combined with a prefix, --raw or --encoding", code=USAGE)
+    options: WatchOptions = {
+        "start_ts": start_ts,
+        "ordered": not unordered,
+        "api_v1": api_v1,
+        "any_version": any_version,
+    }
+    found, start = None if table is None else find_table(tables, table), unescape(prefix)
+    with transaction_client(url, reads=True) as db:
+        if found is None:
+            _follow(db.watch(start or None, **options), partial(_print_pair, shown, as_json), limit, as_json=as_json)
+        else:
+            from pytikv.model.files.text_rows import TextRows
+
+            show = partial(_print_row, TextRows(found.rows.records, null=""), found.schema.key_fields, as_json)
+            _follow(found.watch(db, **options), show, limit, as_json=as_json)
+
+
+def _follow(changes: Watch[Any], show: Callable[[Any], None], limit: int | None, *, as_json: bool) -> None:
+    """Print changes, and then the position after the printed ones, whatever ends the watch."""
+    position, count = int(changes.start_ts), 0
+    with changes:
+        try:
+            output.note(json.dumps({"start_ts": position}) if as_json else f"watching from {position}")
+            while count != limit:
+                if (change := changes.poll(_POSITION_EVERY_S)) is not None:
+                    show(change)
+                    sys.stdout.flush()
+                    count += 1
+                position = int(changes.resume_ts)
+        finally:
+            output.note(json.dumps({"resume_ts": position}) if as_json else f"continue with --from {position}")
+
+
+def _print_pair(shown: output.Shown, as_json: bool, change: Change) -> None:
+    if as_json:
+        old = None if change.old is None else shown.text(change.old)
+        _print_json(change, shown.pair(change.key, change.value) | {"old": old})
+    else:
+        _print_line(change, shown.text(change.key), None if change.value is None else shown.value(change.value))
+
+
+def _print_row(texts: TextRows[Any], key_fields: Sequence[str], as_json: bool, change: RecordChange[Any]) -> None:
+    parts = change.key if len(key_fields) > 1 else (change.key,)
+    key = {
+        field: part if part is None or isinstance(part, (int, float, str, bytes)) else str(part)
+        for field, part in zip(key_fields, parts, strict=True)
+    }
+    new = None if change.record is None else texts.to_builtins(change.record)
+    if as_json:
+        old = None if change.old_record is None else texts.to_builtins(change.old_record)
+        _print_json(change, {"key": key, "record": new, "old_record": old})
+    else:
+        _print_line(change, output.json_text(key), None if new is None else output.json_text(new))
+
+
+def _print_json(change: Change | RecordChange[Any], members: dict[str, Any]) -> None:
+    output.print_json(members | {"commit_ts": change.commit_ts, "resume_ts": change.resume_ts})
+
+
+def _print_line(change: Change | RecordChange[Any], key: str, value: str | None) -> None:
+    output.line(f"{int(change.commit_ts)}\t" + (f"delete\t{key}" if value is None else f"put\t{key}\t{value}"))
+
+
+def register(app: typer.Typer) -> None:
+    """Add the command of this module."""
+    examples = [
+        "pytikv watch user_",
+        "pytikv watch user_ --from 452010343211008001 --json",
+        "pytikv watch --table order --tables shop.tables",
+    ]
+    add_command(app, watch, *examples, panel="Transactions")
