@@ -456,7 +456,8 @@ def test_fewer_pairs_are_asked_for_after_a_large_response(model, kv) -> None:
     assert len(kv.scan(limit=1000)) == 1000
     sizes = [request.limit for _, name, request in model.calls if name == "RawScan"]
     assert sizes[0] == 256
-    assert all(70 < size < 90 for size in sizes[1:-1])
+    # A scan aims at pages of 2 MiB, and a batch read at responses of at most 8 MiB.
+    assert set(sizes[1:-1]) == {20}
     kv.batch_get(keys[:500])
     model.calls.clear()
     kv.batch_get(keys[:500])
