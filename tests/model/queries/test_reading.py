@@ -205,3 +205,12 @@ def test_explain_with_a_snapshot_tells_rows_read_and_returned(db, new_prefix):
     later = Table("sale", row, key="id", index=["shop", ("shop", "txn")], prefix=prefix)
     assert later.explain(shop=1, txn=0).index_name == "shop_txn"
     assert later.explain(db.snapshot(), shop=1, txn=0).index_name == "shop"  # the better index is not built
+
+
+def test_a_long_query_decodes_a_bounded_number_of_rows_ahead(db, new_prefix):
+    row = dataclasses.make_dataclass("Row", [("id", int)])
+    table, seen = Table("long", row, key="id", prefix=new_prefix()), []
+    db.run(table.put_many, [row(at) for at in range(4000)])
+    for count, _ in enumerate(table.query(db.snapshot(), where=lambda one: not seen.append(one))):
+        assert len(seen) - count <= 512
+    assert len(seen) == 4000

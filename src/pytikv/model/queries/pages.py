@@ -35,7 +35,7 @@ __all__ = ["RowPages", "Wish", "iterate_rows", "needs_of", "settled"]
 R = TypeVar("R")
 
 _MAX_FETCHED: Final = 512
-"""The most rows whose values are fetched by key at once. Their size is not known before."""
+"""The most rows that are fetched by key or decoded at once. Their size is not known before."""
 
 
 class Wish(NamedTuple):
@@ -175,7 +175,7 @@ class RowPages(Generic[R]):
 
     async def _next(self) -> tuple[list[Found], list[Any]]:
         """Return the next rows, and the stored pairs by which they were found."""
-        while self._left != 0 and (found := await self.next_stored()):
+        while self._left != 0 and (found := await self.next_stored(_MAX_FETCHED)):
             found, rows = await self._wanted_of(found)
             if self._left is not None:
                 del found[self._left :], rows[self._left :]
@@ -186,10 +186,13 @@ class RowPages(Generic[R]):
 
     # --- stored pairs -------------------------------------------------------------------------------------------------
 
-    async def next_stored(self) -> list[Found]:
-        """Return the next stored rows or entries, none at the end. Raises SchemaError if the index is not built."""
+    async def next_stored(self, most: int | None = None) -> list[Found]:
+        """Return up to `most` stored rows or entries (None: a page of the scan), and none at the end.
+
+        Raises SchemaError if the index is not built.
+        """
         stored = self._stored or await self._begin()
-        found = await stored.next_page(self._most())
+        found = await stored.next_page(self._most() or most)
         self._size = min(_MAX_FETCHED, 2 * self._size)
         if self.plan.index is not None and reads_newest(self._txn):
             await self._rows.catalog.require(self._txn, self.plan.index.name)  # it may have been dropped meanwhile

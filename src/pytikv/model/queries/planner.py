@@ -22,7 +22,7 @@ from typing import Any, Final
 
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
-from pytikv.model.queries.conditions import Prefix, checked, identity_of, kind_of, listed, ordered
+from pytikv.model.queries.conditions import Kind, Prefix, checked, identity_of, kind_of, listed, ordered
 from pytikv.model.queries.paths import AccessPath, Shape, choose_path, element_fields
 from pytikv.model.records.classes import Records
 from pytikv.model.storage.layout import Layout, Range, Span
@@ -155,8 +155,8 @@ class Planner:
             wanted[field] = checked(records, field, condition, None if field in self._elements else found.classes)
         if index is not None and not isinstance(index, str):
             raise WrongType(f"index must be the name of an index, not {type(index).__name__}")
-        kinds = tuple([(field, kind_of(condition)) for field, condition in wanted.items()])
-        return self._plan(Shape(kinds, order, index, scan), wanted, reverse)
+        kinds: list[tuple[str, Kind]] = [(field, kind_of(condition)) for field, condition in wanted.items()]
+        return self._plan(Shape(tuple(kinds), order, index, scan), wanted, reverse)
 
     def _plan(self, shape: Shape, conditions: dict[str, Any], reverse: bool) -> Plan:
         path, filters = self._paths.get(shape) or self._choose(shape), dict(conditions)
