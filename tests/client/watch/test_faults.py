@@ -13,6 +13,7 @@ from pytikv.server import serve
 from pytikv.server.config import ServeConfig
 from pytikv.server.feed import errors
 from pytikv.server.feed.rows import RangeRows
+from pytikv.server.feed.stream import FeedStream
 from pytikv.testing.sim import World
 from pytikv.tools.simulation.disk import Disk
 from pytikv.wire.errors import MessageTooLarge, Status
@@ -174,6 +175,31 @@ def test_the_locks_of_dead_clients_are_resolved_and_those_of_running_ones_are_no
             assert (watch.lag.reason, watch.lag.detail) == ("lock", f"the transaction {running} has locked b'slow'")
             assert len(await scene.up_to(watch, scene.commit([PREFIX + b"slow"], running))) == 1
 
+    play(test)
+
+
+def test_a_region_that_is_reported_together_with_a_locked_one_is_not_taken_for_stuck(play, monkeypatch):
+    messages = FeedStream._resolved_messages
+
+    def like_tikv(stream, resolved):
+        # TiKV reports the lowest timestamp of eight or more regions for all of them.
+        lowest = min(ts for _, ts in resolved)
+        return messages(stream, [(subscription, lowest) for subscription, _ in resolved])
+
+    async def test(scene):
+        scene.split(PREFIX + b"m")
+        async with scene.db.watch() as watch:
+            await scene.rt.sleep(1)
+            running, put, subscribed = scene.ts(), [mutation(PREFIX + b"slow", b"1")], list(scene.hub.queues)
+            request = PrewriteRequest(mutations=put, primary_lock=put[0].key, start_version=running, lock_ttl=60_000)
+            scene.execute("KvPrewrite", request)
+            assert await watch.poll(5) is None
+            assert watch.lag.detail == f"the transaction {running} has locked b'slow'"
+            assert await watch.poll(25) is None
+            assert list(scene.hub.queues) == subscribed
+            assert len(await scene.up_to(watch, scene.commit([PREFIX + b"slow"], running))) == 1
+
+    monkeypatch.setattr(FeedStream, "_resolved_messages", like_tikv)
     play(test)
 
 
@@ -342,11 +368,23 @@ def test_a_version_that_a_watch_can_crash_is_refused_also_when_it_appears_later(
 
 
 def test_the_versions_that_a_watch_can_crash():
-    crashing = ["7.1.6", "v7.5.5", "8.4.0", "8.5.0", "8.5.3", "9.0.0-alpha", "9.0.0-beta.1"]
-    safe = ["6.5.12", "7.1.5", "7.5.4", "7.5.6", "8.1.2", "8.5.4", "8.5.7", "9.0.0-beta.2", "9.0.0", ""]
+    crashing = ["7.1.6", "v7.5.5", "8.3.0", "8.4.0", "8.5.0", "8.5.3", "9.0.0-alpha", "9.0.0-beta.1"]
+    safe = ["6.5.12", "7.1.5", "7.5.4", "7.5.6", "8.1.2", "8.2.0", "8.5.4", "8.5.7", "9.0.0-beta.2", "9.0.0", ""]
     assert [version for version in crashing + safe if safe_for_watch_instead(version, "8e964719")] == crashing
     assert safe_for_watch_instead("9.0.0-beta.2", "2029ff019ce689acc113f3bd886b08f861da0fbf")
+    assert not safe_for_watch_instead("9.0.0-beta.2", "Unknown git hash")
     assert not safe_for_watch_instead("8.5.0", "")
+
+
+def test_two_tasks_that_enter_a_watch_at_once_start_one_feed(play):
+    async def test(scene):
+        watch = scene.db.watch()
+        await scene.rt.gather(watch.__aenter__(), watch.__aenter__())
+        assert len(await scene.up_to(watch, scene.set(b"a"))) == 1
+        assert len(scene.hub.queues) == 1
+        await watch.close()
+
+    play(test)
 
 
 def test_a_store_without_the_service_is_named(play, monkeypatch):

@@ -8,6 +8,9 @@ import pytest
 from pytikv.client.watch.frontier import Frontier, TooLarge, size_of
 from pytikv.client.watch.inbox import Inbox, changes_of
 from pytikv.client.watch.matcher import LateRow, Matcher, Rescan
+from pytikv.client.watch.stores import Place
+from pytikv.client.watch.streams import Stream
+from pytikv.codec.api import ABOVE_ALL
 from pytikv.proto.cdcpb_pb2 import Event
 from tests.support.watch_witness import Delivery, differences
 
@@ -202,6 +205,16 @@ def test_parked_parts_continue_together_when_the_reader_has_caught_up():
     frontier.release()
     assert frontier.idle(unread=1) == []
     assert frontier.idle(unread=0) == parts
+
+
+@pytest.mark.parametrize("start_key", [b"", b"s", ABOVE_ALL, ABOVE_ALL + b"\xff"], ids=len)
+def test_the_request_for_an_open_range_ends_above_its_start(start_key):
+    # A reversed range crashes TiKV.
+    stream, requests = Stream(1, 0.0), []
+    stream.use(types.SimpleNamespace(send=requests.append))
+    part = Frontier(start_key, b"", 10, limit=4096, ordered=True).begin(start_key, b"")
+    stream.subscribe(part, Place(1, 1, 1, 1, b"", b""), 0.0)
+    assert requests[0].start_key < requests[0].end_key
 
 
 def initialized(checkpoint=10):

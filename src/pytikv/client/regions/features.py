@@ -74,14 +74,15 @@ The option `cas_delete` tells them apart.
 _CRASHED_BY_WATCH: Final = {
     ((7, 1, 6), (7, 1, 6)): "7.5.6",
     ((7, 5, 5), (7, 5, 5)): "7.5.6",
-    ((8, 4, 0), (8, 5, 3)): "8.5.4",
+    ((8, 3, 0), (8, 5, 3)): "8.5.4",
 }
 """The first and last release that a watch can crash, and what to use instead.
 
 7.1.6 and 7.5.5 panic when they filter rows by the watched range (tikv#18142). From 8.4.0 on, `push_lock` in
 components/cdc/src/delegate.rs asserts that a key has no other lock, which is false after some rollbacks (tikv#18498,
-tikv#19048). The previews of 9.0 have the assertion too. Master builds have been free of it since November 2025, but
-call themselves beta.2, so the released beta.2 is recognized by its commit.
+tikv#19048). In 8.3.0, the same rollbacks make the count of a transaction's locks negative, which is asserted too. The
+previews of 9.0 have the assertion of 8.4.0. Master builds have been free of it since November 2025, but call themselves
+beta.2, so the released beta.2 is recognized by its commit.
 """
 _PREVIEWS_CRASHED_BY_WATCH: Final = ("9.0.0-alpha", "9.0.0-beta.1")
 _RELEASED_BETA_2: Final = "2029ff019ce6"
@@ -93,7 +94,7 @@ def safe_for_watch_instead(version: str, git_hash: str) -> str | None:
     if not git_hash or release is None:
         return None
     if version.removeprefix("v").startswith(_PREVIEWS_CRASHED_BY_WATCH) or git_hash.startswith(_RELEASED_BETA_2):
-        return "9.0 from November 2025"
+        return "8.5.4, or a build of 9.0 from November 2025"
     return next((fixed for (first, last), fixed in _CRASHED_BY_WATCH.items() if first <= release <= last), None)
 
 

@@ -266,7 +266,7 @@ class Feed:
             return "unavailable", part.trouble
         if subscription is None or not part.is_verified:
             return "scan", "" if subscription is None else f"region {subscription.place.region_id}"
-        if (holder := subscription.holder) is not None:
+        if (holder := subscription.blocker()) is not None:
             return "lock", f"the transaction {holder.start_ts} has locked {format_key(holder.key)}"
         if subscription.empty_looks:
             return "lock", f"region {subscription.place.region_id} waits for a lock that is gone"

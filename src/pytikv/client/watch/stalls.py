@@ -80,7 +80,7 @@ class Stalls:
             wait_s = min(max(found.expires_in_s, STALL_S / 2), STALL_S * _MAX_WAIT_FACTOR)
             self._next_look[part] = self._rt.now() + wait_s
         # A store that reports nothing at all is silent, not stuck.
-        if found is not False or subscription.heard_at <= subscription.advanced_at:
+        if found is not False or subscription.blocker() or subscription.heard_at <= subscription.advanced_at:
             subscription.empty_looks = 0
             return
         subscription.empty_looks += 1

@@ -34,9 +34,19 @@ class Subscription:
     advanced_at: float
     """When the store's resolved timestamp last rose."""
     holder: Holder | None = None
-    """The transaction that was found to hold the resolved timestamp back."""
+    """The transaction whose lock in this region was found to hold the resolved timestamp back."""
     empty_looks: int = 0
     """How often in a row no lock explained why the resolved timestamp stands still."""
+
+    def blocker(self) -> Holder | None:
+        """Return the transaction that holds the resolved timestamp back. Its lock may be in another region.
+
+        TiKV sends one timestamp for a group of eight or more regions, which is the lowest of the group.
+        """
+        holders = [other.holder for other in list(self.stream.subscriptions.values())]
+        return self.holder or min(
+            (one for one in holders if one and one.start_ts <= self.matcher.reported), default=None
+        )
 
 
 class Stream:
@@ -76,9 +86,9 @@ class Stream:
             region_id=place.region_id,
             request_id=subscription.request_id,
             checkpoint_ts=subscription.matcher.checkpoint,
-            # With an empty border, TiKV would ignore the other border too.
+            # With an empty border, TiKV would ignore the other border too. A reversed range would crash the store.
             start_key=memcomparable.encode(part.start_key),
-            end_key=memcomparable.encode(part.end_key or ABOVE_ALL),
+            end_key=memcomparable.encode(part.end_key or max(ABOVE_ALL, part.start_key + b"\0")),
         )
         request.region_epoch.version, request.region_epoch.conf_ver = place.version, place.conf_ver
         self._link.send(request)

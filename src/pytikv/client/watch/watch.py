@@ -65,8 +65,12 @@ class AsyncWatch(Generic[C]):
     async def __aenter__(self) -> AsyncWatch[C]:
         if self._started is None and not self._is_closed:
             self._check_client()
-            feed = self._started = await self._start()
-            self._position = feed.start_ts
+            feed = await self._start()
+            if self._started is not None:
+                # Another task has entered the watch in the meantime.
+                feed.abandon()
+                return self
+            self._started, self._position = feed, feed.start_ts
             if self._is_closed or not self._connection.is_open:
                 feed.abandon()
                 self._check_client()
