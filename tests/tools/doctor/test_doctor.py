@@ -31,6 +31,7 @@ from pytikv.tools.doctor import gather, judges
 from pytikv.tools.doctor.examine import CHECKS
 from pytikv.tools.doctor.site import open_site
 from tests.support.paths import ROOT
+from tests.support.serving import Serving
 
 GOSERVER = ROOT / "benchmarks" / "bin" / "goserver"
 BEHIND_A_PROXY = ["--addr", "127.0.0.2:0", "--pd-addr", "127.0.0.2:0", "--advertise-host", "127.0.0.1"]
@@ -65,6 +66,14 @@ def server() -> Iterator[ServerProcess]:
 def empty(request: pytest.FixtureRequest) -> None:
     if "server" in request.fixturenames:
         request.getfixturevalue("server").clear()
+
+
+def test_stores_that_a_watch_can_crash_are_named() -> None:
+    with Serving("2") as served:
+        assert "watch" not in Seen(served.url).words("versions")
+        for store in served.server.pd.stores.all():
+            store.meta.version, store.meta.git_hash = "8.5.3", "0123abcd"
+        assert "8.5.3, use 8.5.4 or later" in Seen(served.url).words("versions")
 
 
 def test_a_healthy_server(server: ServerProcess) -> None:

@@ -66,6 +66,7 @@ CASES: list[tuple[Callable[[Any], list[Finding]], Any, Severity, str]] = [
     (judges.versions, ev.Versions("1", "v8.5.0", SAME | {"s:3": "8.1.0"}, 1, ""), WARNING, "different versions"),
     (judges.versions, ev.Versions("1", "v4.0.9", {"s:1": "4.0.9"}, 1, ""), WARNING, "old"),
     (judges.versions, ev.Versions("1", "v9.0.0", SAME, 1, ""), INFO, "different major"),
+    (judges.versions, ev.Versions("1", "v8.5.0", SAME, 1, "", ("s:1: 8.5.0",)), INFO, "a watch can crash"),
     (judges.clocks, (clock(40), clock(0, 5000)), OK, "agrees"),
     (judges.clocks, (clock(700),), WARNING, "differs"),
     (judges.clocks, (clock(-700),), WARNING, "differs"),

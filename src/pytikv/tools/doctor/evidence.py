@@ -55,6 +55,8 @@ class Versions(NamedTuple):
     stores: dict[str, str]
     api_version: int
     keyspace: str
+    unwatchable: tuple[str, ...] = ()
+    """The stores that a watch can crash, each with the version to use instead."""
 
 
 class ClockSample(NamedTuple):

@@ -21,6 +21,8 @@ from pytikv.client.connections.middleware import AnyPool
 from pytikv.client.connections.pool import ConnectionPool
 from pytikv.client.connections.rpcs import KV_GET
 from pytikv.client.pd.discovery import ask_members
+from pytikv.client.regions.features import safe_for_watch_instead
+from pytikv.client.regions.replica_selector import is_tiflash
 from pytikv.client.requests.by_region import Piece
 from pytikv.client.requests.cluster import Cluster
 from pytikv.client.requests.sender import RegionStale
@@ -146,14 +148,20 @@ async def _certificate(site: Site, address: str, deadline: float) -> ev.Certific
 async def versions(site: Site, deadline: float) -> ev.Versions:
     config = next((backend.config for backend in (site.raw, site.txn) if backend is not None), site.config)
     pd, by_address = f"pytikv {__version__} (embedded)", {str(site.target): f"pytikv {__version__}"}
+    unwatchable: tuple[str, ...] = ()
     if not site.is_embedded:
-        cluster = site.need_cluster()
-        by_address = {meta.address: meta.version for meta in await cluster.pd.get_all_stores(deadline)}
+        metas = await site.need_cluster().pd.get_all_stores(deadline)
+        by_address = {meta.address: meta.version for meta in metas}
+        unwatchable = tuple(
+            f"{meta.address}: {meta.version}, use {instead} or later"
+            for meta in metas
+            if (instead := safe_for_watch_instead(meta.version, meta.git_hash)) and not is_tiflash(meta.labels)
+        )
         try:
             pd = str((await _pd_page(site, "/pd/api/v1/version", deadline)).get("version", ""))
         except (OSError, ValueError, AttributeError):
             pd = ""
-    return ev.Versions(__version__, pd, by_address, config.api_version or 1, config.keyspace or "")
+    return ev.Versions(__version__, pd, by_address, config.api_version or 1, config.keyspace or "", unwatchable)
 
 
 async def _pd_page(site: Site, path: str, deadline: float) -> Any:

@@ -12,12 +12,21 @@ from collections.abc import Sequence
 from typing import Final
 
 from pytikv.tools.doctor import evidence as ev
+from pytikv.tools.doctor.figures import (
+    DAY_S,
+    SHOWN,
+    byte_size,
+    duration,
+    many,
+    median,
+    milliseconds,
+    percentile,
+    some_ids,
+)
 from pytikv.tools.doctor.findings import Finding, Severity
 
 OK, INFO, WARNING, CRITICAL = Severity.OK, Severity.INFO, Severity.WARNING, Severity.CRITICAL
 
-_SHOWN: Final = 10
-_DAY_S: Final = 86_400.0
 _FIRST_GC_S: Final = 3600.0  # how long a new cluster may go without garbage collection
 _OLDEST_MAJOR: Final = 5
 _BUSY: Final = 0.25  # share of one CPU
@@ -47,8 +56,8 @@ def endpoints(found: ev.Endpoints) -> list[Finding]:
         findings.append(Finding(CRITICAL, title, _errors(dead_stores), advice))
     if not findings:
         slowest = max(found.endpoints, key=lambda one: one.took_s, default=None)
-        shown = (f"slowest: {slowest.role} {slowest.address}, {_ms(slowest.took_s)}",) if slowest else ()
-        findings.append(Finding(OK, f"{len(pds)} PD and {_many(len(stores), 'store')} answer", shown))
+        shown = (f"slowest: {slowest.role} {slowest.address}, {milliseconds(slowest.took_s)}",) if slowest else ()
+        findings.append(Finding(OK, f"{len(pds)} PD and {many(len(stores), 'store')} answer", shown))
     return findings
 
 
@@ -60,25 +69,25 @@ def certificates(found: ev.Certificates) -> list[Finding]:
     """Certificates must match the name and be valid for some time."""
     if not found.uses_tls:
         if found.plaintext_hosts:
-            hosts = ", ".join(found.plaintext_hosts[:_SHOWN])
+            hosts = ", ".join(found.plaintext_hosts[:SHOWN])
             advice = "others on the network can read and change the data: use TLS (?ca=...&cert=...&key=...)"
             return [Finding(WARNING, "the connection is not encrypted", (f"unencrypted: {hosts}",), advice)]
         return [Finding(OK, "no TLS, and nothing leaves this machine")]
     findings: list[Finding] = []
     for one in found.certificates:
         left_s = one.expires_at - found.now
-        shown = (f"{one.address}: {', '.join(one.names) or 'no name'}, {_span(max(0.0, left_s))} left",)
+        shown = (f"{one.address}: {', '.join(one.names) or 'no name'}, {duration(max(0.0, left_s))} left",)
         if one.error:
             advice = "renew the certificate or add the name that clients use; or set tls_server_name"
             findings.append(Finding(CRITICAL, f"the certificate of {one.address} is refused", (one.error,), advice))
-        elif left_s < 3 * _DAY_S:
+        elif left_s < 3 * DAY_S:
             findings.append(Finding(CRITICAL, f"the certificate of {one.address} is about to expire", shown, _RENEW))
-        elif left_s < 21 * _DAY_S:
+        elif left_s < 21 * DAY_S:
             findings.append(Finding(WARNING, f"the certificate of {one.address} expires soon", shown, _RENEW))
     if not findings:
         left = min((one.expires_at - found.now for one in found.certificates), default=0.0)
         findings.append(
-            Finding(OK, f"{_many(len(found.certificates), 'certificate')}, good for {_span(left)} at least")
+            Finding(OK, f"{many(len(found.certificates), 'certificate')}, good for {duration(left)} at least")
         )
     return findings
 
@@ -99,7 +108,7 @@ def versions(found: ev.Versions) -> list[Finding]:
     if len(by_version) > 1:
         odd = tuple(f"{address}: {version}" for address, version in sorted(found.stores.items()))
         advice = "normal during a rolling upgrade; otherwise upgrade the other stores"
-        findings.append(Finding(WARNING, "stores run different versions", odd[:_SHOWN], advice))
+        findings.append(Finding(WARNING, "stores run different versions", odd[:SHOWN], advice))
     majors = [_major(version) for version in by_version]
     if any(major is not None and major < _OLDEST_MAJOR for major in majors):
         advice = f"TiKV before {_OLDEST_MAJOR}.0 does not support all requests of this library: upgrade"
@@ -107,6 +116,9 @@ def versions(found: ev.Versions) -> list[Finding]:
     pd_major = _major(found.pd)
     if pd_major is not None and any(major is not None and major != pd_major for major in majors):
         findings.append(Finding(INFO, "PD and stores have different major versions", shown))
+    if found.unwatchable:
+        advice = "upgrade them before you use a watch; pytikv refuses to watch until then"
+        findings.append(Finding(INFO, "a watch can crash some stores", found.unwatchable[:SHOWN], advice))
     return findings or [Finding(OK, "versions agree", shown)]
 
 
@@ -151,20 +163,20 @@ def latencies(found: Sequence[ev.StoreLatency]) -> list[Finding]:
     for one in answered:
         middle, others = middles[one.address], [m for address, m in middles.items() if address != one.address]
         usual = statistics.median(others) if others else middle
-        queued, server = _median(one.queued_s), _median(one.server_s)
+        queued, server = median(one.queued_s), median(one.server_s)
         line = (_latency_line(one),)
         if middle > 0.005 and middle > 3 * usual:
-            title = f"store {one.address} is slow: {_ms(middle)}, the others take {_ms(usual)}"
+            title = f"store {one.address} is slow: {milliseconds(middle)}, the others take {milliseconds(usual)}"
             findings.append(Finding(WARNING, title, line, _slow_advice(middle, server, queued)))
         elif middle > 0.1:
-            title = f"store {one.address} takes {_ms(middle)} for a read of one key"
+            title = f"store {one.address} takes {milliseconds(middle)} for a read of one key"
             findings.append(Finding(WARNING, title, line, _slow_advice(middle, server, queued)))
         elif queued > 0.005 and queued > middle / 2:
             title = f"requests wait in the queues of store {one.address}"
             findings.append(Finding(WARNING, title, line, _QUEUE))
     if not findings:
         title = "stores are equally fast" if len(answered) > 1 else "the store answers"
-        findings.append(Finding(OK, title, tuple(_latency_line(one) for one in answered)[:_SHOWN]))
+        findings.append(Finding(OK, title, tuple(_latency_line(one) for one in answered)[:SHOWN]))
     return findings
 
 
@@ -182,12 +194,13 @@ def _slow_advice(total_s: float, server_s: float, queued_s: float) -> str:
 
 
 def _latency_line(one: ev.StoreLatency) -> str:
-    total, server, queued = statistics.median(one.totals_s), _median(one.server_s), _median(one.queued_s)
-    parts = f"{one.address}: {one.what} P50 {_ms(total)}, P99 {_ms(_percentile(one.totals_s, 99))}"
+    total, server, queued = statistics.median(one.totals_s), median(one.server_s), median(one.queued_s)
+    parts = f"{one.address}: {one.what} P50 {milliseconds(total)}, P99 {milliseconds(percentile(one.totals_s, 99))}"
     if not server:
         return f"{parts} ({len(one.totals_s)} probes; the store does not split its time)"
     network, work = max(0.0, total - server), max(0.0, server - queued)
-    return f"{parts} = network {_ms(network)} + queue {_ms(queued)} + server {_ms(work)} ({len(one.totals_s)} probes)"
+    shares = f"network {milliseconds(network)} + queue {milliseconds(queued)} + server {milliseconds(work)}"
+    return f"{parts} = {shares} ({len(one.totals_s)} probes)"
 
 
 def stores(found: Sequence[ev.StoreState]) -> list[Finding]:
@@ -195,7 +208,7 @@ def stores(found: Sequence[ev.StoreState]) -> list[Finding]:
     findings: list[Finding] = []
     for one in found:
         name = f"store {one.store_id} at {one.address}"
-        silence = (f"last heartbeat {_span(one.silent_s)} ago",) if one.silent_s >= 0 else ()
+        silence = (f"last heartbeat {duration(one.silent_s)} ago",) if one.silent_s >= 0 else ()
         if one.responds:
             advice = "this is normal for 10 s after PD has started; if it lasts, check the network between them"
             findings.append(Finding(WARNING, f"{name} responds, but PD gets no heartbeats from it", silence, advice))
@@ -207,13 +220,13 @@ def stores(found: Sequence[ev.StoreState]) -> list[Finding]:
         elif one.silent_s > 60:
             findings.append(Finding(WARNING, f"{name} is silent", silence, "it should send a heartbeat every 10 s"))
         if one.capacity and one.available < one.capacity * 0.2:
-            room = (f"{_size(one.available)} of {_size(one.capacity)} free",)
+            room = (f"{byte_size(one.available)} of {byte_size(one.capacity)} free",)
             severity = CRITICAL if one.available < one.capacity * 0.05 else WARNING
             findings.append(Finding(severity, f"{name} is running out of disk space", room, _DISK))
         if one.slow_score > 80:
             score = (f"PD's slow score: {one.slow_score:.0f} of 100",)
             findings.append(Finding(WARNING, f"{name} is slow according to PD", score, "check the latency of its disk"))
-    return findings or [Finding(OK, f"{_many(len(found), 'store')}, all up")]
+    return findings or [Finding(OK, f"{many(len(found), 'store')}, all up")]
 
 
 _LEAVING: Final = "its data is being moved away; if that is not intended, cancel it in PD"
@@ -224,17 +237,17 @@ def balance(found: ev.Balance) -> list[Finding]:
     """Leaders and peers should be distributed evenly. Every region needs a leader."""
     findings: list[Finding] = []
     if found.without_leader:
-        which = (f"regions {_some(found.without_leader)}",)
-        title = f"{_many(len(found.without_leader), 'region')} without a leader"
+        which = (f"regions {some_ids(found.without_leader)}",)
+        title = f"{many(len(found.without_leader), 'region')} without a leader"
         advice = "they cannot be read or written until a majority of their stores is up: see the check of stores"
         findings.append(Finding(CRITICAL, title, which, advice))
     if found.untried:
-        title = f"PD knows no leader of {_many(len(found.untried), 'region')}, and there was no time to try them"
+        title = f"PD knows no leader of {many(len(found.untried), 'region')}, and there was no time to try them"
         advice = "after a restart, PD learns the leaders of idle regions within a minute: check again then"
-        findings.append(Finding(WARNING, title, (f"regions {_some(found.untried)}",), advice))
+        findings.append(Finding(WARNING, title, (f"regions {some_ids(found.untried)}",), advice))
     if found.with_down_peers:
-        which = (f"regions {_some(found.with_down_peers)}",)
-        title = f"{_many(len(found.with_down_peers), 'region')} with replicas that are down"
+        which = (f"regions {some_ids(found.with_down_peers)}",)
+        title = f"{many(len(found.with_down_peers), 'region')} with replicas that are down"
         findings.append(Finding(WARNING, title, which))
     # Leaders that were not counted would look like an imbalance.
     for what, counts in (("leaders", {} if found.untried else found.leaders), ("regions", found.peers)):
@@ -245,9 +258,9 @@ def balance(found: ev.Balance) -> list[Finding]:
         shown = tuple(f"store {store_id}: {number} {what}" for store_id, number in sorted(counts.items()))
         if most > 1.5 * total / len(counts):
             advice = "see PD's schedulers (balance-leader, balance-region) and store weights; evict-leader causes this"
-            findings.append(Finding(WARNING, f"{what} are not balanced", shown[:_SHOWN], advice))
+            findings.append(Finding(WARNING, f"{what} are not balanced", shown[:SHOWN], advice))
     part = "" if found.complete else " (only some were counted)"
-    return findings or [Finding(OK, f"{_many(found.regions, 'region')}, distributed evenly{part}")]
+    return findings or [Finding(OK, f"{many(found.regions, 'region')}, distributed evenly{part}")]
 
 
 def hotspots(found: Sequence[ev.HotRegion]) -> list[Finding]:
@@ -257,7 +270,7 @@ def hotspots(found: Sequence[ev.HotRegion]) -> list[Finding]:
         is_much = one.bytes_rate > (1 << 20) or one.query_rate > 1_000
         if is_much and one.share > 0.5:
             shown = (
-                f"{one.share:.0%} of the {one.kind} traffic of hot regions: {_size(one.bytes_rate)}/s,"
+                f"{one.share:.0%} of the {one.kind} traffic of hot regions: {byte_size(one.bytes_rate)}/s,"
                 f" {one.query_rate:,.0f} requests/s, on store {one.store_id}",
             )
             advice = (
@@ -275,23 +288,23 @@ def locks(found: ev.Locks) -> list[Finding]:
     long_held = [lock for lock in by_age if 10_000 < _lock_age_s(lock, found) * 1000 <= lock.ttl_ms]
     findings = []
     if left_over:
-        title = f"{_many(len(left_over), 'lock')} outlived the transaction"
+        title = f"{many(len(left_over), 'lock')} outlived the transaction"
         advice = (
             "their clients died or lost the connection. Readers resolve them one by one;"
             " client.resolve_locks() resolves all"
         )
         findings.append(Finding(WARNING, title, _lock_lines(left_over, found), advice))
     if long_held:
-        title = f"{_many(len(long_held), 'lock')} held for more than 10 s"
+        title = f"{many(len(long_held), 'lock')} held for more than 10 s"
         advice = (
             "find the transaction by its start_ts in the clients' logs: keep transactions short, and do nothing slow"
             " between the first lock and the commit"
         )
         findings.append(Finding(WARNING, title, _lock_lines(long_held, found), advice))
-    seen = f"{_many(found.regions, 'region')} checked{'' if found.complete else ', not all'}"
+    seen = f"{many(found.regions, 'region')} checked{'' if found.complete else ', not all'}"
     if findings:
         return findings
-    title = f"{_many(len(by_age), 'lock')}{', none of them old' if by_age else ''}"
+    title = f"{many(len(by_age), 'lock')}{', none of them old' if by_age else ''}"
     return [Finding(OK, title, (*_lock_lines(by_age[:3], found), seen))]
 
 
@@ -301,24 +314,24 @@ def _lock_age_s(lock: ev.Lock, found: ev.Locks) -> float:
 
 def _lock_lines(chosen: Sequence[ev.Lock], found: ev.Locks) -> tuple[str, ...]:
     lines = [
-        f"{lock.kind} on {lock.key}, held {_span(_lock_age_s(lock, found))} by start_ts {int(lock.start_ts)}"
+        f"{lock.kind} on {lock.key}, held {duration(_lock_age_s(lock, found))} by start_ts {int(lock.start_ts)}"
         f" (began {lock.start_ts.datetime:%Y-%m-%d %H:%M:%S} UTC, ttl {lock.ttl_ms:,} ms, primary {lock.primary})"
-        for lock in chosen[:_SHOWN]
+        for lock in chosen[:SHOWN]
     ]
-    return (*lines, *((f"and {len(chosen) - _SHOWN} more",) if len(chosen) > _SHOWN else ()))
+    return (*lines, *((f"and {len(chosen) - SHOWN} more",) if len(chosen) > SHOWN else ()))
 
 
 def values(found: ev.Values) -> list[Finding]:
     """Values above 1 MiB delay other requests on the connection, and the log of their region."""
     huge = [one for one in found.largest if one.size > 6 << 20]
     large = [one for one in found.largest if one.size > 1 << 20]
-    lines = tuple(f"{one.kind} {one.key}: {_size(one.size)}" for one in large[:_SHOWN])
-    sample = f"{_many(found.sampled, 'value')} sampled, {_size(found.sampled_bytes)}"
+    lines = tuple(f"{one.kind} {one.key}: {byte_size(one.size)}" for one in large[:SHOWN])
+    sample = f"{many(found.sampled, 'value')} sampled, {byte_size(found.sampled_bytes)}"
     advice = "keep values below 1 MiB: split them, or store the large part elsewhere"
     if large:
         severity = CRITICAL if huge else WARNING
-        return [Finding(severity, f"{_many(len(large), 'value')} larger than 1 MiB", (*lines, sample), advice)]
-    largest = f", the largest {_size(found.largest[0].size)}" if found.largest else ""
+        return [Finding(severity, f"{many(len(large), 'value')} larger than 1 MiB", (*lines, sample), advice)]
+    largest = f", the largest {byte_size(found.largest[0].size)}" if found.largest else ""
     return [Finding(OK, f"no large values{largest}", (sample,))]
 
 
@@ -327,16 +340,16 @@ def collection(found: ev.Collection) -> list[Finding]:
     if not found.gc_safe_point:
         advice = "run `pytikv gc --every 300`, or connect one client with gc_interval; TiDB does this itself"
         if found.keeps_versions and found.cluster_age_s > _FIRST_GC_S:
-            age = f"the cluster is {_span(found.cluster_age_s)} old"
+            age = f"the cluster is {duration(found.cluster_age_s)} old"
             kept = "replaced and deleted values stay on disk; with API v2, so do raw values, even after their TTL"
             return [Finding(WARNING, "the GC safe point has never moved", (age, kept), advice)]
         return [Finding(INFO, "old versions were never collected", (), advice)]
     age_s = (found.now.physical_ms - found.gc_safe_point.physical_ms) / 1000
     lag_s = (found.txn_safe_point.physical_ms - found.gc_safe_point.physical_ms) / 1000
-    shown = [f"the GC safe point is {_span(age_s)} old"]
+    shown = [f"the GC safe point is {duration(age_s)} old"]
     shown += [f"held back by {found.blocker}"] if found.blocker else []
-    shown += [f"{_span(lag_s)} behind the transaction safe point"] if lag_s > 1 else []
-    if age_s > _DAY_S:
+    shown += [f"{duration(lag_s)} behind the transaction safe point"] if lag_s > 1 else []
+    if age_s > DAY_S:
         advice = "check that garbage collection still runs (client.gc, gc_interval, TiDB): old versions fill the disks"
         return [Finding(WARNING, "garbage collection is far behind", tuple(shown), advice)]
     if age_s > 2 * 3600:
@@ -346,10 +359,10 @@ def collection(found: ev.Collection) -> list[Finding]:
 
 def process(found: ev.Process) -> list[Finding]:
     """Check that threads of this process get the CPU in time, and that there are free connections."""
-    late, usual = _percentile(found.delays_s, 95), _median(found.delays_s)
+    late, usual = percentile(found.delays_s, 95), median(found.delays_s)
     shown = (
-        f"threads wake up {_ms(usual)} (P50), {_ms(late)} (P95) too late;"
-        f" {_many(found.threads, 'thread')}, switch interval {_ms(found.switch_interval_s)}",
+        f"threads wake up {milliseconds(usual)} (P50), {milliseconds(late)} (P95) too late;"
+        f" {many(found.threads, 'thread')}, switch interval {milliseconds(found.switch_interval_s)}",
     )
     findings = []
     # An idle process cannot hold its own interpreter lock: then other processes have the CPU.
@@ -377,47 +390,5 @@ def groups(found: ev.Groups) -> list[Finding]:
     )
     if found.wanted and found.wanted not in found.groups:
         title = f"there is no resource group {found.wanted!r}"
-        return [Finding(WARNING, title, lines[:_SHOWN], "create it, or change the option resource_group")]
-    return [Finding(OK, _many(len(lines), "resource group"), lines[:_SHOWN])]
-
-
-# --- figures ----------------------------------------------------------------------------------------------------------
-
-
-def _median(numbers: Sequence[float]) -> float:
-    return statistics.median(numbers) if numbers else 0.0
-
-
-def _percentile(numbers: Sequence[float], percent: float) -> float:
-    """Return a percentile, or 0 if there are no numbers."""
-    ranked = sorted(numbers)
-    return ranked[min(len(ranked) - 1, int(len(ranked) * percent / 100))] if ranked else 0.0
-
-
-def _many(number: int, what: str) -> str:
-    return f"1 {what}" if number == 1 else f"{format(number, ',') if number else 'no'} {what}s"
-
-
-def _ms(seconds: float) -> str:
-    ms = seconds * 1000
-    return f"{ms:,.0f} ms" if ms >= 10 else f"{ms:.2f} ms"
-
-
-def _span(seconds: float) -> str:
-    for unit, size in (("days", _DAY_S), ("h", 3600.0), ("min", 60.0)):
-        if seconds >= 2 * size:
-            return f"{seconds / size:,.0f} {unit}"
-    return f"{seconds:,.1f} s"
-
-
-def _size(number: float) -> str:
-    for unit in ("B", "KiB", "MiB", "GiB"):
-        if number < 1024:
-            return f"{number:,.0f} {unit}" if unit == "B" else f"{number:,.1f} {unit}"
-        number /= 1024
-    return f"{number:,.1f} TiB"
-
-
-def _some(ids: Sequence[int]) -> str:
-    more = f" and {len(ids) - _SHOWN} more" if len(ids) > _SHOWN else ""
-    return ", ".join(map(str, ids[:_SHOWN])) + more
+        return [Finding(WARNING, title, lines[:SHOWN], "create it, or change the option resource_group")]
+    return [Finding(OK, many(len(lines), "resource group"), lines[:SHOWN])]

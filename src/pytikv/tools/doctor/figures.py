@@ -1,0 +1,56 @@
+"""Compute and format the figures that findings show."""
+
+from __future__ import annotations
+
+import statistics
+from collections.abc import Sequence
+from typing import Final
+
+SHOWN: Final = 10
+"""How many items of a list a finding shows."""
+DAY_S: Final = 86_400.0
+
+
+def median(numbers: Sequence[float]) -> float:
+    """Return the median, or 0 if there are no numbers."""
+    return statistics.median(numbers) if numbers else 0.0
+
+
+def percentile(numbers: Sequence[float], percent: float) -> float:
+    """Return a percentile, or 0 if there are no numbers."""
+    ranked = sorted(numbers)
+    return ranked[min(len(ranked) - 1, int(len(ranked) * percent / 100))] if ranked else 0.0
+
+
+def many(number: int, what: str) -> str:
+    """Return a number with its unit: `no rows`, `1 row`, `2,000 rows`."""
+    return f"1 {what}" if number == 1 else f"{format(number, ',') if number else 'no'} {what}s"
+
+
+def milliseconds(seconds: float) -> str:
+    """Format a short time."""
+    ms = seconds * 1000
+    return f"{ms:,.0f} ms" if ms >= 10 else f"{ms:.2f} ms"
+
+
+def duration(seconds: float) -> str:
+    """Format a time in a unit that fits."""
+    for unit, size in (("days", DAY_S), ("h", 3600.0), ("min", 60.0)):
+        if seconds >= 2 * size:
+            return f"{seconds / size:,.0f} {unit}"
+    return f"{seconds:,.1f} s"
+
+
+def byte_size(number: float) -> str:
+    """Format a number of bytes."""
+    for unit in ("B", "KiB", "MiB", "GiB"):
+        if number < 1024:
+            return f"{number:,.0f} {unit}" if unit == "B" else f"{number:,.1f} {unit}"
+        number /= 1024
+    return f"{number:,.1f} TiB"
+
+
+def some_ids(ids: Sequence[int]) -> str:
+    """List the first ids, and count the others."""
+    more = f" and {len(ids) - SHOWN} more" if len(ids) > SHOWN else ""
+    return ", ".join(map(str, ids[:SHOWN])) + more
