@@ -51,6 +51,7 @@ nav:
       - Use transactions: howto/transactions.md
       - Use tables and indexes: howto/tables.md
       - Change a table: howto/change-a-table.md
+      - Watch changes: howto/watch.md
       - Import and export files: howto/import-export.md
       - Analyse tables: howto/analyse-tables.md
       - Handle errors: howto/errors.md
