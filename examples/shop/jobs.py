@@ -38,10 +38,10 @@ async def follow_orders(db: AsyncTransactionClient, lease: Lease) -> None:
     snapshot = await db.snapshot()
     async for order in orders.query(snapshot, status="placed"):
         await confirm(db, lease, order)
-    async with db.watch(start_ts=snapshot.ts) as changes:
-        async for _ in changes.transactions():
-            async for order in orders.query(db.snapshot(), status="placed"):
-                await confirm(db, lease, order)
+    async with orders.watch(db, start_ts=snapshot.ts) as changes:
+        async for change in changes:
+            if change.old_record is None and change.record and change.record.status == "placed":
+                await confirm(db, lease, change.record)
 
 
 async def work_in_turn(db: AsyncTransactionClient, lease: Lease) -> None:

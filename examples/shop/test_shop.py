@@ -119,6 +119,7 @@ def test_orders_are_confirmed_although_the_mailer_fails_once(async_tikv_db, monk
             assert buy(shop).json()["id"] == sent.get(timeout=30)
         _, *earlier = shop.get("/orders").json()["rows"]
     assert [order["status"] for order in earlier] == ["confirmed"] * 2
+    assert sent.empty()
 
 
 def test_logs_have_the_trace_id_and_metrics_count_calls(async_tikv_db, capsys):

@@ -170,6 +170,7 @@ def test_stock_and_orders_add_up_although_a_leader_is_killed_under_load(tmp_path
     assert all(line["trace_id"] for line in lines if line["message"].startswith("PUT"))
     confirmed = [line["order"] for line in lines if line["message"] == "order confirmed"]
     assert set(confirmed) == set(buyers.bought)
+    assert "UnsupportedByServer" not in log.read_text(), "the job must watch, and not only start again"
     # Only an interruption of the job may repeat a confirmation.
     assert len(confirmed) - len(set(confirmed)) <= log.read_text().count("confirming orders failed")
     conflicts = [line for line in lines if line["logger"] == "pytikv" and line.get("error_code") == "WriteConflict"]
