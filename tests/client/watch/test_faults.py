@@ -1,11 +1,14 @@
 """Watches of a simulated server, with TiKV's intervals in virtual time. The witness checks what they deliver."""
 
+import tempfile
+
 import pytest
 
 import pytikv
 from pytikv.client.regions.features import safe_for_watch_instead
 from pytikv.client.txn.reads.visibility import Visibility
 from pytikv.client.watch import remote
+from pytikv.client.watch.frontier import Frontier
 from pytikv.codec import memcomparable
 from pytikv.proto import cdcpb_pb2 as cdcpb
 from pytikv.proto.kvrpcpb_pb2 import PrewriteRequest
@@ -253,6 +256,35 @@ def test_a_slow_reader_is_unsubscribed_and_catches_up_within_its_buffer(play, re
                 count += await watch.poll(0.5) is not None
             assert count == 120
 
+    play(test)
+
+
+@both_orders
+@pytest.mark.parametrize("has_disk", [True, False])
+def test_the_stores_send_a_backlog_once_if_there_is_a_temporary_file(play, monkeypatch, tmp_path, ordered, has_disk):
+    take, received = Frontier.take, []
+
+    def count_rows(frontier, part, rows):
+        received.append(len(rows))
+        take(frontier, part, rows)
+
+    async def test(scene):
+        scene.split(PREFIX + b"3")
+        start_ts = scene.ts()
+        for number in range(600):
+            scene.set(b"%d" % (number * 7 % 50), b"%d" % number)
+        async with scene.db.watch(start_ts=start_ts, ordered=ordered, buffer_bytes=20_000) as watch:
+            # The reader is slow, and the writes go on.
+            for number in range(600):
+                assert await watch.poll(10) is not None
+                if number % 4 == 0:
+                    last = scene.set(b"new%d" % number)
+                    await scene.rt.sleep(0.05)
+            assert len(await scene.up_to(watch, last)) == 150
+        assert (sum(received) < 1200) is has_disk
+
+    monkeypatch.setattr(Frontier, "take", count_rows)
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path if has_disk else tmp_path / "missing"))
     play(test)
 
 

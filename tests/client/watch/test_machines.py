@@ -5,12 +5,14 @@ import types
 
 import pytest
 
-from pytikv.client.watch.frontier import Frontier, TooLarge, size_of
+from pytikv.client.watch import spill
+from pytikv.client.watch.frontier import Frontier
 from pytikv.client.watch.inbox import Inbox, changes_of
-from pytikv.client.watch.matcher import LateRow, Matcher, Rescan
+from pytikv.client.watch.matcher import LateRow, Matcher, Rescan, size_of
 from pytikv.client.watch.stores import Place
 from pytikv.client.watch.streams import Stream
 from pytikv.codec.api import ABOVE_ALL
+from pytikv.errors import WatchBroken
 from pytikv.proto.cdcpb_pb2 import Event
 from tests.support.watch_witness import Delivery, differences
 
@@ -111,7 +113,8 @@ class Run:
     def __init__(self, seed, ordered, limit):
         self.rng = random.Random(seed)
         self.store, self.limit = Store(self.rng), limit
-        self.frontier = Frontier(START, END, 10, limit=limit, ordered=ordered)
+        self.frontier = Frontier(START, END, 10, limit=limit, ordered=ordered, spill=spill.Spill(limit))
+        self.has_spilled = False
         self.inbox, self.batch = Inbox(10, lambda: None, ordered=ordered), None
         plan = types.SimpleNamespace(start_key=START, end_key=END, prefix_bytes=0, ordered=ordered, skip_source=None)
         self.delivery, self.borders, self.sheds = Delivery(plan, 10), [], 0
@@ -139,12 +142,13 @@ class Run:
             except Rescan:
                 self.end(part)
             self.sheds += bool(frontier.shed(self.inbox.unread))
+            self.has_spilled |= bool(frontier.spill.last_ts)
         if part.matcher is not None and part.matcher.is_initialized and self.rng.random() < 0.3:
             frontier.verify(part)
         self.inbox.add(frontier.release_early(part), frontier.ts)
         for spent in [one for one in frontier.parts if one.is_spent]:
             self.end(spent)
-        self.inbox.add(frontier.release(), frontier.ts)
+        self.inbox.add(frontier.release(self.inbox.unread), frontier.ts)
 
     def read(self):
         self.batch = self.inbox.after(self.batch)
@@ -164,19 +168,22 @@ class Run:
             store.resolve()
         if rng.random() < (0.5 if is_calm else 0.05):
             self.read()
+        self.inbox.add(self.frontier.release(self.inbox.unread), self.frontier.ts)
         self.subscribe()
         for _ in range(3):
             if store.live:
                 self.receive(rng.choice(list(store.live)))
         held = [size_of(part.versions) + (part.matcher.size if part.matcher else 0) for part in self.frontier.parts]
         assert self.frontier.held == sum(held)
-        assert self.frontier.held + self.inbox.unread <= self.limit
+        # A portion from the spill ends with a whole commit.
+        assert self.frontier.held + self.inbox.unread <= self.limit * (2 if self.has_spilled else 1)
 
 
 @pytest.mark.parametrize("ordered", [True, False])
-@pytest.mark.parametrize("limit", [1 << 20, 4096])
-def test_every_version_is_delivered_once_within_the_buffer(seeds, ordered, limit):
-    sheds = 0
+@pytest.mark.parametrize(("limit", "buffers_in_file"), [(1 << 20, 256), (4096, 0), (4096, 2), (4096, 256)])
+def test_every_version_is_delivered_once_within_the_buffer(seeds, monkeypatch, ordered, limit, buffers_in_file):
+    monkeypatch.setattr(spill, "BUFFERS_IN_FILE", buffers_in_file)
+    sheds = spills = 0
     for seed in seeds(20, least=8, seconds=1):
         run = Run(seed, ordered, limit)
         for _ in range(200):
@@ -188,8 +195,9 @@ def test_every_version_is_delivered_once_within_the_buffer(seeds, ordered, limit
         else:
             pytest.fail(f"seed {seed} makes no progress")
         assert not list(differences(run.delivery, run.store.versions)), seed
-        sheds += run.sheds
-    assert bool(sheds) is (limit == 4096)
+        run.frontier.spill.clear()
+        sheds, spills = sheds + run.sheds, spills + run.has_spilled
+    assert (bool(sheds), bool(spills)) == (limit == 4096, limit == 4096 and buffers_in_file > 0)
 
 
 def test_parked_parts_continue_together_when_the_reader_has_caught_up():
@@ -247,5 +255,5 @@ def test_a_transaction_over_the_buffer_is_refused_only_when_everything_before_it
     assert ([version[2] for version in frontier.release()], frontier.ts, part.is_spent) == ([b"z"], 19, True)
     frontier.end(part)
     frontier.take(frontier.begin(b"", b""), large)
-    with pytest.raises(TooLarge, match="committed at 20"):
+    with pytest.raises(WatchBroken, match="committed at 20"):
         frontier.shed(0)

@@ -97,7 +97,7 @@ def test_each_keyspace_has_its_own_changes(place, db, connect):
 
 
 @pytest.mark.parametrize("ordered", [True, False])
-def test_a_backlog_over_the_buffer_comes_in_several_passes(db, watcher, ordered):
+def test_a_backlog_over_the_buffer_comes_whole(db, watcher, ordered):
     start_ts = db.current_timestamp()
     for number in range(30):
         last = write(db, {b"%d" % (number % 4): LONG + b"%d" % number})
@@ -112,6 +112,11 @@ def test_a_transaction_over_the_buffer_ends_the_watch_after_all_earlier_changes(
         assert told(take(changes, 1)) == [(b"z", b"small", None)]
         with pytest.raises(pytikv.WatchBroken, match="Raise buffer_bytes") as caught:
             take(changes, 1)
+    assert caught.value.resume_ts == large - 1
+    with watcher.watch(start_ts=changes.start_ts, buffer_bytes=4096) as again:
+        assert len(take(again, 1)) == 1
+        with pytest.raises(pytikv.WatchBroken, match="Raise buffer_bytes") as caught:
+            take(again, 1)
     assert caught.value.resume_ts == large - 1
     with watcher.watch(start_ts=caught.value.resume_ts) as changes:
         assert len(read_up_to(changes, large)) == 20

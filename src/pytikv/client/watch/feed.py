@@ -21,6 +21,7 @@ from pytikv.client.watch.frontier import Frontier, Part
 from pytikv.client.watch.inbox import Inbox
 from pytikv.client.watch.keeper import Keeper
 from pytikv.client.watch.options import Plan
+from pytikv.client.watch.spill import Spill
 from pytikv.client.watch.stalls import Stalls
 from pytikv.client.watch.stores import History, Stores
 from pytikv.client.watch.subscriptions import Subscriptions
@@ -109,7 +110,10 @@ class Feed:
         self.start_ts = start_ts
         self.inbox = Inbox(start_ts, self._on_read, ordered=plan.ordered)
         self.keeper = None if plan.keep is None else Keeper(rt, history, plan.keep, plan.keep_ttl, max(start_ts, 1))
-        self._frontier = Frontier(plan.start_key, plan.end_key, start_ts, limit=plan.buffer_bytes, ordered=plan.ordered)
+        limit = plan.buffer_bytes
+        self._frontier = Frontier(
+            plan.start_key, plan.end_key, start_ts, limit=limit, ordered=plan.ordered, spill=Spill(limit)
+        )
         self._subscriptions = Subscriptions(
             rt, stores, self._frontier, self.inbox, timeout_s=plan.timeout_s, wake=self._wake, fail=self._fail
         )
@@ -150,8 +154,8 @@ class Feed:
         self._woken.set_result(None)
 
     def _on_read(self) -> None:
-        # Waking costs a system call, and only parked parts wait for the reader.
-        if len(self._subscriptions.of) < len(self._frontier.parts):
+        # Waking costs a system call, and only parked parts and spilled versions wait for the reader.
+        if len(self._subscriptions.of) < len(self._frontier.parts) or self._frontier.spill.last_ts:
             self._wake()
 
     async def _run(self) -> None:
@@ -166,6 +170,7 @@ class Feed:
                 self.inbox.end(error)
             finally:
                 readers = self._subscriptions.close()
+                self._frontier.spill.clear()
             deadline = self._rt.now() + _CLOSE_S
             with contextlib.suppress(TimeoutError):
                 for reader in readers:
@@ -197,6 +202,8 @@ class Feed:
         while True:
             self._woken = SharedFuture()
             await self._verify_scans()
+            if self._frontier.spill.last_ts:
+                self._subscriptions.release()
             now, room = self._rt.now(), _MAX_SCANS - len(self._subscriptions.scanning)
             idle = self._frontier.idle(self.inbox.unread)
             due = [part for part in idle if part.due_at <= now][: max(room, 0)]

@@ -1,4 +1,4 @@
-"""Which versions may be delivered, and which parts of the range need a subscription. No I/O; callers pass the time.
+"""Which versions may be delivered, and which parts of the range need a subscription. Callers pass the time.
 
 The range is divided into *parts*, one for each region. A part has all versions up to its `resolved` timestamp, and is
 subscribed again from there whenever its subscription ends. The *frontier* is the lowest of these timestamps. An ordered
@@ -8,8 +8,9 @@ An unordered watch delivers a part's versions as soon as its scan is over. It re
 each key until the frontier has passed that version, because a new subscription repeats it. While these notes fill a
 quarter of the buffer, the watch waits for the frontier too.
 
-If the buffer overflows, the newest versions are dropped (`shed`). Their parts get a *ceiling*, collect only what lies
-below it, and are then *parked*: they have no subscription until the reader has taken everything before them.
+If a scan overflows the buffer, the versions move to the `Spill`. Otherwise the newest versions are dropped (`shed`).
+Their parts get a *ceiling*, collect only what lies below it, and are then *parked*: they have no subscription until the
+reader has taken everything before them.
 """
 
 from __future__ import annotations
@@ -18,29 +19,20 @@ import dataclasses
 from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from operator import attrgetter, itemgetter
+from operator import attrgetter
 from typing import Final
 
-from pytikv.client.watch.matcher import Matcher, Version
+from pytikv.client.watch.matcher import Matcher, Version, size_of
+from pytikv.client.watch.spill import Spill, too_large
 from pytikv.proto import cdcpb_pb2 as cdcpb
 from pytikv.types import MAX_TIMESTAMP
 
-__all__ = ["Frontier", "Part", "TooLarge", "size_of"]
+__all__ = ["Frontier", "Part"]
 
 _NOTE_BYTES: Final = 130
 """What Python needs to remember a delivered key, beside the key."""
 _start_key: Final = attrgetter("start_key")
 _resolved: Final = attrgetter("resolved")
-_size: Final = itemgetter(6)
-
-
-def size_of(versions: Iterable[Version]) -> int:
-    """Return the bytes that versions take in memory."""
-    return sum(map(_size, versions))
-
-
-class TooLarge(Exception):
-    """The changes of the next commit timestamp do not fit into the buffer."""
 
 
 @dataclasses.dataclass(eq=False, slots=True)
@@ -77,7 +69,9 @@ class Part:
 class Frontier:
     """The parts of one watch, and the versions that wait in them. `limit`: the size of the buffer in bytes."""
 
-    def __init__(self, start_key: bytes, end_key: bytes, start_ts: int, *, limit: int, ordered: bool) -> None:
+    def __init__(
+        self, start_key: bytes, end_key: bytes, start_ts: int, *, limit: int, ordered: bool, spill: Spill | None = None
+    ) -> None:
         self.ts = start_ts
         """All versions at or below this timestamp were returned by `release`."""
         self.parts = [Part(start_key, end_key, start_ts)]
@@ -85,7 +79,10 @@ class Frontier:
         self.held = 0
         """The bytes of all rows that wait in the parts."""
         self.is_ordered = ordered
+        self.spill = spill or Spill(0)
         self._limit = limit
+        self._crowded_at: int | None = None
+        """The frontier when uncommitted writes last filled the buffer."""
         self._idle = dict.fromkeys(self.parts)
         self._delivered: dict[bytes, int] | None = None if ordered else {}
         self._delivered_bytes = 0
@@ -172,9 +169,15 @@ class Frontier:
 
     # --- delivering ---------------------------------------------------------------------------------------------------
 
-    def release(self) -> list[Version]:
-        """Move the frontier, and return the versions that it has passed, in commit order."""
+    def release(self, unread: int = 0) -> list[Version]:
+        """Move the frontier, and return the versions that it has passed, in commit order. Raises WatchBroken.
+
+        Spilled versions come in portions, so call this again when the reader has taken them.
+        """
         ts = min(map(_resolved, self.parts))
+        spilled: list[Version] = []
+        if ts > self.ts and self.spill.last_ts:
+            ts, spilled = self.spill.take(self.ts, ts, max((self._limit - self.held) // 4, 1) - unread)
         if ts <= self.ts:
             return []
         self.ts = ts
@@ -184,6 +187,7 @@ class Frontier:
                 passed += [version for version in part.versions if version[0] <= ts]
                 part.versions = [version for version in part.versions if version[0] > ts]
         self.held -= size_of(passed)
+        passed += spilled
         passed.sort()
         if self._delivered is None:
             return passed
@@ -198,7 +202,8 @@ class Frontier:
         """Return the versions of a part that an unordered watch delivers before the frontier has passed them."""
         if self._delivered is None or not part.versions or not part.is_verified:
             return []
-        if self._delivered_bytes > self._limit // 4:
+        # An older version of a key may be in the spill.
+        if self._delivered_bytes > self._limit // 4 or self.spill.last_ts:
             return []
         versions, part.versions = part.versions, []
         self.held -= size_of(versions)
@@ -220,17 +225,20 @@ class Frontier:
     # --- making room --------------------------------------------------------------------------------------------------
 
     def shed(self, unread: int) -> list[Part]:
-        """Drop the newest rows if the buffer is too full, and return the parts that lost some. Raises TooLarge.
+        """Spill or drop rows if the buffer is too full, and return the parts that lost some. Raises WatchBroken.
 
         End the subscriptions of those that are now spent.
         """
         if self.held + unread <= self._limit:
             return []
+        self._spill_up_to(MAX_TIMESTAMP if self._is_catching_up(unread) else self.spill.last_ts)
         ceiling = self._ceiling(unread)
         losers = [part for part in self.parts if any(ts > ceiling for ts, _ in self._rows(part))]
         for part in losers:
             part.resolved = min(part.resolved, ceiling)
             part.is_crowded = ceiling <= self.ts and not unread
+            if part.is_crowded:
+                self._crowded_at = self.ts
             self._drop_above(part, ceiling)
             if part.matcher is None:
                 part.is_parked = True
@@ -239,6 +247,23 @@ class Frontier:
                 part.matcher.lower_ceiling(ceiling)
                 self.held += part.matcher.size
         return losers
+
+    def _is_catching_up(self, unread: int) -> bool:
+        """Return whether the buffer is full because of a scan, not because of the reader or of uncommitted writes."""
+        return (
+            unread <= self._limit // 2
+            and self._crowded_at != self.ts
+            and any(part.matcher is not None and not part.is_verified for part in self.parts)
+            and sum(size_of(part.versions) for part in self.parts) >= self._limit // 4
+        )
+
+    def _spill_up_to(self, ts: int) -> None:
+        """Spill the versions up to `ts`. A ceiling below the spilled versions would make the stores send them again."""
+        versions = [version for part in self.parts for version in part.versions if version[0] <= ts]
+        if versions and self.spill.add(versions):
+            self.held -= size_of(versions)
+            for part in self.parts:
+                part.versions = [version for version in part.versions if version[0] > ts]
 
     def _ceiling(self, unread: int) -> int:
         """Return the timestamp up to which the rows fill half of the buffer."""
@@ -260,10 +285,10 @@ class Frontier:
         return MAX_TIMESTAMP
 
     def _check_fits(self, ts: int) -> None:
-        """Raise TooLarge if the versions at `ts` are the next to deliver, and overflow the buffer."""
+        """Raise WatchBroken if the versions at `ts` are the next to deliver, and overflow the buffer."""
         versions = {version[2]: version for part in self.parts for version in part.versions if version[0] == ts}
         if ts == self.ts + 1 and size_of(versions.values()) > self._limit:
-            raise TooLarge(f"the changes that were committed at {ts} take more than {self._limit} bytes")
+            raise too_large(ts, self._limit)
 
     def _rows(self, part: Part) -> Iterator[tuple[int, int]]:
         """Yield the earliest possible commit timestamp and the size of each row that waits in a part."""

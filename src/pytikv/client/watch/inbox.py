@@ -13,8 +13,7 @@ from operator import itemgetter
 from typing import Final, NamedTuple
 
 from pytikv.client.watch.changes import Change
-from pytikv.client.watch.frontier import size_of
-from pytikv.client.watch.matcher import Version
+from pytikv.client.watch.matcher import Version, size_of
 from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
 from pytikv.types import Timestamp

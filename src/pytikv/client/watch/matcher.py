@@ -13,12 +13,13 @@ Sources: TiKV components/cdc/src/delegate.rs and initializer.rs; TiCDC cdc/kv/ma
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from operator import itemgetter
 from typing import Final
 
 from pytikv.proto import cdcpb_pb2 as cdcpb
 from pytikv.types import MAX_TIMESTAMP
 
-__all__ = ["ROW_BYTES", "LateRow", "Matcher", "Rescan", "Version"]
+__all__ = ["ROW_BYTES", "LateRow", "Matcher", "Rescan", "Version", "size_of"]
 
 Version = tuple[int, int, bytes, bytes | None, bytes, int, int]
 """commit_ts, start_ts, wire key, value (None: deleted), old value, txn_source, and the bytes that it takes in memory.
@@ -39,6 +40,12 @@ _COMMITTED: Final = cdcpb.Event.COMMITTED
 _INITIALIZED: Final = cdcpb.Event.INITIALIZED
 _PUT: Final = cdcpb.Event.Row.PUT
 _DELETE: Final = cdcpb.Event.Row.DELETE
+_size: Final = itemgetter(6)
+
+
+def size_of(versions: Iterable[Version]) -> int:
+    """Return the bytes that versions take in memory."""
+    return sum(map(_size, versions))
 
 
 class Rescan(Exception):

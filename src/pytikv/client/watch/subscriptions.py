@@ -14,7 +14,7 @@ from typing import Final
 
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.watch import decisions
-from pytikv.client.watch.frontier import Frontier, Part, TooLarge
+from pytikv.client.watch.frontier import Frontier, Part
 from pytikv.client.watch.inbox import Inbox
 from pytikv.client.watch.matcher import LateRow, Rescan
 from pytikv.client.watch.stores import Link, Place, Stores
@@ -231,18 +231,10 @@ class Subscriptions:
             subscription.heard_at = subscription.advanced_at = subscription.stream.heard_at
             if matcher.is_initialized:
                 self._wake()
-        self._make_room()
+        self._park(self._frontier.shed(self._inbox.unread))
         if versions := self._frontier.release_early(part):
             self._inbox.add(versions, self._frontier.ts)
         return len(rows)
-
-    def _make_room(self) -> None:
-        try:
-            losers = self._frontier.shed(self._inbox.unread)
-        except TooLarge as error:
-            raise WatchBroken(f"a transaction is too large for the watch: {error}. Raise buffer_bytes") from None
-        if losers:
-            self._park(losers)
 
     def _park(self, parts: Iterable[Part]) -> None:
         for part in parts:
@@ -278,7 +270,11 @@ class Subscriptions:
 
     def _deliver(self, advanced: list[Part]) -> None:
         self._park(advanced)
-        self._inbox.add(self._frontier.release(), self._frontier.ts)
+        self.release()
         if len(self.of) < len(self._frontier.parts):
             # The frontier may have reached a parked part.
             self._wake()
+
+    def release(self) -> None:
+        """Give the reader the versions that the frontier can pass."""
+        self._inbox.add(self._frontier.release(self._inbox.unread), self._frontier.ts)

@@ -1,0 +1,152 @@
+"""Sorts a backlog that is larger than the buffer, in a temporary file.
+
+A scan sends its versions in key order, so any of them may be the next in commit order. Each full buffer is sorted and
+written in small *blocks*. The blocks are read back in the order of their first commit timestamps.
+
+A committed version stays true when its subscription fails, so nothing is ever removed early. The next scan may repeat
+it, and repeated versions are dropped when they are delivered.
+"""
+
+from __future__ import annotations
+
+import heapq
+import io
+import logging
+import marshal
+import tempfile
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from pytikv.client.watch.matcher import Version, size_of
+from pytikv.errors import WatchBroken
+
+__all__ = ["Spill", "too_large"]
+
+BUFFERS_IN_FILE: Final = 256
+_BLOCKS_IN_BUFFER: Final = 1024
+"""Reading needs memory for one block of each buffer that was written."""
+
+logger: Final = logging.getLogger("pytikv")
+
+
+def too_large(commit_ts: int, limit: int) -> WatchBroken:
+    """Return the error for a commit timestamp whose changes do not fit into the buffer."""
+    return WatchBroken(
+        f"a transaction is too large for the watch: the changes that were committed at {commit_ts} take more than "
+        f"{limit} bytes. Raise buffer_bytes"
+    )
+
+
+class _Block(NamedTuple):
+    first_ts: int
+    offset: int
+    length: int
+
+
+def _blocks_of(versions: list[Version], block_bytes: int) -> Iterator[list[Version]]:
+    low = size = 0
+    for place, version in enumerate(versions):
+        size += version[6]
+        if size > block_bytes and place > low:
+            yield versions[low:place]
+            low, size = place, version[6]
+    yield versions[low:]
+
+
+class Spill:
+    """The versions of one watch that wait on disk. `limit`: the size of its buffer; with 0, nothing is accepted."""
+
+    def __init__(self, limit: int) -> None:
+        self.last_ts = 0
+        """The highest commit timestamp that waits here, or 0 if nothing does."""
+        self._limit = limit
+        self._room = limit * BUFFERS_IN_FILE
+        self._file: io.FileIO | None = None
+        self._blocks: list[_Block] = []
+        """A heap of the blocks that were not read yet."""
+        self._loaded: list[Version] = []
+
+    def add(self, versions: list[Version]) -> bool:
+        """Store one or more versions. Return False if the file is full or cannot be written."""
+        if self._room <= 0:
+            return False
+        versions.sort()
+        try:
+            blocks = [self._write(block) for block in _blocks_of(versions, self._limit // _BLOCKS_IN_BUFFER)]
+        except OSError as error:
+            logger.warning("a watch reads its backlog in slow passes, because a temporary file failed: %s", error)
+            self._room = 0
+            return False
+        for block in blocks:
+            heapq.heappush(self._blocks, block)
+        self._room -= size_of(versions)
+        self.last_ts = max(self.last_ts, versions[-1][0])
+        return True
+
+    def _write(self, versions: list[Version]) -> _Block:
+        if self._file is None:
+            self._file = tempfile.TemporaryFile(buffering=0, prefix="pytikv-watch-")  # noqa: SIM115 (see `clear`)
+        data = marshal.dumps(versions)
+        offset = self._file.seek(0, io.SEEK_END)
+        if self._file.write(data) != len(data):
+            raise OSError("the disk is full")
+        return _Block(versions[0][0], offset, len(data))
+
+    def take(self, frontier: int, ts: int, room: int) -> tuple[int, list[Version]]:
+        """Return a timestamp from `frontier` to `ts`, and all versions up to there. They take about `room` bytes.
+
+        Raises WatchBroken if the first commit after `frontier` does not fit into the buffer.
+        """
+        blocks = self._blocks
+        while room > 0 and blocks and (first_ts := blocks[0].first_ts) <= ts:
+            if (versions := self._read_commit(first_ts)) is None:
+                if first_ts == frontier + 1:
+                    raise too_large(first_ts, self._limit)
+                break
+            self._loaded += versions
+            room -= size_of(versions)
+        if blocks:
+            ts = min(ts, blocks[0].first_ts - 1)
+        passed = [version for version in self._loaded if version[0] <= ts]
+        self._loaded = [version for version in self._loaded if version[0] > ts]
+        if ts >= self.last_ts:
+            self.clear()
+        return ts, passed
+
+    def _read_commit(self, ts: int) -> list[Version] | None:
+        """Remove and read all blocks that begin at `ts`. Leave them and return None if that commit is too large."""
+        blocks, taken = self._blocks, []
+        versions: list[Version] = []
+        keys: set[bytes] = set()
+        size = 0
+        while blocks and blocks[0].first_ts == ts and size <= self._limit:
+            taken.append(heapq.heappop(blocks))
+            for version in self._read(taken[-1]):
+                if version[0] == ts:
+                    if version[2] in keys:
+                        continue
+                    keys.add(version[2])
+                    size += version[6]
+                versions.append(version)
+        if size <= self._limit:
+            return versions
+        for block in taken:
+            heapq.heappush(blocks, block)
+        return None
+
+    def _read(self, block: _Block) -> list[Version]:
+        assert self._file is not None
+        try:
+            self._file.seek(block.offset)
+            versions: list[Version] = marshal.loads(self._file.read(block.length))
+        except (OSError, EOFError) as error:
+            raise WatchBroken(f"the temporary file of the watch cannot be read: {error}") from None
+        return versions
+
+    def clear(self) -> None:
+        """Forget all versions and delete the file."""
+        file, self._file = self._file, None
+        self._blocks, self._loaded = [], []
+        self.last_ts, self._room = 0, self._limit * BUFFERS_IN_FILE
+        if file is not None:
+            file.close()
