@@ -223,8 +223,8 @@ class AsyncTransactionClient(AsyncAdministration):
                 the cluster needs its own name. The barrier is no stored position: pass `start_ts` to continue.
             keep_ttl: how many seconds the barrier stays after the watch has ended.
             progress: `transactions` returns a progress mark after so many seconds without a change.
-            buffer_bytes: the memory for changes that were not read yet. A larger backlog stays in the stores and is
-                fetched in several passes. The changes of one transaction must fit.
+            buffer_bytes: the memory for changes that were not read yet. A larger backlog stays in the stores, and is
+                sorted in a temporary file when it is fetched. The changes of one transaction must fit.
             skip_source: leave out the transactions that have this `txn_source`, from 1 to 255.
             api_v1: allow a store with API v1. There, a raw put into a watched region can crash TiKV.
             any_version: allow the versions of TiKV that a watch can crash, for builds that have the fix.
