@@ -97,10 +97,11 @@ def test_nothing_is_read_beyond_the_limit(world):
     assert len(world.run(drain(source.scan(limit=7000)))) == sum(source.limits) == 7000
 
 
-def test_a_batch_size_keeps_its_pages_and_is_not_read_ahead(world):
+@pytest.mark.parametrize("size", [256, 500])
+def test_a_batch_size_keeps_its_pages_and_is_not_read_ahead(world, size):
     source = Source(world, 100_000)
-    world.run(take(source.scan(paging_of(500, RAW)), 5000))
-    assert source.limits == [500] * 10
+    world.run(take(source.scan(paging_of(size, RAW)), size * 10))
+    assert source.limits == [size] * 10
 
 
 @pytest.mark.parametrize("size", [100, 5000, 300_000])
@@ -262,3 +263,39 @@ def test_a_page_from_behind_the_safe_point_is_never_returned(world, store):
                 await scan.next_page()
 
     world.run(body())
+
+
+@pytest.mark.parametrize("paging", [RAW, Paging()])
+def test_pages_grow_only_as_far_as_the_timeout_allows(world, paging):
+    source = Source(world, 20_000, pair_s=1e-4)
+    source.options = ClientConfig(timeout=0.5)
+    assert len(world.run(drain(source.scan(paging)))) == 20_000
+    assert 500 < max(source.limits) <= 1024, "a page of 5,000 pairs would take all the time"
+
+
+def test_pages_shrink_when_the_store_gets_slow(world):
+    source = Source(world, 60_000)
+    source.options = ClientConfig(timeout=1)
+
+    async def slow_down(start):
+        if start > 10_000:
+            source.pair_s = 6e-5
+
+    source.fault = slow_down
+    world.run(drain(source.scan()))
+    assert max(source.limits) == 10_240
+    assert source.limits[-1] * source.pair_s < 0.13
+
+
+@pytest.mark.parametrize("guard", [{"bulkhead": 1}, {"adaptive_limit": pytikv.LimitPolicy()}])
+def test_a_scan_leaves_limited_slots_to_the_calls_of_its_caller(world, guard):
+    source = Source(world, 100_000)
+    source.options = ClientConfig(**guard)
+
+    async def body():
+        scan = source.scan()
+        while await scan.next_page():
+            assert not source.running
+
+    world.run(body())
+    assert max(source.limits) == 10_240

@@ -39,6 +39,10 @@ SMALL_PAGE_BYTES: Final = 1 << 20
 """After a smaller page, more pairs are requested if allowed."""
 
 _LONG_GROWTH: Final = 4
+_AIM_SHARE: Final = 1 / 8
+"""A page of a long scan grows until it takes this share of the time that it may take."""
+_SLOW_SHARE: Final = 1 / 2
+"""After a page that took a larger share, fewer pairs are requested."""
 _SHARED_FIRST_PAIRS: Final = 1 << 14
 _SHARED_PAIRS: Final = 1 << 17
 _SHARED_BYTES: Final = 64 << 20
@@ -55,6 +59,7 @@ class Page(NamedTuple):
     """The number of pairs that was requested in the end. The number is lower if the first response was too large."""
     is_blocked: bool = False
     """Whether the page ends before a locked key."""
+    took_s: float = 0.0
 
 
 class Paging(NamedTuple):
@@ -62,7 +67,7 @@ class Paging(NamedTuple):
 
     A scan begins as a *short* scan, whose caller may stop soon: each page is requested when it is needed, and is at
     most twice as large as the last. A caller that wants more than `long_after` pairs has a *long* scan, whose pages
-    grow quickly to `page_bytes` and are read ahead.
+    grow quickly to `page_bytes`, as far as the `timeout` allows, and are read ahead.
     """
 
     first: int = 256
@@ -105,6 +110,14 @@ class Paging(NamedTuple):
         short = PageSize(size, min(self.most, self.first * self.growth))
         short.learn(pairs, page_bytes, may_grow=is_full)
         return short.pairs
+
+    def size_in_time(self, page: Page, size: int, given_s: float) -> int:
+        """Return the most pairs that may follow `page` if a page has `given_s`. `size` is as in `size_after`."""
+        if page.took_s <= 0:
+            return self.most
+        fitting = int(min(self.most, len(page.found.keys) * given_s * _AIM_SHARE / page.took_s))
+        # A smaller page may be no quicker, because the time includes a round trip. So pages shrink only if they must.
+        return max(fitting, size if page.took_s < given_s * _SLOW_SHARE else min(size, self.first))
 
 
 BatchSize = int | Paging | None

@@ -20,12 +20,13 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, Final, Protocol
 
-from pytikv.calls.current import Ambient, Timed, current_ambient, deadline, end_of_call
+from pytikv.calls.current import Ambient, current_ambient, deadline, end_of_call
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.pages import Page, Paging, Pair, Span
 from pytikv.errors import DeadlineExceeded
 from pytikv.rt.interface import Runtime, Timer
 from pytikv.rt.shared import SharedFuture
+from pytikv.settings.client_config import ClientConfig
 
 __all__ = ["PageSource", "Scan"]
 
@@ -41,7 +42,7 @@ class PageSource(Protocol):
     """Reads pages in one direction. Keeps no position, and may be used from the runtime's background tasks."""
 
     rt: Runtime
-    options: Timed
+    options: ClientConfig
     prefix_size: int
     """The bytes before the user's key in a wire key."""
     is_remote: bool
@@ -87,17 +88,17 @@ class Scan:
         # A caller that gives each step its own deadline could not use a page that was read ahead.
         is_steady, self._ambient = ambient == self._ambient, ambient
         if not paging.is_long(self._count):
-            self._accept(await source.read(span, self._limit(), None, False))
+            self._accept(await _read(source, span, self._limit()))
             return
         had_task = self._ahead is not None
         page = await self._read_long(span, is_steady)
         self._accept(page)
         is_usual = is_steady and not page.is_blocked and page.found.size <= paging.max_bytes // 2
-        if is_usual and paging.reads_ahead and source.is_remote and self._span is not None:
+        if is_usual and paging.reads_ahead and _may_read_ahead(source) and self._span is not None:
             if not had_task:
                 # A blocking call returns its connection when it waits, so that the task can use the same connection.
                 await source.rt.sleep(0)
-            read = partial(_read_bounded, source, self._span, self._limit(), paging.max_bytes, is_ahead=True)
+            read = partial(_read, source, self._span, self._limit(), paging.max_bytes, is_ahead=True)
             self._ahead = _ReadAhead(source.rt, read)
             await self._ahead.until_sent()
 
@@ -113,12 +114,12 @@ class Scan:
             if early is not None:
                 return early
             if limit > paging.first or not paging.falls_back:
-                return await _read_bounded(source, span, limit, paging.max_bytes, is_ahead=False)
+                return await _read(source, span, limit, paging.max_bytes)
         except AnswerTooLarge:
             if not paging.falls_back:
                 raise
         with deadline(max(0.0, end - source.rt.now())):
-            return await source.read(span, min(limit, paging.first), None, False)
+            return await _read(source, span, min(limit, paging.first))
 
     def _limit(self) -> int:
         return self._size if self._left is None else min(self._size, self._left)
@@ -135,15 +136,32 @@ class Scan:
             if self._left <= 0:
                 self._span = None
         if self._span is not None:
-            self._size = self._paging.size_after(page, size, is_long=self._paging.is_long(self._count))
+            self._size = self._size_after(page, size)
+
+    def _size_after(self, page: Page, size: int) -> int:
+        paging = self._paging
+        if not paging.is_long(self._count):
+            return paging.size_after(page, size, is_long=False)
+        now = self._source.rt.now()
+        given_s = end_of_call(now, self._source.options) - now
+        return min(paging.size_after(page, size, is_long=True), paging.size_in_time(page, size, given_s))
 
 
-async def _read_bounded(source: PageSource, span: Span, limit: int, max_bytes: int, *, is_ahead: bool) -> Page:
+def _may_read_ahead(source: PageSource) -> bool:
+    # A page in flight would take a slot of a bulkhead, and the caller's own calls could then be refused.
+    return source.is_remote and source.options.bulkhead is None and source.options.adaptive_limit is None
+
+
+async def _read(
+    source: PageSource, span: Span, limit: int, max_bytes: int | None = None, *, is_ahead: bool = False
+) -> Page:
+    """Read a page, and note how long that took."""
+    began = source.rt.now()
     page = await source.read(span, limit, max_bytes, is_ahead)
     # An embedded store finishes the value that exceeds the limit.
-    if page.found.size > max_bytes:
+    if max_bytes is not None and page.found.size > max_bytes:
         raise AnswerTooLarge("the page of a scan is too large")
-    return page
+    return page._replace(took_s=source.rt.now() - began)
 
 
 class _ReadAhead:

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from pytikv.calls.current import Timed
 from pytikv.client.arguments import check_count, check_range
 from pytikv.client.pages import BatchSize, Page, Paging, Span, paging_of
 from pytikv.client.raw.backend import RawBackend
@@ -46,7 +45,7 @@ class _RawPages:
 
     def __init__(self, rt: Runtime, backend: RawBackend, reverse: bool, keys_only: bool) -> None:
         self.rt = rt
-        self.options: Timed = backend.config
+        self.options = backend.config
         self.prefix_size = backend.prefix_size
         self.is_remote = backend.is_remote
         self._backend = backend

@@ -17,7 +17,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, Protocol
 
-from pytikv.calls.current import Timed
 from pytikv.client.arguments import check_count, check_range
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.pages import BatchSize, Page, Paging, Pair, Span, fewer, paging_of
@@ -111,7 +110,7 @@ class _SnapshotPages:
     def __init__(self, reader: PageReader, reverse: bool, keys_only: bool) -> None:
         backend = reader.backend
         self.rt = backend.rt
-        self.options: Timed = backend.config
+        self.options = backend.config
         self.prefix_size = len(backend.codec.prefix)
         self.is_remote = OWN_STORE not in backend.shared
         self._reader = reader
