@@ -13,6 +13,7 @@ from pytikv.client.arguments import MAX_SCAN_PAGE, check_count
 from pytikv.codec.columns import Columns
 
 __all__ = [
+    "DEFAULT_BATCH_SIZE",
     "LARGE_PAGE_BYTES",
     "SMALL_PAGE_BYTES",
     "BatchSize",
@@ -37,6 +38,16 @@ LARGE_PAGE_BYTES: Final = 8 << 20
 """After a larger page, fewer pairs are requested."""
 SMALL_PAGE_BYTES: Final = 1 << 20
 """After a smaller page, more pairs are requested if allowed."""
+
+
+class _NotGiven(int):
+    """A default that can be told from the same number in a call."""
+
+    __slots__ = ()
+
+
+DEFAULT_BATCH_SIZE: Final[int] = _NotGiven(256)
+"""The default of `batch_size`. Unlike a plain 256, it lets a scan become long (`Paging`)."""
 
 _LONG_GROWTH: Final = 4
 _AIM_SHARE: Final = 1 / 8
@@ -70,7 +81,7 @@ class Paging(NamedTuple):
     grow quickly to `page_bytes`, as far as the `timeout` allows, and are read ahead.
     """
 
-    first: int = 256
+    first: int = int(DEFAULT_BATCH_SIZE)
     """The pairs of the first page."""
     growth: int = 16
     """The pages of a short scan have up to so many times `first` pairs."""
@@ -120,13 +131,13 @@ class Paging(NamedTuple):
         return max(fitting, size if page.took_s < given_s * _SLOW_SHARE else min(size, self.first))
 
 
-BatchSize = int | Paging | None
+BatchSize = int | Paging
 """The argument `batch_size` of a scan. Only pytikv itself passes a `Paging`."""
 
 
 def paging_of(batch_size: BatchSize, default: Paging) -> Paging:
-    """Return the paging for the argument `batch_size`. A scan with a number stays short. Raises InvalidArgument."""
-    if batch_size is None:
+    """Return the paging for the argument `batch_size`. With a given number, a scan stays short."""
+    if isinstance(batch_size, _NotGiven):
         return default
     if isinstance(batch_size, Paging):
         return batch_size

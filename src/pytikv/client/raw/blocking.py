@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, TypeVar
 from pytikv.client.arguments import check_bytes, prefix_end
 from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.blocking_base import BlockingBase, iterate
-from pytikv.client.pages import Pair
+from pytikv.client.pages import DEFAULT_BATCH_SIZE, Pair
 from pytikv.client.raw.batch_writer import RawBatchWriter
 from pytikv.client.raw.client import AsyncRawClient, PairsArgument
 from pytikv.types import Checksum, CompareAndSwap, Keep, KeyRange
@@ -184,14 +184,14 @@ class RawClient(BlockingBase[AsyncRawClient]):
         limit: int | None = None,
         reverse: bool = False,
         keys_only: bool = False,
-        batch_size: int | None = None,
+        batch_size: int = DEFAULT_BATCH_SIZE,
     ) -> Iterator[Pair]:
         """Iterate over the pairs of `[start, end)` in the order of their keys. `reverse` starts at the end.
 
         Each page is fetched within the `timeout`. The first pages have 256 pairs. In a long scan, pages grow to about
-        2 MiB and the next page is read ahead. With `batch_size` (1 to 10240), pages have so many pairs and none is read
-        ahead. This is not a snapshot: a write is seen if its page is fetched later. `limit` is the number of pairs
-        (None: all). With `keys_only`, values are `b""`.
+        2 MiB and the next page is read ahead. If you pass `batch_size` (1 to 10240), pages have so many pairs and none
+        is read ahead. This is not a snapshot: a write is seen if its page is fetched later. `limit` is the number of
+        pairs (None: all). With `keys_only`, values are `b""`.
         """
         # By hand: the runtime runs once for each page, not for each pair.
         return iterate(self._rt, self._core._scan(start, end, limit, reverse, keys_only, batch_size), self)
@@ -203,7 +203,7 @@ class RawClient(BlockingBase[AsyncRawClient]):
         limit: int | None = None,
         reverse: bool = False,
         keys_only: bool = False,
-        batch_size: int | None = None,
+        batch_size: int = DEFAULT_BATCH_SIZE,
     ) -> Iterator[Pair]:
         """Iterate over the pairs whose keys begin with `prefix`. Otherwise like `scan`."""
         # By hand: as in `scan`.

@@ -26,7 +26,7 @@ from pytikv.client.arguments import (
 from pytikv.client.base import AsyncBase
 from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.observed import recorded
-from pytikv.client.pages import BatchSize, Pages, Pair, drain, iterate
+from pytikv.client.pages import DEFAULT_BATCH_SIZE, BatchSize, Pages, Pair, drain, iterate
 from pytikv.client.raw import updates
 from pytikv.client.raw.backend import RawBackend, open_backend
 from pytikv.client.raw.batch_writer import AsyncRawBatchWriter
@@ -292,14 +292,14 @@ class AsyncRawClient(AsyncBase[RawBackend]):
         limit: int | None = None,
         reverse: bool = False,
         keys_only: bool = False,
-        batch_size: int | None = None,
+        batch_size: int = DEFAULT_BATCH_SIZE,
     ) -> AsyncIterator[Pair]:
         """Iterate over the pairs of `[start, end)` in the order of their keys. `reverse` starts at the end.
 
         Each page is fetched within the `timeout`. The first pages have 256 pairs. In a long scan, pages grow to about
-        2 MiB and the next page is read ahead. With `batch_size` (1 to 10240), pages have so many pairs and none is read
-        ahead. This is not a snapshot: a write is seen if its page is fetched later. `limit` is the number of pairs
-        (None: all). With `keys_only`, values are `b""`.
+        2 MiB and the next page is read ahead. If you pass `batch_size` (1 to 10240), pages have so many pairs and none
+        is read ahead. This is not a snapshot: a write is seen if its page is fetched later. `limit` is the number of
+        pairs (None: all). With `keys_only`, values are `b""`.
         """
         return iterate(self._scan(start, end, limit, reverse, keys_only, batch_size), self)
 
@@ -310,7 +310,7 @@ class AsyncRawClient(AsyncBase[RawBackend]):
         limit: int | None = None,
         reverse: bool = False,
         keys_only: bool = False,
-        batch_size: int | None = None,
+        batch_size: int = DEFAULT_BATCH_SIZE,
     ) -> AsyncIterator[Pair]:
         """Iterate over the pairs whose keys begin with `prefix`. Otherwise like `scan`."""
         check_bytes("prefix", prefix)

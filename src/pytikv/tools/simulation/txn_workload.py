@@ -240,7 +240,7 @@ class TxnProcess:
     async def _scan(self, run: Running, keys: Sequence[bytes], *, reverse: bool, limit: int | None) -> None:
         """Scan from the first to the last of `keys`. Missing keys count as read, as far as the scan came."""
         # The few keys of a simulation make a long scan only with such pages.
-        paging = Paging(1, long_after=1) if len(keys) % 2 else None
+        paging = Paging(1, long_after=1) if len(keys) % 2 else Paging()
         found = dict(await drain(run.source._scan(min(keys), max(keys) + b"\x00", limit, reverse, False, paging)))
         last = None if limit is None or len(found) < limit else list(found)[-1]
         for key in sorted(keys, reverse=reverse):

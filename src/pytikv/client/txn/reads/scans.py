@@ -9,7 +9,7 @@ from typing import Generic, TypeVar
 
 from pytikv.client import blocking_base
 from pytikv.client.arguments import check_bytes, prefix_end
-from pytikv.client.pages import BatchSize, Pages, Pair, iterate
+from pytikv.client.pages import DEFAULT_BATCH_SIZE, BatchSize, Pages, Pair, iterate
 from pytikv.rt.caller import CallerRuntime
 
 
@@ -39,13 +39,13 @@ class AsyncScans:
         limit: int | None = None,
         reverse: bool = False,
         keys_only: bool = False,
-        batch_size: int | None = None,
+        batch_size: int = DEFAULT_BATCH_SIZE,
     ) -> AsyncIterator[Pair]:
         """Iterate over the pairs of `[start, end)` in the order of their keys. `reverse` starts at the end.
 
         Each page is fetched within the `timeout`. The first page has 256 pairs. In a long scan, pages grow to about
-        2 MiB and the next page is read ahead. With `batch_size` (1 to 10240), the first page has so many pairs, later
-        pages up to 16 times as many, and none is read ahead. `limit` is the number of pairs (None: all). With
+        2 MiB and the next page is read ahead. If you pass `batch_size` (1 to 10240), the first page has so many pairs,
+        later pages up to 16 times as many, and none is read ahead. `limit` is the number of pairs (None: all). With
         `keys_only`, values are `b""`.
 
         A transaction's scan includes what the transaction wrote before the scan started, not what it writes later. A
@@ -60,7 +60,7 @@ class AsyncScans:
         limit: int | None = None,
         reverse: bool = False,
         keys_only: bool = False,
-        batch_size: int | None = None,
+        batch_size: int = DEFAULT_BATCH_SIZE,
     ) -> AsyncIterator[Pair]:
         """Iterate over the pairs whose keys begin with `prefix`. Otherwise like `scan`."""
         check_bytes("prefix", prefix)
@@ -85,13 +85,13 @@ class Scans(Generic[CoreT]):
         limit: int | None = None,
         reverse: bool = False,
         keys_only: bool = False,
-        batch_size: int | None = None,
+        batch_size: int = DEFAULT_BATCH_SIZE,
     ) -> Iterator[Pair]:
         """Iterate over the pairs of `[start, end)` in the order of their keys. `reverse` starts at the end.
 
         Each page is fetched within the `timeout`. The first page has 256 pairs. In a long scan, pages grow to about
-        2 MiB and the next page is read ahead. With `batch_size` (1 to 10240), the first page has so many pairs, later
-        pages up to 16 times as many, and none is read ahead. `limit` is the number of pairs (None: all). With
+        2 MiB and the next page is read ahead. If you pass `batch_size` (1 to 10240), the first page has so many pairs,
+        later pages up to 16 times as many, and none is read ahead. `limit` is the number of pairs (None: all). With
         `keys_only`, values are `b""`.
 
         A transaction's scan includes what the transaction wrote before the scan started, not what it writes later. A
@@ -108,7 +108,7 @@ class Scans(Generic[CoreT]):
         limit: int | None = None,
         reverse: bool = False,
         keys_only: bool = False,
-        batch_size: int | None = None,
+        batch_size: int = DEFAULT_BATCH_SIZE,
     ) -> Iterator[Pair]:
         """Iterate over the pairs whose keys begin with `prefix`. Otherwise like `scan`."""
         # By hand: as in `scan`.

@@ -24,7 +24,7 @@ from typing import Any, Final
 
 from pytikv.calls.current import end_of_call
 from pytikv.client.connections import backoff
-from pytikv.client.pages import BatchSize, PageSize
+from pytikv.client.pages import DEFAULT_BATCH_SIZE, BatchSize, PageSize
 from pytikv.client.requests.by_region import halves, run_by_region
 from pytikv.client.requests.call import Call
 from pytikv.client.txn.backend import RequestContext, TxnBackend, shared_service
@@ -198,7 +198,7 @@ class SnapshotReader:
         *,
         reverse: bool = False,
         keys_only: bool = False,
-        batch_size: BatchSize = None,
+        batch_size: BatchSize = DEFAULT_BATCH_SIZE,
         limit: int | None = None,
     ) -> SnapshotScan:
         """Return a scan of `[start, end)`. Nothing is sent before its first page."""
