@@ -13,8 +13,7 @@ way, the protocol takes over. The differences from a cluster are below the proto
 * *Durability*: after a crash the engine keeps a prefix of its changes. So only the commit point waits for the disk: a
   commit, or a prewrite that may commit (async commit, 1PC). Everything before the commit point is then on disk too.
   With `sync=off` nothing waits.
-* *Time* comes from PD's oracle in the process. The oracle saves its limit about every 1.5 s of use, in another thread.
-* *Garbage*: raising the GC safe point removes the versions below it at once, in another thread.
+* *Time and garbage*: see `embedded.txn_pd`.
 
 Work on more than `INLINE_KEYS` keys and on ranges runs in another thread. After `close`, remaining transactions raise
 ClientClosed.
@@ -25,113 +24,51 @@ ClientClosed.
 from __future__ import annotations
 
 import contextlib
-import math
 from collections.abc import Callable, Sequence
-from functools import partial
 from typing import Any, Final, TypeVar
 
 from google.protobuf.message import Message
 
 from pytikv.calls.current import end_of_call
-from pytikv.calls.outcome import count_writes
 from pytikv.client.connections.backoff import Backoffer, RetryRules
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.connections.rpcs import KV_BATCH_GET, KV_GET, KV_PESSIMISTIC_LOCK, KV_SCAN, SPLIT_REGION, Rpc
 from pytikv.client.requests.by_region import Piece
 from pytikv.client.requests.sender import Call
-from pytikv.client.txn.backend import DEFAULT_CONTEXT, GcState, ItemT, RequestContext, TxnBackend
-from pytikv.client.txn.buffer import MUST_NOT_EXIST, Kind, WriteBuffer
+from pytikv.client.txn.backend import DEFAULT_CONTEXT, ItemT, RequestContext
+from pytikv.client.txn.buffer import WriteBuffer
 from pytikv.client.txn.conditions import OWN_STORE
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.reads.visibility import Visibility
 from pytikv.client.txn.writes.committer import DirectCommit, undetermined
-from pytikv.codec import memcomparable
 from pytikv.codec.api import KeyCodec
-from pytikv.codec.columns import Columns
-from pytikv.embedded.store import INLINE_KEYS, EmbeddedStore, EmbeddedView, Flushes, Opened, open_embedded
-from pytikv.errors import ClientClosed, ConfigError, DeadlineExceeded, InvalidArgument, Outcome, StorageError, TikvError
+from pytikv.embedded.direct_commit import may_be_direct, simple_mutations
+from pytikv.embedded.store import INLINE_KEYS, EmbeddedStore, Flushes, Opened, open_embedded
+from pytikv.embedded.txn_commands import Commands, fill_context, is_commit_point, key_count
+from pytikv.embedded.txn_pd import EmbeddedPd, OwnVisibility
+from pytikv.errors import ConfigError, DeadlineExceeded, Outcome, StorageError, TikvError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SharedFuture
 from pytikv.server.engine.interface import ScanTooLarge
 from pytikv.server.mvcc.errors import MvccError
-from pytikv.server.pd.errors import PdError
-from pytikv.server.pd.server import PdServer
-from pytikv.server.pd.state.tso import BoundReached
 from pytikv.server.services.lock_waits import answer_of
-from pytikv.server.storage.actions.model import Mutation, TransactionProperties
+from pytikv.server.storage.actions.model import TransactionProperties
 from pytikv.server.storage.api_version import ApiVersion
-from pytikv.server.storage.limits import MAX_KEY_BYTES
-from pytikv.server.storage.txn_storage import TxnStorage
-from pytikv.server.storage.txn_waits import Done, Waiting
+from pytikv.server.storage.txn_waits import Waiting
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
-from pytikv.types import MAX_TIMESTAMP, Consistency, Timestamp
+from pytikv.types import Consistency, Timestamp
 
 T = TypeVar("T")
 
 _REGION: Final = "the embedded store"
 _LARGE_PAGE: Final = "the page of a scan is too large"
-
-# Commands that read a whole range.
-_WALKS: Final = frozenset({"KvScanLock", "KvDeleteRange", "UnsafeDestroyRange", "MvccGetByStartTs"})
-_ALWAYS_DURABLE: Final = frozenset({"KvCommit", "KvDeleteRange", "UnsafeDestroyRange"})
-
-
-_TXN_KEYS: Final = 8
-"""A transaction takes at least as long as work on so many keys."""
-_KEY_BYTES: Final = 64
-"""More than a record has beside the key and the value."""
-_LARGE_BYTES: Final = 1 << 20
-"""The protocol checks the limits of larger values."""
-_DIRECT_BYTES: Final = 64 << 20
-"""The largest change of the engine, which exists twice in memory while it is written."""
-_FRESH_S: Final = 3600.0
-"""The protocol checks the age of older transactions."""
 _LOCKING_S: Final = 10.0
 """How long a cancelled lock request may go on."""
-_PUTS: Final = {0: kvrpcpb.Op.Put, MUST_NOT_EXIST: kvrpcpb.Op.Insert}
-_DELETES: Final = {0: kvrpcpb.Op.Del}
 
 
-class _Commands:
-    """The commands that all views call. `close` disables them."""
-
-    __slots__ = ("commit", "execute", "get", "scan")
-
-    def __init__(self, storage: TxnStorage) -> None:
-        self.commit: Callable[[TransactionProperties, list[Mutation]], tuple[int, int] | None]
-        self.commit = partial(storage.runner.commit_at_once, is_limited=False)
-        self.execute: Callable[[str, Message], Done | Waiting] = storage.execute
-        self.get: Callable[[bytes, int], bytes | None] = storage.get
-        self.scan: Callable[[kvrpcpb.ScanRequest, int | None], Columns | None] = storage.reads.scan_columns
-
-    def disable(self, message: str) -> None:
-        def refuse(*_: object) -> Any:
-            raise ClientClosed(message)
-
-        self.commit = self.execute = self.get = self.scan = refuse
-
-
-class _Visibility(Visibility):
-    """Reads the safe point directly, without a cache."""
-
-    notice_s = 0.0
-
-    def __init__(self, backend: TxnBackend, pd: PdServer) -> None:
-        super().__init__(backend)
-        self._pd = pd
-
-    def allows(self, read_ts: int) -> bool:
-        return read_ts >= self._pd.gc_states.txn_safe_point
-
-    async def ensure(self, read_ts: int, deadline: float) -> None:
-        if not self.allows(read_ts):
-            self.tell(self._pd.gc_states.txn_safe_point)
-            await super().ensure(read_ts, deadline)
-
-
-class EmbeddedTxn(EmbeddedView):
+class EmbeddedTxn(EmbeddedPd):
     """`TxnBackend` for a store in the process."""
 
     prewrite_bytes = 1 << 20
@@ -143,14 +80,12 @@ class EmbeddedTxn(EmbeddedView):
         config: ClientConfig,
         codec: KeyCodec,
         flushes: Flushes,
-        commands: _Commands | None = None,
+        commands: Commands | None = None,
         shared: dict[Any, Any] | None = None,
     ) -> None:
         super().__init__(rt, store, config, codec, flushes)
         self.shared: dict[Any, Any] = {} if shared is None else shared
-        self._commands = commands or _Commands(store.txn)
-        self._pd = store.pd
-        self._take = store.pd.oracle.try_take_one
+        self._commands = commands or Commands(store.txn)
         self._rules = RetryRules.of(config.retry, None)
 
     def with_config(self, config: ClientConfig) -> EmbeddedTxn:
@@ -175,11 +110,15 @@ class EmbeddedTxn(EmbeddedView):
         self, start_ts: int, begun_s: float, writes: WriteBuffer, options: TxnOptions
     ) -> Timestamp | None:
         """See `DirectCommit`. Simple transactions only write, up to 64 MiB."""
-        if not self._may_be_direct(start_ts, begun_s, writes, options):
+        now = self.rt.now()
+        is_alive = now < end_of_call(now, self.config) and start_ts >= self._pd.gc_states.txn_safe_point
+        if not is_alive or not may_be_direct(writes, options, now - begun_s):
             return None
         prefix = self.codec.prefix
-        is_short = self.rt.exclusive_connections or len(writes) <= INLINE_KEYS
-        mutations = _simple(writes, prefix) if is_short else await self.rt.run_blocking(_simple, writes, prefix)
+        if self.rt.exclusive_connections or len(writes) <= INLINE_KEYS:
+            mutations = simple_mutations(writes, prefix)
+        else:
+            mutations = await self.rt.run_blocking(simple_mutations, writes, prefix)
         if not mutations:
             return None
         primary = prefix + writes.sorted_keys()[0]
@@ -194,19 +133,6 @@ class EmbeddedTxn(EmbeddedView):
                 raise undetermined(start_ts, error) from error
             raise
         return None if done is None else Timestamp(done[0])
-
-    def _may_be_direct(self, start_ts: int, begun_s: float, writes: WriteBuffer, options: TxnOptions) -> bool:
-        now = self.rt.now()
-        return (
-            options.one_pc
-            and options.commit_ts_check is None
-            and options.commit_wait_until is None
-            and not options.txn_source
-            and 0 < len(writes) * _KEY_BYTES + writes.byte_count <= _DIRECT_BYTES
-            and now < end_of_call(now, self.config)
-            and now - begun_s < _FRESH_S
-            and start_ts >= self._pd.gc_states.txn_safe_point
-        )
 
     async def _run(self, keys: float, command: Callable[..., T], *args: Any) -> T:
         """Run a command here or in another thread, depending on its number of keys.
@@ -253,26 +179,6 @@ class EmbeddedTxn(EmbeddedView):
                     if isinstance(done, Waiting):
                         done.cancel()
             raise
-
-    # --- time ---------------------------------------------------------------------------------------------------------
-
-    async def timestamp(self, deadline: float) -> Timestamp:
-        self._turn -= _TXN_KEYS
-        if self._turn < 0:
-            await self._end_turn()
-        try:
-            return self._take()
-        except BoundReached:
-            # The oracle must write its limit to disk first.
-            return await self.rt.run_blocking(self._pd.get_ts)
-
-    async def low_resolution_timestamp(self, max_age_s: float, deadline: float) -> Timestamp:
-        """Return a new timestamp, because the oracle is in the process."""
-        return await self.timestamp(deadline)
-
-    async def validate_read_ts(self, read_ts: int, deadline: float) -> None:
-        if read_ts != MAX_TIMESTAMP and read_ts > (now := await self.timestamp(deadline)):
-            raise InvalidArgument(f"the read timestamp {read_ts} is in the future: the store's time is {int(now)}")
 
     # --- requests -----------------------------------------------------------------------------------------------------
 
@@ -358,18 +264,18 @@ class EmbeddedTxn(EmbeddedView):
         if self.rt.now() >= deadline:
             raise call.backoffer.exhausted()
         if context is not DEFAULT_CONTEXT:
-            _fill(request, context)
+            fill_context(request, context)
         if rpc is SPLIT_REGION:
             return kvrpcpb.SplitRegionResponse()
         if self._turn < 0:
             await self._end_turn()
         try:
-            done = await self._run(_keys(name, request), self._commands.execute, name, request)
+            done = await self._run(key_count(name, request), self._commands.execute, name, request)
         except ScanTooLarge:
             raise AnswerTooLarge(_LARGE_PAGE) from None
         if isinstance(done, Waiting):
             done = await answer_of(self.rt, done, min(deadline, self.rt.now() + done.deadline_s))
-        if done.ticket and self._is_durable and _is_commit_point(name, request):
+        if done.ticket and self._is_durable and is_commit_point(name, request):
             await self._wait_durable(done.ticket, deadline)
         return done.response
 
@@ -378,30 +284,6 @@ class EmbeddedTxn(EmbeddedView):
             return [(_REGION, await self.send(rpc, _REGION, request, call))]
         except TikvError as error:
             return [(_REGION, error)]
-
-    # --- PD -----------------------------------------------------------------------------------------------------------
-
-    async def gc_state(self, deadline: float) -> GcState:
-        states = self._pd.gc_states
-        return GcState(states.txn_safe_point, states.gc_safe_point)
-
-    async def advance_txn_safe_point(self, target: int, deadline: float) -> GcState:
-        if target < self._pd.gc_states.txn_safe_point:
-            return await self.gc_state(deadline)
-        moved = await self._ask_pd(self._pd.advance_txn_safe_point, target)
-        blocker = "" if moved.blocker is None else moved.blocker.service_id
-        return GcState(moved.new, self._pd.gc_states.gc_safe_point, blocker)
-
-    async def advance_gc_safe_point(self, target: int, deadline: float) -> GcState:
-        """See `TxnBackend`. Returns after the versions were removed."""
-        safe_point = await self._ask_pd(self._pd.update_gc_safe_point, target)
-        await self._collect(safe_point)
-        return await self.gc_state(deadline)
-
-    async def _collect(self, safe_point: int) -> None:
-        position: bytes | None = b""
-        while position is not None:
-            position = await self.rt.run_blocking(self._store.txn.gc_step, safe_point, position)
 
     async def check_consistency(self) -> Consistency:
         return await self.rt.run_blocking(self._check_consistency)
@@ -418,69 +300,6 @@ class EmbeddedTxn(EmbeddedView):
             problems=tuple(map(str, found.problems)),
         )
 
-    async def set_gc_barrier(self, barrier_id: str, barrier_ts: int, ttl_s: int, deadline: float) -> None:
-        if barrier_ts < self._pd.gc_states.txn_safe_point:
-            raise InvalidArgument(
-                f"the GC barrier {barrier_id!r} at {barrier_ts} is too late: the transaction safe point is already "
-                f"{self._pd.gc_states.txn_safe_point}"
-            )
-        await self._ask_pd(self._pd.set_gc_barrier, barrier_id, barrier_ts, ttl_s)
-
-    async def delete_gc_barrier(self, barrier_id: str, deadline: float) -> None:
-        await self._ask_pd(self._pd.delete_gc_barrier, barrier_id)
-
-    async def _ask_pd(self, question: Callable[..., Any], *args: object) -> Any:
-        try:
-            response = await self.rt.run_blocking(question, *args)
-        except PdError as error:
-            raise InvalidArgument(str(error)) from error
-        # All these requests change a safe point or a barrier.
-        count_writes()
-        return response
-
-    async def scatter_region(self, region_id: int, deadline: float) -> None:
-        """See `TxnBackend`. Does nothing."""
-
-    async def is_scattered(self, region_id: int, deadline: float) -> bool:
-        return True
-
-
-def _simple(writes: WriteBuffer, prefix: bytes) -> list[Mutation]:
-    """Return the mutations of a transaction that only writes, otherwise none."""
-    encode, put, mutations = memcomparable.encode, Kind.PUT, []
-    for key, (kind, value, flags) in writes.items():
-        encoded = encode(prefix + key)
-        op = (_PUTS if kind is put else _DELETES).get(flags)
-        if op is None or kind is Kind.NONE or len(encoded) > MAX_KEY_BYTES or len(value) > _LARGE_BYTES:
-            return []
-        mutations.append(Mutation(op, encoded, value if kind is put else None))
-    return mutations
-
-
-def _fill(request: Any, context: RequestContext) -> None:
-    """Set the fields of a request's context that the commands use."""
-    target = request.context
-    target.isolation_level = context.isolation
-    target.txn_source = context.txn_source
-    target.resolved_locks[:] = context.resolved_locks
-    target.committed_locks[:] = context.committed_locks
-
-
-def _keys(name: str, request: Any) -> float:
-    """Return the number of keys that a command works on. Infinite if it reads a whole range."""
-    if name in ("KvPrewrite", "KvFlush"):
-        return len(request.mutations)
-    if name == "KvScan":
-        return int(request.limit)
-    if name in _WALKS:
-        return math.inf
-    return len(getattr(request, "keys", (None,))) or math.inf
-
-
-def _is_commit_point(name: str, request: Any) -> bool:
-    """Return whether the write must be on disk before the response, because it may commit a transaction."""
-    return name in _ALWAYS_DURABLE or (name == "KvPrewrite" and (request.try_one_pc or request.use_async_commit))
-
 
 async def open_txn(rt: Runtime, target: Target, config: ClientConfig) -> EmbeddedTxn:
     """Open the store at `target`. Called by `client.txn.backend.open_txn_backend`."""
@@ -494,7 +313,7 @@ async def open_txn(rt: Runtime, target: Target, config: ClientConfig) -> Embedde
 def txn_backend(rt: Runtime, opened: Opened) -> EmbeddedTxn:
     """Return the first view of an opened store."""
     backend = EmbeddedTxn(rt, *opened)
-    backend.shared[Visibility] = _Visibility(backend, opened.store.pd)
+    backend.shared[Visibility] = OwnVisibility(backend, opened.store.pd)
     backend.shared[DirectCommit] = EmbeddedTxn.commit_directly
     backend.shared[OWN_STORE] = opened.store
     return backend
