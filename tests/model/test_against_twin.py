@@ -83,6 +83,7 @@ class Twin:
 
     def __init__(self, rows: Rows) -> None:
         self.rows = dict(rows)
+        self.forget_expired = lambda rows: None
 
     def put(self, records: list[dict[str, Any]], must_be_new: bool) -> None:
         rows = dict(self.rows)
@@ -90,6 +91,7 @@ class Twin:
             if must_be_new and record["id"] in rows:
                 raise Refused("exists")
             rows[record["id"]] = record
+        self.forget_expired(rows)
         if any(self._clash(one, other) for one, other in itertools.combinations(rows.values(), 2)):
             raise Refused("unique")
         self.rows = rows
@@ -296,8 +298,8 @@ class ExpiringPlayer(Player):
             last = self.timed(last)
         elif name in ("put_many", "insert_many"):
             last = [self.timed(values) for values in last]
+        twin.forget_expired = self.forget_expired
         super().step(txn, twin, name, *first, last)
-        self.forget_expired(twin.rows)
 
     def check_queries(self, rows: Rows) -> None:
         txn = self.driver.begin()

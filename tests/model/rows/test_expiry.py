@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import datetime
 
+import pydantic
 import pytest
 
 from pytikv.model import Index, RowError, RowExists, SchemaError, Table, UniqueViolation, apply, plan
@@ -205,23 +206,66 @@ def test_the_time_is_judged_after_an_upgrade(db, at, groups):
 
 @pytest.mark.parametrize("batch", [1, 2, 9])
 def test_expired_rows_do_not_stop_the_build_of_a_unique_index(db, at, batch):
-    times = [at(-1), None, at(-1), None, at(-1), at(-1), at(-1)]
-    db.run(logins(unique=[]).put_many, [Login(key, "aaabbcc"[key], until) for key, until in enumerate(times)])
+    times = [at(-1), None, at(-1), None, at(-1), at(-1), at(-1), at(-1)]
+    db.run(logins(unique=[]).put_many, [Login(key, "aaabbccd"[key], until) for key, until in enumerate(times)])
     table = logins()
     assert [step.action for step in plan(db, [table])] == ["build"]
     apply(db, [table], batch=batch)
     assert ids(table.by(db.snapshot(), token=token) for token in "abc") == [1, 3]
     assert table.check(db).is_sound
+    assert 7 in stored_ids(db, table)
+
+
+@pytest.mark.parametrize("batch", [1, 9])
+def test_live_rows_stop_the_build_of_a_unique_index(db, at, batch):
+    db.run(logins(unique=[]).put_many, [Login(1, "a", at(-1)), Login(2, "a"), Login(3, "a", at(9))])
+    with pytest.raises(UniqueViolation):
+        logins().build_index(db, "token", batch=batch)
+    assert stored_ids(db, logins())[-2:] == [2, 3]
+
+
+def test_a_build_makes_no_entry_for_an_expired_row_that_its_upgrade_deletes(db, at):
+    db.run(logins().put_many, [Login(1, "a", at(-1), user=1), Login(2, "A", user=2)])
+
+    def lower(row):
+        return row | {"token": row["token"].lower(), "user": row["user"] * row["id"]}
+
+    table = logins(index=["user"], version=1, upgrade={0: lower})
+    table.build_index(db, "user")
+    assert (stored_ids(db, table), table.check(db).problems) == ([2], [])
+
+
+@pytest.mark.parametrize("way", ["one by one", "together", "batch"])
+@pytest.mark.parametrize("order", [1, -1])
+def test_a_row_with_a_past_time_never_causes_a_unique_violation(db, at, way, order):
+    table = logins()
+    db.run(table.put_many, [Login(1, "a", at(-1)), Login(3, "old")])
+    rows = [Login(1, "a", at(-2)), Login(2, "a"), Login(3, "a", at(-1)), Login(4, "b", at(-1))][::order]
+    if way == "batch":
+        with db.batch() as batch:
+            for row in rows:
+                batch.put(table, row)
+        assert not batch.result.errors
+    else:
+        for part in [rows] if way == "together" else [[row] for row in rows]:
+            db.run(table.put_many, part)
+    assert (stored_ids(db, table), table.by(db.snapshot(), token="a")) == ([2, 4], Login(2, "a"))
+    assert table.check(db).is_sound
 
 
 @pytest.mark.parametrize("batch", [1, 9])
 def test_expired_rows_do_not_stop_a_migration(db, at, batch):
-    rows = [Login(1, "a"), Login(2, "A", at(-1)), Login(3, "b", at(-1)), Login(4, "B")]
+    rows = [Login(1, "a"), Login(2, "A", at(-1)), Login(3, "b", at(-1)), Login(4, "B"), Login(5, "C", at(-1))]
     db.run(logins().put_many, rows)
     table = logins(version=1, upgrade={0: lambda row: row | {"token": row["token"].lower()}})
     apply(db, [table], batch=batch)
     assert ids(table.by(db.snapshot(), token=token) for token in "ab") == [1, 4]
+    assert stored_ids(db, table) == [1, 4, 5]
     assert table.check(db).is_sound
+
+
+def model_with(hint):
+    return pydantic.create_model("Model", id=(int, ...), until=(hint, ...))
 
 
 @pytest.mark.parametrize(
@@ -232,6 +276,8 @@ def test_expired_rows_do_not_stop_a_migration(db, at, batch):
         ({"expires": ["until"]}, "must be the name"),
         ({"unique": ["until"]}, "needs a plain index"),
         ({"groups": {"cold": ["until"]}}, "cannot contain 'until'"),
+        ({"cls": model_with(pydantic.FutureDatetime | None), "unique": []}, "cannot be a FutureDatetime"),
+        ({"cls": model_with(pydantic.NaiveDatetime), "unique": []}, "cannot be a NaiveDatetime"),
         ({"cls": MessageUser, "unique": [], "expires": "age"}, "needs a field of the type datetime"),
     ],
 )

@@ -12,7 +12,7 @@ from typing import Any, Generic, TypeVar
 
 from pytikv.model.storage.layout import Entry
 
-__all__ = ["Changes", "NewRow", "replacing"]
+__all__ = ["Changes", "NewRow", "removing", "replacing"]
 
 R = TypeVar("R")
 
@@ -38,6 +38,11 @@ class Changes:
     puts: dict[bytes, bytes]
     deletes: list[bytes]
     exclusive: list[Entry]
+
+
+def removing(encoded_key: bytes, places: Sequence[bytes], before: Sequence[Entry]) -> Changes:
+    """Return the changes that delete a row, with its values at `places` and the entries `before`."""
+    return Changes(encoded_key, before, {}, [*places, *(entry.key for entry in before)], [])
 
 
 def replacing(before: Sequence[Entry], new: NewRow[Any]) -> Changes:

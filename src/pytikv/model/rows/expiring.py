@@ -1,14 +1,15 @@
 """The rows of a table with `expires`. Other tables use `Rows` itself, so they run none of this code.
 
 Reads skip expired rows (`expiry` has the rule). A write that needs the key or a unique value of an expired row deletes
-that row in the same transaction. So the stored rows always agree with their indexes, also for a release that does not
-declare the expiry and still sees every row.
+that row in the same transaction, even if the row is one of those that it writes. So the stored rows always agree with
+their indexes, also for a release that does not declare the expiry and still sees every row.
 
 Maintenance works on the stored rows, expired or not: `update_rows` and `delete_at` do not skip any.
 """
 
 from __future__ import annotations
 
+import collections
 import datetime
 import functools
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
@@ -18,7 +19,7 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.rows.changes import Changes, NewRow
+from pytikv.model.rows.changes import Changes, NewRow, removing
 from pytikv.model.rows.expiry import is_expired, late_notes, time_of
 from pytikv.model.rows.reads import Reader
 from pytikv.model.rows.writes import Write, read_to_write
@@ -37,15 +38,15 @@ def _entries_of(rows: Iterable[NewRow[Any]]) -> list[Entry]:
 class _ExpiringWrite(Write):
     """A write that deletes the expired rows in its way, and leaves notes for the sweep."""
 
-    __slots__ = ("_new_entries", "_rows")
+    __slots__ = ("_new", "_rows")
 
     def __init__(self, txn: AsyncTransaction, rows: ExpiringRows[Any], duty: Duty, seen: dict[bytes, bytes]) -> None:
         super().__init__(txn, rows, duty, seen)
         self._rows = rows
-        self._new_entries: list[Entry] = []
+        self._new: dict[bytes, NewRow[Any]] = {}
 
     async def put(self, rows: Sequence[NewRow[Any]], *, must_be_new: bool) -> bool:
-        self._new_entries = _entries_of(rows)
+        self._new = {row.encoded_key: row for row in rows}
         if must_be_new:
             # An expired row is replaced like any other row.
             stored = {row.row_key: self._seen[row.row_key] for row in rows if row.row_key in self._seen}
@@ -53,16 +54,39 @@ class _ExpiringWrite(Write):
         return await super().put(rows, must_be_new=False)
 
     async def update(self, old: Sequence[StoredRow], rows: Sequence[NewRow[Any]]) -> None:
-        self._new_entries = _entries_of(rows)
+        self._new = {row.encoded_key: row for row in rows}
         await super().update(old, rows)
 
     async def _apply(self, planned: Sequence[Changes]) -> None:
+        planned = await self._give_way(planned)
         await self._free_unique_values(planned)
         written = {key for changes in planned for key in changes.puts}
-        entries = [entry for entry in self._new_entries if entry.key in written]
+        entries = [entry for entry in _entries_of(self._new.values()) if entry.key in written]
         if notes := late_notes(self._rows.layout, self._txn.start_ts, entries):
             planned = [*planned, Changes(b"", (), notes, [], [])]
         await super()._apply(planned)
+
+    async def _give_way(self, planned: Sequence[Changes]) -> Sequence[Changes]:
+        """Delete the rows that are written with a past time, if another row has or gets one of their unique values."""
+        field, now = self._rows._field, await time_of(self._txn)
+        expired = {key for key, row in self._new.items() if is_expired(getattr(row.record, field), now)}
+        if not expired:
+            return planned
+        claims = collections.Counter(entry.key for entry in _entries_of(self._new.values()) if entry.is_exclusive)
+        freed = {key for changes in planned for key in changes.deletes}
+
+        def is_in_the_way(changes: Changes) -> bool:
+            key = changes.encoded_key
+            return any(claims[entry.key] > 1 for entry in self._new[key].entries) or any(
+                entry.key not in freed and self._belongs_to_other(entry, key) for entry in changes.exclusive
+            )
+
+        return [
+            removing(one.encoded_key, self._stored.places(one.encoded_key), one.before)
+            if one.encoded_key in expired and is_in_the_way(one)
+            else one
+            for one in planned
+        ]
 
     async def _free_unique_values(self, planned: Sequence[Changes]) -> None:
         """Delete the expired rows that have the unique values of the new ones.

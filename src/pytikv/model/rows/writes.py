@@ -24,7 +24,7 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.catalog.leases import snapshot_at
 from pytikv.model.errors import RowError, RowExists, UniqueViolation, shown
-from pytikv.model.rows.changes import Changes, NewRow, replacing
+from pytikv.model.rows.changes import Changes, NewRow, removing, replacing
 from pytikv.model.rows.reads import RowReads
 from pytikv.model.storage.layout import Entry, given_key
 from pytikv.model.storage.stored_rows import StoredRow
@@ -98,12 +98,7 @@ class Write:
     async def delete(self, old: Sequence[StoredRow]) -> None:
         """Delete rows that were read."""
         before, places = await self._entries(old), self._stored.places
-        await self._apply(
-            [
-                Changes(row.encoded_key, held, {}, [*places(row.encoded_key), *(one.key for one in held)], [])
-                for row, held in zip(old, before.values(), strict=True)
-            ]
-        )
+        await self._apply([removing(row.encoded_key, places(row.encoded_key), before[row.row_key]) for row in old])
 
     async def _read(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
         return await read_to_write(self._txn, keys)

@@ -6,7 +6,7 @@ All of these walk over the table in batches (`walk`) and can be interrupted and 
   earlier declaration, and those of rows that were changed while the index was missing. Then it writes the entries of a
   batch of rows and locks the rows, so a concurrent change conflicts with the batch, which is retried with the new row.
   If two rows have the same value in a unique index, the build stops with UniqueViolation. Correct the rows and build
-  again; it continues where it stopped. An expired row does not stop a build or a migration in this way: it is deleted.
+  again; it continues where it stopped. An expired row that shares a unique value is deleted instead.
 * **migrate** rewrites each row that was written with an older schema version.
 * **truncate** deletes all rows with their entries, **delete_found** those of a query.
 * **drop** deletes the entries of an index that is no longer declared.
@@ -17,7 +17,7 @@ Each step of a build or a drop also writes or locks the catalog row, so it confl
 from __future__ import annotations
 
 import functools
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Generic, TypeVar
 
 from pytikv.client.arguments import check_count
@@ -26,7 +26,7 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument
 from pytikv.model.catalog.row import BUILDING, READY, CatalogRow, version_mark
 from pytikv.model.catalog.transitions import Transitions
-from pytikv.model.errors import RowError, SchemaError, UniqueViolation, shown
+from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.queries.pages import RowPages, Wish, settled
 from pytikv.model.queries.planner import Plan
 from pytikv.model.rows.by_key import Rows
@@ -39,7 +39,6 @@ from pytikv.model.storage.walk import BATCH, Found, OnProgress, Progress, batche
 __all__ = ["CheckReport", "Maintenance", "Problem"]
 
 R = TypeVar("R")
-T = TypeVar("T")
 
 _ATTEMPTS: Final = 20
 
@@ -64,23 +63,6 @@ class Maintenance(Generic[R]):
 
     async def _position(self, db: AsyncTransactionClient, work: str) -> bytes | None:
         return (await db.run(self._catalog.read)).work.get(work)
-
-    async def _despite_expired(
-        self,
-        txn: AsyncTransaction,
-        work: Callable[[AsyncTransaction, Sequence[Found]], Awaitable[T]],
-        found: Sequence[Found],
-    ) -> T:
-        """Run `work` on some rows. If a unique value is taken, delete the expired ones and run it on the others."""
-        try:
-            return await work(txn, found)
-        except UniqueViolation:
-            deleted = await self._rows.delete_expired(txn, [row_key for row_key, _ in found])
-            if not deleted:
-                raise
-        # The first run may have changed the rows.
-        left = await read_to_write(txn, [row_key for row_key, _ in found])
-        return await work(txn, sorted(left.items()))
 
     # --- build --------------------------------------------------------------------------------------------------------
 
@@ -127,12 +109,9 @@ class Maintenance(Generic[R]):
                 await self._catalog.write(txn, await still_building(txn))
             return len(stale)
 
-        async def index_rows(txn: AsyncTransaction, found: Sequence[Found]) -> tuple[int, bool]:
-            rows, has_upgraded = await self._stable(txn, name, found)
-            return await self._put_entries(txn, name, rows), has_upgraded
-
         async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
-            count, has_upgraded = await self._despite_expired(txn, index_rows, found)
+            rows, has_upgraded = await self._stable(txn, name, found)
+            count = await self._put_entries(txn, name, rows)
             # Last, because a writer that has locked a row may have to change the catalog row before it commits.
             row = await still_building(txn)
             self._note_upgraded(row, [name] if has_upgraded else [])
@@ -166,31 +145,46 @@ class Maintenance(Generic[R]):
             row.row_key: [row.puts[place] for place in stored.places(row.encoded_key)]
             for row in (await self._rows.update_rows(txn, due, {}) if due else ())
         }
+        if due and self._rows.schema.expires is not None:
+            # The update has deleted the expired rows that were in its way.
+            left = await read_to_write(txn, [row.row_key for row in rows])
+            rows = [row for row in rows if row.row_key in left]
         return [row._replace(values=written.get(row.row_key, row.values)) for row in rows], bool(upgraded)
 
     async def _put_entries(self, txn: AsyncTransaction, name: str, rows: Sequence[StoredRow]) -> int:
         """Write the index entries of some rows, and lock the rows."""
-        table, read = self._rows.schema.name, functools.partial(read_to_write, txn)
-        entries: dict[bytes, Entry] = {}
+        read = functools.partial(read_to_write, txn)
+        wanted: dict[bytes, dict[bytes, Entry]] = {}  # by the key of the entry, then by that of the row
         for row, held in zip(rows, await self._stored.held(read, self._layout, rows, [name]), strict=True):
             for entry in await self._entries_of_record(txn, row, name) if held.is_guess else held.entries:
-                if entry.is_exclusive and entry.key in entries:
-                    raise violation(table, entry)
-                entries[entry.key] = entry
+                wanted.setdefault(entry.key, {})[row.row_key] = entry
         if rows:
             await txn.lock_keys([row.row_key for row in rows])
-        there = await read(list(entries)) if entries else {}
-        claims, count = Claims(self._rows, txn, name), 0
-        for key, entry in entries.items():
-            if there.get(key) == entry.value:
-                continue
-            if key in there and entry.is_exclusive and await claims.is_taken(entry, there[key]):
-                owner = claims.owner(key, there[key])
-                if owner is None or not await self._rows.delete_expired(txn, [owner]):
-                    raise violation(table, entry)
-            await txn.put(key, entry.value)
-            count += 1
-        return count
+        there = await read(list(wanted)) if wanted else {}
+        deleted = await self._end_duplicates(txn, name, wanted, there)
+        entries = [entry for of_rows in wanted.values() for row_key, entry in of_rows.items() if row_key not in deleted]
+        missing = [entry for entry in entries if there.get(entry.key) != entry.value]
+        for entry in missing:
+            await txn.put(entry.key, entry.value)
+        return len(missing)
+
+    async def _end_duplicates(
+        self, txn: AsyncTransaction, name: str, wanted: dict[bytes, dict[bytes, Entry]], there: dict[bytes, bytes]
+    ) -> set[bytes]:
+        """Delete the expired rows that share a unique value, and return them. Raises UniqueViolation for live ones."""
+        claims = Claims(self._rows, txn, name)
+        shared: list[tuple[Entry, set[bytes]]] = []
+        for key, of_rows in wanted.items() if self._rows.schema.indexes[name].is_unique else ():
+            entry, row_keys = next(iter(of_rows.values())), set(of_rows)
+            if there.get(key, entry.value) != entry.value and await claims.is_taken(entry, there[key]):
+                row_keys.add(claims.owner(key, there[key]) or b"")
+            if len(row_keys) > 1:
+                shared.append((entry, row_keys))
+        deleted = await self._rows.delete_expired(txn, {key for _, row_keys in shared for key in row_keys})
+        for entry, row_keys in shared:
+            if len(row_keys - deleted) > 1:
+                raise violation(self._rows.schema.name, entry)
+        return deleted
 
     async def _entries_of_record(self, txn: AsyncTransaction, row: StoredRow, name: str) -> list[Entry]:
         """Return the entries of a row that fits its class only after an upgrade. Raises RowError for other rows."""
@@ -227,19 +221,16 @@ class Maintenance(Generic[R]):
         began = await transitions.begin([mark]) if upgrades_to else {}
         work = f"build {mark}" if began else f"migrate {version}"
 
-        async def rewrite(txn: AsyncTransaction, found: Sequence[Found]) -> tuple[int, set[str]]:
-            old = [self._stored.at(*pair) for pair in found if self._is_older(*pair)]
-            return len(old), await self._rewrite(txn, old, convert, keeps_unknown)
-
         async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
-            count, changed = await self._despite_expired(txn, rewrite, found)
+            old = [self._stored.at(*pair) for pair in found if self._is_older(*pair)]
+            changed = await self._rewrite(txn, old, convert, keeps_unknown)
             if position is not None or changed:
                 row = await self._catalog.read(txn)
                 self._note_upgraded(row, changed)
                 if not began or row.is_in(mark, BUILDING, began[mark]):
                     self._note(row, work, position)
                 await self._catalog.write(txn, row)
-            return count
+            return len(old)
 
         after = await self._position(db, work)
         progress = await walk(db, self._layout.ranges(None), step, after=after, batch=batch, on_progress=on_progress)

@@ -25,6 +25,7 @@ from typing import Any, Final, NamedTuple
 
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.classes import Records
+from pytikv.model.records.hints import arms
 from pytikv.model.storage.tuples import Desc
 
 __all__ = ["MAX_SHARDS", "FieldSpec", "Index", "IndexSchema", "KeySpec", "Part", "TableSchema", "table_schema"]
@@ -36,6 +37,11 @@ KeySpec = FieldSpec | tuple[FieldSpec, ...]
 MAX_SHARDS: Final = 4096
 _NAME: Final = re.compile(r"[A-Za-z][A-Za-z0-9_.-]{0,63}")
 _NAME_RULE: Final = "use a letter, then up to 63 letters, digits, '_', '-' or '.'"
+_UNFIT_FOR_EXPIRY: Final = {
+    "FutureDatetime": "because an expired row could not be read or swept",
+    "NaiveDatetime": "because the time needs a zone",
+}
+"""Types of pydantic, each with the reason."""
 _KEY_CLASSES: Final = (
     type(None),
     bool,
@@ -250,6 +256,9 @@ class _Checker:
         self.field(field, "expires")
         if set(self._records.classes_of(field) or ()) - {type(None)} != {datetime.datetime}:
             raise self.error(f"expires={field!r} needs a field of the type datetime or datetime | None")
+        for hint in arms(self._records.fields[field].hint):
+            if (kind := getattr(hint, "__name__", "")) in _UNFIT_FOR_EXPIRY:
+                raise self.error(f"expires={field!r} cannot be a {kind}, {_UNFIT_FOR_EXPIRY[kind]}: use AwareDatetime")
         for one in indexes.values():
             if one.parts == (Part(field),) and not one.is_unique and one.where is None:
                 return one.name
