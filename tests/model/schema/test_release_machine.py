@@ -1,12 +1,14 @@
-"""Three releases of one table write, migrate, build and drop in any order, beside a dict of what is stored.
+"""Three releases of one table write, migrate, build, drop and sweep in any order, beside a dict of what is stored.
 
-After each step every release reads what the dict says, and each index is right or refuses the query.
+Each release has no expiry, or expiry by one of two fields. After each step every release reads what the dict says,
+without the rows that it sees as expired, and each index is right or refuses the query.
 """
 
 from __future__ import annotations
 
 import contextlib
 import dataclasses
+import datetime
 import logging
 import uuid
 from typing import Any
@@ -18,6 +20,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 
 import pytikv
 from pytikv.model import Desc, Index, SchemaError, Table, UniqueViolation
+from tests.support.expiry import Clock, stored_ids
 
 
 @dataclasses.dataclass
@@ -27,6 +30,7 @@ class First:
     email: str | None
     price: int
     phone: str
+    until: datetime.datetime | None
 
 
 @dataclasses.dataclass
@@ -36,6 +40,8 @@ class Later:
     email: str | None
     price: int
     mobile: str
+    until: datetime.datetime | None
+    ends: datetime.datetime | None = None
     nick: str = "none"
     token: uuid.UUID = dataclasses.field(default_factory=uuid.uuid4)
 
@@ -62,7 +68,7 @@ COMMON = [
     Index("city", where=lambda row: row.city != "a", name="partial"),
 ]
 LATER = [Index("nick"), Index("town"), Index("mobile"), Index("token", unique=True)]
-NAMES = ["city", "email", "price", "mixed", "partial", "nick", "town", "mobile", "token"]
+NAMES = ["city", "email", "price", "mixed", "partial", "nick", "town", "mobile", "token", "until", "ends"]
 
 versions, ids = st.sampled_from([1, 2, 3]), st.integers(0, 3)
 VALUES = {
@@ -71,17 +77,19 @@ VALUES = {
     "price": st.sampled_from([0, 1, 2, 100]),
     "mobile": st.sampled_from("12"),
     "nick": st.sampled_from(["none", "n"]),
+    "until": st.sampled_from([None, -9000, 0, 5, 30]),
+    "ends": st.sampled_from([None, 0, 30]),
 }
-choices = st.lists(st.integers(0, 9), max_size=4)
+DEFAULTS = {"nick": "none", "ends": None}
+choices = st.tuples(st.lists(st.integers(0, 9), max_size=4), st.sampled_from([None, "until", "ends"]))
 
 
 def spelled(version, fields):
     """Return fields as a release calls them, without those that it does not have."""
     if version > 1:
         return fields
-    return {
-        ("phone" if name == "mobile" else name): one for name, one in fields.items() if name not in ("nick", "token")
-    }
+    unknown = (*DEFAULTS, "token")
+    return {("phone" if name == "mobile" else name): one for name, one in fields.items() if name not in unknown}
 
 
 @pytest.fixture(autouse=True)
@@ -94,9 +102,11 @@ class Releases(RuleBasedStateMachine):
         super().__init__()
         logging.disable(logging.WARNING)
         self.db = pytikv.TransactionClient.connect("embedded://:memory:")
+        self.clock = Clock(self.db)
         self.tables: dict[int, Table[Any]] = {}
         self.rows: dict[int, dict[str, Any]] = {}
         self.versions: dict[int, int] = {}
+        self.expiry_of_writers: set[str | None] = set()
 
     def teardown(self):
         logging.disable(logging.NOTSET)
@@ -104,15 +114,34 @@ class Releases(RuleBasedStateMachine):
 
     def seen(self, version, key):
         """Return a row as a release reads it. It has no token while that is not stored."""
-        row = {"nick": "none", **self.rows[key]}
+        row = DEFAULTS | self.rows[key]
         return to_cents(row) if version == 3 and self.versions[key] < 3 else row
 
+    def live(self, version):
+        """Return the keys of the rows that a release does not see as expired."""
+        field, now = self.tables[version].schema.expires, self.clock(self.clock.now)
+        return {key for key, row in self.rows.items() if row.get(field) is None or row[field] > now}
+
+    def timed(self, values):
+        """Turn seconds from now into times."""
+        times = {name: one for name, one in values.items() if name in ("until", "ends") and one is not None}
+        return values | {name: self.clock(self.clock.now + one) for name, one in times.items()}
+
+    def forget_deleted(self, version, emails):
+        """Forget the rows that a release has deleted. They must be expired, and have one of `emails`."""
+        for key in self.rows.keys() - stored_ids(self.db, self.tables[version]):
+            assert key not in self.live(version)
+            assert self.rows.pop(key)["email"] in emails
+
     @contextlib.contextmanager
-    def writing(self, key, email):
+    def writing(self, version, key, email):
+        self.expiry_of_writers.add(self.tables[version].schema.expires)
+        emails = self.emails()
         try:
             yield
         except UniqueViolation:
-            assert any(row["email"] == email for other, row in self.rows.items() if other != key)
+            assert any(self.rows[other]["email"] == email for other in self.live(version) - {key})
+        self.forget_deleted(version, emails)
 
     @initialize(chosen=st.tuples(choices, choices, choices), rows=st.lists(st.fixed_dictionaries(VALUES), max_size=3))
     def deploy_all(self, chosen, rows):
@@ -124,8 +153,10 @@ class Releases(RuleBasedStateMachine):
     @rule(version=versions, chosen=choices)
     def deploy(self, version, chosen):
         known = COMMON if version == 1 else COMMON + LATER
-        indexes = {one.name or one.parts[0]: one for one in (known[at % len(known)] for at in chosen)}
-        self.tables[version] = Table("machine", key="id", version=version, index=indexes.values(), **RELEASES[version])
+        numbers, expires = chosen
+        indexes = {one.name or one.parts[0]: one for one in (known[at % len(known)] for at in numbers)}
+        options = RELEASES[version] | {"expires": "until" if expires and version == 1 else expires}
+        self.tables[version] = Table("machine", key="id", version=version, index=indexes.values(), **options)
 
     @rule(
         version=versions,
@@ -134,9 +165,9 @@ class Releases(RuleBasedStateMachine):
         way=st.sampled_from(["optimistic", "pessimistic", "batch"]),
     )
     def put(self, version, key, values, way):
-        table = self.tables[version]
+        table, values = self.tables[version], self.timed(values)
         record = table.cls(id=key, **spelled(version, values))
-        with self.writing(key, values["email"]):
+        with self.writing(version, key, values["email"]):
             if way == "batch":
                 with self.db.batch() as batch:
                     batch.put(table, record)
@@ -144,25 +175,25 @@ class Releases(RuleBasedStateMachine):
                     raise error
             else:
                 self.db.run(table.put, record, pessimistic=way == "pessimistic")
-            self.rows[key] = values | ({"nick": "none"} if version == 1 else {"token": record.token})
+            self.rows[key] = values | (DEFAULTS if version == 1 else {"token": record.token})
             self.versions[key] = version
 
     @rule(version=versions, key=ids, changes=st.fixed_dictionaries({}, optional=VALUES), by_put=st.booleans())
     def update(self, version, key, changes, by_put):
-        changes = {name: one for name, one in changes.items() if version > 1 or name != "nick"}
-        table = self.tables[version]
+        changes = {name: one for name, one in self.timed(changes).items() if version > 1 or name not in DEFAULTS}
+        table, live = self.tables[version], self.live(version)
 
         def change(txn):
             # A put deletes unknown fields only if the row has the writer's version.
-            if not by_put or key not in self.rows or self.versions[key] == version:
+            if not by_put or key not in live or self.versions[key] == version:
                 return table.update(txn, key, **spelled(version, changes))
             record = dataclasses.replace(table.get(txn, key), **spelled(version, changes))
             table.put(txn, record)
             return record
 
-        with self.writing(key, changes.get("email")):
+        with self.writing(version, key, changes.get("email")):
             record = self.db.run(change)
-            assert (record is None) == (key not in self.rows)
+            assert (record is None) == (key not in live)
             if record is not None:
                 token = {"token": record.token} if version > 1 else {}
                 self.rows[key] = token | self.seen(version, key) | changes
@@ -170,7 +201,25 @@ class Releases(RuleBasedStateMachine):
 
     @rule(version=versions, key=ids)
     def delete(self, version, key):
-        assert self.db.run(self.tables[version].delete, key) == (self.rows.pop(key, None) is not None)
+        assert self.db.run(self.tables[version].delete, key) == (key in self.live(version))
+        self.rows.pop(key, None)
+
+    @rule(seconds=st.sampled_from([5, 30, 4000]))
+    def wait(self, seconds):
+        self.clock.now += seconds
+
+    @rule(version=versions, full=st.booleans())
+    def sweep(self, version, full):
+        table, live = self.tables[version], self.live(version)
+        if table.schema.expires is None:
+            return
+        with contextlib.suppress(SchemaError):
+            deleted = table.sweep(self.db, full=full, batch=2).changed
+            left = set(stored_ids(self.db, table))
+            assert (live - left, deleted) == (set(), len(self.rows) - len(left))
+            # Only a full sweep is sure to find the past times that other releases have written.
+            assert left == live or (not full and self.expiry_of_writers != {table.schema.expires})
+            self.rows = {key: self.rows[key] for key in left}
 
     @rule(version=versions)
     def migrate(self, version):
@@ -180,6 +229,7 @@ class Releases(RuleBasedStateMachine):
         assert table.migrate(self.db, batch=2).changed == len(old)
         for key in old:
             self.rows[key], self.versions[key] = self.seen(version, key), version
+        self.forget_deleted(version, self.shared_emails())
 
     @rule(version=versions)
     def build(self, version):
@@ -188,10 +238,11 @@ class Releases(RuleBasedStateMachine):
             try:
                 table.build_index(self.db, name, batch=2)
             except UniqueViolation:
-                assert self.has_duplicates()
+                assert self.shared_emails(self.live(version))
             else:
                 assert table.index_report(self.db)[name].state == "ready"
                 table.count(self.db.snapshot(), index=name)
+        self.forget_deleted(version, self.shared_emails())
         for key in self.rows:  # a build may upgrade rows
             value = self.db.snapshot().get(table.rows.layout.row_key(table.rows.layout.encoded(key)))
             if table.rows.codec.version_of(value) != self.versions[key]:
@@ -203,16 +254,19 @@ class Releases(RuleBasedStateMachine):
         if name not in self.tables[version].schema.indexes:
             self.tables[version].drop_index(self.db, name)
 
-    def has_duplicates(self):
-        emails = [row["email"] for row in self.rows.values() if row["email"]]
-        return len(set(emails)) < len(emails)
+    def emails(self, keys=None):
+        return [row["email"] for key, row in self.rows.items() if row["email"] and (keys is None or key in keys)]
+
+    def shared_emails(self, keys=None):
+        emails = self.emails(keys)
+        return {email for email in emails if emails.count(email) > 1}
 
     @invariant()
     def rows_are_as_written(self):
         snapshot = self.db.snapshot()
         for version, table in self.tables.items():
             found = {row.id: dataclasses.asdict(row) for row in table.query(snapshot)}
-            assert found.keys() == self.rows.keys()
+            assert found.keys() == self.live(version)
             for key, row in found.items():
                 assert row.items() >= spelled(version, self.seen(version, key)).items()
 
@@ -224,7 +278,7 @@ class Releases(RuleBasedStateMachine):
             for name, index in table.schema.indexes.items():
                 with contextlib.suppress(SchemaError):
                     self.compare(snapshot, table, index, [row for row in rows if not index.where or index.where(row)])
-                    assert name != "email" or not self.has_duplicates()
+                    assert name != "email" or not self.shared_emails()
 
     def compare(self, snapshot, table, index, rows):
         assert table.count(snapshot, index=index.name) == len(rows)
