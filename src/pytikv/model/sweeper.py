@@ -43,9 +43,9 @@ _POLL_S: Final = 0.002
 class Sweeper:
     """Sweeps tables while its block runs: `with` for a blocking client, `async with` for an asynchronous one.
 
-    The first sweep starts at once. Errors are logged, and the table is swept again in the next round. The end of the
-    block interrupts a running sweep and releases the leases. If the process dies, another sweeper takes over when the
-    lease ends, `every_s` plus 30 seconds after its last renewal.
+    The first sweep starts at once. If a sweep fails, the sweeper logs the error, releases the table's lease and tries
+    again in the next round. The end of the block interrupts a running sweep and releases the leases. If the process
+    dies or hangs, its lease ends `every_s` plus 30 seconds after the last renewal, and another sweeper takes over.
 
     Args:
         db: The client. A blocking client sweeps in its background thread.
@@ -113,14 +113,15 @@ class Sweeper:
             task.cancel()
         while not all(task.done() for task in tasks) and self._rt.now() < deadline:
             await self._rt.sleep(_POLL_S)
+        await self._release(self._leases.values())
+
+    async def _release(self, leases: Iterable[Lease]) -> None:
+        deadline = self._rt.now() + _STOP_S
         # A lease that cannot be released ends by itself.
         with contextlib.suppress(TikvError, TimeoutError):
-            await self._rt.with_deadline(self._release(), self._rt.now() + _STOP_S)
-
-    async def _release(self) -> None:
-        for lease in self._leases.values():
-            if lease.token:
-                await lease.release(self._db)
+            for lease in leases:
+                if lease.token:
+                    await self._rt.with_deadline(lease.release(self._db), deadline)
 
     async def _run(self, table: Table[Any]) -> None:
         forget_ambient()
@@ -136,6 +137,8 @@ class Sweeper:
                 # Only a bug, for example in `on_sweep`, needs a traceback.
                 text = "the sweep of table %r failed and will be retried in %g s: %s"
                 logger.warning(text, table.name, self._every_s, error, exc_info=not isinstance(error, TikvError))
+                # The sweeper of another release may succeed, for example with another index.
+                await self._release([self._leases[table]])
             await self._rt.sleep(self._every_s)
 
     async def _round(self, table: Table[Any]) -> None:

@@ -11,17 +11,19 @@ import pytest
 import pytikv
 from pytikv.client.txn.reads.snapshot import AsyncSnapshot
 from pytikv.errors import InvalidArgument, WriteConflict, WrongType
-from pytikv.model import SchemaError, Sweeper, apply, plan
+from pytikv.model import Index, SchemaError, Sweeper, apply, plan
 from pytikv.model.rows.expiring import ExpiringRows
-from pytikv.model.schema.sweep import FULL_EVERY_S
+from pytikv.model.schema.sweep import Position
 from pytikv.server.config import ServeConfig
 from pytikv.server.serve import Server
 from pytikv.testing.sim import World
+from pytikv.types import Timestamp
 from tests.support.expiry import Clock, Login, logins, stored_ids, sweep_keys
 from tests.support.table_fixtures import db
 
 __all__ = ["db"]
 
+HOUR = 3600
 LAYOUTS = pytest.mark.parametrize("options", [{}, {"shards": 3}, {"keys": "text"}], ids=str)
 
 
@@ -115,7 +117,7 @@ def test_only_near_times_leave_notes(db, at):
     assert sweep_keys(db, table) == []
 
 
-@pytest.mark.parametrize("how", ["full", "hourly", "rebuilt"])
+@pytest.mark.parametrize("how", ["full", "an hour later", "rebuilt"])
 def test_a_sweep_from_the_beginning_finds_the_past_times_of_a_release_without_expiry(db, at, how):
     table, older = logins(), logins(expires=None)
     table.sweep(db)
@@ -123,10 +125,32 @@ def test_a_sweep_from_the_beginning_finds_the_past_times_of_a_release_without_ex
         db.run(older.put, Login(2))
         older.drop_index(db, "until")
         assert sweep_keys(db, table) == []
-    db.run(older.put, Login(1, "a", at(-1000)))
+    db.run(older.put, Login(1, "a", at(-9 * HOUR)))
     apply(db, [table])
-    at.now = FULL_EVERY_S + 1 if how == "hourly" else 1
+    at.now = HOUR + 1 if how == "an hour later" else 1
     assert table.sweep(db, full=how == "full").changed == 1
+
+
+def test_the_next_hour_finds_the_rows_of_a_slow_transaction_and_of_a_release_without_expiry(db, at):
+    table = logins()
+    table.sweep(db)
+    at.now = 64 * HOUR
+    with db.begin() as txn:
+        table.put_many(txn, [Login(1, None, at(at.now + 20)), Login(2, None, at(-HOUR))])
+        at.now += 60
+        assert table.sweep(db).changed == 0
+    db.run(logins(expires=None).put, Login(3, None, at(at.now - 100)))
+    at.now += HOUR
+    assert table.sweep(db).changed == 3
+
+
+def test_the_sweeps_of_a_year_cross_each_deletion_a_few_times():
+    start, step = Timestamp.compose(10**12), Timestamp.compose(20 * 60_000)
+    position, crossed = Position(), 0
+    for now in range(start, start + 365 * 72 * step, step):
+        after, position = position.advanced(now, built=start - 1)
+        crossed += now - max(after, start)
+    assert crossed < 5 * (position.swept - start)
 
 
 @pytest.mark.parametrize("count", [1, 5])
@@ -229,14 +253,37 @@ def test_a_blocking_sweeper_sweeps_at_once_and_releases_its_lease(db, at):
             assert swept.get(timeout=30)[1].changed == 1
 
 
+async def server_with_two_clients(world):
+    addresses = {"pd_addr": "main:2379", "addr": "main:20160", "status_addr": "main:20180"}
+    server = Server(world.process("main"), ServeConfig(**addresses, insecure=True, sync=False))
+    await server.start()
+    return server, *[await pytikv.AsyncTransactionClient._open(server.rt, "tikv://main:2379", {}) for _ in "12"]
+
+
+def test_a_sweeper_that_always_fails_lets_another_one_sweep():
+    table, unbuilt, swept = logins(), logins(index=[Index("until", name="other")]), []
+
+    async def main(world):
+        server, first, second = await server_with_two_clients(world)
+        await first.run(table.put, Login(1))
+        async with Sweeper(first, [unbuilt], every_s=5):
+            await server.rt.sleep(1)
+            async with Sweeper(second, [table], every_s=5, on_sweep=lambda *result: swept.append(result)):
+                await server.rt.sleep(7)
+        await first.close()
+        await second.close()
+        await server.stop()
+
+    with World(1) as world:
+        world.run(main(world), 1000)
+    assert swept
+
+
 def test_one_sweeper_at_a_time_and_another_after_a_crash(caplog):
     table, swept = logins(), []
 
     async def main(world):
-        addresses = {"pd_addr": "main:2379", "addr": "main:20160", "status_addr": "main:20180"}
-        server = Server(world.process("main"), ServeConfig(**addresses, insecure=True, sync=False))
-        await server.start()
-        first, second = [await pytikv.AsyncTransactionClient._open(server.rt, "tikv://main:2379", {}) for _ in "12"]
+        server, first, second = await server_with_two_clients(world)
         await first.run(logins(expires=None).put, Login(1))
 
         def sweeper(db, name):
@@ -248,10 +295,11 @@ def test_one_sweeper_at_a_time_and_another_after_a_crash(caplog):
                 assert "'until' of table 'login' is missing" in caplog.text
                 await apply(first, [table])
                 await server.rt.sleep(12)
-                assert set(swept) == {"first"}
-                await first.close()
+                (holder,) = set(swept)
+                await {"first": first, "second": second}[holder].close()
                 await server.rt.sleep(45)
-                assert swept[-1] == "second"
+                assert swept[-1] != holder
+        await first.close()
         await second.close()
         await server.stop()
 

@@ -5,8 +5,12 @@ Deleted entries slow down every scan across them until garbage collection remove
 into view:
 
 * A writer leaves a *late note* for entries whose time has passed or is near (`rows.expiry.late_notes`).
-* The first sweep after a build of the index starts at the beginning.
-* So does one sweep in `FULL_EVERY_S`. It finds what releases without expiry and very slow transactions have written.
+* The first sweep of each hour goes back two hours. It finds what slow transactions and releases without expiry have
+  written with a recent time.
+* The first sweep after a build of the index starts at the beginning, and so does a sweep 1, 2, 4, 8... hours later.
+  These find the older times of releases without expiry, which mostly run soon after the build.
+
+So the number of deleted entries that all sweeps cross together stays in proportion to the number of deletions.
 
 The index only says where to look. Each row is judged again in the transaction that deletes it, so a concurrent
 extension conflicts with the deletion. Any number of sweeps may run at once.
@@ -32,10 +36,9 @@ from pytikv.model.storage.layout import Span
 from pytikv.model.storage.walk import BATCH, OnProgress, Progress, batches, repeatable
 from pytikv.types import Timestamp
 
-__all__ = ["FULL_EVERY_S", "Sweep", "expiry_index"]
+__all__ = ["Sweep", "expiry_index"]
 
-FULL_EVERY_S: Final = 3600
-
+_HOUR: Final = Timestamp.compose(3_600_000)
 _EARLIEST: Final = datetime.datetime.min.replace(tzinfo=datetime.UTC)
 _MICROSECOND: Final = datetime.timedelta(microseconds=1)
 _NOTES: Final = 64
@@ -43,18 +46,22 @@ _ATTEMPTS: Final = 20
 
 
 class Position(NamedTuple):
-    """The timestamps at which the last finished sweep began, and the last one that started at the beginning."""
+    """The timestamps at which two finished sweeps began: the last one, and the first since the index was built."""
 
     swept: int = 0
-    full: int = 0
+    first: int = 0
 
-    def at(self, now: int, built: int) -> Position:
-        """Return this position if a sweep at `now` may continue from it, and otherwise the beginning.
+    def advanced(self, now: int, built: int) -> tuple[int, Position]:
+        """Return the timestamp after which a sweep at `now` reads (0: the beginning), and the position after it.
 
         `built` is the timestamp from which on the index is complete.
         """
-        is_recent = built <= self.full <= self.swept <= now < self.full + Timestamp.compose(FULL_EVERY_S * 1000)
-        return self if is_recent else Position()
+        if not built < self.first <= self.swept <= now:
+            return 0, Position(now, now)
+        was, hours = (self.swept - self.first) // _HOUR, (now - self.first) // _HOUR
+        if hours.bit_length() > was.bit_length():
+            return 0, Position(now, self.first)
+        return max(0, self.swept - 2 * _HOUR) if hours > was else self.swept, Position(now, self.first)
 
 
 def expiry_index(rows: Rows[Any]) -> str:
@@ -90,16 +97,15 @@ class Sweep:
         now = int(await db.current_timestamp())
         snapshot = db.snapshot(now)
         await catalog.require(snapshot, self._name)
-        stored = None if full else await snapshot.get(key)
-        held = json.loads(stored) if stored else {}
-        last = Position(held.get("swept", 0), held.get("full", 0)).at(now, built)
-        spans = self._spans(last.swept, now)
+        held = json.loads(await snapshot.get(key) or b"{}")
+        after, position = Position(held.get("swept", 0), held.get("first", 0)).advanced(now, built)
+        after = 0 if full else after
+        spans = self._spans(after, now)
         # The notes come first: the scan then sees all entries whose notes were deleted.
-        await self._follow_notes(db, last.swept, spans[0])
+        await self._follow_notes(db, after, spans[0])
         async for _, found in batches(db, [(one.head + one.start, one.head + one.end) for one in spans], self._batch):
             await self._settle(db, [entry for entry, _ in found])
-        position = json.dumps(Position(now, last.full or now)._asdict()).encode()
-        await repeatable(db, write_all, {key: position}, attempts=_ATTEMPTS)
+        await repeatable(db, write_all, {key: json.dumps(position._asdict()).encode()}, attempts=_ATTEMPTS)
         return self._report(None)
 
     def _spans(self, after: int, upto: int) -> list[Span]:
