@@ -160,8 +160,8 @@ class TableUpkeep(Generic[R]):
         """Delete the expired rows, in transactions of `batch` rows. `changed` of the result is their number.
 
         The table may be in use, and a row whose time is extended meanwhile stays. A sweep continues where the last one
-        ended. With `full`, and once an hour, it starts at the beginning of the index on the time, and also finds the
-        rows that were committed with a past time by a program without `expires` or a transaction of more than 10 s.
+        ended, and now and then goes further back. With `full` it starts at the beginning of the index on the time, so
+        it finds all rows that a program without `expires` has written with a past time.
 
         Raises InvalidArgument if the table has no `expires`, and SchemaError if that index is not built.
         """
