@@ -17,6 +17,7 @@ from pytikv.server.config import ServeConfig
 from pytikv.server.feed import errors
 from pytikv.server.feed.rows import RangeRows
 from pytikv.server.feed.stream import FeedStream
+from pytikv.server.regions import RegionEntry
 from pytikv.testing.sim import World
 from pytikv.tools.simulation.disk import Disk
 from pytikv.wire.errors import MessageTooLarge, Status
@@ -52,6 +53,16 @@ class Watched(Scene):
     def end_subscriptions(self, error):
         for queue in list(self.hub.queues):
             queue.end(error)
+
+    def merge(self, key):
+        """Merge the store's two regions, which our servers never do. Return the id that is gone."""
+        source, target = self.region(), self.region(key)
+        meta = type(target.meta)()
+        meta.CopyFrom(target.meta)
+        meta.start_key, meta.region_epoch.version = source.start_key, max(source.version, target.version) + 2
+        self.store.regions._install([RegionEntry(meta, self.store.id)])
+        self.server.pd.region_heartbeat(meta, target.peer)
+        return source.id
 
     def report_version(self, version):
         meta = self.server.pd.stores.get(self.store.id).meta
@@ -126,13 +137,38 @@ def test_nothing_is_missed_through_splits_errors_and_cut_streams(play, request, 
     play(test)
 
 
+@both_orders
+@pytest.mark.parametrize("first", ["source", "target"])
+def test_nothing_is_missed_or_repeated_through_a_merge(play, ordered, first):
+    async def test(scene):
+        scene.split(PREFIX + b"m")
+        async with scene.db.watch(ordered=ordered) as watch:
+            await scene.rt.sleep(1)
+            # The lock keeps the left region behind the right one, whose changes the merged region then sends again.
+            start_ts, _ = scene.prewrite([(PREFIX + b"a", b"1" * 300)])
+            scene.set(b"z", b"1")
+            await scene.rt.sleep(1.2)
+            gone = scene.merge(PREFIX + b"m")
+            for queue in sorted(scene.hub.queues, key=lambda one: (one.region_id == gone) is (first == "target")):
+                queue.end(errors.epoch_not_match([]))
+                scene.set(b"b", b"%d" % queue.region_id)
+                scene.set(b"y", b"%d" % queue.region_id)
+                await scene.rt.sleep(0.3)
+            assert len(await scene.up_to(watch, scene.commit([PREFIX + b"a"], start_ts))) == 6
+            assert len(scene.hub.queues) == 1
+
+    play(test)
+
+
 def test_a_cluster_that_cannot_be_reached_shows_in_lag_and_is_caught_up(play):
     async def test(scene):
         async with scene.db.watch() as watch:
             await scene.up_to(watch, scene.set(b"a"))
             scene.world.network.partition(["main"], ["server"])
             last = scene.set(b"b")
-            assert await watch.poll(40) is None
+            assert await watch.poll(5) is None
+            assert watch.lag.reason == "unavailable"
+            assert await watch.poll(35) is None
             assert (watch.lag.reason, round(watch.lag.seconds, -1)) == ("unavailable", 40)
             scene.world.network.heal()
             assert told(await scene.up_to(watch, last, 30)) == [(b"b", b"v", None)]

@@ -36,6 +36,8 @@ __all__ = ["Feed", "start_feed"]
 TICK_S: Final = 0.5
 _READER_SLACK_S: Final = 1.0
 """The reader causes the lag if its changes are this much older than twice the stores' delay."""
+_STILL_S: Final = 3.0
+"""A store that does not advance for so long without a lock is cut off from the watch, from its peers or from PD."""
 _MAX_SCANS: Final = 32
 """A store runs six scans at a time. More subscriptions would only wait there and look silent."""
 _CLOCK_EVERY_S: Final = 60.0
@@ -277,4 +279,7 @@ class Feed:
             return "lock", f"the transaction {holder.start_ts} has locked {format_key(holder.key)}"
         if subscription.empty_looks:
             return "lock", f"region {subscription.place.region_id} waits for a lock that is gone"
+        if self._rt.now() - subscription.advanced_at > _STILL_S:
+            place = subscription.place
+            return "unavailable", f"store {place.store_id} does not advance region {place.region_id}"
         return "none", ""
