@@ -12,9 +12,15 @@ import pytikv
 from pytikv.client.txn.reads.visibility import Visibility
 from pytikv.client.watch import feed, stalls, subscriptions
 from pytikv.embedded import feeds
+from pytikv.server import serve
+from pytikv.server.config import ServeConfig
 from pytikv.server.feed.hub import FeedSettings
+from pytikv.testing.sim import World
+from pytikv.tools.simulation.disk import Disk
+from tests.client.watch.watched import Watched
 from tests.support.places import Place
 from tests.support.serving import Serving
+from tests.support.waiting import until_async
 
 QUICK = FeedSettings(min_ts_interval_s=0.01)
 
@@ -101,6 +107,42 @@ def connect(request):
 def watcher(place, connect):
     with connect(place.url) as client:
         yield client
+
+
+@pytest.fixture
+def play(monkeypatch):
+    monkeypatch.setattr(Visibility, "notice_s", 0.0)
+
+    def run(test, **options):
+        addresses = {"pd_addr": "server:2379", "addr": "server:20160", "status_addr": "server:20180"}
+        config = ServeConfig(**addresses, insecure=True, api_version="2")
+        with World(0) as world:
+            server = serve.Server(world.process("server"), config, engine=Disk())
+            world.run(server.start(), process="server")
+
+            async def main():
+                rt = world.process("main")
+                db = await pytikv.AsyncTransactionClient._open(rt, "tikv://server:2379", {"api_version": 2, **options})
+                async with db:
+                    await test(Watched(world, server, db))
+                await until_async(lambda: not server.feeds.queues, rt=rt)
+
+            try:
+                world.run(main())
+            finally:
+                world.run(server.stop(), process="server")
+
+    return run
+
+
+@pytest.fixture
+def without_feed_v2(monkeypatch):
+    routes = serve.feed_routes
+
+    def old_routes(*arguments):
+        return {path: route for path, route in routes(*arguments).items() if not path.endswith(b"V2")}
+
+    monkeypatch.setattr(serve, "feed_routes", old_routes)
 
 
 def write(db, values, **options):

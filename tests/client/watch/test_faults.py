@@ -6,104 +6,19 @@ import pytest
 
 import pytikv
 from pytikv.client.regions.features import safe_for_watch_instead
-from pytikv.client.txn.reads.visibility import Visibility
 from pytikv.client.watch import remote
 from pytikv.client.watch.frontier import Frontier
 from pytikv.codec import memcomparable
 from pytikv.proto import cdcpb_pb2 as cdcpb
 from pytikv.proto.kvrpcpb_pb2 import PrewriteRequest
 from pytikv.server import serve
-from pytikv.server.config import ServeConfig
 from pytikv.server.feed import errors
 from pytikv.server.feed.rows import RangeRows
 from pytikv.server.feed.stream import FeedStream
-from pytikv.server.regions import RegionEntry
-from pytikv.testing.sim import World
-from pytikv.tools.simulation.disk import Disk
 from pytikv.wire.errors import MessageTooLarge, Status
 from tests.client.watch.conftest import told
-from tests.support.feed_calls import Scene, mutation, rows_of
-from tests.support.waiting import until_async
-
-PREFIX = b"x\0\0\0"
-
-
-class Watched(Scene):
-    """A server, and a client in another process. The test's commands go straight to the store."""
-
-    def __init__(self, world, server, db):
-        super().__init__(world.process("main"), server)
-        self.world, self.db = world, db
-
-    def set(self, key, value=b"v"):
-        return self.put((PREFIX + key, value))
-
-    async def up_to(self, watch, ts, seconds=10):
-        """Return the changes until the watch has reached `ts`."""
-        found, end = [], self.rt.now() + seconds
-        while watch.resume_ts < ts:
-            assert self.rt.now() < end, watch.lag
-            if (change := await watch.poll(0.1)) is not None:
-                found.append(change)
-        return found
-
-    async def until(self, condition):
-        await until_async(condition, rt=self.rt)
-
-    def end_subscriptions(self, error):
-        for queue in list(self.hub.queues):
-            queue.end(error)
-
-    def merge(self, key):
-        """Merge the store's two regions, which our servers never do. Return the id that is gone."""
-        source, target = self.region(), self.region(key)
-        meta = type(target.meta)()
-        meta.CopyFrom(target.meta)
-        meta.start_key, meta.region_epoch.version = source.start_key, max(source.version, target.version) + 2
-        self.store.regions._install([RegionEntry(meta, self.store.id)])
-        self.server.pd.region_heartbeat(meta, target.peer)
-        return source.id
-
-    def report_version(self, version):
-        meta = self.server.pd.stores.get(self.store.id).meta
-        meta.version, meta.git_hash = version, "0123abcd"
-
-
-@pytest.fixture
-def play(monkeypatch):
-    monkeypatch.setattr(Visibility, "notice_s", 0.0)
-
-    def run(test, **options):
-        addresses = {"pd_addr": "server:2379", "addr": "server:20160", "status_addr": "server:20180"}
-        config = ServeConfig(**addresses, insecure=True, api_version="2")
-        with World(0) as world:
-            server = serve.Server(world.process("server"), config, engine=Disk())
-            world.run(server.start(), process="server")
-
-            async def main():
-                rt = world.process("main")
-                db = await pytikv.AsyncTransactionClient._open(rt, "tikv://server:2379", {"api_version": 2, **options})
-                async with db:
-                    await test(Watched(world, server, db))
-                await until_async(lambda: not server.feeds.queues, rt=rt)
-
-            try:
-                world.run(main())
-            finally:
-                world.run(server.stop(), process="server")
-
-    return run
-
-
-@pytest.fixture
-def without_feed_v2(monkeypatch):
-    routes = serve.feed_routes
-
-    def old_routes(*arguments):
-        return {path: route for path, route in routes(*arguments).items() if not path.endswith(b"V2")}
-
-    monkeypatch.setattr(serve, "feed_routes", old_routes)
-
+from tests.client.watch.watched import PREFIX
+from tests.support.feed_calls import mutation, rows_of
 
 both_orders = pytest.mark.parametrize("ordered", [True, False])
 
