@@ -176,6 +176,14 @@ class TableQueries(Generic[R]):
                 return ()
         return self._planner.order_of(query.pop("order_by"))
 
+    def _drop_order(self, query: dict[str, Any]) -> None:
+        """Drop the order of a query whose rows are only counted or deleted, so that the order needs no index.
+
+        With text keys the order stays, since it rules out the indexes that lack rows.
+        """
+        if not self.rows.schema.is_text:
+            self._order_in(query)
+
     @overload  # generated
     def count(self, txn: BlockingReader, **query: Any) -> int: ...
     @overload
@@ -188,7 +196,7 @@ class TableQueries(Generic[R]):
         return reading(self.rows.schema, "count", txn, self._count, query)
 
     async def _count(self, txn: AsyncReader, query: dict[str, Any]) -> int:
-        self._order_in(query)  # the order does not change the count, so it needs no index
+        self._drop_order(query)
         wish = Wish(limit=_limit_in(query), where=_function_in(query), fields=(), count_only=True)
         pages = RowPages(txn, self.rows, self._plan(query), wish)
         return await noted(pages, pages.count())
@@ -239,9 +247,11 @@ class TableQueries(Generic[R]):
         Takes the arguments of `query` except `limit` and `fields`. Rows that are written meanwhile may remain. After an
         interruption, call it again. To delete all rows, use `truncate`.
         """
-        self._order_in(query)  # the order does not change what is deleted
-        if not query:
+        conditions = dict(query)
+        self._order_in(conditions)
+        if not conditions:
             raise self.rows.records.error("needs conditions for delete_where: to delete all rows, use truncate")
+        self._drop_order(query)
         function = _function_in(query)
         plan = self._plan(query)
         work = Maintenance(self.rows).delete_found

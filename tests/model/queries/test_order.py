@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import decimal
 import itertools
 import random
 import re
@@ -254,3 +255,27 @@ def test_a_table_remembers_a_bounded_number_of_shapes():
         for value in (None, [], (None, None)):
             table.explain(scan=True, **dict.fromkeys(fields, value))
     assert 0 < len(table._planner._paths) <= MAX_SHAPES
+
+
+def test_with_text_keys_an_order_loses_no_row_that_has_none(db, new_prefix):
+    visit = dataclasses.make_dataclass("Visit", [("id", str), ("city", str), ("note", str | None)])
+    rows = [visit("a", "Rome", None), visit("b", "Rome", "x"), visit("c", "Oslo", "x")]
+    table = filled(db, new_prefix(), rows, key="id", index=[Index("city", "note")], keys="text")
+    for query in ({"order_by": "id"}, {"order_by": "city"}, {"order_by": "city", "note": (None, None)}):
+        query |= {"city": "Rome", "scan": True}
+        assert list(table.query(db.snapshot(), **query)) == rows[:2]
+        assert table.count(db.snapshot(), **query) == 2
+    with pytest.raises(RowError, match=re.escape("declare Index('city')")):
+        table.count(db.snapshot(), city="Rome", order_by="city")
+    assert table.delete_where(db, city="Rome", order_by="id", scan=True).rows == 2
+
+
+@pytest.mark.parametrize("kind", [float, decimal.Decimal])
+def test_nan_is_in_no_range(db, new_prefix, kind):
+    reading = dataclasses.make_dataclass("Reading", [("id", int), ("value", kind)])
+    rows = [reading(1, kind("NaN")), reading(2, kind(1))]
+    table, snapshot = filled(db, new_prefix(), rows, key="id", codec="msgpack"), db.snapshot()
+    for wanted, ids in [((kind(0), None), [2]), (Not((None, kind(5))), [1]), ((kind("NaN"), kind(5)), [])]:
+        assert [row.id for row in table.query(snapshot, value=wanted, scan=True)] == ids
+    indexed = filled(db, new_prefix(), rows[1:], key="id", index=["value"], codec="msgpack")
+    assert indexed.count(db.snapshot(), value=(kind("NaN"), kind(5))) == 0

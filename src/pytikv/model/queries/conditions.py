@@ -4,7 +4,8 @@
 
 A condition is a value (equal), a tuple `(low, high)` (half-open; None: no bound), a list or set (any of these values),
 `Prefix("ab")` (str or bytes that begin with this), or `Not(condition)`. None can be searched by equality, but is in no
-range that has a bound. Values must have the field's declared type. To search for a tuple, put it into a list.
+range that has a bound. Neither is NaN. Values must have the field's declared type. To search for a tuple, put it into a
+list. A filter compares as Python does, so 1 equals True, whereas keys keep these apart.
 
 If an index has the field as its `each`, the condition is about elements: at least one of them must meet it, whichever
 index is used. With `Not`, none of them may.
@@ -13,6 +14,7 @@ index is used. With `Not`, none of them may.
 from __future__ import annotations
 
 import datetime
+import decimal
 import enum
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, Literal
@@ -21,10 +23,10 @@ from pytikv.errors import WrongType
 from pytikv.model.errors import shown
 from pytikv.model.records.classes import Records, fits, names_of
 
-__all__ = ["Kind", "Not", "Prefix", "checked", "identity_of", "kind_of", "listed", "matches", "ordered"]
+__all__ = ["Kind", "Not", "Prefix", "checked", "identity_of", "in_range", "kind_of", "listed", "matches"]
 
-Kind = Literal["value", "none", "list", "range", "prefix", "not"]
-"""The form of a condition. A list of a single value counts as that value."""
+Kind = Literal["value", "none", "list", "range", "all", "prefix", "not"]
+"""The form of a condition. A list of a single value counts as that value. `all` is a range without bounds."""
 
 _LISTS: Final = (list, set, frozenset)
 
@@ -64,8 +66,10 @@ def kind_of(wanted: Any) -> Kind:
         if len(wanted) != 1:
             return "list"
         (wanted,) = wanted
-    elif isinstance(wanted, (tuple, Prefix, Not)):
-        return "range" if isinstance(wanted, tuple) else "prefix" if isinstance(wanted, Prefix) else "not"
+    elif isinstance(wanted, tuple):
+        return "all" if wanted[0] is None and wanted[1] is None else "range"
+    elif isinstance(wanted, (Prefix, Not)):
+        return "prefix" if isinstance(wanted, Prefix) else "not"
     return "none" if wanted is None else "value"
 
 
@@ -112,7 +116,18 @@ def identity_of(wanted: Any) -> Any:
     return sorted(map(repr, wanted)) if isinstance(wanted, _LISTS) else repr(wanted)
 
 
-def ordered(value: Any) -> Any:
+def in_range(value: Any, low: Any, high: Any) -> bool:
+    """Tell whether a value is from `low` to below `high`. A bound may be None. Raises TypeError."""
+    if value is None:
+        return low is None and high is None
+    at = _ordered(value)
+    try:
+        return (low is None or at >= _ordered(low)) and (high is None or at < _ordered(high))
+    except decimal.InvalidOperation:  # NaN, for which floats return False
+        return False
+
+
+def _ordered(value: Any) -> Any:
     """Return the value to compare. Enums are ordered by their value, as in keys."""
     return value.value if isinstance(value, enum.Enum) else value
 
@@ -147,11 +162,7 @@ def _meets(value: Any, wanted: Any) -> bool:
         # The type checker does not see that both texts have the same type.
         return isinstance(value, type(wanted.text)) and value.startswith(wanted.text)  # type: ignore[arg-type]
     if isinstance(wanted, tuple):
-        low, high = wanted
-        if value is None:
-            return low is None and high is None
-        at = ordered(value)
-        return (low is None or at >= ordered(low)) and (high is None or at < ordered(high))
+        return in_range(value, *wanted)
     if isinstance(wanted, Not):
         return not _meets(value, wanted.value)
     return bool(value == wanted)

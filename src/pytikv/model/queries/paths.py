@@ -90,7 +90,9 @@ class _Choice:
         best = max(paths, key=_rank, default=None)
         if best is not None and (best.served or not shape.kinds or shape.scan or shape.named is not None):
             return best
-        raise self._no_order(has_order=best is not None) if self._order else self._no_path()
+        # With text keys, even an order by fields with a single value rules out indexes.
+        is_for_order = self._order or (shape.order and self._schema.is_text)
+        raise self._no_order(has_order=best is not None) if is_for_order else self._no_path()
 
     def _candidates(self) -> Iterator[IndexSchema | None]:
         name, indexes = self._shape.named, self._schema.indexes
@@ -106,7 +108,7 @@ class _Choice:
         """Tell whether every row that can meet the conditions has an entry in an index."""
         if index.where is not None or (index.each is not None and self._kinds.get(index.each, "not") == "not"):
             return False
-        if self._schema.is_text and self._order:
+        if self._schema.is_text and self._shape.order:
             # With text keys, None has no entry. An order must not make these rows disappear.
             unasked = [field for field in index.fields if self._kinds.get(field) not in ("value", "prefix", "range")]
             return not any(type(None) in (self._records.classes_of(field) or ()) for field in unasked)
@@ -121,7 +123,7 @@ class _Choice:
                 break
             if kind == "prefix" and not self._layout.serves_prefix(index, part):
                 break  # in descending order, texts with a common prefix are not one range
-            if kind == "range" and not self._layout.serves_range(index, part):
+            if kind in ("range", "all") and not self._layout.serves_range(index, part):
                 break
             served += 1
             if kind not in _EQUAL:

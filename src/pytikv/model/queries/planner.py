@@ -22,7 +22,7 @@ from typing import Any, Final
 
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
-from pytikv.model.queries.conditions import Kind, Prefix, checked, identity_of, kind_of, listed, ordered
+from pytikv.model.queries.conditions import Kind, Prefix, checked, identity_of, in_range, kind_of, listed
 from pytikv.model.queries.paths import AccessPath, Shape, choose_path, element_fields
 from pytikv.model.records.classes import Records
 from pytikv.model.storage.layout import Layout, Range, Span
@@ -219,7 +219,7 @@ class Planner:
             return layout.beginning(path.index, path.parts, before, wanted.text, what)
         low, high = wanted
         try:
-            if low is not None and high is not None and not ordered(low) < ordered(high):
+            if low is not None and high is not None and not in_range(low, None, high):
                 return (b"", b"")
         except TypeError as error:
             raise records.error(f"has a range with bounds of different types: {shown(wanted)}", field) from error
