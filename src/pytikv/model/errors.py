@@ -31,7 +31,7 @@ def explained(error: Exception) -> str:
     listed: Any = getattr(error, "errors", None)
     if listed is not None:  # pydantic, whose own message repeats every input
         found = listed(include_url=False, include_input=False, include_context=False)
-        text = "; ".join(f"{'.'.join(map(str, one['loc']))}: {one['msg']}" for one in found[:3])
+        text = "; ".join(f"{'.'.join(map(str, one['loc']))}: {one['msg']}".removeprefix(": ") for one in found[:3])
     else:
         text = str(error)
     return text if len(text) <= _EXPLAINED else text[:_EXPLAINED] + "..."

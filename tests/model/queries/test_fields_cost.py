@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import dataclasses
+import datetime
 
+import pydantic
 import pytest
 
 import pytikv
@@ -79,3 +81,30 @@ def test_the_invalid_field_is_named() -> None:
     with pytest.raises(RowError, match="age"):
         body.decode_fields((head + b'{"name":"Ada","age":"old"}',), ("name", "age"))
     assert body.decode_fields((head + b'{"name":"Ada","age":"old"}',), ("name",)) == {"name": "Ada"}
+
+
+class Stay(pydantic.BaseModel):
+    number: int = pydantic.Field(alias="No")
+    day: datetime.date
+    token: bytes
+    scores: dict[int, float]
+    note: str | None = "none"
+
+
+@pytest.mark.parametrize("codec", ["json", "msgpack"])
+def test_fields_of_a_model_are_decoded_by_the_page(monkeypatch, db, new_prefix, codec):
+    table = Table("stay", Stay, key="number", prefix=new_prefix(), codec=codec)
+    stays = [Stay(No=at, day=datetime.date(2030, 1, 2), token=b"\xff", scores={at: 1}, note=None) for at in range(3)]
+    db.run(table.put_many, stays)
+    monkeypatch.setattr(bodies._MapBody, "_fields_one_by_one", refuse)
+    assert repr(list(table.query(db.snapshot(), fields=list(Stay.model_fields)))) == repr(list(map(dict, stays)))
+
+
+def test_a_page_of_models_has_defaults_and_names_a_bad_row(db, new_prefix):
+    prefix = new_prefix()
+    db.run(Table("stay", Narrow, key="number", prefix=prefix).put, Narrow(1, "Ada", "London"))
+    model = pydantic.create_model("Later", number=int, name=int, city=str, note=(str, "none"))
+    table = Table("stay", model, key="number", prefix=prefix)
+    assert list(table.query(db.snapshot(), fields=["city", "note"])) == [{"city": "London", "note": "none"}]
+    with pytest.raises(RowError, match=r"field 'name' .* stored row: Input should be .* the key 1"):
+        list(table.query(db.snapshot(), fields=["city", "name"]))

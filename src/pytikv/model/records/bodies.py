@@ -107,6 +107,7 @@ class _MapBody(Body[R]):
         self._raw: Callable[[bytes], dict[str, Any]] = plain.decoder(dict[str, msgspec.Raw])
         self._wire_names = records.wire_names
         self._encoded_fields = frozenset[str]()
+        self._read_column: Callable[[str, list[Any]], list[Any]] | None = None
         self._reshaped: Callable[[Any], dict[str, Any] | None] | None = None
         self._stored_names = {self._wire_names.get(name, name): name for name in records.fields}
         try:
@@ -142,6 +143,7 @@ class _MapBody(Body[R]):
             return cls.model_validate(found, strict=False, by_name=True, by_alias=False)
 
         self._encoded_fields = form.encoded
+        self._read_column = functools.partial(form.read_column, is_json=is_json)
         if form.may_reshape:
             self._reshaped = functools.partial(form.reshaped, to_plain=to_plain)
         elif not cls.__pydantic_root_model__:
@@ -173,9 +175,13 @@ class _MapBody(Body[R]):
         return self._plain.is_json and has_nan(value)
 
     def _part_decoder(self, names: tuple[str, ...]) -> Callable[[bytes], Any]:
-        """Return a decoder that reads only some fields of a body. Fields that were not stored are unset."""
+        """Return a decoder that reads only some fields of a body. Fields that were not stored are unset.
+
+        The fields of a pydantic model are not validated yet.
+        """
         # The hints do not say that a field may be unset, because msgspec does not check defaults.
-        fields = [(name, self._records.fields[name].hint, self._unset) for name in dict.fromkeys(names)]
+        declared, is_model = self._records.fields, self._records.kind == "pydantic"
+        fields = [(name, Any if is_model else declared[name].hint, self._unset) for name in dict.fromkeys(names)]
         decode: Callable[[bytes], Any] = self._plain.decoder(self._defstruct("Part", fields, rename=self._wire_names))
         if len(self._parts) >= _MAX_PARTS:
             self._parts.clear()
@@ -283,11 +289,17 @@ class _MapBody(Body[R]):
         return self._fields_one_by_one(bodies, renamed, names)
 
     def decode_parts(self, bodies: Sequence[bytes], names: tuple[str, ...]) -> list[dict[str, Any]] | None:
-        if self._records.kind == "pydantic":
+        if self._reshaped or not self._encoded_fields.isdisjoint(names):
             return None
         parts = list(map(self._asdict, map(self._parts.get(names) or self._part_decoder(names), bodies)))
         values = itertools.chain.from_iterable(map(dict.values, parts))
-        return None if any(map(operator.is_, values, itertools.repeat(self._unset))) else parts
+        if any(map(operator.is_, values, itertools.repeat(self._unset))):
+            return None
+        if self._read_column is not None:
+            for name in dict.fromkeys(names):
+                for part, value in zip(parts, self._read_column(name, [part[name] for part in parts]), strict=True):
+                    part[name] = value
+        return parts
 
     def _fields_one_by_one(
         self, bodies: list[bytes], renamed: Mapping[str, str], names: Iterable[str]

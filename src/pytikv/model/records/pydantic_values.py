@@ -174,13 +174,17 @@ class ModelForm:
         """Return the value of one field from its decoded form. Raises ValueError."""
         if (revive := self.revivers(is_json).get(name)) is not None:
             found = revive(found)
-        if name not in self._validators:
-            self._validators[name] = self._field_validators(name)
-        *first, last = self._validators[name]
+        *first, last = self._validators.get(name) or self._field_validators(name)
         for validate in first:
             with contextlib.suppress(TypeError, LookupError, AttributeError):  # it needs other fields of the record
                 return validate(found)
         return last(found)
+
+    def read_column(self, name: str, found: list[Any], *, is_json: bool) -> list[Any]:
+        """Like `read_field`, for many values of a field that is not encoded."""
+        revive = self.revivers(is_json).get(name)
+        (validate,) = self._validators.get(name) or self._field_validators(name)
+        return list(map(validate, found if revive is None else map(revive, found)))
 
     def refusing_field(self, found: Mapping[str, Any], is_json: bool) -> str:
         """Return the first field of a decoded model whose own validators raise, or an empty text."""
@@ -195,7 +199,7 @@ class ModelForm:
         return ""
 
     def _field_validators(self, name: str) -> list[Convert]:
-        """Return validators to try in turn: that of an encoded field, and that of its type."""
+        """Make and keep validators to try in turn: that of an encoded field, and that of its type."""
         import pydantic
         import pydantic_core
 
@@ -207,7 +211,8 @@ class ModelForm:
                 found = [pydantic.TypeAdapter(self._hints[name], config={"use_enum_values": True})]
         if name in self.encoded or not found:
             found.insert(0, pydantic_core.SchemaValidator(self._schemas[name]))
-        return [functools.partial(one.validate_python, **BY_NAME) for one in found]
+        self._validators[name] = [functools.partial(one.validate_python, **BY_NAME) for one in found]
+        return self._validators[name]
 
 
 model_form: Final = per_class(ModelForm)
