@@ -56,7 +56,7 @@ def test_demo_json_and_again_with_fewer_rows(run: Run, tmp_path: Path) -> None:
     assert record["ok"] is True
     assert record["rows"] == {"airports": 300, "flights": 300}
     assert list(record["operations"]) == [
-        *("get", "by_iata", "get_many", "by_country", "page", "covered", "count", "insert")
+        *("get", "by_iata", "get_many", "by_country", "page", "page_by_index", "covered", "count", "insert")
     ]
     assert all(found["operations"] > 0 for found in record["operations"].values())
     assert sum(record["flights_by_carrier"].values()) == 300

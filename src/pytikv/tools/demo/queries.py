@@ -93,7 +93,8 @@ class Questions:
         self._by_iata(times)
         self._get_many(times // 20)
         self._by_country(times // 10)
-        self._pages(times // 4)
+        self._pages("page", times // 4)
+        self._pages("page_by_index", times // 4, index=BY_CARRIER)
         self._covered(times // 4)
         self._counts(times // 10)
         self._inserts(times // 5)
@@ -145,11 +146,11 @@ class Questions:
         flight = self._rng.choice(self._source.flights)
         return flight.carrier, flight.day
 
-    def _pages(self, times: int) -> None:
-        """Read pages of whole rows by the index that `_covered` uses, so that both differ only in reading the rows."""
-        for latencies, snapshot in self._timed("page", times):
+    def _pages(self, name: str, times: int, index: str | None = None) -> None:
+        """Read pages of whole rows, by an index or by the table's key."""
+        for latencies, snapshot in self._timed(name, times):
             carrier, day = self._carrier_day()
-            found = list(_pages(latencies, snapshot, carrier, day, index=BY_CARRIER))
+            found = list(_pages(latencies, snapshot, carrier, day, index=index))
             self._answers.compare_all(f"{carrier} on {day}", found, self._source.by_carrier_and_day[carrier, day])
 
     def _covered(self, times: int) -> None:
