@@ -226,3 +226,32 @@ def test_nothing_is_recorded_while_nothing_observes(db, monkeypatch):
         for name, (arguments, options) in IN_TRANSACTION.items():
             getattr(sales, name)(txn, *arguments, **options)
         assert len(list(sales.query(txn, **OPEN))) == 5
+
+
+@pytest.mark.parametrize("query", [{}, {"shop": 1}, {"shop": [0, 1], "order_by": "id"}, {"limit": 3}, {"id": 1}])
+@pytest.mark.parametrize("reader", ["snapshot", "transaction", "transaction with writes"])
+def test_a_query_has_no_span_without_work(db, query, reader):
+    exporter, provider = InMemorySpanExporter(), TracerProvider()
+    provider.add_span_processor(SimpleSpanProcessor(exporter))
+    with tracing.enable(provider), db.begin() as txn:
+        if reader.endswith("writes"):
+            sales.put(txn, Sale(-1, 1, "new"))
+        rows = list(sales.query(db.snapshot() if reader == "snapshot" else txn, **query))
+    spans = [one for one in exporter.get_finished_spans() if one.name.startswith("table_query")]
+    returned = [one.attributes["db.response.returned_rows"] for one in spans]
+    assert all(returned)
+    assert sum(returned) == len(rows) > 0
+
+
+def test_the_transactions_of_a_batch_count_for_their_tables(db, registry):
+    other = Table("other_sale", Sale, key="id", unique=["state"])
+    with db.batch() as writer:
+        writer.put(sales, Sale(-1, 0, "new"))
+        writer.put(other, Sale(1, 0, "new"))
+        writer.flush()
+        writer.put(other, Sale(2, 0, "new"))
+    assert counts(registry, "tikv_table_operation_duration_seconds") == {
+        ("batch", "ok", sales.name): 1,
+        ("batch", "ok", other.name): 1,
+        ("batch", writer.result.errors[other.name, 2].code, other.name): 1,
+    }

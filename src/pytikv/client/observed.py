@@ -39,6 +39,11 @@ class ObservedPages:
         self._telemetry = telemetry
         self._facts = facts
 
+    @property
+    def is_done(self) -> bool:
+        """See `Pages`."""
+        return self._pages.is_done
+
     def next_page(self) -> CoroutineType[Any, Any, list[Pair]]:
         """See `Pages`."""
         return self._telemetry.call(self._method, self._facts(), self._pages.next_page)

@@ -169,6 +169,11 @@ def fewer(pairs: int) -> int:
 class Pages(Protocol):
     """A running scan, for one consumer."""
 
+    @property
+    def is_done(self) -> bool:
+        """Whether the scan already knows that no pairs are left."""
+        ...
+
     async def next_page(self) -> list[Pair]:
         """Return the next pairs, or an empty list at the end. The scan can continue after an error."""
         ...

@@ -72,6 +72,11 @@ class Scan:
         self._ahead: _ReadAhead | None = None
         self._ambient: Ambient | None = None
 
+    @property
+    def is_done(self) -> bool:
+        """See `Pages`."""
+        return self._span is None and self._page is None
+
     async def next_page(self) -> list[Pair]:
         """See `Pages`."""
         # The page stays in `_page` until it is returned, so that a cancellation does not lose the page.

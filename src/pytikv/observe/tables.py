@@ -8,7 +8,7 @@ Like a scan, `query` has a record for each page. The facts of a record:
     index                     of a query: the index that it used. Missing if it used the key
     rows_read, rows_returned  of a query: the stored rows or index entries that it looked at, and its results
     query                     of a page of `query`: a dict that all its pages share, for the data of sinks
-    is_end                    of a page of `query`: there were no more rows
+    is_end                    of a page of `query`: no rows follow
 """
 
 from __future__ import annotations

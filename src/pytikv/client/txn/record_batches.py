@@ -48,6 +48,7 @@ from pytikv.client.requests.by_region import run_bounded
 from pytikv.client.txn.plan import batches
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, InvalidArgument, KeyExists, TikvError, TransactionTooLarge
+from pytikv.observe.tables import METHOD_PREFIX
 from pytikv.rt.caller import CallerRuntime
 
 __all__ = ["AsyncBatchWriter", "BatchWriter", "Item", "Operation", "RowWriter", "TableLike"]
@@ -122,6 +123,7 @@ class _Client(Protocol):
     """What a batch writer needs of the transaction client, which imports this module."""
 
     _backend: Any
+    _connection: Any
 
     def run(self, fn: Any, /, *args: Any, causal: bool) -> Coroutine[Any, Any, Any]: ...
 
@@ -160,6 +162,7 @@ class AsyncBatchWriter:
         shared: dict[_Home, int] = db._backend.shared.setdefault(_SHARED, {})
         self._known = {} if expect_new else shared
         self._known_most = _KNOWN if expect_new else 1
+        self._is_load = expect_new  # a load records its own operations
         self._met: set[_Home] = set()
         self._refused: dict[_Place, KeyExists] = {}  # in this flush, by others' unique values
         self._lost: Counter[_Place] = Counter()  # in this flush, the undetermined commits of each row
@@ -235,7 +238,7 @@ class AsyncBatchWriter:
     async def _write(self, operations: Sequence[Operation]) -> None:
         """Write records in one transaction. If one of them is refused, split them in half."""
         try:
-            await self._commit(operations)
+            await self._recorded(operations, self._commit(operations))
         except TikvError as error:
             if len(operations) == 1 and isinstance(error, KeyExists):
                 self._refused[operations[0].place] = error
@@ -252,6 +255,14 @@ class AsyncBatchWriter:
             for operation in operations:
                 del self._sent[operation.place]
             self.result.written += len(operations)
+
+    def _recorded(self, operations: Sequence[Operation], work: Coroutine[Any, Any, None]) -> Coroutine[Any, Any, None]:
+        """Return `work`. If the client is observed, it counts as an operation of each table that it writes."""
+        telemetry = self._db._connection.telemetry
+        if telemetry is not None and not self._is_load:
+            for table in sorted({operation.item[0] for operation in operations}):
+                work = telemetry.run(METHOD_PREFIX + "batch", work, {"table": table})
+        return work
 
     async def _commit(self, operations: Sequence[Operation]) -> None:
         homes = {operation.place[:2] for operation in operations}

@@ -37,11 +37,12 @@ def page_runner(pages: RowPages[Any], operation: str) -> Callable[[_Source[Any]]
     """Return a function that calls the source of the next page. If it is observed, each page is an operation."""
     if not pages._txn._is_observed:
         return operator.call
-    return functools.partial(recorded, pages._rows.schema, operation, pages._txn, _page, pages, {})
+    run = functools.partial(recorded, pages._rows.schema, operation, pages._txn, _page, pages, {})
+    return lambda next_page: next_page() if pages.is_done else run(next_page)
 
 
 async def _page(_: object, pages: RowPages[Any], shared: dict[str, Any], next_page: _Source[T]) -> T:
     page = await _noted(pages, next_page())
     if (record := current_record()) is not None and table_of(record) is not None:
-        record.note(query=shared, is_end=not page)
+        record.note(query=shared, is_end=not page or pages.is_done)
     return page

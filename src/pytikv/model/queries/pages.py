@@ -138,6 +138,11 @@ class RowPages(Generic[R]):
         plan, wish = self.plan, self._wish
         return plan.index is None and not plan.filters and wish.where is None and wish.limit is None
 
+    @property
+    def is_done(self) -> bool:
+        """Whether the query has begun, and it is known without a request that no row is left."""
+        return self._stored is not None and (self._left == 0 or self._stored.is_done)
+
     async def next_page(self) -> list[Any]:
         """Return the next rows. The list is empty only at the end."""
         rows = (await self._next())[1]

@@ -36,12 +36,17 @@ class _Range:
         self._at = 0
         self._is_done = False
 
+    @property
+    def is_done(self) -> bool:
+        """Whether it is known without a request that no pair is left."""
+        return self._at == len(self._page) and (self._is_done or self._pages.is_done)
+
     async def has_more(self) -> bool:
         """Tell whether a pair is left. Fetch a page if necessary."""
-        if self._at == len(self._page) and not self._is_done:
+        if self._at == len(self._page) and not self.is_done:
             self._page, self._at = await self._pages.next_page(), 0
             self._is_done = not self._page
-        return not self._is_done
+        return self._at < len(self._page)
 
     def rank(self) -> tuple[bytes, bytes]:
         """Return `Plan.rank` of the next pair."""
@@ -80,6 +85,11 @@ class StoredPages:
         self._groups = plan.following(after)[::-1]
         self._heads: list[_Head] = []
         self._only: _Range | None = None
+
+    @property
+    def is_done(self) -> bool:
+        """Whether it is known without a request that no pair is left."""
+        return not self._heads and not self._groups and (self._only is None or self._only.is_done)
 
     async def next_page(self, most: int | None) -> list[Found]:
         """Return up to `most` pairs (None: a page of the scan). The list is empty only at the end."""

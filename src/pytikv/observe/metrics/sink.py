@@ -123,10 +123,6 @@ class Metrics(Sink, Collector):
     def _on_table(self, record: CallRecord, facts: dict[str, Any]) -> None:
         """Count an operation of a table."""
         table, read, families = facts["table"], facts.get("rows_read"), self._families
-        if "query" in facts:
-            if facts["is_end"] and not read and self in facts["query"]:
-                return  # the query only found that its last page was the last
-            facts["query"][self] = True
         if table not in self._tables:
             if len(self._tables) < MAX_TABLES:
                 self._tables.add(table)

@@ -49,6 +49,11 @@ class MergedScan:
         self._own: list[tuple[bytes, Entry]] = []
         self._own_at = 0
 
+    @property
+    def is_done(self) -> bool:
+        """See `Pages`."""
+        return self._at == len(self._page) and (self._ended or self._theirs.is_done) and self._peek_own() is None
+
     async def next_page(self) -> list[Pair]:
         """See `Pages`. The scan can continue after an error."""
         if self._left == 0:

@@ -88,6 +88,11 @@ class SnapshotScan:
         self._source = source
         self._scan: Scan | None = None
 
+    @property
+    def is_done(self) -> bool:
+        """See `Pages`."""
+        return self._scan is not None and self._scan.is_done
+
     async def next_page(self) -> list[Pair]:
         """See `Pages`."""
         if self._scan is None:

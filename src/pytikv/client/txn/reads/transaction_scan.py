@@ -42,6 +42,11 @@ class TransactionScan:
         self._arguments = low, high, limit, bool(reverse), bool(keys_only), paging_of(batch_size, DEFAULT_PAGING)
         self._scan: Pages | None = None
 
+    @property
+    def is_done(self) -> bool:
+        """See `Pages`."""
+        return self._scan is not None and self._scan.is_done
+
     async def next_page(self) -> list[Pair]:
         """See `Pages`."""
         with self._life:
