@@ -122,6 +122,16 @@ def test_ttl_is_known_or_declared(model) -> None:
         rt.run(configs.require_ttl([1, store_id], True, until))
 
 
+def test_a_store_without_ttl_decides_although_another_is_down(model) -> None:
+    rt = model.rt
+    stores = Stores({"a:1": ConnectionFailed("gone"), "b:1": refuses("V1")})
+    configs = stores.configs(rt)
+    for _ in range(2):
+        with pytest.raises(UnsupportedByServer):
+            rt.run(configs.require_ttl([1, 2], None, rt.now() + 5))
+    assert stores.asked == ["a:1", "b:1"]
+
+
 @pytest.mark.parametrize("mode", ["1", "1ttl", "2"])
 def test_clients_adopt_the_version_of_the_stores(serving, mode: str) -> None:
     async def main(url: str) -> None:

@@ -104,13 +104,19 @@ class StoreConfigs:
         """Check that every store has TTL, because RawGetKeyTTL crashes a TiKV without TTL.
 
         `declared` is the option `ttl`, which replaces the check. Raises UnsupportedByServer if a store has no TTL, and
-        ConfigError if a store does not respond.
+        otherwise ConfigError if a store does not respond.
         """
         if declared:
             return
-        for store_id in store_ids:
-            if declared is False or await self._of(store_id, deadline) is Storage.V1:
-                raise UnsupportedByServer("the store has no TTL (storage.enable-ttl is off)")
+        unknown: ConfigError | None = None
+        for store_id in sorted(store_ids, key=lambda store_id: store_id not in self._known):
+            try:
+                if declared is False or await self._of(store_id, deadline) is Storage.V1:
+                    raise UnsupportedByServer("the store has no TTL (storage.enable-ttl is off)")
+            except ConfigError as error:
+                unknown = error
+        if unknown is not None:
+            raise unknown
 
     async def _of(self, store_id: int, deadline: float) -> Storage:
         known = self._known.get(store_id)
