@@ -17,6 +17,7 @@ from .tables import Customer, Login, customers, logins
 from .web import Db
 
 LOGIN_TIME = timedelta(hours=12)
+EMAIL = r"^[^@\s\x00-\x1f]+@[^@\s\x00-\x1f]+$"
 
 router = APIRouter()
 Bearer = Annotated[HTTPAuthorizationCredentials, Depends(HTTPBearer())]
@@ -25,7 +26,7 @@ Bearer = Annotated[HTTPAuthorizationCredentials, Depends(HTTPBearer())]
 class Credentials(BaseModel):
     """The body of a sign-up or a login."""
 
-    email: Annotated[str, StringConstraints(to_lower=True, max_length=254, pattern=r"^[^@\s]+@[^@\s]+$")]
+    email: Annotated[str, StringConstraints(to_lower=True, max_length=254, pattern=EMAIL)]
     password: Annotated[SecretStr, Field(min_length=8, max_length=256)]
 
 

@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 
 from fastapi import FastAPI
+from fastapi.exceptions import RequestValidationError
 
 import pytikv
 from pytikv import AsyncTransaction, AsyncTransactionClient
@@ -41,6 +42,7 @@ def make_app(connect: Callable[[], AbstractAsyncContextManager[AsyncTransactionC
 
     app = FastAPI(title="Shop", lifespan=lifespan)
     app.middleware("http")(web.limit_and_trace)
+    app.exception_handler(RequestValidationError)(web.invalid_response)
     app.exception_handler(pytikv.TikvError)(web.error_response)
     app.include_router(accounts.router)
     app.include_router(sales.router)

@@ -28,5 +28,7 @@ def hash_token(token: str) -> str:
 
 
 def _scrypt(password: str, salt: str, n: int, r: int, p: int) -> str:
-    digest = hashlib.scrypt(password.encode(), salt=bytes.fromhex(salt), n=n, r=r, p=p, maxmem=2**28, dklen=32)
+    # JSON can contain half of a surrogate pair, which plain UTF-8 refuses.
+    encoded = password.encode(errors="surrogatepass")
+    digest = hashlib.scrypt(encoded, salt=bytes.fromhex(salt), n=n, r=r, p=p, maxmem=2**28, dklen=32)
     return f"scrypt${n}${r}${p}${salt}${digest.hex()}"

@@ -21,8 +21,8 @@ router = APIRouter()
 Limit = Annotated[int, Query(ge=1, le=100)]
 
 
-class Purchase(BaseModel):
-    """The body of an order."""
+class Purchase(BaseModel, extra="forbid", strict=True):
+    """The body of an order. A misspelled field is an error, and does not buy the default quantity."""
 
     sku: Annotated[str, Field(max_length=64)]
     quantity: Annotated[int, Field(ge=1, le=1000)] = 1

@@ -11,7 +11,7 @@ from fastapi.testclient import TestClient
 
 import pytikv
 
-from . import accounts, hashes, jobs, web
+from . import accounts, hashes, jobs, sales, web
 from .app import make_app
 
 ADA = {"email": "ada@example.org", "password": "analytical engine"}
@@ -54,6 +54,18 @@ def test_an_address_has_one_account(shop):
 @pytest.mark.parametrize("wrong", [{"password": "difference engine"}, {"email": "nobody@example.org"}])
 def test_wrong_credentials_are_refused(shop, wrong):
     assert shop.post("/logins", json=ADA | wrong).status_code == 401
+
+
+def test_bad_input_is_refused_and_not_repeated(shop):
+    def post(path, body):
+        return shop.post(path, content=json.dumps(body), headers={"Content-Type": "application/json"})
+
+    for email in (None, "ada", "ada\0@example.org", "ada\ud800@example.org", float("nan")):
+        assert post("/customers", ADA | {"email": email}).status_code == 422
+    assert ADA["password"] not in post("/logins", {"password": ADA["password"]}).text
+    assert post("/logins", ADA | {"password": "analytical \ud800"}).status_code == 401
+    for wrong in ({"quantity": 0}, {"quantity": True}, {"qty": 2}):
+        assert shop.put(f"/orders/{uuid4()}", json={"sku": "desk"} | wrong).status_code == 422
 
 
 def test_a_login_ends_when_it_expires_or_at_logout(shop, monkeypatch):
@@ -129,6 +141,14 @@ def test_logs_have_the_trace_id_and_metrics_count_calls(async_tikv_db, capsys):
         assert 'method="txn_commit"' in shop.get("/metrics").text
     lines = [json.loads(line) for line in capsys.readouterr().err.splitlines()]
     assert [line["trace_id"] for line in lines if line["message"] == "GET /products"] == [trace_id]
+
+
+def test_a_bug_is_logged_with_the_trace_id(async_tikv_db, capsys, monkeypatch):
+    monkeypatch.setattr(sales, "products", None)
+    with TestClient(make_app(lambda: async_tikv_db)) as shop:
+        assert shop.get("/products").status_code == 500
+    (line,) = (json.loads(line) for line in capsys.readouterr().err.splitlines() if "Traceback" in line)
+    assert line["trace_id"]
 
 
 def test_a_request_without_time_changes_nothing(shop, monkeypatch):

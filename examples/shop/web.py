@@ -6,6 +6,7 @@ from typing import Annotated
 from uuid import uuid4
 
 from fastapi import Depends, Request, Response
+from fastapi.exceptions import RequestValidationError
 from fastapi.responses import JSONResponse
 
 import pytikv
@@ -33,9 +34,19 @@ async def limit_and_trace(request: Request, proceed: Callable[[Request], Awaitab
         pytikv.context(trace_id=uuid4().hex),
         pytikv.context.from_headers(request.headers),
     ):
-        response = await proceed(request)
+        try:
+            response = await proceed(request)
+        except Exception:
+            # uvicorn would log the error as plain text, and without the trace id.
+            logger.exception("request failed")
+            response = JSONResponse({"detail": "internal error"}, 500)
         logger.info("%s %s", request.method, request.url.path, extra={"status": response.status_code})
         return response
+
+
+async def invalid_response(request: Request, error: RequestValidationError) -> Response:
+    """Name the wrong fields. FastAPI's own response repeats the input, which may be a password, or invalid in JSON."""
+    return JSONResponse({"detail": [{key: one[key] for key in ("type", "loc", "msg")} for one in error.errors()]}, 422)
 
 
 async def error_response(request: Request, error: TikvError) -> Response:
