@@ -26,6 +26,7 @@ from pytikv.observe import state, telemetry
 from pytikv.observe.state import ClusterStats
 from pytikv.observe.telemetry import Telemetry
 from pytikv.rt.interface import Runtime
+from pytikv.rt.turns import Turns
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
 
@@ -107,6 +108,8 @@ class Connection:
         """What `connect` opened, for further clients of the same store."""
         self.telemetry: Telemetry | None = None
         """Records calls; None while there is no sink."""
+        self.turns = Turns()
+        """Orders the calls of all views that read a key and then swap it."""
         self._close_runtime = close_runtime
         self._drop_runtime = drop_runtime
         self._backend: Backend | None = backend

@@ -96,11 +96,45 @@ def test_threads_get_distinct_sums(kv):
         assert sorted(pool.map(lambda _: kv.increment(b"n"), range(400))) == list(range(1, 401))
 
 
-def test_tasks_get_distinct_sums():
+def test_clients_get_distinct_sums():
     async def scenario(rt, connect):
-        kv = await connect()
-        assert sorted(await rt.gather(*(kv.increment(b"n", ttl=500) for _ in range(40)))) == list(range(1, 41))
+        clients = [await connect() for _ in range(8)]
+        assert sorted(await rt.gather(*(kv.increment(b"n", ttl=500) for kv in clients * 5))) == list(range(1, 41))
+        assert 495 < await clients[0].get_ttl(b"n") <= 500
+
+    simulate(scenario)
+
+
+def test_the_calls_of_one_client_take_turns():
+    swaps = []
+
+    async def count(rpc, proceed):
+        swaps.append(rpc.name == "RawCompareAndSwap")
+        return await proceed(rpc)
+
+    async def scenario(rt, connect):
+        kv = await connect(interceptors=(count,))
+        await kv.put(b"n", b"0")
+        calls = [kv.with_options(timeout=20).increment(b"n") for _ in range(40)]
+        calls.insert(20, kv.expire(b"n", 500))
+        await rt.gather(*calls)
+        assert (await kv.get(b"n"), sum(swaps)) == (b"40", 41)
         assert 495 < await kv.get_ttl(b"n") <= 500
+
+    simulate(scenario)
+
+
+def test_a_call_that_hangs_does_not_stop_the_next():
+    async def scenario(rt, connect):
+        delays = [3.0]
+
+        async def hang_once(rpc, proceed):
+            if rpc.name == "RawCompareAndSwap" and delays:
+                await rt.sleep(delays.pop())
+            return await proceed(rpc)
+
+        kv = await connect(interceptors=(hang_once,), rpc_timeout=5, timeout=10)
+        assert await rt.gather(kv.increment(b"n"), kv.with_options(timeout=1).increment(b"n")) == [2, 1]
 
     simulate(scenario)
 

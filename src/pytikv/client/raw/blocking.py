@@ -121,7 +121,8 @@ class RawClient(BlockingBase[AsyncRawClient]):
         """Add `by` to the integer at `key`, and return the sum. A missing key counts as 0.
 
         The value is decimal text, such as `b"-12"`, within the signed 64-bit range; otherwise InvalidArgument is
-        raised. The key keeps its expiry, to about a second. If it has none, it expires after `ttl` seconds.
+        raised. The key keeps its expiry, but a call can move it by a second. If the key has no expiry, it expires after
+        `ttl` seconds.
 
         The call repeats a compare-and-swap until no other client interferes, or raises DeadlineExceeded. Plain writes
         to the same key need `atomic=True`. After a lost response the outcome is UNDETERMINED: the sum was written once
@@ -133,8 +134,8 @@ class RawClient(BlockingBase[AsyncRawClient]):
         """Let `key` expire after `ttl` seconds (at least 1; None: never). Return whether the key exists.
 
         The value is read and written again by compare-and-swap, with the retries and outcomes of `increment`. Plain
-        writes to the same key need `atomic=True`. An `increment` that runs at the same time can restore the earlier
-        expiry, so give a counter its expiry with `increment(key, ttl=...)`.
+        writes to the same key need `atomic=True`. Another client's `increment` at the same time can restore the
+        earlier expiry, so give a counter its expiry with `increment(key, ttl=...)`.
         """
         return self._rt.run(self._core.expire(key, ttl))
 

@@ -200,7 +200,8 @@ class AsyncRawClient(AsyncBase[RawBackend]):
         """Add `by` to the integer at `key`, and return the sum. A missing key counts as 0.
 
         The value is decimal text, such as `b"-12"`, within the signed 64-bit range; otherwise InvalidArgument is
-        raised. The key keeps its expiry, to about a second. If it has none, it expires after `ttl` seconds.
+        raised. The key keeps its expiry, but a call can move it by a second. If the key has no expiry, it expires after
+        `ttl` seconds.
 
         The call repeats a compare-and-swap until no other client interferes, or raises DeadlineExceeded. Plain writes
         to the same key need `atomic=True`. After a lost response the outcome is UNDETERMINED: the sum was written once
@@ -214,8 +215,8 @@ class AsyncRawClient(AsyncBase[RawBackend]):
         """Let `key` expire after `ttl` seconds (at least 1; None: never). Return whether the key exists.
 
         The value is read and written again by compare-and-swap, with the retries and outcomes of `increment`. Plain
-        writes to the same key need `atomic=True`. An `increment` that runs at the same time can restore the earlier
-        expiry, so give a counter its expiry with `increment(key, ttl=...)`.
+        writes to the same key need `atomic=True`. Another client's `increment` at the same time can restore the
+        earlier expiry, so give a counter its expiry with `increment(key, ttl=...)`.
         """
         check_key(key)
         if not (seconds := check_ttl(ttl)) and ttl is not None:
@@ -225,7 +226,7 @@ class AsyncRawClient(AsyncBase[RawBackend]):
     def _update(self, method: str, update: Callable[..., Coroutine[Any, Any, T]], *args: Any) -> Awaitable[T]:
         """Run an update, which is recorded as one call however many requests it takes."""
         telemetry = self._connection.telemetry
-        work = update(self._connection.rt, getattr(self._backend, "inner", self._backend), *args)
+        work = update(self._connection, getattr(self._backend, "inner", self._backend), *args)
         return work if telemetry is None else telemetry.run(method, work)
 
     def batch(

@@ -3,16 +3,21 @@
 Only a swap that the store refused is followed by another. Any error ends the call with that error's outcome, so a lost
 response never leads to a second write.
 
+The calls of one client for the same key take turns. If they competed, only one swap of each round would succeed, and n
+calls would send requests in proportion to n squared.
+
 A swap compares only the value, and always replaces the expiry (TiKV src/storage/txn/commands/compare_and_swap.rs). To
 keep an expiry, `increment` reads it and sets it again.
 """
 
 from __future__ import annotations
 
+import contextlib
 import re
-from typing import Final
+from typing import Final, Self
 
 from pytikv.calls.current import deadline, end_of_call
+from pytikv.client.lifetime import Connection
 from pytikv.client.raw.backend import RawBackend
 from pytikv.errors import DeadlineExceeded, InvalidArgument, UnsupportedByServer, format_key
 from pytikv.rt.interface import Runtime
@@ -26,14 +31,14 @@ _FIRST_WAIT_S: Final = 0.002
 _LONGEST_WAIT_S: Final = 0.128
 
 
-async def increment(rt: Runtime, backend: RawBackend, key: bytes, by: int, ttl: int) -> int:
+async def increment(connection: Connection, backend: RawBackend, key: bytes, by: int, ttl: int) -> int:
     """See `AsyncRawClient.increment`. `ttl` is 0 for no expiry."""
-    tries = _Tries(rt, backend, key)
-    with tries.deadline:
+    with _Tries(connection, backend, key) as tries, tries.deadline:
+        await tries.wait_for_turn()
         while True:
             seen = await backend.get(key)
             total = _add(key, seen, by)
-            left = 0 if seen is None else await _ttl_to_keep(rt, backend, key)
+            left = 0 if seen is None else await _ttl_to_keep(connection.rt, backend, key)
             if left is None:
                 seen, total = None, by
             if (await backend.compare_and_swap(key, seen, b"%d" % total, left or ttl)).swapped:
@@ -41,10 +46,10 @@ async def increment(rt: Runtime, backend: RawBackend, key: bytes, by: int, ttl: 
             await tries.wait()
 
 
-async def expire(rt: Runtime, backend: RawBackend, key: bytes, ttl: int) -> bool:
+async def expire(connection: Connection, backend: RawBackend, key: bytes, ttl: int) -> bool:
     """See `AsyncRawClient.expire`. `ttl` is 0 for no expiry."""
-    tries = _Tries(rt, backend, key)
-    with tries.deadline:
+    with _Tries(connection, backend, key) as tries, tries.deadline:
+        await tries.wait_for_turn()
         while (seen := await backend.get(key)) is not None:
             if (await backend.compare_and_swap(key, seen, seen, ttl)).swapped:
                 return True
@@ -83,14 +88,29 @@ async def _ttl_to_keep(rt: Runtime, backend: RawBackend, key: bytes) -> int | No
 
 
 class _Tries:
-    """The deadline that all requests of one call share, and the random, growing waits between its swaps."""
+    """A call's turn, the deadline that all its requests share, and the random, growing waits between its swaps."""
 
-    def __init__(self, rt: Runtime, backend: RawBackend, key: bytes) -> None:
-        self._rt, self._key, self._began = rt, key, rt.now()
+    def __init__(self, connection: Connection, backend: RawBackend, key: bytes) -> None:
+        self._rt, self._turns, self._key = connection.rt, connection.turns, key
+        self._began = self._rt.now()
         self._until = end_of_call(self._began, backend.config)
         self._longest_s = _FIRST_WAIT_S
         self._made = 0
         self.deadline = deadline(max(0.0, self._until - self._began))
+
+    def __enter__(self) -> Self:
+        self._turn = self._turns.join((self._key,))
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self._turns.leave(self._turn)
+
+    async def wait_for_turn(self) -> None:
+        """Wait for earlier calls, for at most half of the time. The swap is correct without a turn too."""
+        if self._turn.come is not None:
+            with contextlib.suppress(TimeoutError):
+                await self._rt.wait(self._turn.come, (self._began + self._until) / 2)
+            self._began = self._rt.now()
 
     async def wait(self) -> None:
         """Wait after a refused swap. Raises DeadlineExceeded if the time is too short for another attempt.

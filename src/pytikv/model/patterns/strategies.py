@@ -33,9 +33,9 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.options import TxnOptions
 from pytikv.errors import WrongType
 from pytikv.model.patterns.estimate import Range
-from pytikv.model.patterns.turns import Turns
 from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
+from pytikv.rt.turns import Turns
 
 __all__ = ["Adaptive", "optimistic", "pessimistic"]
 

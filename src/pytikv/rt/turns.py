@@ -1,4 +1,4 @@
-"""Lets transactions of one process that write the same keys run one after another, for `Adaptive`."""
+"""Lets the calls of one process that write the same keys run one after another, so that they do not conflict."""
 
 from __future__ import annotations
 
@@ -11,20 +11,20 @@ __all__ = ["Turn", "Turns"]
 
 
 class Turn:
-    """A transaction's place in the queues of its keys. `come` is set when it is first in every queue."""
+    """A call's place in the queues of its keys. `come` is set when it is first in every queue."""
 
     __slots__ = ("ahead", "come", "keys")
 
     def __init__(self, keys: Collection[bytes]) -> None:
         self.keys = keys if len(keys) == 1 else frozenset(keys)
-        self.ahead = 0  # in how many queues another transaction is first
-        self.come: SharedFuture[None] | None = None  # None if the transaction did not have to wait
+        self.ahead = 0  # in how many queues another call is first
+        self.come: SharedFuture[None] | None = None  # None if the call did not have to wait
 
 
 class Turns:
     """The queues of all keys that are in use. Any number of threads and tasks may share them.
 
-    A transaction joins all of its queues at once, so no two can wait for each other.
+    A call joins all of its queues at once, so no two can wait for each other.
     """
 
     def __init__(self) -> None:
@@ -47,7 +47,7 @@ class Turns:
         return turn
 
     def leave(self, turn: Turn) -> int:
-        """End a turn, even one that has not come. Return how many transactions wait for one of its keys."""
+        """End a turn, even one that has not come. Return how many calls wait for one of its keys."""
         waiting = 0
         following: list[Turn] = []
         with self._mutex:
