@@ -133,6 +133,11 @@ def test_real_process_and_no_traceback(tmp_path: Path) -> None:
     assert "Traceback" not in done.stderr
 
 
+def test_a_real_process_can_load_every_command() -> None:
+    done = pytikv("--help")
+    assert (done.returncode, done.stderr) == (0, "")
+
+
 def test_closed_output_pipe(tmp_path: Path) -> None:
     url = f"embedded://{tmp_path}/store"
     rows = "key,value\n" + "".join(f"k{n:06},{'v' * 100}\n" for n in range(5000))

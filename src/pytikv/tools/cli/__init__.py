@@ -7,9 +7,9 @@ library only when they run, so that `pytikv --help` is fast. `failures` lists th
 from __future__ import annotations
 
 import atexit
-import gc
 import io
 import sys
+from gc import freeze  # The name `gc` is taken by the module of that command.
 
 __all__ = ["main"]
 
@@ -31,5 +31,5 @@ def main() -> None:
         # for the `ready` line of commands that keep running.
         sys.stdout.reconfigure(errors="backslashreplace", line_buffering=True)
     # Python would search all modules for cycles at the exit, which takes a tenth of the time of a short command.
-    atexit.register(gc.freeze)
+    atexit.register(freeze)
     app(prog_name="pytikv")
