@@ -133,8 +133,12 @@ def test_a_call_that_hangs_does_not_stop_the_next():
                 await rt.sleep(delays.pop())
             return await proceed(rpc)
 
-        kv = await connect(interceptors=(hang_once,), rpc_timeout=5, timeout=10)
-        assert await rt.gather(kv.increment(b"n"), kv.with_options(timeout=1).increment(b"n")) == [2, 1]
+        async def next_call():
+            await rt.sleep(0.5)
+            return await kv.with_options(timeout=1).increment(b"n")
+
+        kv = await connect(interceptors=(hang_once,), rpc_timeout=5)
+        assert await rt.gather(kv.increment(b"n"), next_call()) == [2, 1]
 
     simulate(scenario)
 
