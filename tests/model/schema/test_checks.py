@@ -85,3 +85,16 @@ def test_writes_during_a_check_are_no_problems_and_hide_none(db, people):
     with pytikv.TransactionClient.connect(URL) as other:
         report = people.check(other, batch=16, on_progress=write)
     assert [(one.kind, one.key) for one in report.problems] == [("dangling", dangling.key)]
+
+
+def test_the_entries_of_a_row_in_the_wrong_shard_are_dangling(db):
+    table = Table("sharded", Person, key="id", index=["age"], shards=2)
+    layout, person = table.rows.layout, PEOPLE[3]
+    encoded = table.rows.encoded_of(person)
+    right = layout.row_key(encoded)
+    (wrong,) = {start + encoded for start, _ in layout.ranges(None)} - {right}
+    with db.begin() as txn:
+        table.put(txn, person)
+        txn.put(wrong, txn.get(right))
+        txn.delete(right)
+    assert [(one.kind, one.key) for one in table.check(db).problems] == [("dangling", entry_of(table, person).key)]

@@ -151,6 +151,7 @@ class Check:
         self._report = CheckReport()
         self._known: set[bytes] = set()  # the keys of the problems so far, so that none is counted twice
         self._balances: defaultdict[str, _Balance] = defaultdict(_Balance)  # by index
+        self._has_misplaced_rows = False
 
     async def run(self, db: AsyncTransactionClient) -> CheckReport:
         """Check all rows, then all entries."""
@@ -174,10 +175,11 @@ class Check:
             self._report.entries += len(found)
             balance.add(found, -1)
             await self._deal_with(db, (), found)
-        if balance.is_even:
+        if balance.is_even and not self._has_misplaced_rows:
             return
         async for snapshot, found in batches(db, ranges, self._batch):
-            keys = await Claims(self._rows, snapshot, name).dangling(balance.in_doubt(found), trusts_unknown=True)
+            doubted = found if self._has_misplaced_rows else balance.in_doubt(found)
+            keys = await Claims(self._rows, snapshot, name).dangling(doubted, trusts_unknown=True)
             problems = [Problem("dangling", name, key, None) for key in keys if key not in self._known]
             await self._deal_with(db, problems, found)
 
@@ -195,6 +197,9 @@ class Check:
             else:
                 is_old = stored.is_old(row.values[0])
                 wanted += stored.entries_of(layout, row, names, is_whole=True).entries if is_old else entries
+                # Entries lead to the proper key of a row. If the row is stored elsewhere, they may all be dangling.
+                if row.row_key != layout.row_key(row.encoded_key):
+                    self._has_misplaced_rows = True
         held = await txn.batch_get([entry.key for entry in wanted]) if wanted else {}
         right: defaultdict[str, list[Found]] = defaultdict(list)
         for entry in wanted:
