@@ -20,6 +20,7 @@ import pytest
 from pytikv.errors import ConfigError, InvalidArgument
 from pytikv.model import Table
 from pytikv.model.bulk import load
+from pytikv.model.files.arrow_input import _of_batches
 
 NOON = datetime.datetime(2026, 3, 4, 12, tzinfo=datetime.UTC)
 
@@ -150,6 +151,9 @@ def test_a_relation_of_duckdb(loaded):
         ("lasts", pa.array([1000, 1], pa.duration("ns")), "no nanoseconds"),
         ("lasts", pa.array([(0, 1, 0), (1, 0, 0)], pa.month_day_nano_interval()), "no fixed length"),
         ("day", pa.array([0, 1], pa.timestamp("s")), "it has a time"),
+        ("day", pa.array([0, 1], pa.date64()), "whole number of days"),
+        ("name", pa.array([0, 86400], pa.time32("s")), "not within"),
+        ("tags", pa.array([[], [86400 * 10**9]], pa.list_(pa.time64("ns"))), "not within"),
         ("count", pa.array([1.0, 1.5]), "not a whole number"),
         ("count", pa.array([1.0, 2.0**53]), "lost digits"),
         ("count", pa.array([1.0, float("nan")]), "whole number"),
@@ -173,6 +177,39 @@ def test_nanoseconds_of_pandas_are_not_rounded(db, table):
             db, table, pd.DataFrame({"id": [1, 2], "at": pd.Series(column, dtype=column.dtype)}), max_errors=1
         )
         assert [line for line, _ in report.errors] == [2]
+
+
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_int96_times_neither_overflow_nor_lose_nanoseconds(db, table, tmp_path, is_nested):
+    def load_int96(times):
+        name, values = ("place", pa.StructArray.from_arrays([["a"] * len(times), times], ["city", "since"]))
+        source = pa.table({"id": range(len(times)), **({name: values} if is_nested else {"at": times})})
+        pq.write_table(source, tmp_path / "a.parquet", use_deprecated_int96_timestamps=True, store_schema=False)
+        report = load(db, table, tmp_path / "a.parquet", max_errors=9)
+        return report.errors, [row.place.since if is_nested else row.at for row in table.query(db.snapshot())]
+
+    errors, _ = load_int96(pa.array([1000, None, -1001, 2000, 2001], pa.timestamp("ns")))
+    assert [(line, "no nanoseconds" in reason) for line, reason in errors] == [(3, True), (5, True)]
+    far = [datetime.datetime.max, datetime.datetime.min] * 3
+    assert load_int96(pa.array(far)) == ([], far)
+
+
+def test_types_that_arrow_lacks_are_read_as_their_texts(loaded):
+    query = f"""select {2**128 - 1}::uhugeint as id, '12:00:00+02'::timetz as name, 7::bignum as "count" """
+    with duckdb.connect() as sql:
+        assert loaded(sql.sql(query)) == [Row(2**128 - 1, "12:00:00+02", 7)]
+    assert loaded(pl.DataFrame({"id": pl.Series([2**100], dtype=pl.Int128)}))[0] == Row(2**100)
+
+
+def test_a_period_of_pandas_is_not_taken_for_its_number(db, table, tmp_path):
+    frame = pd.DataFrame({"id": [1], "name": pd.period_range("2026-03", periods=1, freq="M")})
+    frame.to_parquet(tmp_path / "a.parquet")
+    # A process that has not imported pandas sees only the numbers, with a remark in their field.
+    marked = pa.field("name", pa.int64(), metadata={"ARROW:extension:name": "pandas.period"})
+    unregistered = _of_batches(pa.schema([marked]), lambda _: [(pa.record_batch({"name": [674]}), None)], "", None)
+    assert "period" in next(unregistered.read([0]))[0][0].reason
+    for source in (frame, tmp_path / "a.parquet"):
+        assert "convert the periods" in load(db, table, source).errors[0].reason
 
 
 def test_columns_are_checked_before_anything_is_written(db, table):

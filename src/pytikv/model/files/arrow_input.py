@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import datetime
 import decimal
+import itertools
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
@@ -23,6 +24,10 @@ DECIMAL_DIGITS: Final = (38, 9)
 _PIECE_ROWS: Final = 1024
 _BUFFER_BYTES: Final = 1 << 20
 _NANOSECONDS: Final = "Python's times have no nanoseconds: round the column to microseconds"
+_PERIOD: Final = "pandas.period"
+"""An extension type. Until pandas has registered it, it is only a remark in the field of a column of numbers."""
+_BEYOND_ARROW: Final = ("UHUGEINT", "BIGNUM", "VARINT", "BIT", "TIME WITH TIME ZONE", "Int128", "UInt128")
+"""Types of DuckDB and Polars. In their streams, these lose a sign or an offset, or cannot be read."""
 _EXACT: Final = decimal.Context(prec=DECIMAL_DIGITS[0])
 
 Columns = dict[int, list[Any]]
@@ -66,9 +71,21 @@ def open_frame(rows: Any) -> Iterator[Frame]:
         yield _of_pandas(rows, (part.compute() for part in rows.partitions))
     else:
         with _refusing("the Arrow stream"):
-            reader = pa.RecordBatchReader.from_stream(rows.collect() if _is_a(rows, "polars", "LazyFrame") else rows)
+            reader = pa.RecordBatchReader.from_stream(_exact_stream(rows))
         with reader:
-            yield _of_batches(reader.schema, lambda names: reader, "the Arrow stream", None)
+            yield _of_batches(reader.schema, lambda _: zip(reader, itertools.repeat(None)), "the Arrow stream", None)
+
+
+def _exact_stream(rows: Any) -> Any:
+    """Return a source in which the columns of types that Arrow lacks are texts."""
+    if _is_a(rows, "polars", "LazyFrame") or _is_a(rows, "polars", "DataFrame"):
+        names = [name for name, kind in rows.collect_schema().items() if str(kind) in _BEYOND_ARROW]
+        return rows.lazy().cast(dict.fromkeys(names, sys.modules["polars"].String)).collect()
+    if _is_a(rows, "duckdb", "DuckDBPyRelation"):
+        names = [name for name, kind in zip(rows.columns, rows.types, strict=True) if str(kind) in _BEYOND_ARROW]
+        casts = ", ".join('"{0}"::varchar as "{0}"'.format(name.replace('"', '""')) for name in names)
+        return rows.project(f"* replace ({casts})") if names else rows
+    return rows
 
 
 @contextlib.contextmanager
@@ -77,22 +94,24 @@ def open_parquet(name: str) -> Iterator[Frame]:
     require_pyarrow("Parquet files")
     from pyarrow import parquet
 
+    what = f"the Parquet file {name}"
+    options: Any = {"buffer_size": _BUFFER_BYTES, "pre_buffer": False, "page_checksum_verification": True}
     with Path(name).open("rb") as raw:
-        with _refusing(f"the Parquet file {name}"):
-            # In nanoseconds, the old INT96 times of Spark and Hive would overflow after the year 2262.
-            file = parquet.ParquetFile(
-                raw,
-                buffer_size=_BUFFER_BYTES,
-                pre_buffer=False,
-                page_checksum_verification=True,
-                coerce_int96_timestamp_unit="us",
+        with _refusing(what):
+            # The old INT96 times of Spark and Hive are read twice. In microseconds they lose their last digits, and in
+            # nanoseconds they overflow after the year 2262.
+            file, fine = (
+                parquet.ParquetFile(raw, coerce_int96_timestamp_unit=unit, **options) for unit in ("us", "ns")
             )
             schema = file.schema_arrow
+            has_int96 = schema.types != fine.schema_arrow.types
 
-        def batches(names: list[str]) -> Any:
-            return file.iter_batches(_PIECE_ROWS, columns=names, use_threads=False)
+        def batches(names: list[str]) -> Iterator[tuple[Any, Any]]:
+            found = file.iter_batches(_PIECE_ROWS, columns=names, use_threads=False)
+            again = fine.iter_batches(_PIECE_ROWS, columns=names, use_threads=False)
+            return zip(found, again if has_int96 else itertools.repeat(None), strict=False)
 
-        yield _of_batches(schema, batches, f"the Parquet file {name}", file.metadata.num_rows)
+        yield _of_batches(schema, batches, what, file.metadata.num_rows)
 
 
 @contextlib.contextmanager
@@ -109,22 +128,43 @@ def _refusing(what: str) -> Iterator[None]:
 
 
 def _of_batches(schema: Any, batches: Callable[[list[str]], Iterable[Any]], what: str, rows: int | None) -> Frame:
+    """`batches` yields each batch of some columns, and the same batch with INT96 times in nanoseconds, or None."""
     names, index = schema.names, _range_index(schema, rows)
 
     def read(used: Sequence[int]) -> Iterator[Columns]:
         stored = [at for at in used if at < len(names)]
         done = 0
         with _refusing(what):
-            for batch in batches([names[at] for at in stored]):
+            for batch, fine in batches([names[at] for at in stored]):
                 for start in range(0, batch.num_rows, _PIECE_ROWS):
                     piece = batch.slice(start, _PIECE_ROWS)
-                    found = {at: arrow_values(piece.column(names[at])) for at in stored}
+                    found = {at: _column(piece, schema.field(at), fine and fine[start:]) for at in stored}
                     if index is not None and len(names) in used:
                         found[len(names)] = list(index[1][done : done + piece.num_rows])
                     done += piece.num_rows
                     yield found
 
     return Frame(names if index is None else [*names, index[0]], read, rows)
+
+
+def _column(piece: Any, field: Any, fine: Any) -> list[Any]:
+    """Return the values of a column. `fine` begins with the same rows, and has their INT96 times in nanoseconds."""
+    array = piece.column(field.name)
+    if (field.metadata or {}).get(b"ARROW:extension:name") == _PERIOD.encode():
+        return _periods(array)
+    values = arrow_values(array)
+    if fine and (nanos := fine.column(field.name)[: len(array)]).type != array.type:
+        # This cast overflows as the reader does, so only nanoseconds make a difference.
+        widened = array.cast(nanos.type, safe=False)
+        for at in range(0 if widened.equals(nanos) else len(values)):
+            if not widened[at].equals(nanos[at]):
+                values[at] = Unreadable("this INT96 time", _NANOSECONDS)
+    return values
+
+
+def _periods(array: Any) -> list[Any]:
+    refused = Unreadable("this period", "it is stored as a count: convert the periods to dates or texts in pandas")
+    return [None if count is None else refused for count in array.to_pylist()]
 
 
 def _range_index(schema: Any, rows: int | None) -> tuple[str, range] | None:
@@ -143,7 +183,12 @@ def arrow_values(array: Any) -> list[Any]:
 
     if pa.types.is_dictionary(array.type):
         return _decoded(array)
+    if getattr(array.type, "extension_name", None) == _PERIOD:
+        return _periods(array)
     try:
+        if any(name in str(array.type) for name in ("time32[", "time64[", "date64[")):
+            # pyarrow would turn 24:00 into 00:00, and cut the time off a date. The copy has only the items of a slice.
+            pa.concat_arrays([array]).validate(full=True)
         wanted = _in_microseconds(array.type)
         values: list[Any] = (array if wanted == array.type else array.cast(wanted)).to_pylist(**_options(wanted))
     except (pa.ArrowException, ValueError, OverflowError, KeyError) as error:
