@@ -22,7 +22,7 @@ coroutine or an asynchronous iterator; type checkers know both. Changes are writ
 from __future__ import annotations
 
 from collections.abc import Coroutine, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 
 from pytikv.client.txn.blocking import Snapshot, Transaction
 from pytikv.client.txn.reads.snapshot import AsyncSnapshot
@@ -36,7 +36,7 @@ from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiring import ExpiringRows
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.registry import register
-from pytikv.model.storage.table_schema import Index, KeySpec, TableSchema, table_schema
+from pytikv.model.storage.table_schema import Index, KeySpec, TableSchema, index_list, table_schema
 from pytikv.model.storage.text_layout import TextLayout, check_text
 from pytikv.model.storage.upgrades import UpgradeFunction, Upgrades
 from pytikv.model.table_queries import Page, TableQueries
@@ -49,9 +49,14 @@ __all__ = ["AsyncReader", "BlockingReader", "Page", "Table"]
 
 R = TypeVar("R")
 
+_DERIVED: Final = ("schema", "upgrades", "rows", "_planner", "_cursors", "_registration")
+"""The attributes that an unpickled table makes anew from its declaration."""
+
 
 class Table(TableQueries[R], TableUpkeep[R]):
     """A table of records of one class. It is immutable, and any number of threads and tasks may share it.
+
+    A table can be pickled for other processes if its class and functions can. The pickle contains `secret`.
 
     Args:
         name: A letter, then up to 63 letters, digits, `_`, `-` or `.`. It is a part of every key.
@@ -102,6 +107,7 @@ class Table(TableQueries[R], TableUpkeep[R]):
         prefix: bytes = b"",
         secret: bytes = b"",
     ) -> None:
+        unique, index = index_list(unique), index_list(index)
         records = records_of(cls, name)
         self.schema: TableSchema = table_schema(
             name,
@@ -131,6 +137,16 @@ class Table(TableQueries[R], TableUpkeep[R]):
         self._planner = Planner(self.rows.layout, records)
         self._cursors = Cursors(self.schema, secret)
         self._registration = register(self.schema)
+        self._options: dict[str, Any] = {"name": name, "key": key, "unique": unique, "index": index, "codec": codec}
+        self._options.update(groups=self.schema.groups, shards=shards, keys=keys, expires=expires, compress=compress)
+        self._options.update(renamed=row_codec.renamed, upgrade=dict(upgrade or {}), prefix=prefix, secret=secret)
+
+    def __getstate__(self) -> dict[str, Any]:
+        return {name: value for name, value in vars(self).items() if name not in _DERIVED}
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state)
+        Table.__init__(self, cls=self.cls, version=self.version, **self._options)
 
     @property
     def name(self) -> str:
@@ -245,8 +261,9 @@ class Table(TableQueries[R], TableUpkeep[R]):
 
         Args:
             snapshot: A snapshot. A transaction is refused, because it may change between two readings.
-            types: Other Arrow types for some fields, or their names: `{"price": "decimal(12, 2)"}`. "timestamp[us]"
-                holds times without a time zone, and "string" holds any value.
+            types: Other Arrow types for some fields, or their names: `{"price": "decimal(12, 2)"}`. "string" holds
+                any value. "datetime" and "Decimal" stand for all values of that class, so
+                `{"datetime": "timestamp[us]"}` is for a class whose times have no zone.
             query: The conditions and options of `query`, such as `fields`, `order_by` and `limit`.
         """
         from pytikv.model.arrow.rows import arrow_rows

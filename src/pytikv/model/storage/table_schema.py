@@ -28,7 +28,17 @@ from pytikv.model.records.classes import Records
 from pytikv.model.records.hints import arms
 from pytikv.model.storage.tuples import Desc
 
-__all__ = ["MAX_SHARDS", "FieldSpec", "Index", "IndexSchema", "KeySpec", "Part", "TableSchema", "table_schema"]
+__all__ = [
+    "MAX_SHARDS",
+    "FieldSpec",
+    "Index",
+    "IndexSchema",
+    "KeySpec",
+    "Part",
+    "TableSchema",
+    "index_list",
+    "table_schema",
+]
 
 FieldSpec = str | Desc
 KeySpec = FieldSpec | tuple[FieldSpec, ...]
@@ -175,7 +185,7 @@ def table_schema(
     if not isinstance(prefix, bytes):
         raise SchemaError(f"table {name!r}: prefix must be bytes, not {type(prefix).__name__}")
     key_parts = checker.parts(key, "the key", is_key=True)
-    indexes = checker.indexes([(one, True) for one in _listed(unique)] + [(one, False) for one in _listed(index)])
+    indexes = checker.indexes([(one, True) for one in index_list(unique)] + [(one, False) for one in index_list(index)])
     by_time = None if expires is None else checker.expiry_index(expires, indexes, is_text=keys == "text")
     kept = checker.groups(groups or {}, key_parts, indexes)
     grouped = {field for fields in kept.values() for field in fields}
@@ -183,7 +193,7 @@ def table_schema(
     return TableSchema(name, key_parts, indexes, kept, main, shards, keys == "text", prefix, expires, by_time)
 
 
-def _listed(specs: Iterable[Any]) -> list[Any]:
+def index_list(specs: Iterable[Any]) -> list[Any]:
     """Return a list of indexes. A single index need not be in a list."""
     return [specs] if isinstance(specs, (str, Desc, Index)) else list(specs)
 

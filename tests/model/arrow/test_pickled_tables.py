@@ -1,0 +1,58 @@
+"""A table can be pickled, so that the workers of Dask or of a process pool can be given one."""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import inspect
+import pickle
+
+from pytikv.model import Desc, Index, Table
+
+
+@dataclasses.dataclass
+class Old:
+    id: int
+    name: str
+
+
+@dataclasses.dataclass
+class New:
+    id: int
+    title: str
+    photo: bytes = b""
+    until: datetime.datetime | None = None
+
+
+def shout(row):
+    return {name: value.upper() if type(value) is str else value for name, value in row.items()}
+
+
+class Labelled(Table):
+    def __init__(self, label):
+        super().__init__("labelled", Old, key="id")
+        self.label = label
+
+
+def test_an_unpickled_table_has_every_option(db):
+    layout = {"key": Desc("id"), "codec": "msgpack", "groups": {"apart": ["photo"]}, "shards": 2, "prefix": b"p"}
+    options = layout | {"unique": iter(["title"]), "index": Index("title", "id"), "keys": "tuple", "version": 1}
+    options |= {"renamed": {"name": "title"}, "upgrade": {0: shout}, "expires": "until", "compress": True}
+    options |= {"secret": b"s"}
+    assert {"name", "cls", *options} == set(inspect.signature(Table).parameters)
+    table = Table("row", New, **options)
+    db.run(table.put_many, [New(1, "a"), New(2, "b")])
+    first = table.page(db.snapshot(), limit=1)
+
+    copy = pickle.loads(pickle.dumps(table))
+    assert copy.schema.fingerprint == table.schema.fingerprint
+    assert len(copy.schema.indexes) == 3
+    assert copy.page(db.snapshot(), limit=1, cursor=first.cursor).rows == [New(1, "a")]
+    long = New(3, "c" * 500)
+    assert copy.rows.codec.encode(long) == table.rows.codec.encode(long)
+    assert copy.upgrades.version == 1
+
+
+def test_a_subclass_keeps_its_attributes():
+    copy = pickle.loads(pickle.dumps(Labelled("x")))
+    assert (type(copy), copy.name, copy.label) == (Labelled, "labelled", "x")
