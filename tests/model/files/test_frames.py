@@ -107,6 +107,13 @@ def test_maps_that_pandas_has_turned_into_pairs(loaded):
     assert [row.stock for row in loaded(pa.table({"id": [1, 2], "stock": maps}).to_pandas())] == [{"a": 1}, {}]
 
 
+def test_maps_become_dicts_at_any_depth(loaded):
+    inner = pa.map_(pa.string(), pa.int8())
+    outer = pa.map_(pa.string(), pa.struct({"maps": pa.list_(inner)}))
+    value = {"a": {"maps": [{"b": 1}, None]}, "c": None}
+    assert loaded(pa.table({"id": [1], "other": pa.array([value], outer)}))[0].other == value
+
+
 def test_frames_of_dask(loaded):
     import dask.dataframe
 
@@ -158,6 +165,7 @@ def test_a_relation_of_duckdb(loaded):
         ("count", pa.array([1.0, 2.0**53]), "lost digits"),
         ("count", pa.array([1.0, float("nan")]), "whole number"),
         ("ratio", pa.array([2**60, 2**60 + 1]), "cannot hold all its digits"),
+        ("stock", pa.array([[("a", 1)], [("a", 1), ("a", 2)]], pa.map_(pa.string(), pa.int8())), "a key twice"),
         ("size", pa.array(["s", "m"]), "one of s, l"),
         ("name", pa.array([b"a", b"\xff"]), "utf-8"),
         ("id", pa.array([1, None]), "allows no null"),

@@ -190,8 +190,10 @@ def arrow_values(array: Any) -> list[Any]:
             # pyarrow would turn 24:00 into 00:00, and cut the time off a date. The copy has only the items of a slice.
             pa.concat_arrays([array]).validate(full=True)
         wanted = _in_microseconds(array.type)
-        values: list[Any] = (array if wanted == array.type else array.cast(wanted)).to_pylist(**_options(wanted))
-    except (pa.ArrowException, ValueError, OverflowError, KeyError) as error:
+        values: list[Any] = (array if wanted == array.type else array.cast(wanted)).to_pylist()
+        if "map<" in str(wanted):
+            values = [_with_dicts(value, wanted) for value in values]
+    except (pa.ArrowException, ValueError, OverflowError, TypeError) as error:
         if len(array) > 1:
             return arrow_values(array[: len(array) // 2]) + arrow_values(array[len(array) // 2 :])
         reason = _NANOSECONDS if "would lose data" in str(error) else f"Python cannot hold it: {error}"
@@ -201,8 +203,17 @@ def arrow_values(array: Any) -> list[Any]:
     return list(map(_duration, values)) if pa.types.is_interval(array.type) else values
 
 
-def _options(kind: Any) -> dict[str, str]:
-    return {"maps_as_pydicts": "strict"} if "map<" in str(kind) else {}
+def _with_dicts(value: Any, kind: Any) -> Any:
+    """Turn the maps in a value from pairs into dicts. The option of pyarrow 20 for this misses maps within maps."""
+    if value is None:
+        return None
+    if hasattr(kind, "item_field"):
+        if len(found := {key: _with_dicts(item, kind.item_type) for key, item in value}) < len(value):
+            raise ValueError("a map has a key twice")
+        return found
+    if hasattr(kind, "value_field"):
+        return [_with_dicts(item, kind.value_type) for item in value]
+    return {one.name: _with_dicts(value[one.name], one.type) for one in kind} if type(value) is dict else value
 
 
 def _decoded(array: Any) -> list[Any]:
