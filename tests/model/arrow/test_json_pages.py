@@ -164,6 +164,20 @@ class Shouting(Old):
         self.name = self.name.upper()
 
 
+class Loud:
+    def __get__(self, row, cls):
+        return "" if row is None else row.held.upper()
+
+    def __set__(self, row, value):
+        row.held = value
+
+
+@dataclasses.dataclass
+class Described:
+    id: int
+    name: str = Loud()
+
+
 class Validated(pydantic.BaseModel):
     id: int
     name: Annotated[str, pydantic.AfterValidator(str.upper)]
@@ -189,6 +203,7 @@ def values_of(table, snapshot):
         (New, {"compress": True}, {}),
         (New, {"keys": "text"}, {}),
         (Shouting, {}, {}),
+        (Described, {}, {}),
         (Validated, {}, {}),
         (Configured, {}, {}),
     ],
@@ -222,6 +237,7 @@ def test_expired_rows_are_hidden_in_streams_and_exports(db, tmp_path, codec):
     times = [datetime.datetime(year, 1, 1, tzinfo=datetime.UTC) for year in (2001, 3001)]
     db.run(table.put_many, [*(New(at, until=times[0]) for at in range(100)), New(100), New(101, until=times[1])])
     assert table.arrow(db.snapshot(), fields=["id"]).read_all().to_pydict() == {"id": [100, 101]}
+    assert table.arrow(db.snapshot(), fields=["id"], limit=1).read_all().to_pydict() == {"id": [100]}
     for name in ("a.parquet", "a.csv"):
         assert export(db, table, tmp_path / name).rows == 2
         assert load(db, Table("copy", New, key="id"), tmp_path / name).rows == 2
@@ -231,4 +247,6 @@ def test_current_rows_are_decoded_without_records(db, monkeypatch):
     table = Table("row", New, key="id", expires="until", version=65, shards=2)
     db.run(table.put_many, [New(at, "é\n", None) for at in range(100)])
     monkeypatch.setattr(Columns, "batch", None)
-    assert table.arrow(db.snapshot()).read_all().to_pylist() == values_of(table, db.snapshot())
+    rows = values_of(table, db.snapshot())
+    for limit in (None, 0, 1, 33, 101):
+        assert table.arrow(db.snapshot(), limit=limit).read_all().to_pylist() == rows[:limit]

@@ -11,6 +11,7 @@ import uuid
 from typing import Annotated, Any, Literal
 
 import msgspec
+import pandas as pd
 import pyarrow as pa
 import pydantic
 import pytest
@@ -128,6 +129,45 @@ def test_a_value_that_does_not_fit_names_row_and_field(db, tmp_path, hint, fitti
     copy = Table(f"t{next(numbers)}", table.cls, key="id")
     assert load(db, copy, tmp_path / "a.parquet").errors == []
     assert [row.value for row in copy.query(db.snapshot())] == [fitting, value]
+
+
+@dataclasses.dataclass
+class Visit:
+    at: datetime.datetime
+    paid: D
+
+
+@dataclasses.dataclass
+class Guest:
+    id: int
+    born: datetime.datetime
+    visits: list[Visit]
+    until: datetime.datetime
+    exact: Annotated[datetime.datetime, msgspec.Meta(tz=True)]
+
+
+def test_one_type_serves_all_values_of_a_class(db, tmp_path):
+    table, aware = Table("guest", Guest, key="id"), NOON.replace(tzinfo=datetime.UTC)
+    guest = Guest(1, NOON, [Visit(NOON, D("1e-12"))], aware, aware)
+    db.run(table.put, guest)
+    for field in ("born", "visits"):
+        with pytest.raises(RowError, match=r"types=\{'datetime': 'timestamp\[us\]'\}"):
+            table.arrow(db.snapshot(), fields=[field]).read_all()
+    types = {"datetime": "timestamp[us]", "Decimal": "decimal(20, 12)", "until": "timestamp[us, tz=UTC]"}
+    assert table.arrow(db.snapshot(), types=types).read_all().to_pylist() == [dataclasses.asdict(guest)]
+    export(db, table, tmp_path / "a.parquet", types=types)
+    copy = Table("copy", Guest, key="id")
+    load(db, copy, tmp_path / "a.parquet")
+    assert copy.get(db.snapshot(), 1) == guest
+    with pytest.raises(RowError, match=r"cannot have the Arrow type date32.* for datetime"):
+        table.arrow(db.snapshot(), types={"datetime": "date32"})
+
+
+def test_pandas_does_not_round_integers_that_allow_none(db, tmp_path):
+    table = table_with(db, int | None, 2**53 + 1, None)
+    export(db, table, tmp_path / "a.parquet")
+    for frame in (pd.DataFrame.from_arrow(table.arrow(db.snapshot())), pd.read_parquet(tmp_path / "a.parquet")):
+        assert frame.to_dict("list") == {"id": [1, 2], "value": [2**53 + 1, None]}
 
 
 def message_class():

@@ -60,10 +60,11 @@ class BatchPages:
             now = None if self._format.rows.schema.expires is None else await time_of(self._txn)
             batch = decoder.batch([value for _, value in found], now)
             if batch is None:
-                batch = self._of_rows(await pages.decoded(found))
-            if batch is not None and batch.num_rows:
-                pages.rows_returned += batch.num_rows
-                return batch
+                rows = await pages.decoded(found)
+                if rows:
+                    return self._of_rows(rows[: pages.accept(len(rows))])
+            elif batch.num_rows:
+                return batch[: pages.accept(batch.num_rows)]
         return None
 
     def _of_rows(self, rows: list[Any]) -> Any:

@@ -5,6 +5,9 @@ A field that has no shape (see `shapes`) has the same name and texts as in an ex
 
 from __future__ import annotations
 
+import datetime
+import decimal
+import json
 import operator
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
@@ -12,7 +15,7 @@ from typing import Any, Final, NamedTuple
 import pyarrow as pa
 
 from pytikv.errors import WrongType
-from pytikv.model.arrow.shapes import Shape, arrow_type, hint_shape, message_shape, scalar_shape
+from pytikv.model.arrow.shapes import NO_ZONE, Shape, arrow_type, hint_shape, message_shape, scalar_shape
 from pytikv.model.errors import RowError, explained, shown
 from pytikv.model.files.text_rows import AS_JSON, EXTRAS, TextRows
 from pytikv.model.files.typed_cells import allows_none, null_is_none
@@ -23,6 +26,8 @@ from pytikv.model.storage.layout import given_key
 __all__ = ["Column", "Columns"]
 
 _MISFITS: Final = (pa.ArrowException, ValueError, TypeError, OverflowError, AttributeError)
+_BY_CLASS: Final[dict[str, type]] = {"datetime": datetime.datetime, "Decimal": decimal.Decimal}
+"""The classes whose name in `types` stands for all their values, unless a field has that name."""
 
 
 class Column(NamedTuple):
@@ -35,7 +40,8 @@ class Column(NamedTuple):
 class Columns:
     """Some fields of a table as Arrow columns. Immutable.
 
-    `fields` None: all, with the extra fields of a pydantic model. `types` has other Arrow types for some fields.
+    `fields` None: all, with the extra fields of a pydantic model. `types` has other Arrow types for some fields,
+    or for all values of a class in `_BY_CLASS`.
 
     Attributes:
         schema: The Arrow schema.
@@ -51,27 +57,39 @@ class Columns:
         self._key = key
         self._texts = TextRows(records)
         self._types = types or {}
-        if unknown := [name for name in self._types if name not in records.fields]:
-            raise records.error(f"has no field {unknown[0]!r}; it has {', '.join(records.fields)}")
+        self._usual = dict(self._class_type(name) for name in self._types if name not in records.fields)
         names = list(dict.fromkeys(records.fields if fields is None else fields))
         if not names:
             raise records.error("needs at least one field for Arrow")
         self.columns = [Column(name, self._shape(name)) for name in names]
         if fields is None and records.has_extras:
             self.columns.append(Column(EXTRAS, None))
-        self.schema = pa.schema(map(self._arrow_field, self.columns))
+        arrow_fields = list(map(self._arrow_field, self.columns))
+        self.schema = pa.schema(arrow_fields, _pandas_metadata(arrow_fields))
         self._has_texts = any(column.shape is None for column in self.columns)
         # The key names a row in an error.
         self.read_fields = None if fields is None or self._has_texts else tuple(dict.fromkeys((*names, *key)))
+
+    def _given_type(self, name: str) -> Any:
+        try:
+            return arrow_type(self._types[name])
+        except ValueError:
+            raise self._records.error(f"cannot have the type {self._types[name]!r}: Arrow has none", name) from None
+
+    def _class_type(self, name: str) -> tuple[type, Any]:
+        records = self._records
+        if name not in _BY_CLASS:
+            raise records.error(f"has no field {name!r}; it has {', '.join(records.fields)}")
+        kind = self._given_type(name)
+        if scalar_shape(_BY_CLASS[name], kind) is None:
+            raise records.error(f"cannot have the Arrow type {kind} for {name}, which would change its values")
+        return _BY_CLASS[name], kind
 
     def _shape(self, name: str) -> Shape | None:
         shape = self._declared_shape(name)
         if name not in self._types:
             return shape
-        try:
-            kind = arrow_type(self._types[name])
-        except ValueError:
-            raise self._records.error(f"cannot have the type {self._types[name]!r}: Arrow has none", name) from None
+        kind = self._given_type(name)
         if shape is not None and (other := shape if shape.type == kind else scalar_shape(shape.cls, kind)):
             return other
         if kind != pa.string():
@@ -82,15 +100,12 @@ class Columns:
         cls: Any = self._records.cls
         if self._records.kind == "protobuf":
             return message_shape(cls.DESCRIPTOR.fields_by_name[name])
-        hint = self._records.fields[name].hint
-        if self._records.kind != "pydantic":
-            return hint_shape(hint, (), (cls,))
+        is_model = self._records.kind == "pydantic"
         # The validator of a field with its own serializer takes only the serialized form.
-        return (
-            None
-            if name in model_form(cls, False).encoded
-            else hint_shape(hint, cls.model_fields[name].metadata, (cls,))
-        )
+        if is_model and name in model_form(cls, False).encoded:
+            return None
+        notes = cls.model_fields[name].metadata if is_model else ()
+        return hint_shape(self._records.fields[name].hint, notes, (cls,), self._usual)
 
     def _arrow_field(self, column: Column) -> Any:
         name = column.field
@@ -145,16 +160,26 @@ class Columns:
                 _array([value], column.shape, field)
             except _MISFITS as error:
                 key, name = self._key_of(row), column.field
-                is_naive = "timestamp[us]" in str(error) and pa.types.is_timestamp(field.type)
+                advice = {"datetime": "timestamp[us]"} if str(error) == NO_ZONE else {name: "string"}
                 found = self._records.error(
                     f"is {shown(value)} in the row with the key {shown(key)}, which does not fit the Arrow type "
-                    f"{field.type} ({explained(error)}): choose another type, as in "
-                    f"types={{{name!r}: {'timestamp[us]' if is_naive else 'string'!r}}}",
+                    f"{field.type} ({explained(error)}): choose another type, as in types={advice}",
                     name,
                 )
                 found.key = key
                 return found
         return None
+
+
+def _pandas_metadata(fields: Sequence[Any]) -> dict[str, str] | None:
+    """Ask pandas for its nullable integers. It would otherwise round a column with nulls to floats."""
+    columns = [
+        {"name": one.name, "pandas_type": str(one.type), "numpy_type": str(one.type).title().replace("Ui", "UI")}
+        | {"field_name": one.name, "metadata": None}
+        for one in fields
+        if one.nullable and pa.types.is_integer(one.type)
+    ]
+    return {"pandas": json.dumps({"index_columns": [], "column_indexes": [], "columns": columns})} if columns else None
 
 
 def _array(values: Sequence[Any], shape: Shape | None, field: Any) -> Any:

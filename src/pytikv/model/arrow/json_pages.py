@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import datetime
 import decimal
+import inspect
 import json
 import typing
 import uuid
@@ -136,7 +137,8 @@ def _runs_code(records: Records[Any], is_whole: bool) -> bool:
     cls: Any = records.cls
     if records.kind != "pydantic":
         has_tag = records.kind == "struct" and cls.__struct_config__.tag is not None
-        return is_whole and (has_tag or hasattr(cls, "__post_init__") or len(member_hints(cls)) > len(records.fields))
+        has_hooks = hasattr(cls, "__post_init__") or any(_is_descriptor(cls, name) for name in records.fields)
+        return is_whole and (has_tag or has_hooks or len(member_hints(cls)) > len(records.fields))
     marks = cls.__pydantic_decorators__
     return bool(
         (marks.validators or marks.field_validators or marks.root_validators or marks.model_validators)
@@ -146,6 +148,11 @@ def _runs_code(records: Records[Any], is_whole: bool) -> bool:
         or not _HARMLESS_CONFIG.issuperset(cls.model_config)
         or (is_whole and cls.model_config.get("extra") == "allow")
     )
+
+
+def _is_descriptor(cls: Any, name: str) -> bool:
+    found = inspect.getattr_static(cls, name, None)
+    return inspect.isdatadescriptor(found) and not inspect.ismemberdescriptor(found)
 
 
 def _member(rows: Rows[Any], column: Column) -> _Member | None:

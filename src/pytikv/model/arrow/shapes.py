@@ -13,7 +13,7 @@ import enum
 import re
 import typing
 import uuid
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -23,9 +23,10 @@ from pytikv.model.files.arrow_input import DECIMAL_DIGITS
 from pytikv.model.records.hints import arms, class_of, is_model, is_record, member_hints
 from pytikv.model.records.pydantic_values import model_form
 
-__all__ = ["INSTANT", "Shape", "arrow_type", "choices_of", "hint_shape", "message_shape", "scalar_shape"]
+__all__ = ["INSTANT", "NO_ZONE", "Shape", "arrow_type", "choices_of", "hint_shape", "message_shape", "scalar_shape"]
 
 INSTANT: Final = pa.timestamp("us", "UTC")
+NO_ZONE: Final = "it has no time zone"
 _TYPES: Final[dict[type, Any]] = {
     bool: pa.bool_(),
     int: pa.int64(),
@@ -43,7 +44,9 @@ _OF_PYDANTIC: Final[dict[str, type]] = {
     **dict.fromkeys(("AwareDatetime", "NaiveDatetime", "PastDatetime", "FutureDatetime"), datetime.datetime),
     **dict.fromkeys(("PastDate", "FutureDate"), datetime.date),
 }
+_HAS_ZONE: Final = {"AwareDatetime": True, "NaiveDatetime": False}
 _DECIMAL: Final = re.compile(r"decimal(?:128|256)?\((\d+), ?(\d+)\)")
+_ZONED: Final = re.compile(r"timestamp\[(\w+), ?tz=(.+)\]")
 _SEQUENCES: Final = (list, tuple, set, frozenset, collections.deque, collections.abc.Sequence)
 
 
@@ -70,6 +73,8 @@ def arrow_type(given: Any) -> Any:
         return given
     if match := _DECIMAL.fullmatch(str(given)):
         return (pa.decimal128 if int(match[1]) <= DECIMAL_DIGITS[0] else pa.decimal256)(int(match[1]), int(match[2]))
+    if match := _ZONED.fullmatch(str(given)):
+        return pa.timestamp(*match.groups())
     return pa.type_for_alias(str(given))
 
 
@@ -118,7 +123,7 @@ def _decimal(value: Any) -> Any:
 def _instant(value: Any) -> Any:
     _require(value, datetime.datetime)
     if value.utcoffset() is None:
-        raise ValueError("it has no time zone, and the type for such times is timestamp[us]")
+        raise ValueError(NO_ZONE)
     return value if value.tzinfo is datetime.UTC else value.astimezone(datetime.UTC)
 
 
@@ -159,10 +164,11 @@ def _choice_shape(choices: Sequence[Any]) -> Shape | None:
 # --- type hints -------------------------------------------------------------------------------------------------------
 
 
-def hint_shape(hint: Any, notes: Sequence[Any] = (), within: tuple[Any, ...] = ()) -> Shape | None:
+def hint_shape(hint: Any, notes: Sequence[Any], within: tuple[Any, ...], usual: Mapping[type, Any]) -> Shape | None:
     """Return the shape of a type, or None if it has none.
 
     `notes`: the constraints of a pydantic field. `within`: the enclosing types, since Arrow has no recursive ones.
+    `usual`: other Arrow types for the values of some classes, unless their constraints choose one.
     """
     found = [arm for arm in arms(hint) if arm is not type(None)]
     if found in ([int, float], [float, int]):
@@ -176,11 +182,12 @@ def hint_shape(hint: Any, notes: Sequence[Any] = (), within: tuple[Any, ...] = (
     if cls is not None and cls.__module__ == "pydantic.types":
         cls = _OF_PYDANTIC.get(cls.__name__)
     if cls in _TYPES:
-        return scalar_shape(cls, _declared_type(cls, [arm, *notes, *_annotations(hint)]))
+        declared = _declared_type(cls, [arm, *notes, *_annotations(hint)])
+        return scalar_shape(cls, usual.get(cls, _TYPES[cls]) if declared is None else declared)
     if is_record(cls):
-        return _record_shape(arm, within)
+        return _record_shape(arm, within, usual)
     parts = [part for part in typing.get_args(arm) if part is not ...]
-    shapes = [hint_shape(part, (), within) for part in parts]
+    shapes = [hint_shape(part, (), within, usual) for part in parts]
     if cls in _SEQUENCES and len(parts) == 1 and (cls is not tuple or ... in typing.get_args(arm)):
         return _list_shape(shapes[0])
     is_map = cls is not None and issubclass(cls, collections.abc.Mapping) and len(parts) == 2
@@ -193,14 +200,15 @@ def _annotations(hint: Any) -> list[Any]:
 
 
 def _declared_type(cls: Any, notes: Sequence[Any]) -> Any:
+    """Return the type that the constraints of a value choose, or None."""
     for note in (one for outer in notes for one in (outer, *getattr(outer, "metadata", ()))):
-        is_naive = getattr(note, "__name__", "") == "NaiveDatetime" or getattr(note, "tz", None) is False
-        if cls is datetime.datetime and is_naive:
-            return pa.timestamp("us")
+        has_zone = _HAS_ZONE.get(getattr(note, "__name__", ""), getattr(note, "tz", None))
+        if cls is datetime.datetime and isinstance(has_zone, bool):
+            return INSTANT if has_zone else pa.timestamp("us")
         places = getattr(note, "decimal_places", None)
         if cls is decimal.Decimal and places is not None and places <= DECIMAL_DIGITS[0]:
             return pa.decimal128(DECIMAL_DIGITS[0], places)
-    return _TYPES[cls]
+    return None
 
 
 def _list_shape(item: Shape | None) -> Shape | None:
@@ -238,7 +246,7 @@ def _struct_shape(members: dict[str, Shape | None], values_of: Callable[[Any], I
     return Shape(pa.struct(zip(members, (shape.type for shape in shapes), strict=True)), convert)
 
 
-def _record_shape(arm: Any, within: tuple[Any, ...]) -> Shape | None:
+def _record_shape(arm: Any, within: tuple[Any, ...], usual: Mapping[type, Any]) -> Shape | None:
     """Return a struct whose members have their stored names, as in JSON."""
     cls, hints = typing.get_origin(arm) or arm, member_hints(arm)
     notes: dict[str, Any] = {}
@@ -250,7 +258,7 @@ def _record_shape(arm: Any, within: tuple[Any, ...]) -> Shape | None:
     elif issubclass(cls, msgspec.Struct) and cls.__struct_config__.array_like:
         return None
     names = getattr(cls, "__struct_encode_fields__", hints)
-    shapes = [hint_shape(hint, notes.get(name, ()), within) for name, hint in hints.items()]
+    shapes = [hint_shape(hint, notes.get(name, ()), within, usual) for name, hint in hints.items()]
     return _struct_shape(dict(zip(names, shapes, strict=True)), lambda record: [getattr(record, one) for one in hints])
 
 

@@ -135,8 +135,7 @@ class RowPages(Generic[R]):
     @property
     def is_direct(self) -> bool:
         """Whether each pair of `next_stored` is the main value of a row of the result, unless that has expired."""
-        plan, wish = self.plan, self._wish
-        return plan.index is None and not plan.filters and wish.where is None and wish.limit is None
+        return self.plan.index is None and not self.plan.filters and self._wish.where is None
 
     @property
     def is_done(self) -> bool:
@@ -168,11 +167,17 @@ class RowPages(Generic[R]):
             while await self.next_page():
                 pass
             return self.rows_returned
-        while self._left != 0 and (found := await self.next_stored()):
-            self.rows_returned += len(found)
-            if self._left is not None:
-                self._left -= len(found)
+        while found := await self.next_stored():
+            self.accept(len(found))
         return self.rows_returned
+
+    def accept(self, count: int) -> int:
+        """Count rows that the caller has made of `next_stored` as returned. Return how many are within the limit."""
+        if self._left is not None:
+            count = min(count, self._left)
+            self._left -= count
+        self.rows_returned += count
+        return count
 
     async def decoded(self, found: list[Found]) -> list[Any]:
         """Return the rows of a page of `next_stored` that meet all conditions."""
@@ -180,7 +185,7 @@ class RowPages(Generic[R]):
 
     async def _next(self) -> tuple[list[Found], list[Any]]:
         """Return the next rows, and the stored pairs by which they were found."""
-        while self._left != 0 and (found := await self.next_stored(_MAX_FETCHED)):
+        while found := await self.next_stored(_MAX_FETCHED):
             found, rows = await self._wanted_of(found)
             if self._left is not None:
                 del found[self._left :], rows[self._left :]
@@ -196,6 +201,8 @@ class RowPages(Generic[R]):
 
         Raises SchemaError if the index is not built.
         """
+        if self._left == 0:
+            return []
         stored = self._stored or await self._begin()
         found = await stored.next_page(self._most() or most)
         self._size = min(_MAX_FETCHED, 2 * self._size)
