@@ -271,6 +271,35 @@ def test_bad_input_ends_the_stream(features, message, status):
     play(test)
 
 
+@pytest.mark.parametrize(("start", "end"), [(b"b", b"a"), (b"b", b""), (b"", b"")])
+def test_a_range_without_keys_ends_the_stream(start, end):
+    """TiKV does not take an encoded empty key for an open end, and a reversed range crashes it."""
+
+    async def test(scene):
+        with pytest.raises(RpcError, match="start_key must be below end_key") as caught:
+            await scene.watch(0, start, end)
+        assert caught.value.status == Status.INVALID_ARGUMENT
+
+    play(test)
+
+
+@pytest.mark.parametrize("is_one_phase", [True, False])
+@pytest.mark.parametrize("is_passed", [True, False])
+def test_a_row_whose_old_value_may_be_collected_ends_the_subscription(is_one_phase, is_passed):
+    async def test(scene):
+        scene.put((b"a", b"1"))
+        call, before = await scene.watch(), scene.ts()
+        start_ts, _ = scene.prewrite([(b"a", None)], try_one_pc=is_one_phase)
+        if not is_one_phase:
+            scene.commit([b"a"], start_ts)
+        scene.txn.gc_step(scene.ts() if is_passed else before)
+        messages = await call.read()
+        assert errors_of(messages) == ([(1, "region_not_found")] if is_passed else [])
+        assert [old for *_, old in told(messages)][:1] == ([] if is_passed else [b"1"])
+
+    play(test)
+
+
 @in_scene()
 async def test_the_end_of_the_requests_ends_the_stream(scene):
     call = await scene.watch()

@@ -64,6 +64,8 @@ class FeedHub:
         self.scanning: set[Queue] = set()
         """The subscriptions that have not sent INITIALIZED."""
         self.queued_bytes = 0
+        self.collected_ts = 0
+        """The queued commits up to this timestamp may have lost their old values to garbage collection."""
         self.sent_bytes: Counter[str] = Counter()
         """By the type of message: "event" or "resolved_ts"."""
 
@@ -182,6 +184,11 @@ class Tap:
                 if has_range or (start <= highest and (not end or lowest < end)):
                     queue.add(written)
             self._hub.keep_quota()
+
+    def collects(self, safe_point: int) -> None:
+        """Report that garbage collection is about to remove versions."""
+        with self._hub.mutex:
+            self._hub.collected_ts = max(self._hub.collected_ts, safe_point)
 
     def end(self, error: cdcpb.Error | None = None) -> None:
         """End all subscriptions. See `Queue.end`."""

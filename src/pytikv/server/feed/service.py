@@ -11,6 +11,7 @@ from pytikv.errors import ClientClosed, StorageError
 from pytikv.proto import cdcpb_pb2 as cdcpb
 from pytikv.rt.interface import Runtime
 from pytikv.server.feed.stream import FeedSource, FeedStream
+from pytikv.server.feed.subscription import has_bounds
 from pytikv.server.services.requests import decode, encode
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import Route, ServerStream, StreamHandler, Streaming
@@ -63,6 +64,8 @@ class _EventFeed(StreamHandler):
         unknown = UnknownFieldSet(request)
         if _NOTIFY_TXN_STATUS in [unknown[at].field_number for at in range(len(unknown))]:
             raise RpcError(Status.INVALID_ARGUMENT, "NotifyTxnStatus is not supported; it would crash a real TiKV")
+        if request.start_key >= request.end_key and has_bounds(request):
+            raise RpcError(Status.INVALID_ARGUMENT, "start_key must be below end_key; this could crash a real TiKV")
         if self._feed.waiting_requests >= _MAX_WAITING_REQUESTS:
             raise RpcError(Status.RESOURCE_EXHAUSTED, "the client sends requests and does not read the responses")
         return request

@@ -24,7 +24,7 @@ from pytikv.server.feed.rows import RangeRows, Row, Rows, plain_key
 from pytikv.server.mvcc.reader import MvccReader
 from pytikv.types import KeyRange
 
-__all__ = ["Step", "Subscription"]
+__all__ = ["Step", "Subscription", "has_bounds"]
 
 _STEP_RECORDS: Final = 512
 _MESSAGE_BYTES: Final = 6 << 20
@@ -128,9 +128,25 @@ class Subscription:
             self._live = self._queued_rows()
         if self._live is not None and step.take(self._live, rows):
             self._live = None
+        if self._may_lack_old_values(rows):
+            self.queue.end()
+            return []
         if self._scan is not None and step.size_bytes < _MESSAGE_BYTES and step.take(self._scan, rows):
             self._end_scan()
         return rows
+
+    def _may_lack_old_values(self, live_rows: list[Row]) -> bool:
+        """Tell whether garbage collection has passed a write while it was queued.
+
+        Unlike TiKV, we read an old value only when its row is made. A client that subscribes again finds its
+        checkpoint below the safe point, so it learns of the loss.
+        """
+        collected_ts = self._hub.collected_ts
+        return collected_ts > self._resolved_ts and any(
+            (row.type == cdcpb.Event.PREWRITE and row.start_ts < collected_ts)
+            or (row.type == cdcpb.Event.COMMITTED and row.commit_ts <= collected_ts)
+            for row in live_rows
+        )
 
     def take_resolved_ts(self) -> int | None:
         """Return a resolved timestamp if one is due. It must be sent after the rows so far."""
@@ -153,10 +169,13 @@ class Subscription:
         self._end_scan()
 
 
+def has_bounds(request: cdcpb.ChangeDataRequest) -> bool:
+    """Tell whether a request names a range. As in TiKV, both bounds are ignored if one is empty or not encoded."""
+    return plain_key(request.start_key) is not None and plain_key(request.end_key) is not None
+
+
 def _bounds(request: cdcpb.ChangeDataRequest, region: metapb.Region) -> KeyRange:
-    """Return the requested part of `region`. As in TiKV, that is all of it if a bound is empty or not encoded."""
-    plain_end = plain_key(request.end_key)
-    if plain_key(request.start_key) is None or plain_end is None:
+    """Return the requested part of `region`."""
+    if not has_bounds(request):
         return KeyRange(region.start_key, region.end_key)
-    ends = [end for end in (plain_end and request.end_key, region.end_key) if end]
-    return KeyRange(max(request.start_key, region.start_key), min(ends, default=b""))
+    return KeyRange(max(request.start_key, region.start_key), min(request.end_key, region.end_key or request.end_key))

@@ -55,6 +55,9 @@ class WriteTap(Protocol):
     def wrote(self, ticket: int, modifies: Sequence[Modify]) -> None:
         """Report a write that readers can see."""
 
+    def collects(self, safe_point: int) -> None:
+        """Report that garbage collection is about to remove versions."""
+
     def end(self) -> None:
         """End all subscriptions, because they may have missed a write."""
 

@@ -127,6 +127,8 @@ class TxnStorage:
         """
         batch, next_start = gc_step(self.engine, start, limit, safe_point)
         if batch:
+            if (tap := self.runner.tap) is not None:
+                tap.collects(safe_point)
             self.engine.write(batch)
         return next_start
 
