@@ -2,6 +2,7 @@
 
 import dataclasses
 import datetime
+import enum
 import inspect
 import random
 
@@ -177,6 +178,18 @@ def test_a_row_that_does_not_decode_raises_when_it_is_used_and_the_watch_continu
     assert repaired.record == User(1, "repaired")
     with pytest.raises(RowError, match="the old_record of a change"):
         _ = repaired.old_record
+
+
+@embedded
+@pytest.mark.parametrize("keys", [{}, {"keys": "text"}])
+def test_a_key_equals_the_fields_of_its_record(db, watcher, keys):
+    """A cache finds its entry by the key. An enum member is stored as its value, which it does not equal."""
+    plan = enum.Enum("Plan", {"FREE": "free"})
+    prices = release(dataclasses.make_dataclass("Price", [("plan", plan), ("year", int)]), key=("plan", "year"), **keys)
+    with begun(watcher, prices) as changes:
+        commit(db, (prices.put, prices.cls(plan.FREE, 1)))
+        commit(db, (prices.delete, (plan.FREE, 1)))
+        assert [change.key for change in take(changes, 2)] == [(plan.FREE, 1)] * 2
 
 
 @embedded

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import enum
 from collections.abc import Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Generic, TypedDict, TypeVar
@@ -31,6 +33,15 @@ class WatchOptions(TypedDict, total=False):
     skip_source: int | None
     api_v1: bool
     any_version: bool
+
+
+def _as_declared(part: Any, classes: tuple[type, ...] | None) -> Any:
+    """Return the enum member whose value a stored key has. Other parts and unknown values stay as they are."""
+    for cls in () if classes is None or type(part) in classes else classes:
+        if issubclass(cls, enum.Enum):
+            with contextlib.suppress(ValueError):
+                return cls(part)
+    return part
 
 
 class RecordChange(Generic[R]):
@@ -73,11 +84,13 @@ class RecordChange(Generic[R]):
 
     @cached_property
     def key(self) -> Any:
-        """The row's key, as `Table.get` takes it. A key of several fields is a tuple."""
+        """The value of the row's key field, as its record has it. A key of several fields is a tuple."""
         try:
-            return given_key(self._rows.layout.key_of_row(self._row_key))
+            parts = self._rows.layout.key_of_row(self._row_key)
         except InvalidArgument as error:
             raise self._located(error, "key") from error.__cause__
+        classes = map(self._rows.records.classes_of, self._rows.schema.key_fields)
+        return given_key(tuple([_as_declared(part, next(classes, None)) for part in parts]))
 
     @cached_property
     def record(self) -> R | None:
