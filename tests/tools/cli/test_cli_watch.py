@@ -15,13 +15,15 @@ __all__ = ["quick"]
 pytestmark = pytest.mark.usefixtures("quick")
 
 TABLES = """
-import dataclasses, datetime
+import dataclasses, datetime, enum
 from pytikv.model import Table
+
+Guest = enum.Enum("Guest", {"ADA": 7})
 
 @dataclasses.dataclass
 class Stay:
     day: datetime.date
-    guest: int
+    guest: Guest
     note: str
 
 stays = Table("stay", Stay, key=("day", "guest"), index=["guest"], keys="text")
@@ -73,7 +75,7 @@ def test_api_v1_needs_its_option(run):
 
 
 @pytest.mark.process
-@pytest.mark.parametrize(("end", "code"), [("ctrl-c", 130), ("closed pipe", 141)])
+@pytest.mark.parametrize(("end", "code"), [("SIGINT", 130), ("SIGTERM", 143), ("closed pipe", 141)])
 def test_each_change_is_flushed_and_the_end_leaves_the_position(end, code):
     with Serving("2", feed=QUICK) as server, pytikv.TransactionClient.connect(server.url) as db:
         command = [sys.executable, "-W", "error", "-m", "pytikv", "watch", "--url", server.url]
@@ -84,8 +86,8 @@ def test_each_change_is_flushed_and_the_end_leaves_the_position(end, code):
                 for key in "ab":
                     times.append(int(write(db, {key.encode(): b"1"})))
                     assert child.stdout.readline() == f"{times[-1]}\tput\t{key}\t1\n"
-                if end == "ctrl-c":
-                    child.send_signal(signal.SIGINT)
+                if end in signal.Signals.__members__:
+                    child.send_signal(signal.Signals[end])
                     unprinted = float("inf")
                 else:
                     child.stdout.close()
@@ -95,4 +97,4 @@ def test_each_change_is_flushed_and_the_end_leaves_the_position(end, code):
             finally:
                 child.kill()
     assert times[0] <= int(position.removeprefix("continue with --from ")) < unprinted
-    assert rest == (["interrupted"] if end == "ctrl-c" else [])
+    assert rest == (["interrupted"] if end == "SIGINT" else [])

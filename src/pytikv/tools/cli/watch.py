@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
+import enum
 import json
+import signal
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Generator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
@@ -62,10 +65,11 @@ def watch(
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
 ) -> None:
-    """Print the changes that transactions commit, until Ctrl-C.
+    """Print the changes that transactions commit, until Ctrl-C or SIGTERM.
 
     Each line has the commit timestamp, put or delete, the key and the new value. --json adds the old value. At the end,
-    standard error gets the timestamp for --from that continues after the last printed change.
+    standard error gets the timestamp for --from that misses no change. The changes of a transaction that was printed in
+    part come again from there, and with --unordered those of the last seconds.
     """
     shown = output.Shown(encoding, raw).check(as_json=as_json)
     if table is not None and (prefix or raw or encoding != Encoding.ESCAPED):
@@ -90,7 +94,7 @@ def watch(
 def _follow(changes: Watch[Any], show: Callable[[Any], None], limit: int | None, *, as_json: bool) -> None:
     """Print changes, and then the position after the printed ones, whatever ends the watch."""
     position, count = int(changes.start_ts), 0
-    with changes:
+    with changes, _exiting_at_sigterm():
         try:
             output.note(json.dumps({"start_ts": position}) if as_json else f"watching from {position}")
             while count != limit:
@@ -103,6 +107,16 @@ def _follow(changes: Watch[Any], show: Callable[[Any], None], limit: int | None,
             output.note(json.dumps({"resume_ts": position}) if as_json else f"continue with --from {position}")
 
 
+@contextlib.contextmanager
+def _exiting_at_sigterm() -> Generator[None]:
+    """Turn SIGTERM into SystemExit, so that `timeout` and service managers get the position too."""
+    before = signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGTERM, before)
+
+
 def _print_pair(shown: output.Shown, as_json: bool, change: Change) -> None:
     if as_json:
         old = None if change.old is None else shown.text(change.old)
@@ -113,16 +127,18 @@ def _print_pair(shown: output.Shown, as_json: bool, change: Change) -> None:
 
 def _print_row(texts: TextRows[Any], key_fields: Sequence[str], as_json: bool, change: RecordChange[Any]) -> None:
     parts = change.key if len(key_fields) > 1 else (change.key,)
-    key = {
-        field: part if part is None or isinstance(part, (int, float, str, bytes)) else str(part)
-        for field, part in zip(key_fields, parts, strict=True)
-    }
+    key = dict(zip(key_fields, map(_plain_part, parts), strict=True))
     new = None if change.record is None else texts.to_builtins(change.record)
     if as_json:
         old = None if change.old_record is None else texts.to_builtins(change.old_record)
         _print_json(change, {"key": key, "record": new, "old_record": old})
     else:
         _print_line(change, output.json_text(key), None if new is None else output.json_text(new))
+
+
+def _plain_part(part: Any) -> Any:
+    value = part.value if isinstance(part, enum.Enum) else part
+    return value if value is None or isinstance(value, (int, float, str, bytes)) else str(value)
 
 
 def _print_json(change: Change | RecordChange[Any], members: dict[str, Any]) -> None:
