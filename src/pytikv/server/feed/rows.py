@@ -19,6 +19,7 @@ from pytikv.server.engine.interface import CF_DEFAULT, CF_LOCK, CF_WRITE, DELETE
 from pytikv.server.mvcc.keys import TS_BYTES, TS_MAX, data_key, encode_ts, split_data_key
 from pytikv.server.mvcc.reader import MvccReader
 from pytikv.server.mvcc.records import Lock, LockType, Write, WriteType, decode_lock, decode_write
+from pytikv.server.mvcc.varints import Parser
 from pytikv.types import KeyRange
 
 __all__ = ["RangeRows", "Row", "Rows", "plain_key"]
@@ -35,11 +36,43 @@ _FIRST_HIDDEN_SOURCE: Final = 256
 
 def plain_key(key: bytes) -> bytes | None:
     """Decode an encoded key. Return None for other bytes."""
-    try:
-        plain, rest = memcomparable.decode(key)
-    except ValueError:
-        return None
-    return None if rest else plain
+    # Dropping the markers and encoding again is quicker than decoding group by group.
+    groups = bytearray(key)
+    del groups[8::9]
+    plain = bytes(groups[: key[-1] - 0xFF]) if key else b""
+    return plain if memcomparable.encode(plain) == key else None
+
+
+class _LockDecoder:
+    """Decodes the locks of a prewrite quickly. Usually they differ only in their short values."""
+
+    def __init__(self) -> None:
+        self._last: tuple[Lock, bytes, bytes] | None = None
+        """A lock, and its bytes before the size of its short value and after that value."""
+
+    def decode(self, data: bytes) -> tuple[Lock, bytes | None]:
+        """Return a lock and its short value. The lock's own `short_value` may be that of an earlier lock."""
+        if self._last is not None:
+            lock, head, tail = self._last
+            at = len(head) + 1
+            end = len(data) - len(tail)
+            if end >= at and data[at - 1] == end - at and data.startswith(head) and data.endswith(tail):
+                return lock, data[at:end]
+        lock = decode_lock(data)
+        if lock.short_value is not None and (at := _short_value_offset(data)):
+            self._last = lock, data[: at - 1], data[at + len(lock.short_value) :]
+        return lock, lock.short_value
+
+
+def _short_value_offset(data: bytes) -> int:
+    """Return where the short value of a sound lock begins, or 0 if that is not its first optional field."""
+    parser = Parser(data, 1)
+    # The primary key, the start_ts and the TTL come first.
+    parser.compact_bytes()
+    parser.varint()
+    parser.varint()
+    has_value = parser.byte() == ord("v")
+    return parser.at + 1 if has_value else 0
 
 
 class RangeRows:
@@ -49,6 +82,7 @@ class RangeRows:
         """`filter_loop`: hide all transactions that have a `txn_source`."""
         self._start, self._end = bounds.start_key, bounds.end_key
         self._hidden_from = 1 if filter_loop else _FIRST_HIDDEN_SOURCE
+        self._decoder = _LockDecoder()
         self.locks: dict[bytes, int] = {}
         """The start_ts of each lock that will put or delete its key."""
 
@@ -87,9 +121,8 @@ class RangeRows:
         plain = plain_key(key)
         if plain is None:
             return None
-        lock = decode_lock(data)
+        lock, value = self._decoder.decode(data)
         self.locks[key] = lock.start_ts
-        value = lock.short_value
         if value is None and lock.lock_type is LockType.PUT:
             value = long_values.get(data_key(key, lock.start_ts))
             # A heartbeat or a reader has rewritten the lock without its long value.
