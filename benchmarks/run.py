@@ -33,6 +33,7 @@ import server_instructions
 import sweep_measures
 import table_instructions
 import txn_measures
+import watch_measures
 from report import Line
 
 
@@ -148,6 +149,7 @@ def _plan(effort: contest.Effort, versions: dict[str, str]) -> dict[str, Callabl
         "arrow": lambda: arrow_measures.measure(effort),
         "load": lambda: load_measures.measure(effort),
         "backup": lambda: backup_measures.measure(effort),
+        "watch": lambda: watch_measures.measure(effort),
         "everything off": instructions.measure,
         "costs told": server_instructions.measure,
         "since the release": release_instructions.measure,
