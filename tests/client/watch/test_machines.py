@@ -14,7 +14,7 @@ from pytikv.client.watch.streams import Stream
 from pytikv.codec.api import ABOVE_ALL
 from pytikv.errors import WatchBroken
 from pytikv.proto.cdcpb_pb2 import Event
-from tests.support.watch_witness import Delivery, differences
+from pytikv.tools.simulation.watch_judge import Delivery, differences
 
 KEYS = [bytes([key]) for key in b"abcdefghij"]
 START, END = b"b", b"j"

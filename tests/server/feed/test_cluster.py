@@ -6,14 +6,14 @@ from pytikv.codec import memcomparable
 from pytikv.proto import eraftpb_pb2 as eraftpb
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import pdpb_pb2 as pdpb
-from pytikv.tools.simulation.cluster_simulation import _ClusterTxn
+from pytikv.tools.simulation.cluster_simulation import ClusterTxnRun
 from pytikv.tools.simulation.txn_simulation import TxnRunOptions
 from tests.support.feed_calls import FeedCall, Writer, errors_of, registration, resolved_of, told
 
 INITIALIZED = ("INITIALIZED", b"", b"", b"")
 
 
-class Stores(_ClusterTxn):
+class Stores(ClusterTxnRun):
     """Three stores with one region. The test replaces the clients and the faults."""
 
     def __init__(self, test):

@@ -9,7 +9,7 @@ import dataclasses
 
 import pytest
 
-from pytikv.tools.simulation.cluster_simulation import _ClusterTxn, _milder
+from pytikv.tools.simulation.cluster_simulation import ClusterTxnRun, milder
 from pytikv.tools.simulation.txn_simulation import TxnRun, TxnRunOptions
 from pytikv.types import KeyRange
 from pytikv.wire.errors import RpcError
@@ -75,7 +75,7 @@ class OneStore(Watching, TxnRun):
         return [self.engine]
 
 
-class RaftStores(Watching, _ClusterTxn):
+class RaftStores(Watching, ClusterTxnRun):
     interval_s = 0.1
 
     def led_regions(self):
@@ -100,4 +100,4 @@ def test_one_store(seed):
 
 @pytest.mark.parametrize("seed", [0, 1, 2])
 def test_raft_stores(seed):
-    RaftStores(seed, _milder(options(seed))).check()
+    RaftStores(seed, milder(options(seed))).check()

@@ -15,6 +15,7 @@ from pytikv.errors import TikvError
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.server.engine.interface import CF_WRITE
 from pytikv.server.engine.memory import MemoryEngine
+from pytikv.server.feed.hub import FeedHub
 from pytikv.server.mvcc.keys import split_data_key
 from pytikv.server.mvcc.records import WriteType, decode_write
 from pytikv.server.raftstore.snapshots import DATA_CFS
@@ -26,10 +27,10 @@ from pytikv.tools.simulation.raft_cluster import PD, RaftCluster
 from pytikv.tools.simulation.raft_judge import BrokenPromise
 from pytikv.tools.simulation.raw_simulation import RawOptions, RawOutcome, RawRun
 from pytikv.tools.simulation.simulated import FaultInjector
-from pytikv.tools.simulation.store_records import Commits, RecordingEngine, commit_records
+from pytikv.tools.simulation.store_records import RecordingEngine
 from pytikv.tools.simulation.txn_simulation import TxnOutcome, TxnRun, TxnRunOptions, judge
 
-__all__ = ["run_cluster_raw", "run_cluster_txn"]
+__all__ = ["ClusterTxnRun", "milder", "run_cluster_raw", "run_cluster_txn"]
 
 _MAX_DELAY_S: Final = 0.05
 _MAX_DISK_S: Final = 0.02
@@ -41,7 +42,7 @@ _MARK_BORDERS: Final = (b"a", b"b", b"c")
 """The keys of marks begin with these bytes, below the range that clients scan."""
 
 
-def _milder(options: Any) -> Any:
+def milder(options: Any) -> Any:
     """Return options that allow a group to elect a leader: several messages and flushes must fit into its timeout."""
     return dataclasses.replace(
         options,
@@ -115,7 +116,7 @@ def _pairs(engine: MemoryEngine, region: metapb.Region) -> list[tuple[str, bytes
 
 def run_cluster_raw(seed: int, options: RawOptions | None = None) -> RawOutcome:
     """Run one simulation of raw data. Errors of the simulated code are in the outcome."""
-    return _ClusterRaw(seed, _milder(options or RawOptions.draw(seed))).outcome()
+    return _ClusterRaw(seed, milder(options or RawOptions.draw(seed))).outcome()
 
 
 class _ReplicaEngine(RecordingEngine):
@@ -142,7 +143,7 @@ def _newest_versions(engine: MemoryEngine, region: metapb.Region) -> dict[bytes,
     return found
 
 
-class _ClusterTxn(TxnRun):
+class ClusterTxnRun(TxnRun):
     pd_address = f"{PD}:2379"
 
     def start_servers(self) -> None:
@@ -152,15 +153,11 @@ class _ClusterTxn(TxnRun):
         self.cluster = RaftCluster(self, _ReplicaEngine)
         return ClusterNemesis(self, self.cluster)
 
-    def records(self) -> Commits:
-        """Return the records of all replicas. Garbage collection may have removed some records from single replicas."""
-        known: dict[int, dict[bytes, int]] = {}
-        for name in self.cluster.stores:
-            engine = self.cluster.engines[name]
-            assert isinstance(engine, RecordingEngine)
-            for start_ts, keys in commit_records(engine, self.codec.decode_key).items():
-                known.setdefault(start_ts, {}).update(keys)
-        return known
+    def engines(self) -> list[RecordingEngine]:
+        return [engine for engine in self.cluster.engines.values() if isinstance(engine, RecordingEngine)]
+
+    def feed_hubs(self) -> list[FeedHub]:
+        return [server.feeds for _, server, _ in self.cluster.running()]
 
     async def prepare(self, here: SimRuntime) -> None:
         """Create the accounts when the cluster is up, and start garbage collection."""
@@ -192,4 +189,4 @@ class _ClusterTxn(TxnRun):
 
 def run_cluster_txn(seed: int, options: TxnRunOptions | None = None) -> TxnOutcome:
     """Run one simulation of transactions. Errors of the simulated code are in the outcome."""
-    return judge(_ClusterTxn(seed, _milder(options or TxnRunOptions.draw(seed))))
+    return judge(ClusterTxnRun(seed, milder(options or TxnRunOptions.draw(seed))))

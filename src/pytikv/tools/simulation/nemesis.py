@@ -23,6 +23,8 @@ class Nemesis:
         self.world = run.world
         self.rng = run.world.rng.child("nemesis")
         self.faults: dict[str, int] = {}
+        self.extra: list[tuple[Action, int]] = []
+        """Faults that the run adds to `actions`, with their weights."""
         self._deaths = run.options.client_deaths
 
     def actions(self) -> list[tuple[Action, int]]:
@@ -37,8 +39,11 @@ class Nemesis:
 
     def strike(self, here: SimRuntime) -> None:
         """Inject a random fault, which ends after some time."""
-        actions, weights = zip(*self.actions(), strict=True)
-        name = self.rng.choices(actions, weights)[0](here)
+        actions, weights = zip(*self.actions(), *self.extra, strict=True)
+        self.count(self.rng.choices(actions, weights)[0](here))
+
+    def count(self, name: str) -> None:
+        """Count the result of an `Action`."""
         if name:
             self.faults[name] = self.faults.get(name, 0) + 1
 

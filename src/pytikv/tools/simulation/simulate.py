@@ -6,8 +6,8 @@
     python -m pytikv.tools.simulation.simulate --kind overload --svg goodput.svg  # a chart of goodput under overload
 
 Kinds: `raw` data and `txn` (transactions) on one server; `fleet`: raw data on several stores, with protected clients;
-`raft`: one Raft group; `cluster-raw` and `cluster-txn`: data on stores that replicate; `overload`
-(`overload_report`).
+`raft`: one Raft group; `cluster-raw` and `cluster-txn`: data on stores that replicate; `watch` and
+`cluster-watch`: watches beside the transactions of `txn` and `cluster-txn`; `overload` (`overload_report`).
 
 Seeds run in parallel processes (`--jobs`), on all cores by default. The exit code is 1 if a seed failed. Ctrl-C stops
 the run with exit code 130, and the summary says how to continue (`--start`).
@@ -36,6 +36,7 @@ from pytikv.tools.simulation.raft_simulation import run_raft
 from pytikv.tools.simulation.raw_simulation import run_raw
 from pytikv.tools.simulation.simulated import Outcome
 from pytikv.tools.simulation.txn_simulation import run_txn
+from pytikv.tools.simulation.watch_simulation import run_cluster_watch, run_watch
 
 _SEEDS = 200
 _SHOWN = 20
@@ -49,6 +50,8 @@ KINDS: Final[dict[str, Callable[[int], Outcome]]] = {
     "raft": run_raft,
     "cluster-raw": run_cluster_raw,
     "cluster-txn": run_cluster_txn,
+    "watch": run_watch,
+    "cluster-watch": run_cluster_watch,
 }
 _OVERLOAD: Final = "overload"
 _COLLECTED_TOGETHER: Final = 16

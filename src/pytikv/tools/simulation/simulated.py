@@ -363,7 +363,7 @@ def ignore_leftovers(world: World) -> Iterator[None]:
     """Ignore unstarted coroutines and unclosed clients, which dead processes leave behind."""
     with warnings.catch_warnings():
         warnings.filterwarnings("ignore", "coroutine .* was never awaited", RuntimeWarning)
-        warnings.filterwarnings("ignore", "a pytikv client was not closed", ResourceWarning)
+        warnings.filterwarnings("ignore", "a pytikv (client|watch) was not closed", ResourceWarning)
         warnings.filterwarnings("ignore", "transaction .* was neither committed nor rolled back", ResourceWarning)
         # Collect garbage only at the end, so that finalizers run at a known point where their warnings are ignored.
         # Freezing older objects makes this fast.

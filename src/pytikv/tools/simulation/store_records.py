@@ -18,7 +18,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
 
 from pytikv.codec import memcomparable
-from pytikv.server.engine.interface import CF_WRITE, DELETE, DELETE_RANGE, WriteBatch
+from pytikv.server.engine.interface import CF_DEFAULT, CF_WRITE, DELETE, DELETE_RANGE, WriteBatch
 from pytikv.server.mvcc.keys import split_data_key
 from pytikv.server.mvcc.records import WriteType, decode_write
 from pytikv.testing.isolation import Anomaly, Finding, Txn, TxnHistory, TxnStatus
@@ -29,32 +29,35 @@ Commits = Mapping[int, Mapping[bytes, int]]
 
 
 class RecordingEngine(Disk):
-    """A disk that remembers deleted write records, even after a crash."""
+    """A disk that remembers deleted write records and long values, even after a crash."""
 
     is_replica = False
     """Whether there are other replicas. Then a range may be deleted, to be replaced by a snapshot."""
 
     def __init__(self, *, keep_durable: bool = True) -> None:
         super().__init__(keep_durable=keep_durable)
-        self.deleted: dict[bytes, bytes] = {}
+        self.deleted: dict[str, dict[bytes, bytes]] = {CF_WRITE: {}, CF_DEFAULT: {}}
 
     def write(self, batch: WriteBatch, *, sync: bool = False) -> int:
         for kind, cf, key, _ in batch.modifies:
-            if cf == CF_WRITE and kind == DELETE:
-                self._remember(key)
+            if kind == DELETE:
+                self._remember(cf, key)
             assert cf != CF_WRITE or kind != DELETE_RANGE or self.is_replica, "a range of write records was destroyed"
         return super().write(batch, sync=sync)
 
     def delete(self, cf: str, key: bytes) -> int:
-        if cf == CF_WRITE:
-            self._remember(key)
+        self._remember(cf, key)
         return super().delete(cf, key)
 
-    def _remember(self, key: bytes) -> None:
-        value = self.get(CF_WRITE, key)
-        if value is not None and decode_write(value).write_type is not WriteType.ROLLBACK:
-            # A rollback record may replace a commit record that was deleted earlier.
-            self.deleted[key] = value
+    def _remember(self, cf: str, key: bytes) -> None:
+        value = self.get(cf, key) if cf in self.deleted else None
+        # A rollback record may replace a commit record that was deleted earlier.
+        if value is not None and (cf != CF_WRITE or decode_write(value).write_type is not WriteType.ROLLBACK):
+            self.deleted[cf][key] = value
+
+    def ever(self, cf: str) -> list[tuple[bytes, bytes]]:
+        """Return the deleted pairs of the column family `write` or `default`, and then the present pairs."""
+        return [*self.deleted[cf].items(), *self.scan(cf)]
 
     def after_crash(self, kept: int = 0) -> RecordingEngine:
         """See `Disk.after_crash`. The new engine has the same deleted records."""
@@ -67,7 +70,7 @@ class RecordingEngine(Disk):
 def commit_records(engine: RecordingEngine, user_key: Callable[[bytes], bytes]) -> Commits:
     """Return all commits in an engine's records, including deleted records. `user_key` decodes keys."""
     found: dict[int, dict[bytes, int]] = defaultdict(dict)
-    for record_key, value in (*engine.deleted.items(), *engine.scan(CF_WRITE)):
+    for record_key, value in engine.ever(CF_WRITE):
         write = decode_write(value)
         if write.write_type in (WriteType.PUT, WriteType.DELETE):
             encoded, commit_ts = split_data_key(record_key)

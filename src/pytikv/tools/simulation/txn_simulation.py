@@ -25,6 +25,7 @@ from pytikv.client.txn.reads.visibility import Visibility
 from pytikv.codec import api, memcomparable
 from pytikv.errors import TikvError
 from pytikv.server.engine.interface import CF_LOCK
+from pytikv.server.feed.hub import FeedHub
 from pytikv.server.mvcc.consistency import check_consistency
 from pytikv.testing.isolation import (
     BankReport,
@@ -193,6 +194,7 @@ class _TxnNemesis(Nemesis):
 
 class TxnRun(SimulatedRun):
     options: TxnRunOptions
+    nemesis: Nemesis
 
     def __init__(self, seed: int, options: TxnRunOptions) -> None:
         super().__init__(seed, options)
@@ -208,6 +210,14 @@ class TxnRun(SimulatedRun):
         assert isinstance(self.server.engine, RecordingEngine)
         return self.server.engine
 
+    def engines(self) -> list[RecordingEngine]:
+        """Return the disks of all stores."""
+        return [self.engine]
+
+    def feed_hubs(self) -> list[FeedHub]:
+        """Return the change feeds of the running stores."""
+        return [] if self.server.rt.dead else [self.server.server.feeds]
+
     def split(self, border: bytes) -> bool:
         return self.server.split(border)
 
@@ -215,7 +225,12 @@ class TxnRun(SimulatedRun):
         return self.server.rt.time()
 
     def records(self) -> Commits:
-        return commit_records(self.engine, self.codec.decode_key)
+        """Return the records of all stores. Garbage collection may have removed some records from single replicas."""
+        known: dict[int, dict[bytes, int]] = {}
+        for engine in self.engines():
+            for start_ts, keys in commit_records(engine, self.codec.decode_key).items():
+                known.setdefault(start_ts, {}).update(keys)
+        return known
 
     def make_engine(self) -> RecordingEngine:
         return RecordingEngine()
