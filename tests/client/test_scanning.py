@@ -299,3 +299,17 @@ def test_a_scan_leaves_limited_slots_to_the_calls_of_its_caller(world, guard):
 
     world.run(body())
     assert max(source.limits) == 10_240
+
+
+def test_a_long_scan_is_short_again_after_the_pairs_that_were_wanted(world):
+    source = Source(world, 100_000)
+
+    async def body():
+        scan = source.scan(RAW._replace(wanted=9000))
+        assert await take(scan, 9000) == list(range(9000))
+        await source.rt.sleep(1)
+        assert source.limits == [256, 256, 256, 256, 1024, 4096, 2856]
+        assert await take(scan, 1024) == list(range(9000, 10_024))
+        assert source.limits[7:] == [256] * 4
+
+    world.run(body())

@@ -95,6 +95,8 @@ class Paging(NamedTuple):
     falls_back: bool = True
     """Whether a refused page is requested again with `first` pairs. False: every larger page raises AnswerTooLarge."""
     reads_ahead: bool = True
+    wanted: int | None = None
+    """The pairs that the caller needs unless it leaves some out. After these, a long scan is short again."""
 
     def shared_by(self, scans: int) -> Paging:
         """Return the paging for each of so many scans whose pages are in memory together."""
@@ -105,11 +107,13 @@ class Paging(NamedTuple):
             page_bytes=min(self.page_bytes, max_bytes // 4),
             max_bytes=max_bytes,
             reads_ahead=self.reads_ahead and scans <= _SHARED_READ_AHEAD,
+            wanted=None if self.wanted is None else self.wanted // max(1, scans),
         )
 
     def is_long(self, pairs: int) -> bool:
         """Return whether a scan is long if its caller wants more after so many pairs."""
-        return self.long_after is not None and pairs >= self.long_after
+        is_wanted = self.wanted is None or pairs < self.wanted
+        return is_wanted and self.long_after is not None and pairs >= self.long_after
 
     def size_after(self, page: Page, size: int, *, is_long: bool) -> int:
         """Return how many pairs to request after `page`. `size` is the number that was allowed so far."""
@@ -118,7 +122,8 @@ class Paging(NamedTuple):
         if pairs and (is_long or page_bytes > self.max_bytes):
             most = min(self.most, size * _LONG_GROWTH) if is_full else size
             return max(1, min(most, pairs * self.page_bytes // max(1, page_bytes)))
-        short = PageSize(size, min(self.most, self.first * self.growth))
+        most = min(self.most, self.first * self.growth)
+        short = PageSize(min(size, most), most)
         short.learn(pairs, page_bytes, may_grow=is_full)
         return short.pairs
 

@@ -99,7 +99,8 @@ class Scan:
         page = await self._read_long(span, is_steady)
         self._accept(page)
         is_usual = is_steady and not page.is_blocked and page.found.size <= paging.max_bytes // 2
-        if is_usual and paging.reads_ahead and _may_read_ahead(source) and self._span is not None:
+        stays_long = paging.reads_ahead and paging.is_long(self._count)
+        if is_usual and stays_long and _may_read_ahead(source) and self._span is not None:
             if not had_task:
                 # A blocking call returns its connection when it waits, so that the task can use the same connection.
                 await source.rt.sleep(0)
@@ -149,7 +150,8 @@ class Scan:
             return paging.size_after(page, size, is_long=False)
         now = self._source.rt.now()
         given_s = end_of_call(now, self._source.options) - now
-        return min(paging.size_after(page, size, is_long=True), paging.size_in_time(page, size, given_s))
+        size = min(paging.size_after(page, size, is_long=True), paging.size_in_time(page, size, given_s))
+        return size if paging.wanted is None else min(size, paging.wanted - self._count)
 
 
 def _may_read_ahead(source: PageSource) -> bool:

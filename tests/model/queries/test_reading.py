@@ -14,6 +14,7 @@ import pytest
 import pytikv
 from pytikv.client.txn.options import ReadOptions
 from pytikv.client.txn.reads.snapshot import AsyncSnapshot
+from pytikv.embedded.txn import EmbeddedTxn
 from pytikv.errors import WrongType
 from pytikv.model import Desc, Index, Table
 from pytikv.model.table import Page
@@ -214,3 +215,22 @@ def test_a_long_query_decodes_a_bounded_number_of_rows_ahead(db, new_prefix):
     for count, _ in enumerate(table.query(db.snapshot(), where=lambda one: not seen.append(one))):
         assert len(seen) - count <= 512
     assert len(seen) == 4000
+
+
+def test_a_large_limit_requests_no_more_pairs_than_it_needs(db, new_prefix, monkeypatch):
+    table, requested, scan = Table("item", Item, key="id", prefix=new_prefix()), [], EmbeddedTxn.scan
+    items = [Item(at, "a", 1.0, "n") for at in range(1700)]
+
+    def noting(self, region, request, *more):
+        requested.append(request.limit)
+        return scan(self, region, request, *more)
+
+    with db.begin() as txn:
+        table.put_many(txn, items)
+    monkeypatch.setattr(EmbeddedTxn, "scan", noting)
+    assert list(table.query(db.snapshot(), limit=1600)) == items[:1600]
+    assert sum(requested) == 1600
+    requested.clear()
+    assert table.page(db.snapshot(), limit=1600).rows == items[:1600]
+    assert sum(requested) == 1601, "one more row shows that there is a next page"
+    assert list(table.query(db.snapshot(), limit=1600, where=lambda item: item.id >= 90)) == items[90:1690]

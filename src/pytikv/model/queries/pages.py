@@ -220,8 +220,8 @@ class RowPages(Generic[R]):
             elif (plan := await settled(txn, rows, plan)) is not self.plan:
                 self.plan, self._needs = plan, needs_of(rows, plan, wish)
         paging = Paging(self._size)
-        if self._left is not None and not paging.is_long(self._left):
-            paging = Paging(self._size, max(1, _MAX_FETCHED // self._size), None)
+        if self._left is not None:
+            paging = Paging(self._size, max(1, _MAX_FETCHED // self._size), wanted=self._left)
         self._stored = StoredPages(txn, plan, wish.after, paging, keys_only=not self._needs_values)
         return self._stored
 
