@@ -35,6 +35,8 @@ def test_invalid_protobuf_is_left_to_the_usual_class():
 
 RESPONSES = [kvrpcpb.RawBatchGetResponse, kvrpcpb.BatchGetResponse]
 DETAILS = b"\x22\x04\x0a\x02\x08\x01"
+UNKNOWN_FIELD = b"\xa2\x06\x03\x12\x01z"
+LIKE_FRAMING = st.sampled_from([b"\x0a\x00", b"\x12\x01k", b"\x1a\x01v", b"\x12\x06\x12\x01k\x1a\x01v", DETAILS])
 
 
 def encoded(pairs, response=kvrpcpb.BatchGetResponse):
@@ -47,6 +49,14 @@ def test_pairs_of_any_size_are_read_with_or_without_details(pairs):
     requested = [b"missing", *reversed(pairs)]
     assert decode_batch(encoded(pairs.items(), kvrpcpb.RawBatchGetResponse), requested) == expected
     assert decode_batch(encoded(pairs.items()) + DETAILS, requested) == expected
+
+
+@given(st.dictionaries(LIKE_FRAMING, LIKE_FRAMING, max_size=4), st.sampled_from([0, 0x1A12, 1 << 63]))
+def test_further_fields_and_values_that_look_like_fields_change_nothing(pairs, commit_ts):
+    kvs = [kvrpcpb.KvPair(key=key, value=value, commit_ts=commit_ts) for key, value in pairs.items()]
+    data = kvrpcpb.BatchGetResponse(pairs=kvs).SerializeToString() + DETAILS + UNKNOWN_FIELD
+    assert decode_batch(data, [b"other"]) == (list(pairs), list(pairs.values()))
+    assert list(decode_columns(data, b"a").pairs(0)) == list(pairs.items())
 
 
 def test_the_requested_keys_are_reused():
