@@ -152,7 +152,7 @@ def test_query_with_an_order_and_an_exclusion(loaded: Run) -> None:
     assert found("id=1..6", "age!=22", "age!=23", "--order-by", "id:desc") == [5, 4, 1]
     assert found("age=23", "age=21", "--order-by", "id") == [1, 3]
     assert found("id=1..4", "--order-by", "id", "--reverse") == [3, 2, 1]
-    assert "declare Index(" in loaded("table", "query", "user", "--order-by", "level").err
+    assert "order 'level': declare Index(" in loaded("table", "query", "user", "--order-by", "level").err
     assert loaded("table", "query", "user", "age=1", "age!=2").code == 2
     assert loaded("table", "query", "user", "id=1..6", "age!=22", "--analyze").out.endswith("read: 5, returned: 4\n")
 

@@ -288,7 +288,7 @@ def query(
     wanted = _conditions(table, texts, conditions or [])
     options: dict[str, Any] = {"reverse": reverse, "scan": scan, "index": index, "where": wanted}
     if order_by:
-        options |= _order(order_by, reverse)
+        options |= _order(table, order_by, reverse)
     if explain:
         output.line(table.explain(**options))
         return
@@ -305,12 +305,12 @@ def query(
         _show_rows(rows, field or list(table.rows.records.fields), as_json=as_json)
 
 
-def _order(words: Sequence[str], reverse: bool) -> dict[str, Any]:
+def _order(table: Table[Any], words: Sequence[str], reverse: bool) -> dict[str, Any]:
     """Return the arguments of a query for the option --order-by."""
     from pytikv.model import Desc
 
-    # The order always contains Desc, so that it is no condition if the class has a field called order_by.
-    is_turned = not words[0].endswith(":desc")
+    # If the class has a field called order_by, only an order that contains Desc is no condition on that field.
+    is_turned = table.rows.records.part("order_by") is not None and not words[0].endswith(":desc")
     fields = [(word.removesuffix(":desc"), word.endswith(":desc") != is_turned) for word in words]
     return {"order_by": tuple(Desc(name) if down else name for name, down in fields), "reverse": reverse != is_turned}
 
