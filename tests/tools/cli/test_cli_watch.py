@@ -71,6 +71,7 @@ def test_api_v1_needs_its_option(run):
         words = ["watch", "u_", "--from", "0", "--limit", "1", "--unordered", "--url", server.url]
         refused = run(*words)
         assert (refused.code, "add --api-v1" in refused.err, "pytikv copy" in refused.err) == (1, True, True)
+        assert "`pytikv cluster up` with --api-version 2" in refused.err
         assert run(*words, "--api-v1").out == f"{ts}\tput\tu_1\t1\n"
 
 
