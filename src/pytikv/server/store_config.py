@@ -18,7 +18,7 @@ from pytikv.rt.tls import TLS
 from pytikv.server.config import API_VERSIONS
 from pytikv.server.feed.hub import FeedSettings
 from pytikv.server.ports import check_exposure
-from pytikv.server.raftstore.peer import LogLimits
+from pytikv.server.raftstore.peer_log import LogLimits
 from pytikv.server.raftstore.timing import Timing
 from pytikv.server.store_config_names import KNOWN
 from pytikv.server.toml_file import duration_s, read_toml, size_bytes

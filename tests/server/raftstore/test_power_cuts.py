@@ -9,7 +9,8 @@ from pytikv.proto import eraftpb_pb2 as eraftpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.server.raftstore.entries import encode_writes
-from pytikv.server.raftstore.peer import LogLimits, Peer
+from pytikv.server.raftstore.peer import Peer
+from pytikv.server.raftstore.peer_log import LogLimits
 from pytikv.server.raftstore.store import RaftStore
 from pytikv.server.regions import split_parts
 from pytikv.tools.simulation.disk import Disk

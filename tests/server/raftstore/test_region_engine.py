@@ -21,8 +21,8 @@ from pytikv.server.mvcc.errors import KeyIsLocked
 from pytikv.server.mvcc.records import Lock, LockType
 from pytikv.server.raft.state import Settings
 from pytikv.server.raftstore.context import StoreContext, Timers, TimestampPool
-from pytikv.server.raftstore.peer import LogLimits, Peer
-from pytikv.server.raftstore.peer_log import PeerLog
+from pytikv.server.raftstore.peer import Peer
+from pytikv.server.raftstore.peer_log import LogLimits, PeerLog
 from pytikv.server.raftstore.region_engine import RegionEngine
 from pytikv.server.raftstore.serving import Serving
 from pytikv.server.storage.api_version import ApiVersion

@@ -15,7 +15,8 @@ from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.server.pd_client import PdClient
 from pytikv.server.raftstore.admin import Admin
 from pytikv.server.raftstore.entries import encode_writes
-from pytikv.server.raftstore.peer import LogLimits, Peer
+from pytikv.server.raftstore.peer import Peer
+from pytikv.server.raftstore.peer_log import LogLimits
 from pytikv.server.raftstore.store import RaftStore
 from pytikv.server.regions import RegionError, split_parts
 from pytikv.tools.simulation.disk import Disk

@@ -9,7 +9,7 @@ import pytest
 
 from pytikv.errors import ConfigError
 from pytikv.server.feed.hub import FeedSettings
-from pytikv.server.raftstore.peer import LogLimits
+from pytikv.server.raftstore.peer_log import LogLimits
 from pytikv.server.raftstore.timing import Timing
 from pytikv.server.store_config import gather_store_config
 

@@ -20,6 +20,7 @@ from pytikv.server.engine.interface import CFS, DELETE, DELETE_RANGE, PUT, Modif
 from pytikv.server.raft.messages import ConfChange, ConfChangeKind
 
 __all__ = [
+    "after_conf_change",
     "decode_conf_change",
     "decode_split",
     "decode_writes",
@@ -90,3 +91,17 @@ def decode_conf_change(data: bytes) -> tuple[ConfChange, metapb.Peer]:
     """Decode a configuration change and its peer."""
     change = pdpb.ChangePeer.FromString(data)
     return ConfChange(_CONF_CHANGES[change.change_type], change.peer.id), change.peer
+
+
+def after_conf_change(before: metapb.Region, change: ConfChange, peer: metapb.Peer) -> metapb.Region:
+    """Return the region with its new members and epoch."""
+    region = metapb.Region()
+    region.CopyFrom(before)
+    others = [other for other in region.peers if other.id != peer.id]
+    del region.peers[:]
+    region.peers.extend(others)
+    if change.kind is not ConfChangeKind.REMOVE:
+        region.peers.add().CopyFrom(peer)
+        region.peers[-1].role = metapb.Learner if change.kind is ConfChangeKind.ADD_LEARNER else metapb.Voter
+    region.region_epoch.conf_ver += 1
+    return region

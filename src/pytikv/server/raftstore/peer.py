@@ -22,6 +22,7 @@ from pytikv.server.raft.node import RaftNode, Ready
 from pytikv.server.raft.state import Role, Settings
 from pytikv.server.raft.step import ProposalDropped
 from pytikv.server.raftstore.entries import (
+    after_conf_change,
     decode_conf_change,
     decode_split,
     decode_writes,
@@ -30,25 +31,14 @@ from pytikv.server.raftstore.entries import (
     encode_writes,
     is_split,
 )
-from pytikv.server.raftstore.peer_log import PeerLog
+from pytikv.server.raftstore.peer_log import LogLimits, PeerLog
 from pytikv.server.raftstore.proposals import Proposal, Proposals
 from pytikv.server.raftstore.serving import Serving
 from pytikv.server.raftstore.snapshots import delete_data, snapshot_region, snapshot_source
 
-__all__ = ["LogLimits", "Peer", "Split"]
+__all__ = ["Peer", "Split"]
 
 _MAX_ENTRY_BYTES = 1 << 20
-
-
-@dataclasses.dataclass(frozen=True, slots=True)
-class LogLimits:
-    """When a replica drops entries that it has applied."""
-
-    kept: int = 256
-    """Number of applied entries that stay, but at most half of the log."""
-    entries: int = 2048
-    size_bytes: int = 2 << 20
-    """The log is shortened at this many entries or bytes. A leader waits for slow members up to four times as many."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -330,15 +320,7 @@ class Peer:
 
     def _apply_conf_change(self, entry: Entry) -> None:
         change, peer = decode_conf_change(entry.data)
-        region = metapb.Region()
-        region.CopyFrom(self.region)
-        others = [other for other in region.peers if other.id != peer.id]
-        del region.peers[:]
-        region.peers.extend(others)
-        if change.kind is not ConfChangeKind.REMOVE:
-            region.peers.add().CopyFrom(peer)
-            region.peers[-1].role = metapb.Learner if change.kind is ConfChangeKind.ADD_LEARNER else metapb.Voter
-        region.region_epoch.conf_ver += 1
+        region = after_conf_change(self.region, change, peer)
         self.node.apply_conf_change(change)
         batch = WriteBatch()
         self.log.set_region(region, batch)

@@ -17,6 +17,7 @@ have applied are removed soon.
 
 from __future__ import annotations
 
+import dataclasses
 import struct
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
@@ -30,6 +31,7 @@ from pytikv.server.raftstore.sizes import DataSize
 __all__ = [
     "FIRST_INDEX",
     "FIRST_TERM",
+    "LogLimits",
     "PeerLog",
     "conf_state",
     "drop_parts",
@@ -56,6 +58,17 @@ def conf_state(region: metapb.Region) -> ConfState:
     learners = [peer.id for peer in region.peers if peer.role == metapb.Learner]
     voters = [peer.id for peer in region.peers if peer.role != metapb.Learner]
     return ConfState(tuple(sorted(voters)), tuple(sorted(learners)))
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class LogLimits:
+    """When a replica drops entries that it has applied."""
+
+    kept: int = 256
+    """Number of applied entries that stay, but at most half of the log."""
+    entries: int = 2048
+    size_bytes: int = 2 << 20
+    """The log is shortened at this many entries or bytes. A leader waits for slow members up to four times as many."""
 
 
 class PeerLog(MemoryLog):

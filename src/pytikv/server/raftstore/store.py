@@ -29,8 +29,8 @@ from pytikv.server.raftstore.activity import Activity
 from pytikv.server.raftstore.inbox import Inbox, Sender
 from pytikv.server.raftstore.journal import Journal
 from pytikv.server.raftstore.neighbours import Neighbours
-from pytikv.server.raftstore.peer import LogLimits, Peer, Split
-from pytikv.server.raftstore.peer_log import PeerLog
+from pytikv.server.raftstore.peer import Peer, Split
+from pytikv.server.raftstore.peer_log import LogLimits, PeerLog
 from pytikv.server.raftstore.replicas import Replicas
 from pytikv.server.raftstore.snapshots import Arrival, SnapshotViews, install
 from pytikv.server.raftstore.timing import Timing

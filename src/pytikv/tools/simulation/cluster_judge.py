@@ -22,8 +22,8 @@ from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import raft_serverpb_pb2 as raft_serverpb
 from pytikv.server.engine.interface import Engine, Snapshot
 from pytikv.server.raft.node import RaftNode
-from pytikv.server.raftstore.peer import LogLimits, Peer
-from pytikv.server.raftstore.peer_log import has_entry
+from pytikv.server.raftstore.peer import Peer
+from pytikv.server.raftstore.peer_log import LogLimits, has_entry
 from pytikv.server.raftstore.serving import Serving
 from pytikv.server.raftstore.store import SETTINGS, RaftStore, Sender
 from pytikv.server.raftstore.wire import decode_message
