@@ -65,6 +65,14 @@ def test_a_table_is_printed_up_to_a_row_that_does_not_decode(run, url, tmp_path)
     assert run(*words, "prefix").code == 2
 
 
+def test_a_start_below_the_safe_point_gets_advice_for_the_command_line(run, url):
+    committed(url, {b"u_1": b"1"})
+    assert run("gc", "--life-time", "0").code == 0
+    done = run("watch", "--from", "0")
+    assert (done.code, done.out) == (1, "")
+    assert done.err.endswith(": these changes are gone; leave out --from to watch from now\n")
+
+
 def test_api_v1_needs_its_option(run):
     with Serving("1", feed=QUICK) as server:
         (ts,) = committed(server.url, {b"u_1": b"1"})

@@ -53,6 +53,7 @@ _IN_PYTHON: tuple[tuple[str, str], ...] = (
     (r"as in types=\{'(\w+)': '([^']+)'\}", r"as in --type '\1=\2'"),
     (r"pass api_v1=True", "add --api-v1"),
     (r"pass any_version=True", "add --any-version"),
+    (r"read a new snapshot and watch from .*", "these changes are gone; leave out --from to watch from now"),
     (r"(\d+): catch the error to go on, .* again", r"\1: correct the class, or skip that commit with --from \1"),
     (r"pass null=''", "add --null ''"),
     (r"as in encoding='(\w+)'", r"as in --encoding \1"),
