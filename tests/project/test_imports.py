@@ -59,3 +59,25 @@ def test_each_module_adds_the_commands_that_are_listed_for_it():
         app = typer.Typer()
         importlib.import_module(f"pytikv.tools.cli.{module}").register(app)
         assert sorted(typer.main.get_group(app).commands) == sorted(names)
+
+
+def test_a_file_that_a_users_module_left_open_is_flushed_at_the_exit(tmp_path):
+    (tmp_path / "audited.py").write_text("""
+import dataclasses
+from pytikv.model import Table
+
+audit = open("audit.txt", "w")
+audit.write("imported")
+
+@dataclasses.dataclass
+class User:
+    id: int
+
+    def note(self):
+        audit.write(str(self.id))
+
+users = Table("user", User, key="id")
+""")
+    command = [sys.executable, "-m", "pytikv", "table", "plan", "--tables", "audited", "--url", "embedded://:memory:"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert (tmp_path / "audit.txt").read_text() == "imported", done.stderr

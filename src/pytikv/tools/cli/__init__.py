@@ -9,14 +9,21 @@ from __future__ import annotations
 import atexit
 import io
 import sys
-from gc import freeze  # The name `gc` is taken by the module of that command.
+from gc import freeze, set_threshold  # The name `gc` is taken by the module of that command.
 
 __all__ = ["main"]
 
 _EXTRA = {"typer", "rich", "click", "shellingham", "annotated_doc"}
+_SHORT = {"get", "put", "delete", "scan"}
+"""Commands that scripts call often, and that run no code of the user."""
 
 
 def main() -> None:
+    if _SHORT.intersection(sys.argv[1:2]):
+        # Searching the imported modules for cycles, at the start and again at the exit, would take a seventh of the
+        # time. Other commands need the search at the exit: it flushes the files that a user's module left open.
+        set_threshold(100_000)
+        atexit.register(freeze)
     try:
         from pytikv.tools.cli.commands import make_app
 
@@ -30,6 +37,4 @@ def main() -> None:
         # Print characters that the terminal's encoding lacks. Send each line at once, also into a pipe: scripts wait
         # for the `ready` line of commands that keep running.
         sys.stdout.reconfigure(errors="backslashreplace", line_buffering=True)
-    # Python would search all modules for cycles at the exit, which takes a tenth of the time of a short command.
-    atexit.register(freeze)
     app(prog_name="pytikv")
