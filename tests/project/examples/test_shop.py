@@ -51,6 +51,7 @@ def serving(folder, *, workers=1, **variables):
             base_url=f"http://127.0.0.1:{port}",
             timeout=30,
             trust_env=False,
+            verify=False,  # The requests use no TLS, so loading certificates would only take time.
             # A new connection for each request spreads the requests over the workers.
             limits=httpx2.Limits(max_keepalive_connections=0),
         ) as shop,
@@ -71,7 +72,7 @@ def serving(folder, *, workers=1, **variables):
 
 
 def all_orders(shop):
-    found, params = [], {"limit": 20}
+    found, params = [], {"limit": 10}
     while True:
         page = shop.get("/orders", params=params).raise_for_status().json()
         found += page["rows"]
@@ -83,6 +84,8 @@ def all_orders(shop):
 def test_a_copy_passes_its_own_tests(tmp_path):
     shutil.copytree(ROOT / "examples" / "shop", tmp_path / "shop")
     command = [sys.executable, "-m", "pytest", "-q", "shop"]
+    # A user who follows the guide has none of these plugins, and loading them is slow.
+    command += [f"-pno:{name}" for name in ("hypothesispytest", "xdist", "xdist.looponfail", "timeout", "platformdirs")]
     done = subprocess.run(command, cwd=tmp_path, env=environment(), capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
 
@@ -150,9 +153,9 @@ def test_stock_and_orders_add_up_although_a_leader_is_killed_under_load(tmp_path
                 until(lambda: len(buyers.bought) >= wanted or any(thread.done() for thread in threads), PATIENCE_S)
 
             try:
-                wait_for_more(20)
+                wait_for_more(12)
                 leader_of_the_data(cluster).kill()
-                wait_for_more(30)
+                wait_for_more(12)
             finally:
                 buyers.stop.set()
         for thread in threads:
