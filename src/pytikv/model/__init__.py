@@ -67,7 +67,7 @@ _LAZY = {
     "plan": "pytikv.model.deployment",
 }
 """Names that few programs need. They are imported when they are first used."""
-_MODULES = frozenset({"batch", "bulk", "deployment", "export", "patterns", "regions"})
+_MODULES = frozenset({"batch", "bulk", "deployment", "export", "maintain", "patterns", "regions"})
 
 
 def __getattr__(name: str) -> Any:
