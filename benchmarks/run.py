@@ -30,6 +30,7 @@ import report
 import resilience_measures
 import scan_instructions
 import server_instructions
+import startup_measures
 import sweep_measures
 import table_instructions
 import txn_measures
@@ -137,6 +138,7 @@ def _plan(effort: contest.Effort, versions: dict[str, str]) -> dict[str, Callabl
         "region cache": lambda: measures.region_cache(effort),
         "our server": lambda: measures.our_server(effort),
         "import": lambda: measures.imports(effort),
+        "start-up": lambda: startup_measures.measure(effort),
         "round trips": round_trips,
         f"transactions, {harness.ONE_CORE}": transactions(harness.ONE_CORE),
         f"transactions, {harness.ALL_CORES}": transactions(harness.ALL_CORES),
