@@ -46,10 +46,11 @@ class Setup(NamedTuple):
 
 
 class Timing(NamedTuple):
-    """The elapsed time and this process's CPU time, for one change or call."""
+    """The elapsed time and this process's CPU time for one change or call, and the part of other threads in it."""
 
     seconds: float
     cpu_seconds: float
+    background_seconds: float
 
 
 def measure(effort: Effort) -> list[Line]:
@@ -86,9 +87,11 @@ def _subscribed(db: pytikv.TransactionClient, prefix: bytes, *, ordered: bool) -
 
 def _timed(work: Callable[[], int]) -> Timing:
     """Run `work`, which returns how many changes or calls it had."""
-    began, cpu_began = time.perf_counter(), time.process_time()
+    clocks = time.perf_counter, time.process_time, time.thread_time
+    began = [clock() for clock in clocks]
     count = work()
-    return Timing((time.perf_counter() - began) / count, (time.process_time() - cpu_began) / count)
+    seconds, cpu_seconds, own = ((clock() - then) / count for clock, then in zip(clocks, began, strict=True))
+    return Timing(seconds, cpu_seconds, cpu_seconds - own)
 
 
 def _read(watch: pytikv.Watch, count: int) -> int:
@@ -194,11 +197,9 @@ def _gets_beside(setup: Setup, *, writes: bool, ordered: bool | None) -> Timing:
 
 def _slowdown(name: str, watched: list[Timing], plain: list[Timing]) -> Line:
     ratios = [one.seconds / other.seconds for one, other in zip(watched, plain, strict=True)]
-    with_watch, without = (Timing(*map(statistics.median, zip(*some, strict=True))) for some in (watched, plain))
-    detail = (
-        f"{with_watch.seconds * 1e6:.0f} us against {without.seconds * 1e6:.0f} us; "
-        f"the client's CPU {with_watch.cpu_seconds * 1e6:.0f} us against {without.cpu_seconds * 1e6:.0f} us"
-    )
+    with_watch, without = (statistics.median(one.seconds for one in some) for some in (watched, plain))
+    share = statistics.median(one.background_seconds / one.seconds for one in watched)
+    detail = f"{with_watch * 1e6:.0f} us against {without * 1e6:.0f} us; the watch's threads use {share:.1%} of a core"
     spread = harness.quartiles(ratios)
     return Line(
         f"a get beside {name}", "x", statistics.median(ratios), 1.05, detail=detail, spread=spread, load=harness.load()

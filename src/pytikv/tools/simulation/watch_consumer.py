@@ -64,7 +64,7 @@ class Consumer:
         """The position on the consumer's disk."""
         self.chains: list[list[Delivery]] = [[]]
         """Watches that continue each other. A new chain begins whenever history was lost."""
-        self.watch: AsyncWatch | None = None
+        self.watch: AsyncWatch[Change] | None = None
         self.paused_until = 0.0
         """The consumer reads nothing before this time of its runtime."""
         self.is_stopping = False
@@ -102,7 +102,7 @@ class Consumer:
             await client.close()
         self.is_stopped = True
 
-    async def _begin(self, rt: Runtime, client: AsyncTransactionClient) -> AsyncWatch:
+    async def _begin(self, rt: Runtime, client: AsyncTransactionClient) -> AsyncWatch[Change]:
         options = self.options
         while True:
             try:
@@ -124,7 +124,7 @@ class Consumer:
                 self.stored = watch.start_ts
                 return watch
 
-    async def _follow(self, rt: Runtime, watch: AsyncWatch) -> None:
+    async def _follow(self, rt: Runtime, watch: AsyncWatch[Change]) -> None:
         delivery = Delivery(watch._plan, watch.start_ts, watch.start_ts)
         self.chains[-1].append(delivery)
         while not self.is_stopping:
@@ -142,7 +142,7 @@ class Consumer:
                 self.stored = resume_ts
                 await watch.done()
 
-    async def _read(self, watch: AsyncWatch, delivery: Delivery) -> tuple[Sequence[Change], int]:
+    async def _read(self, watch: AsyncWatch[Change], delivery: Delivery) -> tuple[Sequence[Change], int]:
         """Return the next changes, or none after some time, and the position to store."""
         if self.options.by_transaction:
             txn = await anext(watch.transactions())
