@@ -85,7 +85,6 @@ class Consumer:
     async def run(self, rt: Runtime, client: AsyncTransactionClient) -> None:
         """Watch until `is_stopping` is set. An error that a watch must mend itself ends the simulation."""
         while not self.is_stopping:
-            self.watch = None
             try:
                 await self._follow(rt, await self._begin(rt, client))
             except SnapshotTooOld as error:
@@ -103,7 +102,7 @@ class Consumer:
         self.is_stopped = True
 
     async def _begin(self, rt: Runtime, client: AsyncTransactionClient) -> AsyncWatch[Change]:
-        options = self.options
+        options, self.watch = self.options, None
         while True:
             try:
                 watch = self.watch = await client.watch(
