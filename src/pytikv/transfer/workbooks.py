@@ -22,18 +22,21 @@ if TYPE_CHECKING:
 __all__ = ["Sheet", "read_sheet"]
 
 _PIECE_ROWS: Final = 256
+_SIXTEEN_DIGITS: Final = 10**15
 Note = Callable[[str], None]
 
 
 class Sheet:
     """The header and the records of a sheet. `size_bytes` is the size of its file."""
 
-    def __init__(self, cells: Any, head: Head, errors: ErrorCells, size_bytes: int) -> None:
+    def __init__(self, cells: Any, head: Head, errors: ErrorCells, size_bytes: int, note: Note) -> None:
         self.head = head
         self.size_bytes = size_bytes
         self._cells = cells
         self._errors = errors
+        self._note = note
         self._line = 0
+        self._has_warned = False
 
     def position(self) -> int:
         """Return the share of `size_bytes` that stands for the rows that were read."""
@@ -47,8 +50,11 @@ class Sheet:
             yield [line for line, _ in piece], [list(map(self._value, cells)) for _, cells in piece]
 
     def _value(self, cell: Any) -> Any:
-        if type(cell) is float:
-            return int(cell) if is_exact_integer(cell) else cell
+        if type(cell) is float and is_exact_integer(cell):
+            if abs(cell) >= _SIXTEEN_DIGITS and not cell % 10 and not self._has_warned:
+                self._has_warned = True
+                self._note(f"{cell:.0f} may have lost its last digit, because Excel keeps 15: store long IDs as text")
+            return int(cell)
         return cell.strip() if self.head.is_padded and type(cell) is str else cell
 
 
@@ -81,7 +87,7 @@ def read_sheet(
         head = head_of_rows(_texts(cells), wanted)
     for line in head.notes:
         note(line)
-    return Sheet(cells, head, errors, path.stat().st_size)
+    return Sheet(cells, head, errors, path.stat().st_size, note)
 
 
 @contextlib.contextmanager

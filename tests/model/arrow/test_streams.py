@@ -105,6 +105,33 @@ def test_threads_may_take_turns_and_drop_a_stream(server_url):
         assert pa.concat_tables(pa.table(arrow_part(db, flights, part)) for part in parts) == wanted
 
 
+def test_a_stream_that_has_failed_does_not_look_complete(db):
+    load(db, flights, made(3))
+    reader = pa.RecordBatchReader.from_stream(flights.arrow(db.snapshot(), where=lambda _: 1 / 0))
+    for _ in range(2):
+        with pytest.raises(pa.ArrowException, match="division by zero"):
+            reader.read_all()
+
+
+READING_AT_EXIT = """
+import dataclasses, pyarrow as pa, pyarrow.dataset, pytikv
+from pytikv.model import Table
+
+db = pytikv.TransactionClient.connect("embedded://:memory:")
+table = Table("row", dataclasses.make_dataclass("Row", [("id", int)]), key="id")
+db.run(table.put_many, list(map(table.cls, range(1000))))
+slow = table.arrow(db.snapshot(), where=lambda row: row.id < 32 or sum(range(20_000)))
+reader = pyarrow.dataset.Scanner.from_batches(pa.RecordBatchReader.from_stream(slow)).to_reader()
+reader.read_next_batch()
+"""
+
+
+@pytest.mark.process
+def test_a_program_exits_while_a_library_reads_ahead_in_its_own_thread():
+    done = subprocess.run([sys.executable, "-c", READING_AT_EXIT], capture_output=True, timeout=60, check=False)
+    assert (done.returncode, done.stderr) == (0, b"")
+
+
 def test_a_part_takes_fields_and_a_function(driver):
     driver.do(load(driver.db, flights, made(10)))
     (part,) = driver.do(regions(driver.db, flights))

@@ -64,6 +64,12 @@ def test_cells_keep_their_values(db, items, path):
     ]
 
 
+def test_a_number_that_excel_may_have_cut_to_15_digits_is_reported_once(db, items, path):
+    report = load(db, items, write_workbook(path, [["id"], [10**15 - 10], [4111111111111110], [4111111111111120]]))
+    assert report.rows == 3
+    assert [note.split(",")[0] for note in report.notes] == ["4111111111111110 may have lost its last digit"]
+
+
 def test_the_header_is_found_as_in_csv(db, items, path):
     rows = [[]] * 25 + [[None, None, "Stock"], [], [None, None, " ID", "Code ", None, "remark"]]
     rows += [[None, None, 1, " a ", 5, "x"], [], [None, None, "one"]]

@@ -64,9 +64,9 @@ def test_a_table_from_a_workbook_to_parquet_and_back(run, tmp_path, monkeypatch)
     write_workbook(tmp_path / "a.xlsx", one=[["id", "at"]], two=[["id", "at"], [1, datetime.datetime(2026, 3, 4, 9)]])
     try:
         assert run("table", "load", "visit", "a.xlsx", "--sheet", "two").code == 0
-        assert "as in --type 'at=timestamp[us]'" in run("table", "export", "visit", "a.parquet").err
+        assert "as in --type 'datetime=timestamp[us]'" in run("table", "export", "visit", "a.parquet").err
         assert run("table", "export", "visit", "a.parquet", "--type", "at").code == 2
-        assert run("table", "export", "visit", "a.parquet", "--type", "at=timestamp[us]").code == 0
+        assert run("table", "export", "visit", "a.parquet", "--type", "datetime=timestamp[us]").code == 0
         assert run("table", "load", "visit-copy", "a.parquet").code == 0
         assert run("table", "get", "visit-copy", "1", "--json").json() == {"id": 1, "at": "2026-03-04T09:00:00"}
     finally:

@@ -160,7 +160,8 @@ class Columns:
                 _array([value], column.shape, field)
             except _MISFITS as error:
                 key, name = self._key_of(row), column.field
-                advice = {"datetime": "timestamp[us]"} if str(error) == NO_ZONE else {name: "string"}
+                times = name if "datetime" in self._records.fields else "datetime"
+                advice = {times: "timestamp[us]"} if str(error) == NO_ZONE else {name: "string"}
                 found = self._records.error(
                     f"is {shown(value)} in the row with the key {shown(key)}, which does not fit the Arrow type "
                     f"{field.type} ({explained(error)}): choose another type, as in types={advice}",

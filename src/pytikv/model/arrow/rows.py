@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 from pytikv.client.txn.blocking import Snapshot
 from pytikv.client.txn.reads.snapshot import AsyncSnapshot
 from pytikv.errors import InvalidArgument, WrongType
+from pytikv.model.arrow.exported import ExportedBatches
 from pytikv.model.catalog.table_catalog import reads_newest
 from pytikv.model.files.arrow_input import require_pyarrow
 from pytikv.model.queries.pages import Wish
@@ -65,7 +66,8 @@ class ArrowRows(_Source):
         return self._table(list(self.batches()))
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
-        reader = require_pyarrow("Arrow streams").RecordBatchReader.from_batches(self._schema, self.batches())
+        batches = ExportedBatches(self.batches())
+        reader = require_pyarrow("Arrow streams").RecordBatchReader.from_batches(self._schema, batches)
         # The protocol lets a source keep its types, and a cast to the requested ones could round.
         if requested_schema is not None and (names := _names_in(requested_schema)) != self._schema.names:
             raise InvalidArgument(f"the stream has the columns {self._schema.names}, not {names}: pass fields=...")

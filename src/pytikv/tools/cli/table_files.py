@@ -156,7 +156,11 @@ def export(
     null: Annotated[str, typer.Option(help="Text for None.")] = "",
     types: Annotated[
         list[str] | None,
-        typer.Option("--type", metavar="FIELD=TYPE", help="Type of a Parquet column, such as 'price=decimal(12,2)'."),
+        typer.Option(
+            "--type",
+            metavar="FIELD=TYPE",
+            help="Parquet type, as in 'price=decimal(12,2)' or 'datetime=timestamp[us]'.",
+        ),
     ] = None,
     at: Annotated[int | None, typer.Option(metavar="TIMESTAMP", help="Timestamp of the data. Default: now.")] = None,
     jobs: Annotated[int, typer.Option(min=1, max=64, help="Number of parts to read at once.")] = 4,
