@@ -17,7 +17,7 @@ import pytest
 import pytikv
 from pytikv.client.txn.reads.snapshot import AsyncSnapshot
 from pytikv.errors import ConfigError, InvalidArgument, WrongType
-from pytikv.model import Desc, Not, RowError
+from pytikv.model import Desc, Not, RowError, Table
 from pytikv.model.bulk import load
 from pytikv.model.regions import arrow_part, regions
 from tests.support.bulk_tables import flights, made, sharded
@@ -46,6 +46,18 @@ def test_the_rows_are_those_of_the_query(driver):
         source, wanted = table.arrow(snapshot, **query), as_dicts(driver.rows(table.query(snapshot, **query)))
         assert driver.do(source.read_all()).to_pylist() == wanted, query
         assert [row for batch in driver.rows(source.batches()) for row in batch.to_pylist()] == wanted
+
+
+@pytest.mark.parametrize("limit", [None, 3999])
+def test_the_small_pages_of_shards_are_joined_up_to_a_size(db, monkeypatch, limit):
+    table = Table("row", dataclasses.make_dataclass("Row", [("id", int)]), key="id", shards=2)
+    load(db, table, map(table.cls, range(4000)))
+    source = table.arrow(db.snapshot(), limit=limit)
+    found = [batch["id"].to_pylist() for batch in source.batches()]
+    assert [number for batch in found for number in batch] == list(range(4000))[:limit]
+    assert len(found[0]) <= 512 < max(map(len, found))
+    monkeypatch.setattr("pytikv.model.arrow.batches._BATCH_BYTES", 100)
+    assert max(map(len, source.batches())) <= 512
 
 
 def test_pandas_polars_and_duckdb_read_the_same_timestamp(db):

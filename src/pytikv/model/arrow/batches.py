@@ -1,9 +1,9 @@
-"""Read the rows of a query as Arrow batches, one for each page."""
+"""Read the rows of a query as Arrow batches."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from typing import Any, Final
 
 from pytikv.model.arrow.columns import Columns
 from pytikv.model.arrow.json_pages import json_pages
@@ -12,8 +12,12 @@ from pytikv.model.queries.pages import RowPages, Wish
 from pytikv.model.queries.planner import Plan
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.rows.expiry import time_of
+from pytikv.model.storage.walk import Found
 
 __all__ = ["BatchFormat", "BatchPages"]
+
+_BATCH_ROWS: Final = 8192
+_BATCH_BYTES: Final = 1 << 20
 
 
 class BatchFormat:
@@ -45,6 +49,7 @@ class BatchPages:
         self._txn = txn
         self._format = format
         self._check = check
+        self._limit = wish.limit
         self._pages = RowPages(txn, format.rows, plan, wish._replace(fields=format.columns.read_fields))
         self._run = page_runner(self._pages, "arrow")
 
@@ -56,7 +61,7 @@ class BatchPages:
         decoder, pages = self._format.json_pages, self._pages
         if decoder is None or not pages.is_direct:
             return self._of_rows(await pages.next_page())
-        while found := await pages.next_stored():
+        while found := await self._gathered():
             now = None if self._format.rows.schema.expires is None else await time_of(self._txn)
             batch = decoder.batch([value for _, value in found], now)
             if batch is None:
@@ -66,6 +71,22 @@ class BatchPages:
             elif batch.num_rows:
                 return batch[: pages.accept(batch.num_rows)]
         return None
+
+    async def _gathered(self) -> list[Found]:
+        """Join the small pages of shards or of a limit, because a call of pyarrow's reader costs as much as 500 rows.
+
+        The first batches stay small, for a caller that stops early.
+        """
+        pages = self._pages
+        wanted = min(pages.rows_read, _BATCH_ROWS)
+        if self._limit is not None:
+            wanted = min(wanted, self._limit - pages.rows_returned)
+        found = page = await pages.next_stored()
+        size = 0
+        while page and len(found) < wanted and (size := size + sum([len(value) for _, value in page])) < _BATCH_BYTES:
+            page = await pages.next_stored()
+            found += page
+        return found
 
     def _of_rows(self, rows: list[Any]) -> Any:
         if not rows:
