@@ -21,6 +21,7 @@ coroutine or an asynchronous iterator; type checkers know both. Changes are writ
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Coroutine, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 
@@ -31,6 +32,7 @@ from pytikv.model.dispatch import AsyncReader, BlockingReader, reading, writing
 from pytikv.model.queries.cursors import Cursors
 from pytikv.model.queries.planner import Planner
 from pytikv.model.records.codecs import RowCodec
+from pytikv.model.records.hints import class_of, reachable
 from pytikv.model.records.kinds import records_of
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiring import ExpiringRows
@@ -142,6 +144,11 @@ class Table(TableQueries[R], TableUpkeep[R]):
         self._options.update(renamed=row_codec.renamed, upgrade=dict(upgrade or {}), prefix=prefix, secret=secret)
 
     def __getstate__(self) -> dict[str, Any]:
+        # cloudpickle copies the classes of a script, and fails on msgspec's cache. Decoders do not need it any more.
+        for arm in reachable(self.cls):
+            if isinstance(cls := class_of(arm), type) and "__msgspec_cache__" in vars(cls):
+                with contextlib.suppress(AttributeError):
+                    delattr(cls, "__msgspec_cache__")
         return {name: value for name, value in vars(self).items() if name not in _DERIVED}
 
     def __setstate__(self, state: dict[str, Any]) -> None:

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
+import enum
 import inspect
 import pickle
+
+import cloudpickle
 
 from pytikv.model import Desc, Index, Table
 
@@ -51,6 +54,16 @@ def test_an_unpickled_table_has_every_option(db):
     long = New(3, "c" * 500)
     assert copy.rows.codec.encode(long) == table.rows.codec.encode(long)
     assert copy.upgrades.version == 1
+
+
+def test_the_classes_of_a_script_or_notebook_are_pickled_with_the_table(db):
+    size = enum.Enum("Size", {"SMALL": "s"})
+    part = dataclasses.make_dataclass("Part", [("size", size)])
+    table = Table("row", dataclasses.make_dataclass("Row", [("id", int), ("parts", list[part])]), key="id")
+    record = table.cls(1, [part(size.SMALL)])
+    db.run(table.put, record)
+    copy = pickle.loads(cloudpickle.dumps(table))
+    assert copy.get(db.snapshot(), 1) == table.get(db.snapshot(), 1) == record
 
 
 def test_a_subclass_keeps_its_attributes():
