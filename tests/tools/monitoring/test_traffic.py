@@ -16,7 +16,7 @@ def test_traffic_runs_all_operations_and_its_totals_agree() -> None:
         pytikv.TransactionClient.connect("embedded://:memory:traffic") as db,
     ):
         report = Traffic(raw, db, per_second=2_000).run(1.5)
-    assert len(report.calls) == 8
+    assert len(report.calls) == 9
     assert report.wrong_audits == 0
     assert set(report.errors) <= {"WriteConflict", "Deadlock", "KeyLocked"}
     assert report.summary()["seconds"] >= 1.5

@@ -2,10 +2,11 @@
 
 Threads make random calls: raw reads, writes, batches and scans; and transfers between a few contended accounts, with
 optimistic and pessimistic transactions. This causes conflicts, retries and waits for locks, as in a busy application.
-Snapshots check the sum of the accounts. In addition, 50 asyncio readers regularly read at the same time.
+Snapshots check the sum of the accounts, and read pages of the table of airports. In addition, 50 asyncio readers
+regularly read at the same time.
 
 Errors of the store are counted by code, and the traffic continues. It ends after `seconds` or when `stop` is called,
-and waits for running calls. Its keys stay under `pytikv-demo/traffic/`.
+and waits for running calls. The keys that it writes stay under `pytikv-demo/traffic/`.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from typing import Any
 
 from pytikv import RawClient, Transaction, TransactionClient
 from pytikv.errors import TikvError
+from pytikv.tools.demo.tables import airports
 
 PREFIX = b"pytikv-demo/traffic/"
 _RAW = PREFIX + b"raw/"
@@ -80,6 +82,7 @@ class Traffic:
             ("transfer, optimistic", self._transfer, 15),
             ("transfer, pessimistic", self._transfer_pessimistic, 15),
             ("audit", self._audit, 10),
+            ("page of a table", lambda _: airports.page(db.snapshot(), limit=_BATCH), 5),
         ]
         self.report = TrafficReport()
 
