@@ -1,7 +1,8 @@
 """Reading a table as Arrow, compared with the plain scan of its stored pairs and with making records.
 
-The rows have six fields and are in the neutral server. The goals are for elapsed time. The client's CPU time leaves out
-the time that the store takes.
+The rows have six fields. The neutral server takes almost no time, so the client's work decides there. `pytikv serve`
+reads versions, as TiKV does, and the client decodes a page while the store reads the next. The goals are for elapsed
+time.
 """
 
 from __future__ import annotations
@@ -44,23 +45,27 @@ def measure(effort: Effort) -> list[Line]:
     """Read the same rows in three ways, in interleaved rounds."""
     rows = min(effort.largest_store, _MAX_ROWS)
     try:
-        elapsed, cpu = _rounds(rows)
+        with harness.neutral_server(txn=True) as server:
+            elapsed, cpu = _rounds(server.url, rows)
+        with harness.our_server() as server:
+            served, _ = _rounds(server.url, rows)
     except (ConfigError, harness.Unavailable) as error:
         return [Line(_NAME, skipped=str(error))]
     return [
         _ratio("times the plain scan", elapsed["arrow"], elapsed["scan"], rows, goal=1.3),
+        _ratio("times the plain scan, from pytikv serve", served["arrow"], served["scan"], rows, goal=1.3),
         _ratio("times making records", elapsed["arrow"], elapsed["records"], rows, goal=1),
         _ratio("times the client's CPU of the plain scan", cpu["arrow"], cpu["scan"], rows),
         _ratio("times the client's CPU of making records", cpu["arrow"], cpu["records"], rows),
     ]
 
 
-def _rounds(rows: int) -> tuple[Times, Times]:
+def _rounds(url: str, rows: int) -> tuple[Times, Times]:
     """Return the elapsed time and the CPU time of each round."""
     table = Table("arrow-article", Article, key="id")
     elapsed: Times = collections.defaultdict(list)
     cpu: Times = collections.defaultdict(list)
-    with harness.neutral_server(txn=True) as server, pytikv.TransactionClient.connect(server.url) as db:
+    with pytikv.TransactionClient.connect(url) as db:
         load(db, table, map(_article, range(rows)))
         snapshot, (start, end) = db.snapshot(), table.rows.layout.everything()[0]
         ways: dict[str, Callable[[], object]] = {
