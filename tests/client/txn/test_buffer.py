@@ -57,10 +57,9 @@ class BufferMachine(RuleBasedStateMachine):
     def fill(self, writes: Written, new: set[bytes]) -> None:
         if self.buffer.fill(writes, new):
             assert not self.twin
-            assert None not in writes.values()
             self.twin.update(writes)
             flagged = {key for key, entry in self.buffer.items() if entry.flags & MUST_NOT_EXIST}
-            assert flagged == new & writes.keys()
+            assert flagged == {key for key in new if writes.get(key) is not None}
 
     @rule(key=KEYS)
     def delete(self, key: bytes) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import datetime
 import logging
 import queue
 
@@ -62,6 +63,15 @@ def test_a_sweep_scans_neither_live_rows_nor_deleted_entries(db, at, options, mo
     monkeypatch.setattr(AsyncSnapshot, "scan", noted)
     at.now = 50
     assert (table.sweep(db).changed, scanned) == (1, [3])
+
+
+@pytest.mark.parametrize("options", [{}, {"shards": 3}], ids=str)
+def test_the_first_sweep_finds_the_earliest_time_and_deletes_all_notes(db, at, options):
+    table, east = logins(**options), datetime.timezone(datetime.timedelta(hours=5))
+    db.run(table.put_many, [Login(1, "a", datetime.datetime.min.replace(tzinfo=east)), Login(2, "b"), Login(3)])
+    assert table.sweep(db).changed == 1
+    assert (stored_ids(db, table), len(sweep_keys(db, table))) == ([2, 3], 1)
+    assert table.check(db).is_sound
 
 
 def put_in_batch(db, table, row):

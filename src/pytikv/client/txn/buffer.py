@@ -30,7 +30,7 @@ import weakref
 from bisect import bisect_left, insort
 from collections.abc import Callable, Container, Iterator, Mapping
 from functools import partial
-from typing import Final, NamedTuple, cast
+from typing import Final, NamedTuple
 
 from pytikv.errors import InvalidArgument, TransactionTooLarge, format_key
 
@@ -69,8 +69,10 @@ class Entry(NamedTuple):
 
 
 _NOTHING: Final = Entry(Kind.NONE)
+_DELETED: Final = Entry(Kind.DELETE)
 # Each write needs these. A member of an enum and the constructor of a named tuple both cost a Python call.
 _PUT: Final = Kind.PUT
+_NONE: Final = Kind.NONE
 _new_entry: Final[Callable[[tuple[Kind, bytes, int]], Entry]] = partial(tuple.__new__, Entry)
 
 
@@ -106,7 +108,7 @@ class WriteBuffer:
     def written(self, key: bytes) -> Entry | None:
         """Return the entry of `key` if the transaction wrote or deleted it, else None."""
         entry = self._entries.get(key)
-        return None if entry is None or entry.kind is Kind.NONE else entry
+        return None if entry is None or entry.kind is _NONE else entry
 
     def flags(self, key: bytes) -> int:
         """Return the flags of `key`."""
@@ -129,21 +131,24 @@ class WriteBuffer:
         self.write_count += 1
 
     def fill(self, writes: Mapping[bytes, bytes | None], new: Container[bytes]) -> bool:
-        """Put many pairs into an empty buffer at once. Keys in `new` must not exist.
+        """Put or delete (None) many keys of an empty buffer at once. Keys that are put and in `new` must not exist.
 
         Do nothing and return False if that needs more than one step, or if a limit may be exceeded.
         """
-        if self._entries or self._stages or self._views or None in writes.values():
+        if self._entries or self._stages or self._views:
             return False
-        pairs = cast("Mapping[bytes, bytes]", writes)
-        size = sum(map(len, pairs)) + sum(map(len, pairs.values()))
-        if max(map(len, pairs), default=0) > MAX_KEY_BYTES or size > min(self._max_entry_bytes, self._max_bytes):
+        key_bytes = sum(map(len, writes))
+        size = key_bytes + sum(map(len, filter(None, writes.values())))
+        if size > min(self._max_entry_bytes, self._max_bytes):
+            return False
+        if key_bytes > MAX_KEY_BYTES and max(map(len, writes)) > MAX_KEY_BYTES:
             return False
         self._entries = {
-            key: _new_entry((_PUT, value, MUST_NOT_EXIST if key in new else 0)) for key, value in pairs.items()
+            key: _DELETED if value is None else _new_entry((_PUT, value, MUST_NOT_EXIST if key in new else 0))
+            for key, value in writes.items()
         }
-        self._unsorted = list(pairs)
-        self.byte_count, self.write_count = size, len(pairs)
+        self._unsorted = list(writes)
+        self.byte_count, self.write_count = size, len(writes)
         return True
 
     def delete(self, key: bytes) -> None:

@@ -7,14 +7,17 @@ row; the caller must check that no other row has them.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Sequence
-from typing import Any, Generic, TypeVar
+import operator
+from collections.abc import Callable, Sequence
+from typing import Any, Final, Generic, TypeVar
 
 from pytikv.model.storage.layout import Entry
 
 __all__ = ["Changes", "NewRow", "removing", "replacing"]
 
 R = TypeVar("R")
+
+_key_of: Final[Callable[[Entry], bytes]] = operator.attrgetter("key")
 
 
 @dataclasses.dataclass(slots=True)
@@ -42,7 +45,7 @@ class Changes:
 
 def removing(encoded_key: bytes, places: Sequence[bytes], before: Sequence[Entry]) -> Changes:
     """Return the changes that delete a row, with its values at `places` and the entries `before`."""
-    return Changes(encoded_key, before, {}, [*places, *(entry.key for entry in before)], [])
+    return Changes(encoded_key, before, {}, [*places, *map(_key_of, before)], [])
 
 
 def replacing(before: Sequence[Entry], new: NewRow[Any]) -> Changes:

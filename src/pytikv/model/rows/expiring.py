@@ -122,7 +122,12 @@ class ExpiringRows(Rows[R]):
             partial = [row for row in rows if len(row.values) == 1 and self._needs_groups(row.values[0])]
             whole = {row.row_key: row for row in await self.stored.whole(read, partial)}
             rows = [whole.get(row.row_key, row) for row in rows]
-        return {row.row_key for row in rows if is_expired(self._until(row.row_key, row.values), now)}
+        field = self._field
+        return {
+            row_key
+            for _, _, row_key, values, record in rows
+            if is_expired(self._until(row_key, values) if record is None else getattr(record, field), now)
+        }
 
     def _needs_groups(self, value: bytes) -> bool:
         """Tell whether a main value is not enough: it needs an upgrade, or the field once belonged to a group."""
@@ -147,7 +152,7 @@ class ExpiringRows(Rows[R]):
         """Return the stored keys of the expired rows among some main values."""
         if not found:
             return set()
-        return await self.expired(read, [self.stored.at(*pair) for pair in found.items()], await time_of(txn))
+        return await self.expired(read, self.stored.all_at(found), await time_of(txn))
 
     # --- reading ------------------------------------------------------------------------------------------------------
 
@@ -269,7 +274,7 @@ class ExpiringRows(Rows[R]):
             return set()
         read = functools.partial(read_to_write, txn)
         seen = await read(list(row_keys))
-        rows = [self.stored.at(*pair) for pair in seen.items()]
+        rows = self.stored.all_at(seen)
         expired = await self.expired(read, rows, await time_of(txn))
         if expired:
             write = Write(txn, self, await self.catalog.duty(txn), seen)

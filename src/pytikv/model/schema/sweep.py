@@ -39,7 +39,6 @@ from pytikv.types import Timestamp
 __all__ = ["Sweep", "expiry_index"]
 
 _HOUR: Final = Timestamp.compose(3_600_000)
-_EARLIEST: Final = datetime.datetime.min.replace(tzinfo=datetime.UTC)
 _MICROSECOND: Final = datetime.timedelta(microseconds=1)
 _NOTES: Final = 64
 _ATTEMPTS: Final = 20
@@ -111,14 +110,15 @@ class Sweep:
     def _spans(self, after: int, upto: int) -> list[Span]:
         """Return the ranges of the entries whose times are after one timestamp (0: any) and not after another."""
         index = self._rows.schema.indexes[self._name]
-        low, high = time_at(after) + _MICROSECOND if after else _EARLIEST, time_at(upto) + _MICROSECOND
+        low, high = time_at(after) + _MICROSECOND if after else None, time_at(upto) + _MICROSECOND
         return self._layout.spans(self._name, *self._layout.between(index, index.parts, (), low, high, "a sweep"))
 
     async def _follow_notes(self, db: AsyncTransactionClient, swept: int, ahead: Span) -> None:
         """Settle the noted entries that the scan from `ahead` on will not reach, and delete the notes."""
         ranges = self._layout.late_ranges(self._name, max(0, swept - Timestamp.compose(LATE_S * 1000)))
         async for _, notes in batches(db, ranges, _NOTES):
-            noted = {entry for _, value in notes for entry in noted_entries(value)}
+            # A scan from the beginning reaches all entries.
+            noted = {entry for _, value in notes for entry in noted_entries(value)} if swept else ()
             behind = sorted(entry for entry in noted if entry[len(ahead.head) :] < ahead.start)
             for at in range(0, len(behind), self._batch):
                 await self._settle(db, behind[at : at + self._batch])
@@ -148,7 +148,7 @@ class Sweep:
         """Delete the expired rows of some entries, and return their number."""
         index = self._rows.schema.indexes[self._name]
         owners = {entry: self._layout.row_of_timed_entry(index, entry) for entry in entries}
-        deleted = await self._rows.delete_expired(txn, set(owners.values()))
+        deleted = await self._rows.delete_expired(txn, sorted(set(owners.values())))
         if left := await txn.batch_get(list(owners)):
             await self._correct(txn, {entry: owners[entry] for entry in left})
         return len(deleted)

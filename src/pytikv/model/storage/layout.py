@@ -109,6 +109,7 @@ class Layout:
         self._pickers = {name: records.key_picker(index.fields) for name, index in schema.indexes.items()}
         self._plain_keys = self._kinds_of_plain_keys()
         self._shards = [encode((_FIRST_SHARD + shard,)) for shard in range(schema.shards)]
+        self._shard_bytes = len(self._shard(b""))
 
     def _kinds_of_plain_keys(self) -> frozenset[type]:
         """Return the key types that need no conversion before they are encoded: int, for a single int field."""
@@ -177,7 +178,12 @@ class Layout:
 
     def key_of_row(self, row_key: bytes) -> tuple[Any, ...]:
         """Return the key values of the row stored at `row_key`."""
-        return self._plain(decode(row_key[len(self._rows_head) :])[1 if self._shards else 0 :])
+        key = decode(row_key[len(self._rows_head) + self._shard_bytes :])
+        return key if self._is_key_plain else self._plain(key)
+
+    def encoded_of_row(self, row_key: bytes) -> bytes:
+        """Return the encoded key of the row stored at `row_key`."""
+        return row_key[len(self._rows_head) + self._shard_bytes :]
 
     @staticmethod
     def _plain(values: Iterable[Any]) -> tuple[Any, ...]:
@@ -209,8 +215,7 @@ class Layout:
 
     def row_of_timed_entry(self, index: IndexSchema, key: bytes) -> bytes:
         """Return the stored key of the row of an entry that has an instant as its only value, and is not unique."""
-        shard = len(self._shards[0]) if self._shards else 0
-        return self.row_key(key[len(self._index_heads[index.name]) + shard + _INSTANT_BYTES :])
+        return self.row_key(key[len(self._index_heads[index.name]) + self._shard_bytes + _INSTANT_BYTES :])
 
     def _late_part(self, part: int) -> bytes:
         return encode((part,))

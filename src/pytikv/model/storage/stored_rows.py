@@ -8,9 +8,11 @@ field if necessary, so a row that does not fit its class can still be replaced a
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import inspect
 import types
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from functools import partial
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from pytikv.model.errors import RowError, shown
@@ -42,7 +44,12 @@ class StoredRow(NamedTuple):
     """The record of these values without an upgrade, if it was decoded already."""
 
 
-class Held(NamedTuple):
+# This saves the Python call that the constructor of a named tuple makes for each row.
+_new_row: Final[Callable[[tuple[Any, ...]], StoredRow]] = partial(tuple.__new__, StoredRow)
+
+
+@dataclasses.dataclass(slots=True)
+class Held:
     """The index entries of a stored row."""
 
     entries: list[Entry]
@@ -79,12 +86,25 @@ class StoredRows(Generic[R]):
     def places(self, encoded_key: bytes) -> list[bytes]:
         """Return the stored keys of a row's values, the main one first."""
         layout = self._layout
-        return [layout.row_key(encoded_key), *(layout.group_key(encoded_key, one) for one in self._schema.groups)]
+        places = [layout.row_key(encoded_key)]
+        for group in self._schema.groups:
+            places.append(layout.group_key(encoded_key, group))  # noqa: PERF401 (quicker without groups)
+        return places
 
     def at(self, row_key: bytes, value: bytes) -> StoredRow:
         """Return the row with this main value."""
-        key = self._layout.key_of_row(row_key)
-        return StoredRow(key, self._layout.encoded_key(key), row_key, (value,))
+        return StoredRow(self._layout.key_of_row(row_key), self._layout.encoded_of_row(row_key), row_key, (value,))
+
+    def all_at(self, found: Mapping[bytes, bytes]) -> list[StoredRow]:
+        """Like `at` for many rows. They come with their records, if all main values are whole, current rows."""
+        values = list(found.values())
+        is_current = not self._schema.groups and (self.upgrades is None or not any(map(self.upgrades.is_due, values)))
+        records = (self._codec.decode_page(values) if is_current else None) or [None] * len(values)
+        key_of, encoded_of = self._layout.key_of_row, self._layout.encoded_of_row
+        return [
+            _new_row((key_of(row_key), encoded_of(row_key), row_key, (value,), record))
+            for row_key, value, record in zip(found, values, records, strict=True)
+        ]
 
     async def whole(self, read: Read, rows: Sequence[StoredRow]) -> Sequence[StoredRow]:
         """Return rows with all their values."""

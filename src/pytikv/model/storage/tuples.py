@@ -234,7 +234,11 @@ def decode(data: bytes) -> tuple[Any, ...]:
     at = 0
     try:
         while at < len(data):
-            part, at = _decode_part(data, at, 0)
+            # Positive ints, such as ids, are the most common parts.
+            if (end := at + _INT_SIZES.get(data[at], 0)) > at and end <= len(data):
+                part, at = int.from_bytes(data[at + 1 : end]), end
+            else:
+                part, at = _decode_part(data, at, 0)
             parts.append(part)
     except _DAMAGE as error:
         raise InvalidArgument(f"the bytes are not an encoded tuple: error at byte {at}") from error
