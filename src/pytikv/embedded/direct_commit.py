@@ -38,9 +38,9 @@ def may_be_direct(writes: WriteBuffer, options: TxnOptions, age_s: float) -> boo
 def simple_mutations(writes: WriteBuffer, prefix: bytes) -> list[Mutation]:
     """Return the mutations of a transaction that only writes, otherwise none."""
     encode, put, nothing, mutations = memcomparable.encode, Kind.PUT, Kind.NONE, []
-    for key, (kind, value, flags) in writes.items():
-        encoded = encode(prefix + key)
-        op = (_PUTS if kind is put else _DELETES).get(flags)
+    for key, entry in writes.items():
+        kind, value, encoded = entry.kind, entry.value, encode(prefix + key)
+        op = (_PUTS if kind is put else _DELETES).get(entry.flags)
         if op is None or kind is nothing or len(encoded) > MAX_KEY_BYTES or len(value) > _LARGE_BYTES:
             return []
         mutations.append(Mutation(op, encoded, value if kind is put else None))

@@ -1,7 +1,7 @@
 """The writes of a transaction before the commit: sorted entries with flags, and stages that can be undone.
 
 An *entry* says what the transaction does to a key: `PUT` with a value, `DELETE`, or `NONE` (only locked or marked).
-Entries are immutable. Every change replaces an entry, so the undo log and open views keep the old entry. Keys are
+Never modify an entry. Every change replaces it, so the undo log and open views keep the old entry. Keys are
 users' keys.
 
 *Flags.* `MUST_NOT_EXIST`: the first write was an insert. The flag stays if the key is written again or deleted, because
@@ -24,13 +24,13 @@ Source of the flags: client-go kv/keyflags.go, internal/unionstore/memdb_art.go.
 
 from __future__ import annotations
 
+import dataclasses
 import enum
 import math
 import weakref
 from bisect import bisect_left, insort
-from collections.abc import Callable, Container, Iterator, Mapping
-from functools import partial
-from typing import Final, NamedTuple
+from collections.abc import Container, Iterator, Mapping
+from typing import Final
 
 from pytikv.errors import InvalidArgument, TransactionTooLarge, format_key
 
@@ -55,7 +55,8 @@ class Kind(enum.Enum):
     DELETE = "delete"
 
 
-class Entry(NamedTuple):
+@dataclasses.dataclass(slots=True)
+class Entry:
     """What the transaction does to one key; `value` is empty except for a PUT."""
 
     kind: Kind
@@ -70,10 +71,9 @@ class Entry(NamedTuple):
 
 _NOTHING: Final = Entry(Kind.NONE)
 _DELETED: Final = Entry(Kind.DELETE)
-# Each write needs these. A member of an enum and the constructor of a named tuple both cost a Python call.
+# Each write needs these. Looking up a member of an enum is slow.
 _PUT: Final = Kind.PUT
 _NONE: Final = Kind.NONE
-_new_entry: Final[Callable[[tuple[Kind, bytes, int]], Entry]] = partial(tuple.__new__, Entry)
 
 
 class WriteBuffer:
@@ -122,10 +122,10 @@ class WriteBuffer:
             self.check(key, value)
         old = self._entries.get(key)
         if old is not None or self._stages or self._views:
-            self._replace(key, old, _new_entry((_PUT, value, add_flags if old is None else old.flags | add_flags)))
+            self._replace(key, old, Entry(_PUT, value, add_flags if old is None else old.flags | add_flags))
             return
         # The usual case: a new key, and nobody needs the old state.
-        self._entries[key] = _new_entry((_PUT, value, add_flags))
+        self._entries[key] = Entry(_PUT, value, add_flags)
         self._unsorted.append(key)
         self.byte_count += size
         self.write_count += 1
@@ -144,7 +144,7 @@ class WriteBuffer:
         if key_bytes > MAX_KEY_BYTES and max(map(len, writes)) > MAX_KEY_BYTES:
             return False
         self._entries = {
-            key: _DELETED if value is None else _new_entry((_PUT, value, MUST_NOT_EXIST if key in new else 0))
+            key: _DELETED if value is None else Entry(_PUT, value, MUST_NOT_EXIST if key in new else 0)
             for key, value in writes.items()
         }
         self._unsorted = list(writes)
@@ -163,7 +163,7 @@ class WriteBuffer:
         before = old or _NOTHING
         flags = (before.flags & ~drop) | add
         if flags != before.flags:
-            self._replace(key, old, before._replace(flags=flags))
+            self._replace(key, old, Entry(before.kind, before.value, flags))
 
     def check(self, key: bytes, value: bytes) -> None:
         """Raise what `put` would raise."""
@@ -238,7 +238,7 @@ class WriteBuffer:
             for key, old in inner.items():
                 now = self._entries[key]
                 lasting = now.flags & _LASTING
-                self._set(key, now, old._replace(flags=(old.flags & ~_LASTING) | lasting))
+                self._set(key, now, Entry(old.kind, old.value, (old.flags & ~_LASTING) | lasting))
 
     def _check_stage(self, stage: int) -> None:
         if not 0 < stage <= len(self._stages):

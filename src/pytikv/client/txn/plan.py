@@ -34,8 +34,7 @@ import math
 import operator
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import partial
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, TypeVar
 
 from pytikv.client.txn.buffer import (
     ASSERT_EXIST,
@@ -70,12 +69,14 @@ _PUT: Final = int(kvrpcpb.Put)
 _INSERT: Final = int(kvrpcpb.Insert)
 _CHECK_NOT_EXISTS: Final = int(kvrpcpb.CheckNotExists)
 _SHARED_LOCK: Final = int(kvrpcpb.SharedLock)
+_NO_ASSERTION: Final = kvrpcpb.Assertion.Value("None")
 _SKIP: Final = kvrpcpb.PrewriteRequest.SKIP_PESSIMISTIC_CHECK
 _CHECK_LOCK: Final = kvrpcpb.PrewriteRequest.DO_PESSIMISTIC_CHECK
 _CHECK_CONSTRAINT: Final = kvrpcpb.PrewriteRequest.DO_CONSTRAINT_CHECK
 
 
-class Mutation(NamedTuple):
+@dataclasses.dataclass(slots=True)
+class Mutation:
     """What a commit does to one key. Fields as in kvrpcpb.Mutation, `key` in wire form.
 
     `expected_for_update_ts`: that of a lock taken in force-lock mode, which the store checks; 0: not checked.
@@ -84,13 +85,10 @@ class Mutation(NamedTuple):
     op: int
     key: bytes
     value: bytes = b""
-    assertion: int = kvrpcpb.Assertion.Value("None")
+    assertion: int = _NO_ASSERTION
     action: int = _SKIP
     expected_for_update_ts: int = 0
 
-
-# This saves the Python call that the constructor of a named tuple makes for each key.
-_new_mutation: Final[Callable[[tuple[int, bytes, bytes, int, int, int]], Mutation]] = partial(tuple.__new__, Mutation)
 
 mutation_key: Final[Callable[[Mutation], bytes]] = operator.attrgetter("key")
 """Returns the key of a mutation, for grouping by region."""
@@ -108,7 +106,8 @@ def plan_mutations(
     `prefix` turns a user key into a wire key. `expected`: the for_update_ts of locks in force-lock mode, by user key.
     """
     found = []
-    for key, (kind, value, flags) in items:
+    for key, entry in items:
+        kind, flags = entry.kind, entry.flags
         op = (_INSERT if flags & MUST_NOT_EXIST else _PUT) if kind is _WRITTEN else _op(kind, flags, is_pessimistic)
         if op is None:
             continue
@@ -117,7 +116,7 @@ def plan_mutations(
             action = _CHECK_LOCK if flags & LOCKED else _CHECK_CONSTRAINT
         assertion = 1 if flags & ASSERT_EXIST else 2 if flags & ASSERT_NOT_EXIST else 0
         for_update_ts = expected.get(key, 0) if expected else 0
-        found.append(_new_mutation((op, prefix + key, value, assertion, action, for_update_ts)))
+        found.append(Mutation(op, prefix + key, entry.value, assertion, action, for_update_ts))
     return found
 
 
@@ -157,9 +156,10 @@ class Plan:
         self.keys: list[bytes] = []
         self.has_shared_locks = False
         key_bytes = value_bytes = 0
-        for op, key, value, _, _, _ in mutations:
+        for mutation in mutations:
+            op, key = mutation.op, mutation.key
             key_bytes += len(key)
-            value_bytes += len(value)
+            value_bytes += len(mutation.value)
             if op != _CHECK_NOT_EXISTS:
                 self.keys.append(key)
                 if op == _SHARED_LOCK:
@@ -293,13 +293,13 @@ def prewrite_request(terms: Terms, batch: Sequence[Mutation], txn_size: int) -> 
     request.use_async_commit = terms.is_async_commit
     request.try_one_pc = terms.is_one_pc
     add = request.mutations.add
-    for op, key, value, assertion, _, _ in batch:
+    for mutation in batch:
         added = add()
-        added.key, added.value = key, value
-        if op:
-            added.op = op  # type: ignore[assignment]  # the stub knows the enum's members only
-        if assertion:
-            added.assertion = assertion  # type: ignore[assignment]  # as above
+        added.key, added.value = mutation.key, mutation.value
+        if mutation.op:
+            added.op = mutation.op  # type: ignore[assignment]  # the stub knows the enum's members only
+        if mutation.assertion:
+            added.assertion = mutation.assertion  # type: ignore[assignment]  # as above
     if terms.assertion_level:
         request.assertion_level = terms.assertion_level  # type: ignore[assignment]  # the stub knows the enum's members
     if terms.for_update_ts:

@@ -26,7 +26,6 @@ import hashlib
 import types
 import zlib
 from collections.abc import Callable, Iterable, Sequence
-from functools import partial
 from typing import Any, Final, NamedTuple
 
 from pytikv.errors import InvalidArgument
@@ -65,7 +64,8 @@ Range = tuple[bytes, bytes]
 """A half-open range of keys, with or without their head."""
 
 
-class Entry(NamedTuple):
+@dataclasses.dataclass(slots=True)
+class Entry:
     """An index entry of a row. `is_exclusive`: no other row may have the same key."""
 
     key: bytes
@@ -73,10 +73,6 @@ class Entry(NamedTuple):
     index_name: str
     values: tuple[Any, ...]
     is_exclusive: bool
-
-
-# This saves the Python call that the constructor of a named tuple makes for each entry.
-_new_entry: Final[Callable[[tuple[bytes, bytes, str, tuple[Any, ...], bool]], Entry]] = partial(tuple.__new__, Entry)
 
 
 def given_key(parts: tuple[Any, ...]) -> Any:
@@ -291,7 +287,7 @@ class Layout:
         is_exclusive = index.is_unique and None not in values
         if not is_exclusive and not index.covering:
             shard = self._shard(encoded_key) if self._shards else b""
-            return _new_entry((head + shard + encoded + encoded_key, _BARE, index.name, values, False))
+            return Entry(head + shard + encoded + encoded_key, _BARE, index.name, values, False)
         if not index.covering and self._is_key_plain and None not in key:
             value = _ENTRY_HEAD + b"\x05" + encoded_key + b"\0"  # a nested tuple, encoded like the key itself
             return Entry(

@@ -99,7 +99,8 @@ class StoredRows(Generic[R]):
         """Like `at` for many rows. They come with their records, if all main values are whole, current rows."""
         values = list(found.values())
         is_current = not self._schema.groups and (self.upgrades is None or not any(map(self.upgrades.is_due, values)))
-        records = (self._codec.decode_page(values) if is_current else None) or [None] * len(values)
+        decoded = self._codec.decode_page(values) if is_current else None
+        records: Sequence[Any] = [None] * len(values) if decoded is None else decoded
         key_of, encoded_of = self._layout.key_of_row, self._layout.encoded_of_row
         return [
             _new_row((key_of(row_key), encoded_of(row_key), row_key, (value,), record))

@@ -161,8 +161,8 @@ class Pipeline:
             lock_ttl=(self._options.lock_ttl_ms or MANAGED_TTL_MS) + elapsed_ms,
             assertion_level=self._level,  # type: ignore[arg-type]  # the stub knows the enum's members only
         )
-        for op, key, value, assertion, _, _ in batch:
-            request.mutations.add(op=op, key=key, value=value, assertion=assertion)
+        for one in batch:
+            request.mutations.add(op=one.op, key=one.key, value=one.value, assertion=one.assertion)
         return request
 
     async def read(self, keys: Sequence[bytes], call: Call) -> dict[bytes, bytes | None]:
