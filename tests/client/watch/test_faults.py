@@ -163,13 +163,14 @@ def test_a_lock_that_the_store_counts_after_its_removal_does_not_stop_the_watch(
 
     def like_tikv(rows, modifies, reader):
         # TiKV forgets a lock only when it sees a record for the key.
-        before = dict(rows.locks)
-        for row in of_write(rows, modifies, reader):
+        before = dict(rows._locks)
+        for data in of_write(rows, modifies, reader):
+            row = data and cdcpb.Event.Entries.FromString(data).entries[0]
             if row is not None and row.type != cdcpb.Event.PREWRITE:
                 before.pop(memcomparable.encode(row.key), None)
-                rows.locks.pop(memcomparable.encode(row.key), None)
-            yield None if row is not None and not saw_the_lock and row.value == b"lost" else row
-        rows.locks.update(before)
+                rows._locks.pop(memcomparable.encode(row.key), None)
+            yield None if row is not None and not saw_the_lock and row.value == b"lost" else data
+        rows._locks.update(before)
 
     async def test(scene):
         async with scene.db.watch() as watch:

@@ -173,10 +173,9 @@ class Tap:
         """Report a write that readers can see, before its latches and memory locks are released."""
         if not modifies:
             return
-        keys = [modify[2] for modify in modifies]
-        lowest, highest = min(keys), max(keys)
-        has_range = DELETE_RANGE in [modify[0] for modify in modifies]
-        size_bytes = sum([len(key) + len(value) + _MODIFY_BYTES for _, _, key, value in modifies])
+        kinds, _, keys, values = zip(*modifies, strict=True)
+        lowest, highest, has_range = min(keys), max(keys), DELETE_RANGE in kinds
+        size_bytes = sum(map(len, keys)) + sum(map(len, values)) + _MODIFY_BYTES * len(keys)
         written = Written(ticket, modifies, size_bytes)
         with self._hub.mutex:
             for queue in list(self.queues):

@@ -222,7 +222,7 @@ class FeedStream:
             return
         if rows:
             event = message.events.add(region_id=subscription.region_id, request_id=subscription.request_id)
-            event.entries.entries.extend(rows)
+            event.entries.MergeFromString(b"".join(rows))
         if subscription.has_work:
             with self._hub.mutex:
                 self._wake(subscription)

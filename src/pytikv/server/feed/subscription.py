@@ -19,8 +19,9 @@ from pytikv.proto import cdcpb_pb2 as cdcpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.server.engine.interface import CF_WRITE, Engine, Snapshot
 from pytikv.server.feed import errors
+from pytikv.server.feed.encoding import INITIALIZED
 from pytikv.server.feed.hub import FeedHub, Queue, Tapped
-from pytikv.server.feed.rows import RangeRows, Row, Rows, plain_key
+from pytikv.server.feed.rows import RangeRows, Rows, plain_key
 from pytikv.server.mvcc.reader import MvccReader
 from pytikv.types import KeyRange
 
@@ -28,8 +29,6 @@ __all__ = ["Step", "Subscription", "has_bounds"]
 
 _STEP_RECORDS: Final = 512
 _MESSAGE_BYTES: Final = 6 << 20
-_ROW_BYTES: Final = 48
-"""More than a row has beside its key and values."""
 
 
 class Step:
@@ -43,14 +42,14 @@ class Step:
         """Whether the message must be sent now."""
         return self.records >= _STEP_RECORDS or self.size_bytes >= _MESSAGE_BYTES
 
-    def take(self, source: Rows, rows: list[Row]) -> bool:
+    def take(self, source: Rows, rows: list[bytes]) -> bool:
         """Move some rows from `source` to `rows`. Return whether `source` has ended."""
         before = self.records
         for row in itertools.islice(source, _STEP_RECORDS):
             self.records += 1
             if row is not None:
                 rows.append(row)
-                self.size_bytes += len(row.key) + len(row.value) + len(row.old_value) + _ROW_BYTES
+                self.size_bytes += len(row)
                 if self.size_bytes >= _MESSAGE_BYTES:
                     return False
         return self.records - before < _STEP_RECORDS
@@ -75,6 +74,7 @@ class Subscription:
         self.region_id, self.request_id = request.region_id, request.request_id
         self.queue = Queue(hub, request.region_id, lambda: wake(self))
         self._snapshot: Snapshot | None = None
+        self._rows: RangeRows | None = None
         self._scan: Rows | None = None
         self._live: Rows | None = None
         self._queued_rows: Callable[[], Rows] | None = None
@@ -99,17 +99,17 @@ class Subscription:
             self._wake(self)
 
     def _scan_rows(self, engine: Engine, snapshot: Snapshot, ticket: int) -> Rows:
-        rows = RangeRows(self.queue.bounds, filter_loop=self._request.filter_loop)
+        rows = self._rows = RangeRows(self.queue.bounds, filter_loop=self._request.filter_loop)
         yield from rows.read_locks(snapshot)
         self._queued_rows = lambda: self._live_rows(engine, rows, ticket)
         yield from rows.scan(snapshot, self._request.checkpoint_ts)
-        yield Row(type=cdcpb.Event.INITIALIZED)
+        yield INITIALIZED
 
     def _live_rows(self, engine: Engine, rows: RangeRows, snapshot_ticket: int) -> Rows:
         first = engine.seeker(CF_WRITE)
         while (item := self.queue.pop()) is not None:
             if isinstance(item, int):
-                self._resolved_ts = max(self._resolved_ts, min(item, min(rows.locks.values(), default=item)))
+                self._resolved_ts = max(self._resolved_ts, min(item, rows.oldest_lock))
                 self._has_resolved = True
             elif item.ticket > snapshot_ticket:
                 yield from rows.of_write(item.modifies, lambda: MvccReader(engine, first))
@@ -121,32 +121,27 @@ class Subscription:
         has_queued = self._queued_rows is not None and len(self.queue) > 0
         return has_queued or self._scan is not None or self._live is not None
 
-    def advance(self, step: Step) -> list[Row]:
-        """Return the next rows. Raises StorageError."""
-        rows: list[Row] = []
+    def advance(self, step: Step) -> list[bytes]:
+        """Return the next rows, encoded. Raises StorageError."""
+        rows: list[bytes] = []
         if self._live is None and self._queued_rows is not None:
             self._live = self._queued_rows()
         if self._live is not None and step.take(self._live, rows):
             self._live = None
-        if self._may_lack_old_values(rows):
+        if self._may_lack_old_values():
             self.queue.end()
             return []
         if self._scan is not None and step.size_bytes < _MESSAGE_BYTES and step.take(self._scan, rows):
             self._end_scan()
         return rows
 
-    def _may_lack_old_values(self, live_rows: list[Row]) -> bool:
+    def _may_lack_old_values(self) -> bool:
         """Tell whether garbage collection has passed a write while it was queued.
 
         Unlike TiKV, we read an old value only when its row is made. A client that subscribes again finds its
         checkpoint below the safe point, so it learns of the loss.
         """
-        collected_ts = self._hub.collected_ts
-        return collected_ts > self._resolved_ts and any(
-            (row.type == cdcpb.Event.PREWRITE and row.start_ts < collected_ts)
-            or (row.type == cdcpb.Event.COMMITTED and row.commit_ts <= collected_ts)
-            for row in live_rows
-        )
+        return self._rows is not None and max(self._rows.take_oldest_read(), self._resolved_ts) < self._hub.collected_ts
 
     def take_resolved_ts(self) -> int | None:
         """Return a resolved timestamp if one is due. It must be sent after the rows so far."""
@@ -165,7 +160,7 @@ class Subscription:
     def close(self) -> None:
         """End the subscription and release its snapshot."""
         self.queue.end()
-        self._live = self._queued_rows = None
+        self._live = self._queued_rows = self._rows = None
         self._end_scan()
 
 
