@@ -7,7 +7,8 @@ The server and the writer (`workers/watch_writer.py`) have processes of their ow
   writer's rate without a watch is the limit.
 * *Catching up*: a new ordered watch reads the same changes from the store's history.
 * *Other calls*: one thread makes gets, each in a new snapshot, while another thread reads the watch. The comparison is
-  the same gets beside the same writes, with no watch anywhere. So it includes the server's work for the watch.
+  the same gets beside the same writes, with no watch anywhere. So it includes the server's work for the watch. A second
+  comparison has the same watch in another process (`workers/watch_reader.py`), so only the client's part remains.
 """
 
 from __future__ import annotations
@@ -38,10 +39,11 @@ _PATIENCE_S = 120.0
 
 
 class Setup(NamedTuple):
-    """The measured client, the writer, and threads that wait for the writer or read a watch."""
+    """The measured client, the writer, the other watcher, and threads that wait for the writer or read a watch."""
 
     db: pytikv.TransactionClient
     writer: Worker
+    reader: Worker
     threads: ThreadPoolExecutor
 
 
@@ -51,6 +53,16 @@ class Timing(NamedTuple):
     seconds: float
     cpu_seconds: float
     background_seconds: float
+
+
+class Case(NamedTuple):
+    """What runs beside the gets."""
+
+    writes: bool
+    watch: str = ""
+    """The kind of watch: "ordered", "unordered", or empty for none."""
+    is_elsewhere: bool = False
+    """Whether another process has the watch."""
 
 
 def measure(effort: Effort) -> list[Line]:
@@ -70,9 +82,10 @@ def _setup() -> Iterator[Setup]:
         harness.our_server(api_version=2) as server,
         pytikv.TransactionClient.connect(server.url) as db,
         contextlib.closing(Worker("watch writer", "watch_writer.py", server.url)) as writer,
+        contextlib.closing(Worker("watch reader", "watch_reader.py", server.url)) as reader,
         ThreadPoolExecutor(2) as threads,
     ):
-        yield Setup(db, writer, threads)
+        yield Setup(db, writer, reader, threads)
 
 
 @contextlib.contextmanager
@@ -158,21 +171,19 @@ def _rate(name: str, timings: tuple[Timing, ...], note: str) -> Line:
 def _other_calls(setup: Setup, effort: Effort) -> list[Line]:
     with setup.db.begin() as txn:
         txn.put(b"other", bytes(100))
-    # A case tells whether the writer runs, and whether the watch is ordered. None means that there is no watch.
-    cases = [(False, None), (False, True), (True, None), (True, True), (True, False)]
-    timings: dict[tuple[bool, bool | None], list[Timing]] = {case: [] for case in cases}
+    busy = f"watch of {_STEADY_RATE:,} changes a second in 100 transactions"
+    pairs = {"an idle watch": (Case(False, "ordered"), Case(False))}
+    for kind in ("ordered", "unordered"):
+        pairs[f"an {kind} {busy}"] = Case(True, kind), Case(True)
+        pairs[f"that {kind} watch, against one in another process"] = Case(True, kind), Case(True, kind, True)
+    timings: dict[Case, list[Timing]] = {case: [] for pair in pairs.values() for case in pair}
     for number in range(effort.rounds):
-        for writes, ordered in reversed(cases) if number % 2 else cases:
-            timings[writes, ordered].append(_gets_beside(setup, writes=writes, ordered=ordered))
-    busy = f"{_STEADY_RATE:,} changes a second in 100 transactions"
-    return [
-        _slowdown("an idle watch", timings[False, True], timings[False, None]),
-        _slowdown(f"an ordered watch of {busy}", timings[True, True], timings[True, None]),
-        _slowdown(f"an unordered watch of {busy}", timings[True, False], timings[True, None]),
-    ]
+        for case in reversed(timings) if number % 2 else timings:
+            timings[case].append(_gets_beside(setup, case))
+    return [_slowdown(name, timings[watched], timings[other]) for name, (watched, other) in pairs.items()]
 
 
-def _gets_beside(setup: Setup, *, writes: bool, ordered: bool | None) -> Timing:
+def _gets_beside(setup: Setup, case: Case) -> Timing:
     db, threads = setup.db, setup.threads
 
     def gets() -> int:
@@ -184,10 +195,13 @@ def _gets_beside(setup: Setup, *, writes: bool, ordered: bool | None) -> Timing:
 
     tasks = []
     with contextlib.ExitStack() as stack:
-        if ordered is not None:
-            watch = stack.enter_context(_subscribed(db, b"steady", ordered=ordered))
+        if case.is_elsewhere:
+            setup.reader.run(case.watch, 1)
+            stack.callback(setup.reader.run, "close", 1)
+        elif case.watch:
+            watch = stack.enter_context(_subscribed(db, b"steady", ordered=case.watch == "ordered"))
             tasks.append(threads.submit(lambda: len(collections.deque(watch, 0))))
-        if writes:
+        if case.writes:
             tasks.append(threads.submit(lambda: len(setup.writer.run("steady", round(_STEADY_RATE * _CALLS_S)))))
         timing = _timed(gets)
     for task in tasks:
