@@ -344,7 +344,7 @@ class SocketLoop(Loop):
         events = poller.poll(None if timeout is None else max(0.0, timeout * 1000))
         self.sleeping = False
         if self.outside:
-            self._take_inbox()
+            self._take_inbox(events)
         for fd, event in events:
             self._dispatch(fd, event)
 
@@ -358,9 +358,11 @@ class SocketLoop(Loop):
         if event & _READABLE and pollable.wants_read:
             pollable.receive()
 
-    def _take_inbox(self) -> None:
-        if self.waker is not None:
-            self.waker.clear()
+    def _take_inbox(self, events: list[tuple[int, int]]) -> None:
+        # A needless system call would hand the GIL to another thread. A late wake-up is cleared after the next poll.
+        waker = self.waker
+        if waker is not None and any(fd == waker.fd for fd, _ in events):
+            waker.clear()
         inbox = self.inbox
         while inbox:
             self.ready.append(inbox.popleft())
