@@ -45,8 +45,9 @@ class Watch(Generic[C]):
         return self
 
     def __next__(self) -> C:
-        if self._wait(None):
-            return self._core._pop()
+        core = self._core
+        if core._has_ready() or core._block() or self._wait(None):
+            return core._pop()
         raise StopIteration
 
     def _wait(self, timeout: float | None) -> bool:

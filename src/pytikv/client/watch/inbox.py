@@ -6,6 +6,7 @@ stop the event loop or the housekeeper's thread for long.
 
 from __future__ import annotations
 
+import threading
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable
@@ -137,6 +138,20 @@ class Inbox:
             if self._arrival is None:
                 self._arrival = SharedFuture()
             return self._arrival
+
+    def block(self, timeout_s: float) -> None:
+        """Block the thread until the next batch, the end or the timeout. Ctrl-C ends the wait.
+
+        Waiting in an event loop takes system calls in both threads, and each of them hands the GIL over.
+        """
+        if (arrival := self.arrival()) is not None:
+            gate = threading.Lock()
+            gate.acquire()
+            try:
+                if arrival.add_waker(gate.release):
+                    gate.acquire(timeout=timeout_s)
+            finally:
+                arrival.remove_waker(gate.release)
 
     def oldest(self, finished: Batch | None) -> int | None:
         """Return the commit timestamp of the first version after the finished batch, or None."""

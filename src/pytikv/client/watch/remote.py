@@ -2,9 +2,11 @@
 
 Each stream has a connection of its own, so that a scan does not delay the client's other requests. The stream is an
 EventFeedV2. A store before TiKV 7.3 refuses that call and gets an EventFeed, which cannot end single subscriptions.
+TiKV 7.3 gets an EventFeed too, because its Deregister ignores the region and silently ends all with that request id.
 
 Waking up for a small message costs several times more than the message, and takes that time from the client's other
-calls. An ordered watch waits for resolved timestamps anyway, so it lets a trickle of rows collect for `_REST_S`.
+calls. An ordered watch waits for resolved timestamps anyway, so it lets a trickle of rows collect. The longer the
+trickle lasts, the longer the stream rests.
 
 Source: TiKV components/cdc/src/service.rs.
 """
@@ -40,7 +42,8 @@ _PROTOCOL_VERSION: Final = "7.5.0"
 """Stores choose the features of a stream by the version of TiCDC that the requests name."""
 _READ_OLD_VALUE: Final = b"\x40\x01"
 """The field `extra_op`, without which TiKV 5 sends no old values."""
-_REST_S: Final = 0.02
+_SHORTEST_REST_S: Final = 0.02
+_LONGEST_REST_S: Final = 0.1
 _TRICKLE_BYTES: Final = 32 << 10
 
 
@@ -53,7 +56,7 @@ class ClusterStores:
         self._any_version = any_version
         self._border = RegionMap(cluster.rt, codec, cluster.regions, cluster.locator).border
         self._old: set[int] = set()
-        """The stores without EventFeedV2."""
+        """The stores that get an EventFeed."""
 
     async def check(self, deadline: float) -> None:
         stores = await self._cluster.stores.refresh_all(deadline)
@@ -82,6 +85,8 @@ class ClusterStores:
         store = await self._cluster.stores.resolve(store_id, deadline)
         if not store.address:
             raise RegionUnavailable(f"store {store_id} has left the cluster")
+        if store.version.removeprefix("v").startswith("7.3."):
+            self._old.add(store_id)
         pool = self._cluster.connections
         channel = await pool.open_dedicated(store.address, deadline)
         fall_back = None if store_id in self._old else lambda: self._old.add(store_id)
@@ -111,8 +116,9 @@ class _Link:
         self._channel = channel
         self._fall_back = fall_back
         self._is_urgent = is_urgent
-        self._burst_bytes = 0
-        """The bytes of rows since the stream was last empty."""
+        self._burst_bytes = self._burst_messages = 0
+        """The rows since the stream was last empty."""
+        self._rest_s = _SHORTEST_REST_S
         header = cdcpb.Header(cluster_id=cluster_id, ticdc_version=_PROTOCOL_VERSION)
         self._header = cdcpb.ChangeDataRequest(header=header).SerializeToString()
         if fall_back is None:
@@ -144,14 +150,17 @@ class _Link:
             raise ConnectionFailed(f"{self._channel.address}: the store sent a malformed message") from None
         if message.events:
             self._burst_bytes += len(data)
+            self._burst_messages += 1
         return message
 
     async def _rest(self) -> None:
         size, self._burst_bytes, transport = self._burst_bytes, 0, self._channel.transport
+        is_steady, self._burst_messages = self._burst_messages >= 2 and size < _TRICKLE_BYTES, 0
+        self._rest_s = min(2 * self._rest_s, _LONGEST_REST_S) if is_steady else _SHORTEST_REST_S
         if 0 < size < _TRICKLE_BYTES and transport is not None and not self._stream.done:
             transport.pause_reading()
             try:
-                await self._channel.rt.sleep(_REST_S)
+                await self._channel.rt.sleep(self._rest_s)
             finally:
                 transport.resume_reading()
 

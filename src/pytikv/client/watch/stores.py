@@ -54,7 +54,7 @@ class Stores(Protocol):
         """Note that a place is outdated. `error` may name the new regions or the new leader."""
 
     async def open(self, store_id: int, deadline: float, *, is_urgent: bool) -> Link:
-        """Open a stream. Unless `is_urgent`, rows may wait for some milliseconds. Raises like `check`."""
+        """Open a stream. Unless `is_urgent`, rows may wait for a tenth of a second. Raises like `check`."""
         ...
 
     def can_deregister(self, store_id: int) -> bool:

@@ -210,6 +210,15 @@ class AsyncWatch(Generic[C]):
                     await rt.wait(arrival, min(until, rt.now() + _MAX_WAIT_S, ambient or until))
         return False
 
+    def _block(self) -> bool:
+        """Wait once in a blocking client, without its runtime. Return False if `_fill` must decide."""
+        if self._is_closed or not self._connection.is_open or current_deadline() is not None:
+            return False
+        if not self._take():
+            self._feed.inbox.block(_MAX_WAIT_S)
+            self._take()
+        return self._has_ready()
+
     def _take(self) -> bool:
         """Take the next batch that has changes, if there is one."""
         plan, inbox = self._plan, self._feed.inbox
