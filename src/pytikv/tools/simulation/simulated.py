@@ -361,22 +361,22 @@ def errors_logged(failures: list[BaseException]) -> Iterator[None]:
 @contextlib.contextmanager
 def ignore_leftovers(world: World) -> Iterator[None]:
     """Ignore unstarted coroutines and unclosed clients, which dead processes leave behind."""
+    # Warnings about earlier garbage must not be ignored.
+    gc.collect(1)
     with warnings.catch_warnings():
         warnings.filterwarnings("ignore", "coroutine .* was never awaited", RuntimeWarning)
         warnings.filterwarnings("ignore", "a pytikv (client|watch) was not closed", ResourceWarning)
         warnings.filterwarnings("ignore", "transaction .* was neither committed nor rolled back", ResourceWarning)
         # Collect garbage only at the end, so that finalizers run at a known point where their warnings are ignored.
-        # Freezing older objects makes this fast.
+        # The run's objects stay young meanwhile, so the rest of the program's objects need not be searched.
         was_enabled = gc.isenabled()
         gc.disable()
-        gc.freeze()
         try:
             yield
             for connection in list(handle._open):
                 if isinstance(connection.rt, SimRuntime) and connection.rt.world is world:
                     connection.abandon("its process died", forked=True)
-            gc.collect()
+            gc.collect(1)
         finally:
-            gc.unfreeze()
             if was_enabled:
                 gc.enable()
