@@ -22,6 +22,7 @@ from pytikv.server.raftstore.timing import Timing
 from pytikv.tools.simulation.cluster_nemesis import ClusterNemesis
 from pytikv.tools.simulation.cluster_simulation import run_cluster_raw, run_cluster_txn
 from pytikv.tools.simulation.raw_simulation import RawOptions
+from tests.support.seed_order import starting_at
 
 
 @pytest.mark.parametrize("first", [0, 4])
@@ -67,9 +68,9 @@ STORM = {"fault_every_seconds": 0.3, "fault_lasts_seconds": 1.0, "storm_seconds"
 BUSY = {"clients": 3, "operations": 80, "pause_seconds": 0.1, "max_delay_seconds": 0.05}
 
 
-def found(message: str, *, seeds: int = 12, **options: Any) -> bool:
-    """Tell whether a run fails with this message. The first seeds usually do."""
-    for seed in range(seeds):
+def found(message: str, *, first_seed: int = 0, seeds: int = 12, **options: Any) -> bool:
+    """Tell whether a run fails with this message."""
+    for seed in starting_at(first_seed, seeds):
         outcome = run_cluster_raw(seed, RawOptions.draw(seed, **(STORM | BUSY | options)))
         if message in str(outcome.error or outcome.judgement()):
             return True
@@ -100,7 +101,7 @@ def test_two_votes_in_a_term_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setattr("pytikv.server.raft.step.answer_vote", forgetful)
     monkeypatch.setattr(ClusterNemesis, "actions", lambda self: [(self._crash, 1), (self._move_leader, 2)])
-    assert found("voted for", fault_every_seconds=0.1, fault_lasts_seconds=0.5, operations=40)
+    assert found("voted for", first_seed=5, fault_every_seconds=0.1, fault_lasts_seconds=0.5, operations=40)
 
 
 def test_a_commit_before_a_majority_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -155,7 +156,7 @@ def test_an_applied_entry_that_is_lost_by_a_restart_is_found(monkeypatch: pytest
     monkeypatch.setattr(replicas, "load_logs", hasty)
     monkeypatch.setattr(ClusterNemesis, "actions", lambda self: [(self._crash, 1)])
     quick = {"fault_every_seconds": 0.7, "fault_lasts_seconds": 0.05, "max_delay_seconds": 0.002, "break_chance": 0.0}
-    assert found("differ on stores", **quick)
+    assert found("differ on stores", first_seed=6, **quick)
 
 
 @pytest.mark.breaks_protocol

@@ -94,6 +94,7 @@ def test_chart_in_a_file(tmp_path: pathlib.Path) -> None:
 
 def test_command(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(overload_report, "LOADS", (1.0, 2.0))
+    monkeypatch.setattr(overload_report, "OverloadOptions", lambda: OverloadOptions(seconds=4))
     assert simulate.main(["--kind", "overload", "--seed", "3", "--json"]) == 0
     record = json.loads(capsys.readouterr().out)
     assert (record["seed"], record["capacity"]) == (3, 600)

@@ -22,22 +22,29 @@ from pytikv.server.services import kv_service, pending_writes
 from pytikv.testing.linearizability import Verdict
 from pytikv.tools.simulation import simulate
 from pytikv.tools.simulation.raw_simulation import RawOptions, RawOutcome, run_raw
+from tests.support.seed_order import starting_at
 
 SEEDS_A_TEST = 10
 MUTANT_SEEDS = 60
+SEED_OF_AN_UNFLUSHED_READ = 37
 
 
-@pytest.mark.parametrize("first", range(0, 60, SEEDS_A_TEST))
+def checked_run(seed: int) -> RawOutcome:
+    outcome = run_raw(seed)
+    assert outcome.ok, outcome.describe()
+    assert outcome.counts()["ok"] > outcome.options.keys
+    return outcome
+
+
+@pytest.mark.parametrize("first", range(20, 60, SEEDS_A_TEST))
 def test_histories_are_linearizable(first: int) -> None:
     for seed in range(first, first + SEEDS_A_TEST):
-        outcome = run_raw(seed)
-        assert outcome.ok, outcome.describe()
-        assert outcome.counts()["ok"] > outcome.options.keys
+        checked_run(seed)
 
 
-def test_enough_faults_occur() -> None:
+def test_histories_are_linearizable_although_enough_faults_occur() -> None:
     """All kinds of faults occur, responses are lost, and still most operations succeed."""
-    outcomes = [run_raw(seed) for seed in range(20)]
+    outcomes = [checked_run(seed) for seed in range(20)]
     faults = {name for outcome in outcomes for name in outcome.faults}
     assert faults == {"crash", "pause", "partition", "break", "client death", "split"}
     counts = [outcome.counts() for outcome in outcomes]
@@ -67,9 +74,9 @@ def test_a_seed_replays_in_another_process() -> None:
 # --- planted mistakes ---
 
 
-def first_violation(**fixed: Any) -> str:
+def first_violation(first_seed: int = 0, **fixed: Any) -> str:
     """Run seeds until one shows a violation, and return its description."""
-    for seed in range(MUTANT_SEEDS):
+    for seed in starting_at(first_seed, MUTANT_SEEDS):
         outcome = run_raw(seed, RawOptions.draw(seed, **fixed))
         assert outcome.error is None, outcome.describe()
         if outcome.report is not None and outcome.report.verdict is Verdict.VIOLATION:
@@ -85,7 +92,7 @@ def test_server_that_returns_unflushed_data_is_found(monkeypatch: pytest.MonkeyP
     """Writes wait for the disk, but reads do not wait for the writes that they see."""
     monkeypatch.setattr(pending_writes.PendingWrites, "gate", lambda self, key, body: body)
     monkeypatch.setattr(pending_writes.PendingWrites, "gate_all", lambda self, body: body)
-    assert "get(" in first_violation()
+    assert "get(" in first_violation(SEED_OF_AN_UNFLUSHED_READ)
 
 
 def test_server_that_reads_stale_data_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -134,11 +141,11 @@ def test_client_that_repeats_a_compare_and_swap_is_found(monkeypatch: pytest.Mon
         return Kind.SWAP if name in ("RawPut", "RawDelete", "RawBatchPut") else None
 
     remake_kinds(monkeypatch, kind_of)
-    assert "cas(" in first_violation(retry_lost_writes=True)
+    assert "cas(" in first_violation(13, retry_lost_writes=True)
 
 
 def test_repeated_puts_are_not_linearizable_as_documented() -> None:
-    first_violation(retry_lost_writes=True)
+    first_violation(40, retry_lost_writes=True)
 
 
 def test_client_that_reports_a_lost_write_as_not_applied_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -185,7 +192,8 @@ def test_command_prints_a_failing_seed_that_replays(
 ) -> None:
     monkeypatch.setattr(pending_writes.PendingWrites, "gate", lambda self, key, body: body)
     monkeypatch.setattr(pending_writes.PendingWrites, "gate_all", lambda self, body: body)
-    assert simulate.main(["--kind", "raw", "--seeds", str(MUTANT_SEEDS), "--jobs", "1"]) == 1
+    failing = next(seed for seed in starting_at(SEED_OF_AN_UNFLUSHED_READ, MUTANT_SEEDS) if not run_raw(seed).ok)
+    assert simulate.main(["--kind", "raw", "--start", str(max(failing - 1, 0)), "--seeds", "3", "--jobs", "1"]) == 1
     out, err = capsys.readouterr()
     assert "FAILED: seeds raw " in out
     replay = next(line for line in err.splitlines() if line.startswith("replay: "))

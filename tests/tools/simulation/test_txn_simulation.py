@@ -26,18 +26,24 @@ from pytikv.server.storage.actions import (
 )
 from pytikv.server.storage.concurrency import ConcurrencyManager
 from pytikv.tools.simulation import simulate
-from pytikv.tools.simulation.txn_simulation import TxnRunOptions, run_txn
+from pytikv.tools.simulation.txn_simulation import TxnOutcome, TxnRunOptions, run_txn
+from tests.support.seed_order import starting_at
 
 SEEDS_A_TEST = 5
 MUTANT_SEEDS = 60
 
 
-@pytest.mark.parametrize("first", range(0, 20, SEEDS_A_TEST))
+def checked_run(seed: int) -> TxnOutcome:
+    outcome = run_txn(seed)
+    assert outcome.ok, outcome.describe()
+    assert outcome.counts()["committed"] > 5
+    return outcome
+
+
+@pytest.mark.parametrize("first", range(0, 10, SEEDS_A_TEST))
 def test_snapshot_isolation_holds(first: int) -> None:
     for seed in range(first, first + SEEDS_A_TEST):
-        outcome = run_txn(seed)
-        assert outcome.ok, outcome.describe()
-        assert outcome.counts()["committed"] > 5
+        checked_run(seed)
 
 
 def test_a_seed_replays_exactly() -> None:
@@ -47,9 +53,9 @@ def test_a_seed_replays_exactly() -> None:
     assert run_txn(4).digest != first.digest
 
 
-def test_enough_faults_occur() -> None:
+def test_snapshot_isolation_holds_although_enough_faults_occur() -> None:
     """All kinds of faults occur, transactions end in every way, and write skew, which is allowed, is found."""
-    outcomes = [run_txn(seed) for seed in range(20, 30)]
+    outcomes = [checked_run(seed) for seed in range(10, 20)]
     assert {name for outcome in outcomes for name in outcome.faults} == {
         *("crash", "pause", "partition", "break", "client death", "split", "clock of a client", "clock of the server")
     }
@@ -67,9 +73,9 @@ def test_enough_faults_occur() -> None:
 Plant = Callable[[pytest.MonkeyPatch], None]
 
 
-def first_story(shown: str, **fixed: Any) -> str:
+def first_story(shown: str, first_seed: int, **fixed: Any) -> str:
     """Run seeds until one reports `shown`. A mistake may end earlier runs with other errors."""
-    for seed in range(MUTANT_SEEDS):
+    for seed in starting_at(first_seed, MUTANT_SEEDS):
         story = run_txn(seed, TxnRunOptions.draw(seed, **{"fresh_share": 0.0, **fixed})).describe()
         if shown in story:
             return story
@@ -184,6 +190,15 @@ COLLISIONS = {
     **{"collision_share": 1.0, "keys": 4, "clients": 2, "client_deaths": 0},
     **{"fault_every_seconds": 1.5, "max_delay_seconds": 0.002, "disk_seconds": 0.001},
 }
+FIRST_SEEDS: dict[Plant | None, int] = {
+    max_ts_not_pushed: 2,
+    locks_ignored_by_reads: 2,
+    committed_primary_rolled_back: 22,
+    missing_secondary_taken_for_committed: 4,
+    prewritten_called_not_applied: 5,
+    undetermined_called_not_applied: 3,
+    latest_read_shares_a_status: 6,
+}
 
 
 @pytest.mark.parametrize(
@@ -215,7 +230,7 @@ def test_a_planted_mistake_is_found(
 ) -> None:
     if plant is not None:
         plant(monkeypatch)
-    assert first_story(shown, **fixed).startswith("seed ")
+    assert first_story(shown, FIRST_SEEDS.get(plant, 0), **fixed).startswith("seed ")
 
 
 # --- the command ---
