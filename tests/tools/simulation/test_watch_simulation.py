@@ -6,7 +6,7 @@ from pytikv.client.txn import watching
 from pytikv.client.watch import feed, watch
 from pytikv.client.watch.frontier import Frontier
 from pytikv.client.watch.stalls import Stalls
-from pytikv.server.feed.rows import RangeRows, Row
+from pytikv.server.feed.rows import RangeRows
 from pytikv.tools.simulation import watch_simulation
 from pytikv.tools.simulation.txn_simulation import _TxnNemesis
 from pytikv.tools.simulation.watch_simulation import draw_watch_options, run_cluster_watch, run_watch
@@ -61,7 +61,7 @@ def test_a_lost_row_is_found(monkeypatch, ordered):
     scan = RangeRows.scan
 
     def without_the_first_row(self, snapshot, checkpoint_ts):
-        return [row for row in scan(self, snapshot, checkpoint_ts) if isinstance(row, Row)][1:]
+        return [row for row in scan(self, snapshot, checkpoint_ts) if row is not None][1:]
 
     monkeypatch.setattr(RangeRows, "scan", without_the_first_row)
     assert is_found("where the store has", ordered=ordered, by_transaction=False)
