@@ -1,7 +1,7 @@
 """Compare pytikv with a bare socket, bare libraries and other clients. `make bench` runs this.
 
 Prints a table and writes two files to benchmarks/results, named after the date and the commit. `--quick` takes about
-15 minutes, a full run up to an hour. The table names missing tools and clients.
+25 minutes, a full run up to an hour. The table names missing tools and clients.
 """
 
 from __future__ import annotations
