@@ -47,6 +47,8 @@ def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     for name, meaning in (MARKS | watch_witness.MARKS).items():
         config.addinivalue_line("markers", f"{name}: {meaning}")
+    # Hypothesis looks for the owner of its own random generator, and cannot see it after `gc.freeze` below.
+    config.addinivalue_line("filterwarnings", "ignore:It looks like `register_random` was passed an object")
 
 
 @pytest.hookimpl(wrapper=True)
