@@ -245,9 +245,12 @@ def test_regions_are_split_where_they_are_not_yet(
     assert db.split([]) == []
     regions = 5 if place.has_regions else 1
     seen: list[pytikv.Progress] = []
-    leave_locks(db, [b"a", b"d", b"n", b"x1", b"y1"])
+    # Each lock is its own primary. Another region could remove a shared primary before it is found and counted.
+    for key in [b"a", b"d", b"n", b"x1", b"y1"]:
+        leave_locks(db, [key])
     done = db.resolve_locks(on_progress=seen.append)
     assert (done.regions, done.items, done.position) == (regions, 5, None)
+    assert db.list_locks() == []
     assert seen[-1] == done
     assert len(seen) >= regions
 
