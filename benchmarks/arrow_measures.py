@@ -29,6 +29,7 @@ _MAX_ROWS = 100_000
 Times = dict[str, list[float]]
 
 
+# `load_tables` has the same class, but importing it declares a table that clashes with that of `model_contention`.
 @dataclasses.dataclass
 class Article:
     """A row with a field of each usual type."""

@@ -21,7 +21,7 @@ __all__ = ["Columns", "decode_batch", "decode_columns"]
 
 
 class Columns:
-    """Wire keys and their values. `values` is empty if all values are. `size` is about their number of bytes."""
+    """Wire keys, their values, and their approximate `size` in bytes. If every value is empty, `values` is `[]`."""
 
     __slots__ = ("keys", "size", "values")
 

@@ -172,7 +172,7 @@ def export(
 
 
 class Files(Protocol):
-    """Writes the files of one format. Parts with another `identity` cannot be joined with them."""
+    """Writes the files of one format. Only parts with the same `identity` can be joined."""
 
     suffix: str
     identity: str

@@ -14,7 +14,7 @@ _EXACT: Final = 2.0**53
 
 @dataclasses.dataclass(frozen=True, slots=True, repr=False)
 class Unreadable:
-    """A cell without a usable value. It makes its row bad, unless its column is ignored."""
+    """A cell without a usable value. Its row is rejected, unless the column is ignored."""
 
     text: str
     reason: str

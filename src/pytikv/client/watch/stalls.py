@@ -1,4 +1,4 @@
-"""Gets the resolved timestamp of a region moving again.
+"""Removes the locks that keep a region's resolved timestamp from advancing.
 
 A lock holds the timestamp back until its transaction ends, and nobody else may ever meet the lock of a dead client. So
 the watch resolves expired locks, as a writer would. Running transactions are left alone.

@@ -211,7 +211,7 @@ class AsyncWatch(Generic[C]):
         return False
 
     def _block(self) -> bool:
-        """Wait once in a blocking client, without its runtime. Return False if `_fill` must decide."""
+        """Block the thread until changes arrive, and return whether they did. After False, the caller uses `_fill`."""
         if self._is_closed or not self._connection.is_open or current_deadline() is not None:
             return False
         if not self._take():

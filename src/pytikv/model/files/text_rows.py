@@ -131,7 +131,7 @@ class TextRows(Generic[R]):
             if wires and not row.keys() <= self.records.fields.keys():
                 wires = {name: wire for name, wire in wires.items() if name not in wires.values()}
             named = {wires.get(name, name): value for name, value in row.items()} if wires else dict(row)
-            return self._plain.convert(named, self.records.cls)  # type: ignore[no-any-return]
+            return self._plain.convert(named, self.records.cls)  # type: ignore[no-any-return]  # it is a `cls`
         except (ValueError, TypeError) as error:
             raise self._refused(error) from None
 

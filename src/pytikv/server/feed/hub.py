@@ -1,7 +1,7 @@
 """The side of a feed that writers see: taps, the queues of subscriptions, and the quota that all queues share.
 
 A writer only adds its changes to the queues of the subscriptions whose range it touches. Rows are made later, when a
-stream asks for them (`subscription`). A place where writes pass has a `Tap` only while it has subscriptions.
+stream asks for them (`subscription`). A source of writes has a `Tap` only while it has subscriptions.
 
 Thread-safe. One mutex protects everything here. Its holder never waits for the engine or for a stream.
 """
@@ -150,7 +150,7 @@ class Queue:
 
 
 class Tapped(Protocol):
-    """A place where writes pass. It reports each write to its `Tap`, if it has one."""
+    """A source of writes. It reports each write to its `Tap`, if it has one."""
 
     tap: Any
 

@@ -178,6 +178,7 @@ def sweep(
             )
         show(table, progress)
         if every is not None:
+            # A sweeper starts with a sweep, and the first one has just ended.
             time.sleep(every)
             with Sweeper(db, [table], every_s=every, batch=batch, on_sweep=show):
                 threading.Event().wait()

@@ -88,7 +88,7 @@ def draw_watch_options(seed: int, **fixed: Any) -> TxnRunOptions:
 
 
 def run_watch(seed: int, options: TxnRunOptions | None = None, **consumers: Any) -> WatchOutcome:
-    """Run one simulation on one server. `consumers` are fields of `ConsumerOptions` that are not drawn."""
+    """Run one simulation on one server. `consumers` sets fields of `ConsumerOptions`; the rest are random."""
     return _WatchRun(seed, options or draw_watch_options(seed), consumers).outcome()
 
 
@@ -210,7 +210,7 @@ class _WatchRun(TxnRun):
         return self._rng.choice(hubs) if hubs else None
 
     def _silence(self, here: SimRuntime) -> str:
-        """Let a store stop serving a subscription for good, without an error and with a sound connection."""
+        """Make a store drop a subscription silently: no error is sent, and the connection stays open."""
         hub = self._hub()
         if hub is None or not hub.queues:
             return ""
