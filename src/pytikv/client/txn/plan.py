@@ -94,6 +94,11 @@ mutation_key: Final[Callable[[Mutation], bytes]] = operator.attrgetter("key")
 """Returns the key of a mutation, for grouping by region."""
 
 
+def put_of(key: bytes) -> Mutation:
+    """Return a mutation that stands for a key whose lock is written already."""
+    return Mutation(_PUT, key)
+
+
 def plan_mutations(
     items: Iterable[tuple[bytes, Entry]],
     prefix: bytes,
@@ -292,6 +297,18 @@ def prewrite_request(terms: Terms, batch: Sequence[Mutation], txn_size: int) -> 
     request.max_commit_ts = terms.max_commit_ts
     request.use_async_commit = terms.is_async_commit
     request.try_one_pc = terms.is_one_pc
+    add_mutations(request, batch)
+    if terms.assertion_level:
+        request.assertion_level = terms.assertion_level  # type: ignore[assignment]  # the stub knows the enum's members
+    if terms.for_update_ts:
+        _add_locks(request, terms.for_update_ts, batch)
+    if terms.secondaries and terms.is_async_commit and has_key(batch, terms.primary):
+        request.secondaries.extend(terms.secondaries)
+    return request
+
+
+def add_mutations(request: kvrpcpb.PrewriteRequest | kvrpcpb.FlushRequest, batch: Sequence[Mutation]) -> None:
+    """Add a batch to a request."""
     add = request.mutations.add
     for mutation in batch:
         added = add()
@@ -300,13 +317,6 @@ def prewrite_request(terms: Terms, batch: Sequence[Mutation], txn_size: int) -> 
             added.op = mutation.op  # type: ignore[assignment]  # the stub knows the enum's members only
         if mutation.assertion:
             added.assertion = mutation.assertion  # type: ignore[assignment]  # as above
-    if terms.assertion_level:
-        request.assertion_level = terms.assertion_level  # type: ignore[assignment]  # the stub knows the enum's members
-    if terms.for_update_ts:
-        _add_locks(request, terms.for_update_ts, batch)
-    if terms.secondaries and terms.is_async_commit and has_key(batch, terms.primary):
-        request.secondaries.extend(terms.secondaries)
-    return request
 
 
 def _add_locks(request: kvrpcpb.PrewriteRequest, for_update_ts: int, batch: Sequence[Mutation]) -> None:
