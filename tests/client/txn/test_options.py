@@ -10,6 +10,7 @@ import pytest
 import pytikv
 from pytikv.client.txn.backend import DEFAULT_CONTEXT, RequestContext
 from pytikv.client.txn.options import ReadOptions, TxnOptions, read_options, txn_options
+from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
 
 @pytest.mark.parametrize(
@@ -71,6 +72,14 @@ def test_a_transaction_reads_and_writes_with_its_options() -> None:
     # Isolation only affects reads.
     assert made.write_context() == RequestContext(priority="low", txn_source=3)
     assert txn_options({"disk_full": "already_full"}).write_context().disk_full_opt == 2
+
+
+def test_options_have_the_numbers_of_kvproto() -> None:
+    levels = [read_options({"isolation": name}).context().isolation for name in ("SI", "RC", "RCCheckTS")]
+    assert levels == [kvrpcpb.SI, kvrpcpb.SI, kvrpcpb.RCCheckTS]
+    names = ("not_allowed", "almost_full", "already_full")
+    limits = [txn_options({"disk_full": name}).write_context().disk_full_opt for name in names]
+    assert limits == [kvrpcpb.NotAllowedOnFull, kvrpcpb.AllowedOnAlmostFull, kvrpcpb.AllowedOnAlreadyFull]
 
 
 def test_equal_options_are_cached() -> None:

@@ -12,16 +12,16 @@ from typing import TYPE_CHECKING
 
 from pytikv.calls.context import CallContext
 from pytikv.calls.outcome import count_writes, settle
-from pytikv.client.connections.backoff import Backoffer
-from pytikv.client.connections.rpcs import Rpc
-from pytikv.client.requests.contexts import Extra
 from pytikv.errors import ConnectionFailed, Outcome, TikvError
 from pytikv.types import Peer
 from pytikv.wire.errors import RpcError
 
 if TYPE_CHECKING:
+    from pytikv.client.connections.backoff import Backoffer
+    from pytikv.client.connections.rpcs import Rpc
     from pytikv.client.regions.cache import CachedRegion
     from pytikv.client.regions.replica_selector import ReplicaSelector
+    from pytikv.client.requests.contexts import Extra
     from pytikv.wire.channel import Metadata
 
 __all__ = ["Asked", "Call", "RegionStale", "Request", "RpcResult"]

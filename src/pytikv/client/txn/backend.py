@@ -19,22 +19,22 @@ import dataclasses
 from collections.abc import Callable, Coroutine, Sequence
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar, cast
 
-from google.protobuf.message import Message
-
 from pytikv._pickles import loads_older_pickles
-from pytikv.client.connections.rpcs import Rpc
 from pytikv.client.lifetime import Backend
 from pytikv.client.openers import Opener, opener
-from pytikv.client.requests.by_region import Piece
 from pytikv.client.requests.call import Call, RegionStale
-from pytikv.codec.api import KeyCodec
 from pytikv.observe.telemetry import Telemetry
 from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig, Priority, ReplicaRead
 from pytikv.types import Consistency, Timestamp
 
 if TYPE_CHECKING:
+    from google.protobuf.message import Message
+
+    from pytikv.client.connections.rpcs import Rpc
+    from pytikv.client.requests.by_region import Piece
     from pytikv.client.watch.stores import Stores
+    from pytikv.codec.api import KeyCodec
 
 ItemT = TypeVar("ItemT")
 T = TypeVar("T")

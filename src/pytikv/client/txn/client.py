@@ -15,19 +15,20 @@ from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple
 from pytikv.client.arguments import check_count
 from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.observed import recorded
+from pytikv.client.txn import engine
 from pytikv.client.txn.admin.facade import AsyncAdministration
 from pytikv.client.txn.attempts import Attempts
 from pytikv.client.txn.backend import WATCHES, TxnBackend, open_txn_backend
-from pytikv.client.txn.background import Background
 from pytikv.client.txn.factories import PLAIN, Factories
 from pytikv.client.txn.options import TxnOptions, read_options, txn_options
 from pytikv.client.txn.reads.snapshot import AsyncSnapshot
 from pytikv.client.txn.record_batches import AsyncBatchWriter
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.client.txn.writes.heartbeat import Heartbeats
 from pytikv.errors import ClientClosed, WrongType
 from pytikv.observe.telemetry import Telemetry
-from pytikv.settings.client_config import view_options
+from pytikv.rt.interface import Runtime
+from pytikv.settings.client_config import ClientConfig, view_options
+from pytikv.settings.url import Target
 from pytikv.types import MAX_TIMESTAMP, Timestamp
 
 if TYPE_CHECKING:
@@ -43,6 +44,11 @@ Ts = TypeVarTuple("Ts")
 _Self = TypeVar("_Self", bound="AsyncTransactionClient")
 
 
+async def _open_with_engine(rt: Runtime, target: Target, config: ClientConfig) -> TxnBackend:
+    engine.load()
+    return await open_txn_backend(rt, target, config)
+
+
 class AsyncTransactionClient(AsyncAdministration):
     """Begins transactions and snapshots. Open it with `connect`, close it with `close` or an `async with` statement.
 
@@ -53,7 +59,7 @@ class AsyncTransactionClient(AsyncAdministration):
     __slots__ = ("_factories",)
     _factories: Factories
     _VIEW_OPTIONS = view_options("all")
-    _open_backend = staticmethod(open_txn_backend)
+    _open_backend = staticmethod(_open_with_engine)
 
     def _observe(self, telemetry: Telemetry | None) -> None:
         if telemetry is None:
@@ -78,8 +84,8 @@ class AsyncTransactionClient(AsyncAdministration):
             from pytikv.client.txn.admin.gc import BackgroundGc
 
             BackgroundGc.stop_for(backend)
-        Heartbeats.of(backend).close()
-        await Background.of(backend).drain(backend.rt.now() + backend.config.timeout)
+        engine.Heartbeats.of(backend).close()
+        await engine.Background.of(backend).drain(backend.rt.now() + backend.config.timeout)
 
     def with_options(
         self: _Self,

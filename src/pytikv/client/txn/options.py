@@ -20,7 +20,6 @@ from typing import Any, Final, Literal, cast, get_args
 
 from pytikv.client.txn.backend import DEFAULT_CONTEXT, RequestContext
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.settings.client_config import Priority, ReplicaRead
 from pytikv.settings.kinds import relatives
 
@@ -29,13 +28,9 @@ AssertionLevel = Literal["off", "fast", "strict"]
 DiskFull = Literal["not_allowed", "almost_full", "already_full"]
 
 _CACHE_SIZE: Final = 64
-_ISOLATION: Final = {"SI": kvrpcpb.SI, "RC": kvrpcpb.SI, "RCCheckTS": kvrpcpb.RCCheckTS}
+_ISOLATION: Final = {"SI": 0, "RC": 0, "RCCheckTS": 2}  # kvrpcpb.IsolationLevel
 """TiKV's own level RC is never sent. That level ignores all locks, also those of a commit that has already returned."""
-_DISK_FULL: Final = {
-    "not_allowed": kvrpcpb.NotAllowedOnFull,
-    "almost_full": kvrpcpb.AllowedOnAlmostFull,
-    "already_full": kvrpcpb.AllowedOnAlreadyFull,
-}
+_DISK_FULL: Final = {"not_allowed": 0, "almost_full": 1, "already_full": 2}  # kvrpcpb.DiskFullOpt
 _MAX_U64: Final = (1 << 64) - 1
 
 

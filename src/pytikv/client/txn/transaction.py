@@ -36,18 +36,14 @@ from pytikv.client.arguments import (
     check_value,
 )
 from pytikv.client.pages import BatchSize, Pages
+from pytikv.client.txn import engine
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.buffer import ASSERT_EXIST, ASSERT_NOT_EXIST, LOCKED, MUST_NOT_EXIST, WriteBuffer
 from pytikv.client.txn.conditions import Condition
 from pytikv.client.txn.lifecycle import Lifecycle, State
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.reads.scans import AsyncScans
-from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
 from pytikv.client.txn.reads.transaction_scan import TransactionScan
-from pytikv.client.txn.writes.committer import DirectCommit
-from pytikv.client.txn.writes.ending import ASSERTION_LEVELS, committer_of, release, release_in_background
-from pytikv.client.txn.writes.pessimistic import Found, LockWish, PessimisticLocks
-from pytikv.client.txn.writes.pipelined import Pipeline
 from pytikv.client.txn.writes.savepoint import Savepoint
 from pytikv.errors import ClientClosed, InvalidArgument, KeyExists, Outcome, TikvError, format_key
 from pytikv.types import Timestamp
@@ -100,9 +96,9 @@ class AsyncTransaction(AsyncScans):
         self._commit_ts: Timestamp | None = None
         self._outcome = Outcome.NOT_APPLIED
         self._begun_s = 0.0
-        self._reader: SnapshotReader | None = None
-        self._locks: PessimisticLocks | None = None
-        self._pipeline: Pipeline | None = None
+        self._reader: engine.SnapshotReader | None = None
+        self._locks: engine.PessimisticLocks | None = None
+        self._pipeline: engine.Pipeline | None = None
         self._conditions: dict[object, Condition] = {}  # by their owners
 
     def __repr__(self) -> str:
@@ -129,10 +125,10 @@ class AsyncTransaction(AsyncScans):
                 self._begun_s -= await self._age_s(ts)
             self._start_ts = ts
             if options.pessimistic:
-                self._locks = PessimisticLocks(backend, options, ts, self._begun_s, self._buffer)
+                self._locks = engine.PessimisticLocks(backend, options, ts, self._begun_s, self._buffer)
             if options.pipelined:
-                level = ASSERTION_LEVELS[options.assertions]
-                self._pipeline = Pipeline(backend, options, ts, self._begun_s, self._buffer, level)
+                level = engine.ASSERTION_LEVELS[options.assertions]
+                self._pipeline = engine.Pipeline(backend, options, ts, self._begun_s, self._buffer, level)
             self._life.state = State.OPEN
         finally:
             self._life.leave()
@@ -238,18 +234,18 @@ class AsyncTransaction(AsyncScans):
             self._life, self._buffer, self._scan_reader, start, end, limit, reverse, keys_only, batch_size
         )
 
-    async def _scan_reader(self) -> SnapshotReader:
+    async def _scan_reader(self) -> engine.SnapshotReader:
         if self._pipeline is not None and self._pipeline.has_flushed:
             raise InvalidArgument("a pipelined transaction that has sent writes to the stores cannot scan")
         return self._reader or await self._new_reader()
 
-    async def _new_reader(self) -> SnapshotReader:
+    async def _new_reader(self) -> engine.SnapshotReader:
         """Return a new reader for the whole transaction, or with isolation RC for a single read."""
         options = self._options
         if options.isolation == "RC":
             ts = await self._backend.timestamp(self._deadline())
-            return SnapshotReader(self._backend, ts, options.read_options())
-        self._reader = SnapshotReader(self._backend, self.start_ts, options.read_options())
+            return engine.SnapshotReader(self._backend, ts, options.read_options())
+        self._reader = engine.SnapshotReader(self._backend, self.start_ts, options.read_options())
         return self._reader
 
     async def _read_flushed(self, keys: Sequence[bytes]) -> dict[bytes, bytes | None]:
@@ -336,7 +332,7 @@ class AsyncTransaction(AsyncScans):
         if self._locks is not None:
             # The limits are checked before the key is locked.
             buffer.check(key, value or b"")
-            await self._lock([key], LockWish(must_not_exist=must_not_exist))
+            await self._lock([key], engine.LockWish(must_not_exist=must_not_exist))
         if value is None:
             buffer.delete(key)
         else:
@@ -398,7 +394,7 @@ class AsyncTransaction(AsyncScans):
         wanted = check_keys(keys)
         wait_s = None if wait is None else check_seconds("wait", wait)
         with self._life:
-            await self._lock(wanted, LockWish(wait_s=wait_s, is_shared=bool(shared)))
+            await self._lock(wanted, engine.LockWish(wait_s=wait_s, is_shared=bool(shared)))
 
     async def get_for_update(
         self, key: bytes, *, wait: float | None = None, only_if_exists: bool = False
@@ -419,7 +415,7 @@ class AsyncTransaction(AsyncScans):
         wanted = check_keys(keys)
         wait_s = None if wait is None else check_seconds("wait", wait)
         with self._life:
-            wish = LockWish(wait_s=wait_s, returns_values=True, only_if_exists=bool(only_if_exists))
+            wish = engine.LockWish(wait_s=wait_s, returns_values=True, only_if_exists=bool(only_if_exists))
             found = await self._lock(wanted, wish)
         if self._locks is None:
             return await self.batch_get(wanted)
@@ -440,11 +436,11 @@ class AsyncTransaction(AsyncScans):
         if self._locks is None:
             return await self.get_for_update(key, wait=wait) is not None
         with self._life:
-            found = await self._lock([key], LockWish(wait_s=wait_s, checks_existence=True))
+            found = await self._lock([key], engine.LockWish(wait_s=wait_s, checks_existence=True))
             entry = self._buffer.written(key)
             return found[key].exists if entry is None else entry.found is not None
 
-    async def _lock(self, keys: Sequence[bytes], wish: LockWish) -> dict[bytes, Found]:
+    async def _lock(self, keys: Sequence[bytes], wish: engine.LockWish) -> dict[bytes, engine.Found]:
         if self._pipeline is not None:
             raise InvalidArgument("a pipelined transaction cannot lock keys")
         for key in keys:
@@ -498,7 +494,7 @@ class AsyncTransaction(AsyncScans):
                         await self._locks.release_in_doubt()
 
     async def _commit(self) -> None:
-        directly: DirectCommit | None = self._backend.shared.get(DirectCommit)
+        directly: engine.DirectCommit | None = self._backend.shared.get(engine.DirectCommit)
         if self._conditions:
             for condition in self._conditions.values():
                 if not condition.begin_commit():
@@ -520,14 +516,14 @@ class AsyncTransaction(AsyncScans):
             call = self._backend.call()
             if pipeline is None or not pipeline.has_flushed:
                 assert self._start_ts is not None
-                committer = committer_of(
+                committer = engine.committer_of(
                     self._backend, self._options, self._start_ts, self._begun_s, self._buffer, self._locks
                 )
             else:
                 committer = await pipeline.committer(call)
         except BaseException:
             if self._locks is not None:
-                await release_in_background(self._backend, self._locks)
+                await engine.release_in_background(self._backend, self._locks)
             raise
         if committer is None:
             self._outcome = Outcome.APPLIED
@@ -561,7 +557,7 @@ class AsyncTransaction(AsyncScans):
             if self._pipeline is not None:
                 await self._pipeline.roll_back()
             if self._locks is not None:
-                await release(self._backend, self._start_ts, self._locks, waits=waits)
+                await engine.release(self._backend, self._start_ts, self._locks, waits=waits)
         except ClientClosed:
             logger.info("the client is closed: the locks of transaction %s will expire", self._start_ts)
 

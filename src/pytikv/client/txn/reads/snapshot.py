@@ -14,12 +14,11 @@ from pytikv.calls.current import end_of_call
 from pytikv.client.arguments import check_key, check_keys
 from pytikv.client.connections.shared_loads import SharedLoads
 from pytikv.client.pages import BatchSize, Pages
+from pytikv.client.txn import engine
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.options import ReadOptions
 from pytikv.client.txn.reads.read_only import ReadOnly
-from pytikv.client.txn.reads.scan import SnapshotScan
 from pytikv.client.txn.reads.scans import AsyncScans
-from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
 from pytikv.errors import UnsupportedByServer
 from pytikv.types import Timestamp, Versioned
 
@@ -41,7 +40,7 @@ class AsyncSnapshot(AsyncScans, ReadOnly):
         self._backend = backend
         self._ts = self._last_ts = ts
         self._options = options
-        self._reader: SnapshotReader | None = None
+        self._reader: engine.SnapshotReader | None = None
         self._loads: SharedLoads | None = None
 
     def __repr__(self) -> str:
@@ -57,7 +56,7 @@ class AsyncSnapshot(AsyncScans, ReadOnly):
         yield from self._begin().__await__()
         return self
 
-    async def _begin(self) -> SnapshotReader:
+    async def _begin(self) -> engine.SnapshotReader:
         """Fetch the timestamp, or check the given timestamp, once for all concurrent reads."""
         if self._ts is None and self._options.isolation == "RC":
             # The request is not shared: a running request may return a timestamp below an acknowledged commit.
@@ -67,11 +66,11 @@ class AsyncSnapshot(AsyncScans, ReadOnly):
         deadline = end_of_call(self._backend.rt.now(), self._backend.config)
         return await self._loads.run("begin", self._load, deadline)
 
-    def _begin_alone(self) -> Coroutine[Any, Any, SnapshotReader]:
+    def _begin_alone(self) -> Coroutine[Any, Any, engine.SnapshotReader]:
         """Like `_begin`, while nobody else uses the snapshot."""
         return self._load()
 
-    async def _load(self) -> SnapshotReader:
+    async def _load(self) -> engine.SnapshotReader:
         if self._reader is not None:
             return self._reader
         deadline = end_of_call(self._backend.rt.now(), self._backend.config)
@@ -80,7 +79,7 @@ class AsyncSnapshot(AsyncScans, ReadOnly):
             ts = self._last_ts = await self._backend.timestamp(deadline)
         else:
             await self._backend.validate_read_ts(ts, deadline)
-        reader = SnapshotReader(self._backend, ts, self._options)
+        reader = engine.SnapshotReader(self._backend, ts, self._options)
         if self._ts is not None or self._options.isolation != "RC":
             self._reader = reader
         return reader
@@ -129,7 +128,7 @@ class AsyncSnapshot(AsyncScans, ReadOnly):
         keys_only: bool,
         batch_size: BatchSize,
     ) -> Pages:
-        return SnapshotScan(
+        return engine.SnapshotScan(
             self._reader or self._begin,
             start,
             end,

@@ -6,11 +6,10 @@ from collections.abc import Awaitable, Callable
 
 from pytikv.client.arguments import check_count, check_range
 from pytikv.client.pages import BatchSize, Pages, Pair, paging_of
+from pytikv.client.txn import engine
 from pytikv.client.txn.buffer import WriteBuffer
 from pytikv.client.txn.lifecycle import Lifecycle
 from pytikv.client.txn.reads.merged_scan import MergedScan
-from pytikv.client.txn.reads.scan import DEFAULT_PAGING
-from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
 
 
 class TransactionScan:
@@ -25,7 +24,7 @@ class TransactionScan:
         self,
         life: Lifecycle,
         buffer: WriteBuffer,
-        reader: Callable[[], Awaitable[SnapshotReader]],
+        reader: Callable[[], Awaitable[engine.SnapshotReader]],
         start: bytes | None,
         end: bytes | None,
         limit: int | None,
@@ -39,7 +38,7 @@ class TransactionScan:
         self._life = life
         self._buffer = buffer
         self._reader = reader
-        self._arguments = low, high, limit, bool(reverse), bool(keys_only), paging_of(batch_size, DEFAULT_PAGING)
+        self._arguments = low, high, limit, bool(reverse), bool(keys_only), paging_of(batch_size, engine.DEFAULT_PAGING)
         self._scan: Pages | None = None
 
     @property
@@ -54,7 +53,7 @@ class TransactionScan:
                 self._scan = self._start(await self._reader())
             return await self._scan.next_page()
 
-    def _start(self, reader: SnapshotReader) -> Pages:
+    def _start(self, reader: engine.SnapshotReader) -> Pages:
         low, high, limit, reverse, keys_only, paging = self._arguments
         if not len(self._buffer):
             return reader.scan(low, high, reverse=reverse, keys_only=keys_only, batch_size=paging, limit=limit)

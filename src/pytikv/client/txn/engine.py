@@ -1,0 +1,60 @@
+"""The parts of transactions and snapshots that speak kvproto. They are imported when a client connects.
+
+With protobuf they are a quarter of the time that an import of the clients would take. The public classes and
+`pytikv.model` reach them only through this module, so a program can declare its tables without that cost.
+"""
+
+from __future__ import annotations
+
+import importlib
+from typing import TYPE_CHECKING, Final
+
+_HOMES: Final = {
+    "ASSERTION_LEVELS": "pytikv.client.txn.writes.ending",
+    "Background": "pytikv.client.txn.background",
+    "DEFAULT_PAGING": "pytikv.client.txn.reads.scan",
+    "DirectCommit": "pytikv.client.txn.writes.committer",
+    "Found": "pytikv.client.txn.writes.pessimistic",
+    "Heartbeats": "pytikv.client.txn.writes.heartbeat",
+    "LockWish": "pytikv.client.txn.writes.pessimistic",
+    "PessimisticLocks": "pytikv.client.txn.writes.pessimistic",
+    "Pipeline": "pytikv.client.txn.writes.pipelined",
+    "SnapshotReader": "pytikv.client.txn.reads.snapshot_reader",
+    "SnapshotScan": "pytikv.client.txn.reads.scan",
+    "batches": "pytikv.client.txn.plan",
+    "committer_of": "pytikv.client.txn.writes.ending",
+    "release": "pytikv.client.txn.writes.ending",
+    "release_in_background": "pytikv.client.txn.writes.ending",
+    "run_bounded": "pytikv.client.requests.by_region",
+}
+
+
+def load() -> None:
+    """Import all parts, so that no request, finalizer or forked child has to."""
+    globals().update({name: getattr(importlib.import_module(home), name) for name, home in _HOMES.items()})
+
+
+if TYPE_CHECKING:
+    from pytikv.client.requests.by_region import run_bounded as run_bounded
+    from pytikv.client.txn.background import Background as Background
+    from pytikv.client.txn.plan import batches as batches
+    from pytikv.client.txn.reads.scan import DEFAULT_PAGING as DEFAULT_PAGING
+    from pytikv.client.txn.reads.scan import SnapshotScan as SnapshotScan
+    from pytikv.client.txn.reads.snapshot_reader import SnapshotReader as SnapshotReader
+    from pytikv.client.txn.writes.committer import DirectCommit as DirectCommit
+    from pytikv.client.txn.writes.ending import ASSERTION_LEVELS as ASSERTION_LEVELS
+    from pytikv.client.txn.writes.ending import committer_of as committer_of
+    from pytikv.client.txn.writes.ending import release as release
+    from pytikv.client.txn.writes.ending import release_in_background as release_in_background
+    from pytikv.client.txn.writes.heartbeat import Heartbeats as Heartbeats
+    from pytikv.client.txn.writes.pessimistic import Found as Found
+    from pytikv.client.txn.writes.pessimistic import LockWish as LockWish
+    from pytikv.client.txn.writes.pessimistic import PessimisticLocks as PessimisticLocks
+    from pytikv.client.txn.writes.pipelined import Pipeline as Pipeline
+else:
+
+    def __getattr__(name: str) -> object:
+        if name not in _HOMES:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        load()
+        return globals()[name]
