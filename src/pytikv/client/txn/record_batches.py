@@ -44,8 +44,7 @@ from typing import Any, Final, Protocol, TypeVar
 
 from pytikv.client.arguments import check_count
 from pytikv.client.batch_result import BatchResult, unanswered
-from pytikv.client.requests.by_region import run_bounded
-from pytikv.client.txn.plan import batches
+from pytikv.client.txn import engine
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, InvalidArgument, KeyExists, TikvError, TransactionTooLarge
 from pytikv.observe.tables import METHOD_PREFIX
@@ -214,10 +213,11 @@ class AsyncBatchWriter:
         """Write the collected records and return the result so far."""
         self._sent, self._waiting, self.waiting_bytes = self._waiting, {}, 0
         operations = [self._sent[place] for place in sorted(self._sent)]
-        pieces = batches(operations, _size_of, int(self._db._backend.prewrite_bytes * _ROOM)) if operations else []
+        backend = self._db._backend
+        pieces = engine.batches(operations, _size_of, int(backend.prewrite_bytes * _ROOM)) if operations else []
         if pieces:
             try:
-                await run_bounded(self._db._backend.rt, [self._job(piece) for piece in pieces], self._concurrency)
+                await engine.run_bounded(backend.rt, [self._job(piece) for piece in pieces], self._concurrency)
                 while self._refused and self._has_released:
                     self._has_released = False
                     again, self._refused = [self._sent[place] for place in self._refused], {}
