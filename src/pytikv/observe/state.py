@@ -7,14 +7,12 @@ apart.
 
 from __future__ import annotations
 
-import dataclasses
 import logging
 from collections.abc import Callable, Iterable, Mapping
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class AddressStats:
+class AddressStats(NamedTuple):
     """The connections of one client to one address (a store's, or PD's)."""
 
     address: str
@@ -25,8 +23,7 @@ class AddressStats:
     """Requests without a response."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class StoreStats:
+class StoreStats(NamedTuple):
     """A store from the view of one client."""
 
     store_id: int
@@ -78,8 +75,7 @@ class GuardStats(Protocol):
         ...
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class ClusterStats:
+class ClusterStats(NamedTuple):
     """The state of one client. An embedded store has neither connections nor stores."""
 
     target: str

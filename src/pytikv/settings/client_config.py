@@ -18,7 +18,7 @@ import functools
 import os
 from collections.abc import Callable, Mapping
 from dataclasses import field
-from typing import Any, Final, Literal, get_args
+from typing import Any, Final, Literal, NamedTuple, get_args
 
 from pytikv.calls.interceptors import Interceptor
 from pytikv.calls.service_classes import Sla
@@ -280,8 +280,7 @@ def check_config(config: ClientConfig) -> ClientConfig:
     return config
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class GatheredConfig:
+class GatheredConfig(NamedTuple):
     """A configuration and the sources of its values.
 
     `sources` maps options, and fields of tables (`tls.ca`), to ``argument``, ``URL query``, ``environment PYTIKV_X`` or

@@ -29,16 +29,18 @@ _SECRET: Final = re.compile(
 _SHOWN_CHARACTERS: Final = 32
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
 class Kind:
     """Converts an option's value. `allowed` describes the valid values, for messages and for `pytikv config show`.
 
     `is_table`: the option has fields, which may come from different sources (`[breaker]`, `?breaker.window_s=5`).
     """
 
-    allowed: str
-    read: Callable[[str, Any], Any]
-    is_table: bool = False
+    __slots__ = ("allowed", "is_table", "read")
+
+    def __init__(self, allowed: str, read: Callable[[str, Any], Any], is_table: bool = False) -> None:
+        self.allowed: Final = allowed
+        self.read: Final = read
+        self.is_table: Final = is_table
 
     def __call__(self, name: str, value: Any) -> Any:
         """Return the value. Raises ConfigError."""

@@ -15,7 +15,8 @@ import dataclasses
 import os
 import re
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Final
+from types import MappingProxyType
+from typing import Any, Final, NamedTuple
 
 from pytikv.errors import ConfigError
 from pytikv.settings.kinds import fail, option_name, relatives
@@ -27,8 +28,7 @@ _FIELD_SEPARATOR: Final = "__"
 Check = Callable[[str, Any], Any]
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Given:
+class Given(NamedTuple):
     """A raw value, its source, and the beginning of messages about the value.
 
     `inner`: the same for values inside a table of a file, by dotted name.
@@ -37,14 +37,13 @@ class Given:
     value: Any
     source: str
     blame: str = ""
-    inner: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    inner: Mapping[str, str] = MappingProxyType({})
 
 
 Place = dict[str, "Given | dict[str, Given]"]
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Schema:
+class Schema(NamedTuple):
     """The options: `checks` by name, and short names for fields (`aliases`, such as `ca` for `tls.ca`)."""
 
     checks: Mapping[str, Check]
@@ -98,7 +97,7 @@ class _Reader:
         if isinstance(whole.value, (str, bool)):
             return {}
         fields = [field.name for field in dataclasses.fields(value)]
-        return {field: dataclasses.replace(whole, value=getattr(value, field)) for field in fields}
+        return {field: whole._replace(value=getattr(value, field)) for field in fields}
 
 
 def from_arguments(schema: Schema, options: Mapping[str, Any]) -> Place:

@@ -33,10 +33,9 @@ logged as a warning, a closing breaker as information.
 
 from __future__ import annotations
 
-import dataclasses
 import logging
 from collections.abc import Callable, Coroutine
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 from google.protobuf.message import DecodeError
 
@@ -81,8 +80,7 @@ class Refused(RpcError):
         return (Refused, (self.error,))
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class GuardState:
+class GuardState(NamedTuple):
     """State of the limits for one address, for metrics and diagnosis."""
 
     address: str

@@ -36,8 +36,7 @@ class IndexStatus(NamedTuple):
     reason: str = ""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Duty:
+class Duty(NamedTuple):
     """What a writer does for the indexes of one catalog row."""
 
     layout: Layout

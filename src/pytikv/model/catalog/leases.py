@@ -11,10 +11,9 @@ and waits only for commits that are already running.
 
 from __future__ import annotations
 
-import dataclasses
 import weakref
 from collections.abc import Callable, Coroutine, Hashable
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 from pytikv.calls.current import end_of_call
 from pytikv.client.connections.shared_loads import SharedLoads
@@ -51,8 +50,7 @@ def snapshot_at(backend: TxnBackend, ts: int | None) -> AsyncSnapshot:
     return AsyncSnapshot(backend, ts, ReadOptions())
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class View:
+class View(NamedTuple):
     """A catalog row, stored (None: there is none) and decoded, that may be trusted below the timestamp `until`."""
 
     value: bytes | None
