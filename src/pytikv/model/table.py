@@ -28,8 +28,8 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 from pytikv.client.txn.blocking import Snapshot, Transaction
 from pytikv.client.txn.reads.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import WrongType
 from pytikv.model.dispatch import AsyncReader, BlockingReader, reading, writing
-from pytikv.model.queries.cursors import Cursors
 from pytikv.model.queries.planner import Planner
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.hints import class_of, reachable
@@ -51,7 +51,7 @@ __all__ = ["AsyncReader", "BlockingReader", "Page", "Table"]
 
 R = TypeVar("R")
 
-_DERIVED: Final = ("schema", "upgrades", "rows", "_planner", "_cursors", "_registration")
+_DERIVED: Final = ("schema", "upgrades", "rows", "_planner", "_secret", "_cursors", "_registration")
 """The attributes that an unpickled table makes anew from its declaration."""
 
 
@@ -109,6 +109,8 @@ class Table(TableQueries[R], TableUpkeep[R]):
         prefix: bytes = b"",
         secret: bytes = b"",
     ) -> None:
+        if not isinstance(secret, (bytes, bytearray, memoryview)):
+            raise WrongType(f"the secret of a table must be bytes, not {type(secret).__name__}")
         unique, index = index_list(unique), index_list(index)
         records = records_of(cls, name)
         self.schema: TableSchema = table_schema(
@@ -137,7 +139,7 @@ class Table(TableQueries[R], TableUpkeep[R]):
         self.rows = rows(self.schema, records, row_codec, layout(self.schema, records, row_codec), self.upgrades)
         self.version = version
         self._planner = Planner(self.rows.layout, records)
-        self._cursors = Cursors(self.schema, secret)
+        self._secret = bytes(secret)
         self._registration = register(self.schema)
         self._options: dict[str, Any] = {"name": name, "key": key, "unique": unique, "index": index, "codec": codec}
         self._options.update(groups=self.schema.groups, shards=shards, keys=keys, expires=expires, compress=compress)

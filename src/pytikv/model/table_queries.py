@@ -6,8 +6,9 @@ The package `queries` does the work.
 
 from __future__ import annotations
 
+import functools
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Sequence
-from typing import Any, Generic, NamedTuple, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar, overload
 
 from pytikv.client.arguments import check_count
 from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
@@ -16,16 +17,18 @@ from pytikv.client.txn.reads.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.dispatch import AsyncReader, BlockingReader, no_transaction, on_whole_table, reading
-from pytikv.model.queries.cursors import Cursors
 from pytikv.model.queries.explaining import Explanation, explain_plan, explain_run
 from pytikv.model.queries.observing import noted, page_runner
 from pytikv.model.queries.pages import RowPages, Wish, settled
 from pytikv.model.queries.planner import Plan, Planner
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.schema.maintenance import Maintenance
 from pytikv.model.storage.table_schema import Part
 from pytikv.model.storage.tuples import Desc
 from pytikv.model.storage.walk import BATCH, OnProgress, Progress
+from pytikv.model.whole_table import maintenance
+
+if TYPE_CHECKING:
+    from pytikv.model.queries.cursors import Cursors
 
 __all__ = ["Page", "TableQueries"]
 
@@ -37,7 +40,14 @@ class TableQueries(Generic[R]):
 
     rows: Rows[R]
     _planner: Planner
-    _cursors: Cursors
+    _secret: bytes
+
+    @functools.cached_property
+    def _cursors(self) -> Cursors:
+        # The import is here because it loads OpenSSL, and most programs ask for no pages.
+        from pytikv.model.queries.cursors import Cursors
+
+        return Cursors(self.rows.schema, self._secret)
 
     @overload  # generated
     def query(self, txn: BlockingReader, *, fields: Sequence[str], **query: Any) -> Iterator[dict[str, Any]]: ...
@@ -254,7 +264,7 @@ class TableQueries(Generic[R]):
         self._drop_order(query)
         function = _function_in(query)
         plan = self._plan(query)
-        work = Maintenance(self.rows).delete_found
+        work = maintenance(self.rows).delete_found
         return on_whole_table(
             self.rows.schema, "delete_where", db, work, plan, function, batch=batch, on_progress=on_progress
         )

@@ -1,7 +1,8 @@
 # `make generate` writes the blocking overloads in this file, each from the asyncio overload below it.
 """The methods of `Table` that work on a whole table: build and check indexes, rewrite or delete rows.
 
-They take a client, blocking or asynchronous, and run many transactions. The package `schema` does the work.
+They take a client, blocking or asynchronous, and run many transactions. The package `schema` does the work. It is
+imported by the first call, because most programs make none.
 """
 
 from __future__ import annotations
@@ -14,19 +15,25 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.model.catalog.duties import IndexStatus
 from pytikv.model.dispatch import on_whole_table
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.schema.checks import Check, CheckReport
-from pytikv.model.schema.maintenance import Maintenance
-from pytikv.model.schema.sweep import Sweep
 from pytikv.model.storage.walk import BATCH, OnProgress, Progress
 
 if TYPE_CHECKING:
     from pytikv.client.watch.blocking import Watch
     from pytikv.client.watch.watch import AsyncWatch
+    from pytikv.model.schema.checks import CheckReport
+    from pytikv.model.schema.maintenance import Maintenance
     from pytikv.model.watch.changes import RecordChange, WatchOptions
 
-__all__ = ["TableUpkeep"]
+__all__ = ["TableUpkeep", "maintenance"]
 
 R = TypeVar("R")
+
+
+def maintenance(rows: Rows[R]) -> Maintenance[R]:
+    """Return the operations that rewrite or delete many rows of a table."""
+    from pytikv.model.schema.maintenance import Maintenance
+
+    return Maintenance(rows)
 
 
 class TableUpkeep(Generic[R]):
@@ -57,7 +64,7 @@ class TableUpkeep(Generic[R]):
             self.rows.schema,
             "build_index",
             db,
-            Maintenance(self.rows).build_index,
+            maintenance(self.rows).build_index,
             name,
             batch=batch,
             on_progress=on_progress,
@@ -82,6 +89,8 @@ class TableUpkeep(Generic[R]):
         The table may be in use. Indexes that are not built are skipped. The report contains the differences, and the
         rows that do not fit the class. Expired rows count until they are swept.
         """
+        from pytikv.model.schema.checks import Check
+
         return on_whole_table(self.rows.schema, "check", db, Check(self.rows, repair, batch, on_progress).run)
 
     @overload  # generated
@@ -120,7 +129,7 @@ class TableUpkeep(Generic[R]):
             self.rows.schema,
             "migrate",
             db,
-            Maintenance(self.rows).migrate,
+            maintenance(self.rows).migrate,
             convert=convert,
             batch=batch,
             on_progress=on_progress,
@@ -140,7 +149,7 @@ class TableUpkeep(Generic[R]):
         Rows that are written meanwhile may remain.
         """
         return on_whole_table(
-            self.rows.schema, "truncate", db, Maintenance(self.rows).truncate, batch=batch, on_progress=on_progress
+            self.rows.schema, "truncate", db, maintenance(self.rows).truncate, batch=batch, on_progress=on_progress
         )
 
     @overload  # generated
@@ -165,6 +174,8 @@ class TableUpkeep(Generic[R]):
 
         Raises InvalidArgument if the table has no `expires`, and SchemaError if that index is not built.
         """
+        from pytikv.model.schema.sweep import Sweep
+
         return on_whole_table(self.rows.schema, "sweep", db, Sweep(self.rows, batch, on_progress).run, full)
 
     @overload  # generated
@@ -185,7 +196,7 @@ class TableUpkeep(Generic[R]):
             self.rows.schema,
             "drop_index",
             db,
-            Maintenance(self.rows).drop_index,
+            maintenance(self.rows).drop_index,
             name,
             batch=batch,
             on_progress=on_progress,
@@ -222,7 +233,7 @@ class TableUpkeep(Generic[R]):
     def needs_migration(self, db: AsyncTransactionClient) -> Coroutine[Any, Any, bool]: ...
     def needs_migration(self, db: Any) -> Any:
         """Return whether a row has an older version than the table. Reads until it finds one, and writes nothing."""
-        return on_whole_table(self.rows.schema, "needs_migration", db, Maintenance(self.rows).needs_migration)
+        return on_whole_table(self.rows.schema, "needs_migration", db, maintenance(self.rows).needs_migration)
 
     @overload  # generated
     def watch(self, db: TransactionClient, **options: Unpack[WatchOptions]) -> Watch[RecordChange[R]]: ...

@@ -16,7 +16,6 @@ from __future__ import annotations
 import dataclasses
 import datetime
 import decimal
-import hashlib
 import re
 import uuid
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -26,6 +25,7 @@ from typing import Any, Final, NamedTuple
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.classes import Records
 from pytikv.model.records.hints import arms
+from pytikv.model.storage.digests import sha256
 from pytikv.model.storage.tuples import Desc
 
 __all__ = [
@@ -158,7 +158,7 @@ class TableSchema:
         """16 hex digits that identify the layout of the stored keys."""
         indexes = [(one.name, one.parts, one.is_unique, one.covering, one.each) for one in self.indexes.values()]
         laid = (self.name, self.key, indexes, sorted(self.groups.items()), self.shards, self.is_text, self.prefix)
-        return hashlib.sha256(repr(laid).encode()).hexdigest()[:16]
+        return sha256(repr(laid).encode())[:8].hex()
 
 
 def table_schema(
