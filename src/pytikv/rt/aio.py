@@ -164,12 +164,13 @@ def _creator_of_futures(own: asyncio.AbstractEventLoop) -> Callable[[], asyncio.
     Every request creates its future first. Without the check, a request from another loop could be sent although its
     caller gets an error.
     """
-    running = asyncio.get_running_loop
+    running, new_future = asyncio.get_running_loop, asyncio.Future
 
     def create_future() -> asyncio.Future[Any]:
         if running() is not own:
             raise _wrong_loop(own)
-        return asyncio.Future(loop=own)
+        # The future finds the running loop faster than it reads a keyword.
+        return new_future()
 
     return create_future
 

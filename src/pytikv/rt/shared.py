@@ -24,9 +24,8 @@ turn. Otherwise the first task would flush alone, and all others would wait for 
 from __future__ import annotations
 
 import threading
-from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Hashable
-from operator import attrgetter
+from operator import itemgetter
 from typing import Any, Final, Generic, TypeVar, cast
 
 from pytikv.rt.interface import Runtime
@@ -165,25 +164,10 @@ class _Lead:
 _LEAD: Final = _Lead()
 
 
-class _Entry(Generic[Item]):
-    """One item that waits. The future `turn` completes with its result or with `_LEAD`.
+_Entry = tuple[Item, float, Any]
+"""An item that waits, its deadline, and its *turn*: the future that gets its result or `_LEAD`."""
 
-    `taken`: the entry is in a leader's batch; `leads`: the entry became leader; `gone`: its caller left. Protected by
-    the lock.
-    """
-
-    __slots__ = ("deadline", "gone", "item", "leads", "taken", "turn")
-
-    def __init__(self, item: Item, deadline: float, turn: Any) -> None:
-        self.item = item
-        self.deadline = deadline
-        self.turn = turn
-        self.taken = False
-        self.leads = False
-        self.gone = False
-
-
-_deadline_of: Final = attrgetter("deadline")
+_deadline_of: Final = itemgetter(1)
 
 
 class Combiner(Generic[Item, Result]):
@@ -212,13 +196,15 @@ class Combiner(Generic[Item, Result]):
         self._max_batch = max_batch
         self._keeps_time = keeps_time
         self._lock = threading.Lock()
-        self._waiting: deque[_Entry[Item]] = deque()
+        # The entries are kept by their turns, the oldest first. A caller that leaves removes its entry.
+        self._waiting: dict[Any, _Entry[Item]] = {}
+        self._batch: dict[Any, _Entry[Item]] = {}
+        self._successor: Any = None
+        """The turn that got `_LEAD` last."""
         self._has_leader = False
         self._has_threads = rt.exclusive_connections
         self._is_busy = False
         """Whether the last batch came from several tasks."""
-        self._tasks: dict[_Entry[Item], None] = {}
-        """The entries of waiting tasks."""
         self._timer = LazyTimer(rt, self._expire)
 
     @property
@@ -228,21 +214,20 @@ class Combiner(Generic[Item, Result]):
 
     async def submit(self, item: Item, deadline: float) -> Result:
         """Return the result for `item`. Raises what `flush` raised, or TimeoutError at `deadline`."""
-        entry: _Entry[Item] | None = None
         leads = False
         try:
-            with self._lock:
-                if self._has_leader or self._is_busy:
-                    entry = _Entry(item, deadline, SharedFuture() if self._has_threads else self._rt.create_future())
-                    if not self._has_leader:
-                        self._rt.call_soon(self._pass_on)
-                        self._has_leader = True
-                    self._waiting.append(entry)
-                else:
-                    self._has_leader = leads = True
-            # If nobody waits, the batch consists of this item alone.
-            if entry is None:
-                return (await self._process([item], deadline))[0]
+            if self._is_busy:
+                # The callers are tasks of one loop, which need no lock.
+                turn = self._queue(item, deadline)
+            else:
+                with self._lock:
+                    if self._has_leader:
+                        turn = self._queue(item, deadline)
+                    else:
+                        self._has_leader = leads = True
+                # If nobody waits, the batch consists of this item alone.
+                if leads:
+                    return (await self._process([item], deadline))[0]
         finally:
             if leads:
                 try:
@@ -253,35 +238,43 @@ class Combiner(Generic[Item, Result]):
                     raise
         value: Result
         try:
-            if self._has_threads:
-                value = await self._rt.wait(entry.turn, deadline)
-            else:
-                self._tasks[entry] = None
-                self._timer.want(deadline)
-                value = await entry.turn
+            value = await (self._rt.wait(turn, deadline) if self._has_threads else turn)
         except BaseException as error:
-            self._withdraw(entry)
+            self._withdraw(turn)
             if isinstance(error, RuntimeError):
                 self._rt.check_loop()
             raise
-        finally:
-            self._tasks.pop(entry, None)
-        return await self._lead(entry, deadline) if value is _LEAD else value
+        return await self._lead(turn, deadline) if value is _LEAD else value
+
+    def _queue(self, item: Item, deadline: float) -> Any:
+        """Let an item wait for a leader, and return its turn."""
+        turn: Any
+        if self._has_threads:
+            turn = SharedFuture()
+        else:
+            turn = self._rt.create_future()
+            if deadline < self._timer.when:
+                self._timer.want(deadline)
+            if not self._has_leader:
+                self._rt.call_soon(self._pass_on)
+                self._has_leader = True
+        self._waiting[turn] = item, deadline, turn
+        return turn
 
     def _expire(self, now: float) -> float | None:
-        """End the waits whose deadline has passed. Return the next deadline."""
-        for entry in self._tasks:
-            if entry.deadline <= now and not entry.turn.done():
-                entry.turn.set_exception(TimeoutError())
-        return min((entry.deadline for entry in self._tasks if entry.deadline > now), default=None)
+        """End the waits of tasks whose deadline has passed. Return the next deadline."""
+        entries = (self._batch | self._waiting).values()
+        for _, deadline, turn in entries:
+            if deadline <= now and not turn.done():
+                turn.set_exception(TimeoutError())
+        return min((deadline for _, deadline, _ in entries if deadline > now), default=None)
 
-    def _withdraw(self, entry: _Entry[Item]) -> None:
-        """Remove the entry. If the entry has just become leader, choose another leader."""
+    def _withdraw(self, turn: Any) -> None:
+        """Remove an entry. If its caller has just become leader, choose another leader."""
         with self._lock:
-            entry.gone = True
-            if not entry.taken:
-                self._waiting.remove(entry)
-            leads = entry.leads
+            self._waiting.pop(turn, None)
+            self._batch.pop(turn, None)
+            leads = turn is self._successor
         if leads:
             self._pass_on()
 
@@ -296,66 +289,54 @@ class Combiner(Generic[Item, Result]):
             raise RuntimeError(f"flush returned {len(results)} results for {len(items)} items")
         return results
 
-    async def _lead(self, own: _Entry[Item], deadline: float) -> Result:
-        """Flush the waiting items."""
+    async def _lead(self, own: Any, deadline: float) -> Result:
+        """Flush the waiting items. `own` is the leader's turn, which is done."""
         batch: list[_Entry[Item]] = []
         try:
             batch = self._take(own)
-            results = await self._process([entry.item for entry in batch], deadline)
+            results = await self._process([entry[0] for entry in batch], deadline)
         except Exception as error:
             if isinstance(error, TimeoutError) and self._rt.now() >= deadline:
-                self._give_back(own, batch)
+                self._give_back(own)
             else:
-                for entry in batch:
-                    if entry is not own and not entry.turn.done():
-                        entry.turn.set_exception(error)
+                for _, _, turn in batch:
+                    if not turn.done():
+                        turn.set_exception(error)
             self._pass_on()
             raise
         except BaseException:
-            self._give_back(own, batch)
+            self._give_back(own)
             self._pass_on()
             raise
-        answer: Any = None
-        for entry, result in zip(batch, results, strict=True):
-            if entry is own:
-                answer = result
-            elif not entry.turn.done():
-                entry.turn.set_result(result)
+        for (_, _, turn), result in zip(batch, results, strict=True):
+            if not turn.done():
+                turn.set_result(result)
         self._pass_on()
-        mine: Result = answer
-        return mine
+        return results[0]
 
-    def _take(self, own: _Entry[Item]) -> list[_Entry[Item]]:
-        """Return the leader's own item and the oldest of the others."""
+    def _take(self, own: Any) -> list[_Entry[Item]]:
+        """Return the leader's own entry, and after it the oldest of the others."""
         with self._lock:
-            self._waiting.remove(own)
-            batch = [own]
-            while self._waiting and len(batch) < self._max_batch:
-                batch.append(self._waiting.popleft())
-            for entry in batch:
-                entry.taken = True
+            batch = {own: self._waiting[own]} | self._waiting
+            left = {turn: batch.pop(turn) for turn in list(batch)[self._max_batch :]}
+            self._batch, self._waiting = batch, left
             self._is_busy = len(batch) > 1 and not self._has_threads
-            return batch
+            return list(batch.values())
 
-    def _give_back(self, own: _Entry[Item], batch: list[_Entry[Item]]) -> None:
+    def _give_back(self, own: Any) -> None:
+        """Return the batch to the head of the queue, without the leader's own entry."""
         with self._lock:
-            if not batch:
-                if own in self._waiting:
-                    self._waiting.remove(own)
-                return
-            for entry in reversed(batch):
-                entry.taken = False
-                if entry is not own and not entry.gone:
-                    self._waiting.appendleft(entry)
+            self._waiting = self._batch | self._waiting
+            self._waiting.pop(own, None)
 
     def _pass_on(self) -> None:
-        """Pass the lead to the waiter with the latest deadline, if anybody waits."""
+        """End the batch, and pass the lead to the waiter with the latest deadline, if anybody waits."""
         with self._lock:
+            self._batch.clear()
             if not self._waiting:
                 self._has_leader = False
                 return
-            successor = max(self._waiting, key=_deadline_of)
-            successor.leads = True
+            successor = self._successor = max(self._waiting.values(), key=_deadline_of)[2]
         # A successor whose turn is done is leaving, and passes the lead on by itself.
-        if not successor.turn.done():
-            successor.turn.set_result(_LEAD)
+        if not successor.done():
+            successor.set_result(_LEAD)
