@@ -46,8 +46,9 @@ def attempt_deadline(request: Request, store_id: int, now: float, rpc_timeout_s:
     if request.rpc.name in _NEVER_CUT_SHORT:
         return end
     if store_id in request.call.late_stores:
-        return min(end, now + max(rpc_timeout_s, (end - now) * _SHARE_WHEN_LATE))
-    return min(end, now + rpc_timeout_s)
+        rpc_timeout_s = max(rpc_timeout_s, (end - now) * _SHARE_WHEN_LATE)
+    until = now + rpc_timeout_s
+    return until if until < end else end
 
 
 def second_replica_delay_s(request: Request, now: float, rpc_timeout_s: float) -> float | None:

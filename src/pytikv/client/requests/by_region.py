@@ -13,6 +13,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from functools import lru_cache, partial
+from itertools import repeat
 from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Protocol, TypeVar
 
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
@@ -40,7 +41,10 @@ _RAW_BORDERS: Final = (
     "the cluster's regions are split between raw keys, and API v1 does not allow raw data and transactions together: "
     "use separate clusters, or a cluster with API v2"
 )
+_UNDIVIDED: Final = object()
+"""Stands for the region of a part that must be divided before it is sent."""
 
+Job = Callable[[], Coroutine[Any, Any, object]]
 KeyOf = Callable[[Any], bytes] | None
 """Returns the wire key of an item. None: the items are keys."""
 
@@ -129,7 +133,7 @@ class RegionMap:
             start_key = border
 
 
-async def run_bounded(rt: Runtime, jobs: Sequence[Callable[[], Coroutine[Any, Any, None]]], limit: int) -> None:
+async def run_bounded(rt: Runtime, jobs: Sequence[Job], limit: int) -> None:
     """Run all jobs, at most `limit` at once. The first failure cancels the others and is raised."""
     if len(jobs) == 1:
         await jobs[0]()
@@ -152,6 +156,7 @@ def _no_parts(part: object, error: TikvError) -> tuple[()]:
 
 Divide = Callable[[PartT, Call], Awaitable[Sequence[tuple[Any, PartT]]]]
 Send = Callable[[Any, PartT, Call], Awaitable[None]]
+Smaller = Callable[[PartT, TikvError], Sequence[PartT]]
 
 
 def run_by_region(
@@ -163,7 +168,7 @@ def run_by_region(
     *,
     limit: int,
     stops: bool,
-    smaller: Callable[[PartT, TikvError], Sequence[PartT]] = _no_parts,
+    smaller: Smaller[PartT] = _no_parts,
 ) -> Coroutine[Any, Any, list[tuple[PartT, TikvError]]]:
     """Divide `work` by region and send all parts, at most `limit` at once.
 
@@ -172,85 +177,47 @@ def run_by_region(
     failure cancels the other parts and is raised. Otherwise they continue, and the failures are returned with their
     parts.
     """
-    return _Run(rt, divide, send, limit, stops, smaller).spread(work, call)
+    return _finish((rt, divide, send, limit, stops, smaller, []), _UNDIVIDED, work, call, 0)
 
 
-class _Run(Generic[PartT]):
-    """One `run_by_region`. Not a set of closures, because these would keep the parts alive."""
+_Run = tuple[Runtime, Divide[PartT], Send[PartT], int, bool, Smaller[PartT], list[tuple[PartT, TikvError]]]
+"""What all parts of one `run_by_region` share: its arguments, and the failures so far."""
 
-    __slots__ = ("_divide", "_failed", "_limit", "_rt", "_send", "_smaller", "_stops")
 
-    def __init__(
-        self,
-        rt: Runtime,
-        divide: Divide[PartT],
-        send: Send[PartT],
-        limit: int,
-        stops: bool,
-        smaller: Callable[[PartT, TikvError], Sequence[PartT]],
-    ) -> None:
-        self._rt = rt
-        self._divide = divide
-        self._send = send
-        self._limit = limit
-        self._stops = stops
-        self._smaller = smaller
-        self._failed: list[tuple[PartT, TikvError]] = []
-
-    async def spread(self, work: PartT, call: Call) -> list[tuple[PartT, TikvError]]:
-        """Send all parts, and return those that failed."""
+async def _finish(run: _Run[PartT], region: Any, part: PartT, call: Call, depth: int) -> list[tuple[PartT, TikvError]]:
+    """Send a part, and divide it as often as necessary. `depth` counts the parallel divisions so far."""
+    rt, divide, send, limit, stops, smaller, failed = run
+    left = [(region, part, call)]
+    while left:
+        region, part, call = left.pop()
         try:
-            parts = await self._divide(work, call)
-        except TikvError as error:
-            self._fail(work, error, call)
-            return self._failed
-        if len(parts) == 1:
-            await self._finish(*parts[0], call, 0)
-        else:
-            await self._finish_all(parts, call, 0)
-        return self._failed
-
-    def _finish_all(self, parts: Sequence[tuple[Any, PartT]], call: Call, depth: int) -> Coroutine[Any, Any, None]:
-        jobs = [partial(self._finish, region, part, call.fork(), depth + 1) for region, part in parts]
-        return run_bounded(self._rt, jobs, self._limit)
-
-    async def _finish(self, region: Any, part: PartT, call: Call, depth: int) -> None:
-        """Send a part, and divide it further if necessary. `depth` counts the parallel divisions so far."""
-        left = [(region, part, call)]
-        while left:
-            region, part, call = left.pop()
-            try:
-                await self._send(region, part, call)
-                continue
-            except RegionStale:
-                # The next division happens outside this handler, so that its errors have no context.
-                pass
-            except TikvError as error:
-                smaller = self._smaller(part, error)
-                if not smaller:
-                    self._fail(part, error, call)
-                left += [(region, each, call) for each in reversed(smaller)]
-                continue
-            parts = await self._divide_again(part, call)
+            parts = await divide(part, call) if region is _UNDIVIDED else ((region, part),)
             if len(parts) == 1:
-                left.append((*parts[0], call))
-            elif parts and depth < _MAX_DEPTH:
-                await self._finish_all(parts, call, depth)
-            else:
-                left += [(*each, call.fork()) for each in reversed(parts)]
-
-    async def _divide_again(self, part: PartT, call: Call) -> Sequence[tuple[Any, PartT]]:
-        try:
-            return await self._divide(part, call)
+                region, part = parts[0]
+                await send(region, part, call)
+                continue
+        except RegionStale:
+            # The next division happens outside this handler, so that its errors have no context.
+            left.append((_UNDIVIDED, part, call))
         except TikvError as error:
-            self._fail(part, error, call)
-            return ()
+            instead = () if region is _UNDIVIDED else smaller(part, error)
+            left += zip(repeat(region), reversed(instead), repeat(call))
+            if not instead:
+                call.settle(error)
+                if stops:
+                    raise
+                failed.append((part, error))
+        else:
+            if parts and depth < _MAX_DEPTH:
+                await run_bounded(rt, _jobs(run, parts, call, depth + 1), limit)
+            else:
+                for each in reversed(parts):
+                    left.append((*each, call.fork()))
+    return failed
 
-    def _fail(self, part: PartT, error: TikvError, call: Call) -> None:
-        call.settle(error)
-        if self._stops:
-            raise error
-        self._failed.append((part, error))
+
+def _jobs(run: _Run[PartT], parts: Sequence[tuple[Any, PartT]], call: Call, depth: int) -> list[Job]:
+    return [partial(_finish, run, region, part, call.fork(), depth) for region, part in parts]
 
 
 class Batch(Protocol[ItemT]):

@@ -44,6 +44,10 @@ class ReadAs(enum.Enum):
     STALE = b"\x88\x01\x01"  # field 17, stale_read: true
 
 
+# Each request needs this. Looking up a member of an enum is slow.
+_AS_LEADER: Final = ReadAs.LEADER
+
+
 class Extra(NamedTuple):
     """Additions to the client's options for one request: serialized fields, and the choice of replicas."""
 
@@ -112,24 +116,20 @@ class ContextMaker:
         region: Region,
         route: Route,
         seconds: float,
-        *,
-        read_as: ReadAs = ReadAs.LEADER,
-        is_retry: bool = False,
         extra: Extra = NO_EXTRA,
         whose: CallContext | None = None,
+        read_as: ReadAs = _AS_LEADER,
+        is_retry: bool = False,
     ) -> bytes:
         """Return the context field of a request with `seconds` left and the call context `whose`."""
-        more = extra.fields if read_as is ReadAs.LEADER else read_as.value + extra.fields
+        more = extra.fields if read_as is _AS_LEADER else read_as.value + extra.fields
         if whose is None:
-            if extra.is_kept and not is_retry and self.is_usual(seconds):
+            # Cached contexts have the usual time.
+            if extra.is_kept and not is_retry and -_ROUNDING_S <= seconds - self._rpc_timeout_s <= _ROUNDING_S:
                 return self.kept(region, route, more)
         else:
             more = whose.fields + more
         return self.once(region, route, seconds, more, is_retry=is_retry)
-
-    def is_usual(self, seconds: float) -> bool:
-        """Return whether cached contexts are valid for this remaining time."""
-        return -_ROUNDING_S <= seconds - self._rpc_timeout_s <= _ROUNDING_S
 
     def once(self, region: Region, route: Route, seconds: float, more: bytes, *, is_retry: bool = False) -> bytes:
         """Return the context field of a request with the fields `more`, without caching the result."""

@@ -154,7 +154,7 @@ class RemoteView:
         whose = ambient.context
         if deadline <= now or (whose is not None and whose.user_token is not None):
             return b"", deadline
-        return self._contexts.make(region.meta, region.leader, deadline - now, extra=extra, whose=whose), deadline
+        return self._contexts.make(region.meta, region.leader, deadline - now, extra, whose), deadline
 
     async def _send_with_care(
         self,

@@ -22,7 +22,7 @@ from typing import Any, Final
 from pytikv.calls.current import current_context
 from pytikv.client.connections.backoff import Backoffer, RetryRules
 from pytikv.client.connections.middleware import AnyPool
-from pytikv.client.connections.rpcs import Kind, Rpc
+from pytikv.client.connections.rpcs import LAST_REFUSAL, Kind, Rpc
 from pytikv.client.connections.slots import NoFreeConnection
 from pytikv.client.regions.cache import CachedRegion, RegionCache, Route
 from pytikv.client.regions.loader import RegionLoader
@@ -45,6 +45,9 @@ from pytikv.wire.errors import RpcError, Status
 __all__ = ["Call", "RegionStale", "RequestSender"]
 
 _LATE_AVOIDED_S: Final = 2.0
+# Each request needs these. Looking up a member of an enum is slow.
+_READ: Final = Kind.READ
+_TXN: Final = Kind.TXN
 
 
 class RequestSender(FailureHandler):
@@ -77,9 +80,11 @@ class RequestSender(FailureHandler):
 
     def call(self, deadline: float) -> Call:
         """Return the state of a new call that ends at `deadline`."""
+        call = Call(Backoffer(self._rt, deadline, self._rules))
         context = current_context()
-        needs_own_stream = context is not None and context.user_token is not None
-        return Call(Backoffer(self._rt, deadline, self._rules), context=context, needs_own_stream=needs_own_stream)
+        if context is not None:
+            call.context, call.needs_own_stream = context, context.user_token is not None
+        return call
 
     async def send(
         self,
@@ -107,7 +112,7 @@ class RequestSender(FailureHandler):
         except TikvError as error:
             call.settle(error)
             raise
-        if rpc.kind is Kind.TXN:
+        if rpc.kind is _TXN:
             call.explained = call.lost
         return data
 
@@ -120,7 +125,7 @@ class RequestSender(FailureHandler):
         if now >= leader.store.sound_until or call.needs_own_stream:
             return False
         deadline = now + self._config.rpc_timeout
-        context = self._contexts.make(region.meta, leader, deadline - now, extra=extra, whose=call.context)
+        context = self._contexts.make(region.meta, leader, deadline - now, extra, call.context)
         try:
             channel = await self._pool.channel(leader.store.address, deadline)
         except (ConnectionFailed, NoFreeConnection):
@@ -142,7 +147,7 @@ class RequestSender(FailureHandler):
 
     def _is_for_leader(self, rpc: Rpc, extra: Extra) -> bool:
         """Return whether only the leader may serve a request."""
-        if rpc.kind is not Kind.READ or rpc.only_leader:
+        if rpc.kind is not _READ or rpc.only_leader:
             return True
         policy = extra.replica_read or self._usual_policy
         return policy == "leader" and not extra.is_stale_read
@@ -170,7 +175,7 @@ class RequestSender(FailureHandler):
         if self._rt.now() >= route.store.sound_until and not await self._is_usable(request, choice):
             return None
         read_as = _read_as(choice)
-        result = await self._ask(request, route, read_as, is_dedicated=is_dedicated)
+        result = await self._ask(request, route, read_as, is_dedicated)
         region = request.region
         is_news = read_as is ReadAs.LEADER and (route is not region.leader or not region.valid)
         # Only the leader serves such a request, so a response confirms the leader.
@@ -179,7 +184,7 @@ class RequestSender(FailureHandler):
         return result
 
     def _ask(
-        self, request: Request, route: Route, read_as: ReadAs = ReadAs.LEADER, *, is_dedicated: bool = False
+        self, request: Request, route: Route, read_as: ReadAs = ReadAs.LEADER, is_dedicated: bool = False
     ) -> Coroutine[Any, Any, RpcResult]:
         """Send a request to one replica once. `is_dedicated`: over a dedicated connection."""
         ask = self._ask_again if route.store.id in request.call.late_stores else self._ask_now
@@ -196,14 +201,9 @@ class RequestSender(FailureHandler):
         deadline = attempt_deadline(request, store.id, now, self._config.rpc_timeout)
         if deadline <= now:
             raise call.backoffer.exhausted()
+        is_retry = call.lost > call.explained
         context = self._contexts.make(
-            request.region.meta,
-            route,
-            deadline - now,
-            read_as=read_as,
-            is_retry=call.lost > call.explained,
-            extra=request.extra,
-            whose=call.context,
+            request.region.meta, route, deadline - now, request.extra, call.context, read_as, is_retry
         )
         data = context + request.body
         try:
@@ -391,7 +391,9 @@ def _unary(channel: Any, request: Request, data: bytes, deadline: float) -> Coro
 
 def _answer(rpc: Rpc, result: RpcResult | None) -> bytes | None:
     """Return the response if the replica has executed the request, otherwise None."""
-    return result if type(result) is bytes and not (result and rpc.is_refused(result)) else None
+    if type(result) is bytes and (not result or result[0] > LAST_REFUSAL or not rpc.is_refused(result)):
+        return result
+    return None
 
 
 def _read_as(choice: Choice) -> ReadAs:

@@ -56,8 +56,6 @@ if TYPE_CHECKING:
 __all__ = ["RemoteTxn", "open_txn"]
 
 _CACHED_CONTEXTS: Final = 256
-_VERSIONED: Final = (kvrpcpb.PessimisticLockRequest, kvrpcpb.FlushRequest)
-"""The requests that can use a feature which older stores lack."""
 
 
 @functools.lru_cache(_CACHED_CONTEXTS)
@@ -177,7 +175,8 @@ class RemoteTxn(RemoteView):
     async def send(
         self, rpc: Rpc, region: Any, request: Message, call: Call, context: RequestContext = DEFAULT_CONTEXT
     ) -> Any:
-        if isinstance(request, _VERSIONED):
+        # Only these requests can use a feature that older stores lack.
+        if rpc is rpcs.KV_PESSIMISTIC_LOCK or rpc is rpcs.KV_FLUSH:
             self._fit_to_stores(request)
         extra = NO_EXTRA if context is DEFAULT_CONTEXT else self._extra(context)
         return rpc.read(await self._sender.send(rpc, region, request.SerializeToString(), call, extra))
@@ -189,8 +188,8 @@ class RemoteTxn(RemoteView):
         extra = NO_EXTRA if context is DEFAULT_CONTEXT else self._extra(context)
         return await self._sender.post(rpc, region, request.SerializeToString(), call, extra, tell)
 
-    def _fit_to_stores(self, request: kvrpcpb.PessimisticLockRequest | kvrpcpb.FlushRequest) -> None:
-        """Let a request do without a feature that a store lacks.
+    def _fit_to_stores(self, request: Any) -> None:
+        """Let a PessimisticLockRequest or FlushRequest do without a feature that a store lacks.
 
         Raises UnsupportedByServer if the request needs the feature.
         """
