@@ -182,7 +182,9 @@ class CallerRuntime:
         self.now = time.monotonic
         self.time = time.time
         self.create_future: Callable[[], LoopFuture[Any]] = LoopFuture
-        self._dead: str | None = None  # why no call may start; running ones go on, except in a forked child
+        self.is_closed = False
+        """Whether `run` raises ClientClosed. Running calls go on, except in a forked child."""
+        self._why_closed = "the client is closed"
         self._pid = os.getpid()
         per_thread: Any = _per_thread()
         self._thread: Any = per_thread
@@ -193,11 +195,6 @@ class CallerRuntime:
         self._finalizer.atexit = False
         _runtimes.add(self)
 
-    @property
-    def is_closed(self) -> bool:
-        """Whether `run` raises ClientClosed."""
-        return self._dead is not None
-
     def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Run `coroutine` in this thread and return its value or raise its error.
 
@@ -205,7 +202,7 @@ class CallerRuntime:
         The traceback of a TikvError ends here, except in development mode (`python -X dev`).
         """
         try:
-            if self._dead is None:
+            if not self.is_closed:
                 loop = self._thread.loop
                 if type(loop) is CallLoop:
                     if not loop.running:
@@ -221,8 +218,8 @@ class CallerRuntime:
 
     def _refuse(self, coroutine: Coroutine[Any, Any, Any]) -> NoReturn:
         coroutine.close()
-        if self._dead is not None:
-            raise ClientClosed(self._dead)
+        if self.is_closed:
+            raise ClientClosed(self._why_closed)
         raise InvalidArgument("a blocking call cannot be made from inside another one of the same client")
 
     def _loop(self) -> CallLoop | HousekeeperLoop:
@@ -277,9 +274,9 @@ class CallerRuntime:
 
     def spawn(self, coroutine: Coroutine[Any, Any, Any], *, name: str) -> BackgroundTask:
         """See `Runtime.spawn`. Raises ClientClosed after `close` or in a forked child."""
-        if self._dead is not None:
+        if self.is_closed:
             coroutine.close()
-            raise ClientClosed(self._dead)
+            raise ClientClosed(self._why_closed)
         return self._housekeeper.spawn(coroutine, name)
 
     def call_soon(self, callback: Callable[[], None]) -> None:
@@ -370,8 +367,7 @@ class CallerRuntime:
         Running calls in other threads go on and close their connections at their end. In a forked child, this only
         closes the descriptors and sends nothing to the servers.
         """
-        if self._dead is None:
-            self._dead = "the client is closed"
+        self.is_closed = True
         self._finalizer.detach()
         if self._pid == os.getpid():
             self._housekeeper.stop()
@@ -380,7 +376,7 @@ class CallerRuntime:
 
     def forget(self) -> None:
         """Refuse all further calls, in a forked child."""
-        self._dead = _FORKED
+        self.is_closed, self._why_closed = True, _FORKED
         self._thread = _Forked()
         self._finalizer.detach()
 

@@ -26,6 +26,13 @@ class State(enum.Enum):
     FAILED = "ended with a failed commit: begin a new one"
 
 
+# Looking up a member of an enum takes as long as two calls, and each transaction does it ten times.
+NEW: Final = State.NEW
+OPEN: Final = State.OPEN
+COMMITTED: Final = State.COMMITTED
+ROLLED_BACK: Final = State.ROLLED_BACK
+FAILED: Final = State.FAILED
+
 _BUSY: Final = (
     "another operation of this transaction is still running: await it first, or begin a transaction for each task "
     "or thread"
@@ -33,13 +40,16 @@ _BUSY: Final = (
 
 
 class Lifecycle:
-    """Holds the state. Every operation of an open transaction runs inside `with lifecycle:`."""
+    """Holds the state. Every operation of an open transaction runs inside `with lifecycle:`.
+
+    `enter_open` and `leave` do the same in a third of the time, for `put`.
+    """
 
     __slots__ = ("_token", "state")
 
     def __init__(self) -> None:
         self._token: list[None] = [None]
-        self.state = State.NEW
+        self.state = NEW
 
     def enter(self) -> None:
         """Start an operation in any state. Raises InvalidArgument while another operation runs."""
@@ -52,8 +62,9 @@ class Lifecycle:
         """End the operation."""
         self._token.append(None)
 
-    def __enter__(self) -> None:
-        if self.state is not State.OPEN:
+    def enter_open(self) -> None:
+        """Start an operation of an open transaction. Raises InvalidArgument in other states, and like `enter`."""
+        if self.state is not OPEN:
             raise InvalidArgument(f"the transaction {self.state.value}")
         # The code of `enter` is repeated here to save a call in each operation.
         try:
@@ -64,6 +75,8 @@ class Lifecycle:
             # Ctrl-C came after `pop` had taken the token.
             self._token.append(None)
             raise
+
+    __enter__ = enter_open
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None

@@ -40,7 +40,7 @@ from pytikv.client.txn import engine
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.buffer import ASSERT_EXIST, ASSERT_NOT_EXIST, LOCKED, MUST_NOT_EXIST, WriteBuffer
 from pytikv.client.txn.conditions import Condition
-from pytikv.client.txn.lifecycle import Lifecycle, State
+from pytikv.client.txn.lifecycle import COMMITTED, FAILED, NEW, OPEN, ROLLED_BACK, Lifecycle, State
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.reads.scans import AsyncScans
 from pytikv.client.txn.reads.transaction_scan import TransactionScan
@@ -51,6 +51,7 @@ from pytikv.types import Timestamp
 logger: Final = logging.getLogger("pytikv")
 
 _MAX_AGE_ERROR_S: Final = 0.1
+_NOT_APPLIED: Final = Outcome.NOT_APPLIED  # looking up a member of an enum is slow
 _Self = TypeVar("_Self", bound="AsyncTransaction")
 
 
@@ -94,7 +95,7 @@ class AsyncTransaction(AsyncScans):
         )
         self._start_ts: Timestamp | None = None
         self._commit_ts: Timestamp | None = None
-        self._outcome = Outcome.NOT_APPLIED
+        self._outcome = _NOT_APPLIED
         self._begun_s = 0.0
         self._reader: engine.SnapshotReader | None = None
         self._locks: engine.PessimisticLocks | None = None
@@ -112,15 +113,17 @@ class AsyncTransaction(AsyncScans):
 
     async def _begin(self: _Self) -> _Self:
         """Fetch start_ts. Raises InvalidArgument if the transaction has already begun."""
-        if self._life.state is not State.NEW:
+        if self._life.state is not NEW:
             raise InvalidArgument("the transaction has already begun")
         self._life.enter()
         try:
             backend, options = self._backend, self._options
             given = options.start_ts
-            self._begun_s = backend.rt.now()
-            ts = Timestamp(given) if given is not None else await backend.timestamp(self._deadline())
-            if given is not None:
+            self._begun_s = now = backend.rt.now()
+            if given is None:
+                ts = await backend.timestamp(end_of_call(now, backend.config))
+            else:
+                ts = Timestamp(given)
                 await backend.validate_read_ts(given, self._deadline())
                 self._begun_s -= await self._age_s(ts)
             self._start_ts = ts
@@ -129,7 +132,7 @@ class AsyncTransaction(AsyncScans):
             if options.pipelined:
                 level = engine.ASSERTION_LEVELS[options.assertions]
                 self._pipeline = engine.Pipeline(backend, options, ts, self._begun_s, self._buffer, level)
-            self._life.state = State.OPEN
+            self._life.state = OPEN
         finally:
             self._life.leave()
         return self
@@ -140,11 +143,11 @@ class AsyncTransaction(AsyncScans):
         return max(0, newest.physical_ms - ts.physical_ms) / 1000
 
     async def __aenter__(self: _Self) -> _Self:
-        return await self._begin() if self._life.state is State.NEW else self
+        return await self._begin() if self._life.state is NEW else self
 
     def __del__(self) -> None:
         life = getattr(self, "_life", None)
-        if life is None or life.state is not State.OPEN or warnings is None:
+        if life is None or life.state is not OPEN or warnings is None:
             return
         if self._locks is not None:
             self._locks.end_beat()
@@ -157,7 +160,7 @@ class AsyncTransaction(AsyncScans):
         """The transaction's read timestamp, which is also its id. Raises InvalidArgument before the transaction
         begins."""
         if self._start_ts is None:
-            raise InvalidArgument(f"the transaction {State.NEW.value}")
+            raise InvalidArgument(f"the transaction {NEW.value}")
         return self._start_ts
 
     @property
@@ -173,7 +176,7 @@ class AsyncTransaction(AsyncScans):
     @property
     def is_open(self) -> bool:
         """Whether the transaction has begun and not ended."""
-        return self._life.state is State.OPEN
+        return self._life.state is OPEN
 
     @property
     def is_pessimistic(self) -> bool:
@@ -293,12 +296,16 @@ class AsyncTransaction(AsyncScans):
 
     def _put_at_once(self, key: bytes, value: bytes) -> bool:
         """Like `put`, if no lock or flush can be needed; otherwise only check the arguments and return False."""
-        check_key(key)
-        check_value(value)
+        if type(key) is not bytes or type(value) is not bytes:
+            check_key(key)
+            check_value(value)
         if self._locks is not None or self._pipeline is not None:
             return False
-        with self._life:
+        self._life.enter_open()
+        try:
             self._buffer.put(key, value)
+        finally:
+            self._life.leave()
         return True
 
     def _write_at_once(self, writes: Mapping[bytes, bytes | None], new: Container[bytes] = ()) -> bool:
@@ -352,7 +359,7 @@ class AsyncTransaction(AsyncScans):
         Its `rollback()` undoes them without an exception. Keys that were locked stay locked. Not for pipelined
         transactions.
         """
-        if self._life.state is not State.OPEN:
+        if self._life.state is not OPEN:
             raise InvalidArgument(f"the transaction {self._life.state.value}")
         if self._pipeline is not None:
             raise InvalidArgument("a pipelined transaction has no savepoints: writes that were sent cannot be undone")
@@ -462,7 +469,7 @@ class AsyncTransaction(AsyncScans):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        if self._life.state is not State.OPEN:
+        if self._life.state is not OPEN:
             return
         if error is None:
             await self.commit()
@@ -477,10 +484,10 @@ class AsyncTransaction(AsyncScans):
         repeat the transaction.
         """
         with self._life:
-            state = State.FAILED
+            state = FAILED
             try:
                 await self._commit()
-                state = State.COMMITTED
+                state = COMMITTED
             finally:
                 if self._conditions:
                     for condition in self._conditions.values():
@@ -510,7 +517,7 @@ class AsyncTransaction(AsyncScans):
             if commit_ts is not None:
                 self._outcome, self._commit_ts = Outcome.APPLIED, commit_ts
                 return
-            self._outcome = Outcome.NOT_APPLIED
+            self._outcome = _NOT_APPLIED
         pipeline = self._pipeline
         try:
             call = self._backend.call()
@@ -529,7 +536,7 @@ class AsyncTransaction(AsyncScans):
             self._outcome = Outcome.APPLIED
             return
         try:
-            await committer.run(call, self._conditions.values())
+            await committer.run(call, self._conditions.values() if self._conditions else ())
         finally:
             self._outcome, self._commit_ts = committer.outcome, committer.commit_ts
 
@@ -538,7 +545,7 @@ class AsyncTransaction(AsyncScans):
 
         If its client is closed, the locks expire instead.
         """
-        if self._life.state in (State.NEW, State.OPEN):
+        if self._life.state in (NEW, OPEN):
             self._life.enter()
             try:
                 await self._abandon(waits=True)
@@ -553,7 +560,7 @@ class AsyncTransaction(AsyncScans):
         if self._locks is not None:
             self._locks.refuse()
         try:
-            self._end(State.ROLLED_BACK)
+            self._end(ROLLED_BACK)
             if self._pipeline is not None:
                 await self._pipeline.roll_back()
             if self._locks is not None:
@@ -563,8 +570,8 @@ class AsyncTransaction(AsyncScans):
 
     def _end_unsent(self) -> None:
         """End the transaction after its client was closed: nothing can be sent any more."""
-        if self._life.state in (State.NEW, State.OPEN):
-            self._end(State.ROLLED_BACK)
+        if self._life.state in (NEW, OPEN):
+            self._end(ROLLED_BACK)
 
     def _end(self, state: State) -> None:
         self._life.state = state

@@ -16,7 +16,7 @@ from bisect import bisect_left
 from typing import Final
 
 from pytikv.client.pages import Pages, Pair
-from pytikv.client.txn.buffer import BufferView, Entry, Kind
+from pytikv.client.txn.buffer import BufferView, Entry
 
 _OWN_CHUNK: Final = 256
 
@@ -112,5 +112,5 @@ class MergedScan:
         if self._at < len(self._page) and self._page[self._at][0] == key:
             self._at += 1
         self._own_at += 1
-        if entry.kind is Kind.PUT:
+        if entry.found is not None:
             found.append((key, b"" if self._keys_only else entry.value))

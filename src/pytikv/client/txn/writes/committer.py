@@ -45,6 +45,7 @@ from pytikv.client.txn.plan import (
     batches,
     choose_protocol,
     max_commit_ts,
+    mutation_key,
 )
 from pytikv.client.txn.reads.visibility import Visibility
 from pytikv.client.txn.writes.cleanup import (
@@ -75,6 +76,9 @@ _AGE_MAX_S: Final = 24 * 3600.0
 _PREWRITE_MS: Final = 250  # conditions that run out sooner than this are renewed before the prewrite
 _NOT_COMMITTED: Final = ("txn_lock_not_found", "commit_ts_expired")
 """Errors for the commit of the primary that prove that no earlier request committed the primary."""
+# Each commit needs these. Looking up a member of an enum is slow.
+_APPLIED: Final = Outcome.APPLIED
+_NOT_APPLIED: Final = Outcome.NOT_APPLIED
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -84,6 +88,13 @@ def undetermined(start_ts: int, error: TikvError) -> CommitUndetermined:
     return CommitUndetermined(
         f"the answer to the commit of transaction {start_ts} was lost, so it may have been applied: "
         f"read the data before you repeat it. Cause: {error}"
+    )
+
+
+def _too_old(age_s: float) -> TransactionAborted:
+    """Return the error for a transaction that is so old that its rollback records may be gone."""
+    return TransactionAborted(
+        f"the transaction began {age_s / 3600:.0f} hours ago; a commit is possible for 24 hours: retry it"
     )
 
 
@@ -110,13 +121,30 @@ class Flushed(NamedTuple):
 class Committer:
     """One commit. Call `run` once; then `outcome` and `commit_ts` are valid, even if `run` raised."""
 
+    __slots__ = (
+        "_backend",
+        "_beat",
+        "_begun_s",
+        "_broken",
+        "_conditions",
+        "_context",
+        "_flushed",
+        "_is_in_doubt",
+        "_keys",
+        "_options",
+        "_plan",
+        "_prewrite",
+        "_terms",
+        "commit_ts",
+        "outcome",
+    )
+
     def __init__(
         self,
         backend: TxnBackend,
         options: TxnOptions,
         terms: Terms,
         plan: Plan,
-        *,
         begun_s: float,
         beat: Beat | None = None,
         broken: TransactionError | None = None,
@@ -143,7 +171,7 @@ class Committer:
         self._is_in_doubt = False
         self._keys = plan.keys
         self._conditions: Collection[Condition] = ()
-        self.outcome = Outcome.NOT_APPLIED
+        self.outcome = _NOT_APPLIED
         self.commit_ts: Timestamp | None = None
 
     async def run(self, call: Call, conditions: Collection[Condition] = ()) -> None:
@@ -152,13 +180,13 @@ class Committer:
         try:
             await self._run(call)
         except TikvError as error:
-            await self._end_failed(call if error.outcome is Outcome.NOT_APPLIED else None)
-            if self.outcome is Outcome.APPLIED:
+            await self._end_failed(call if error.outcome is _NOT_APPLIED else None)
+            if self.outcome is _APPLIED:
                 logger.info("transaction %d is committed, but a later step failed: %s", self._terms.start_ts, error)
                 return
             if self.outcome is Outcome.UNDETERMINED:
                 raise undetermined(self._terms.start_ts, error) from error
-            error.outcome = Outcome.NOT_APPLIED
+            error.outcome = _NOT_APPLIED
             raise
         except BaseException:
             await self._end_failed(None)
@@ -170,32 +198,61 @@ class Committer:
             del self._prewrite
 
     async def _run(self, call: Call) -> None:
-        visibility = Visibility.of(self._backend)
+        backend, options, terms = self._backend, self._options, self._terms
+        visibility = Visibility.of(backend)
         # Garbage collection may have removed a conflicting deletion.
-        if not visibility.allows(self._terms.start_ts):
-            await visibility.ensure(self._terms.start_ts, call.backoffer.deadline)
+        if not visibility.allows(terms.start_ts):
+            await visibility.ensure(terms.start_ts, call.backoffer.deadline)
         if self._flushed is not None:
             await self._commit_primary(await self._new_commit_ts(call), call)
             await self._resolve_flushed(int(self.commit_ts or 0))
             return
-        self._check_age()
+        # This must happen before anything is sent. Later, others might commit what this client reports as failed.
+        if (age_s := backend.rt.now() - self._begun_s) > _AGE_MAX_S:
+            raise _too_old(age_s)
+        if self._conditions:
+            await self._renew_conditions()
+        if self._broken is None:
+            terms.is_async_commit, terms.is_one_pc = choose_protocol(self._plan, options)
+        if terms.is_async_commit or terms.is_one_pc:
+            if not options.causal or options.commit_wait_until is not None:
+                # Above a new timestamp, so that transactions that begin after the commit read at a later timestamp.
+                terms.min_commit_ts = await later_timestamp(backend, options, call) + 1
+            self._let_stores_commit()
+        if len(self._plan.mutations) >= options.presplit_keys:
+            await presplit(backend, self._plan, options, call)
+        await as_step(backend.rt.now, "phase", "prewrite", self._prewrite.run(call))
+        if self._broken is not None:
+            raise self._broken
+        if not self._keys:
+            # All mutations were successful checks.
+            self.outcome = _APPLIED
+        elif terms.is_one_pc:
+            self._on_committed(self._prewrite.one_pc_commit_ts)
+        else:
+            await self._commit_locks(call)
+
+    async def _renew_conditions(self) -> None:
+        """Renew the conditions that may run out during the prewrite."""
         for condition in self._conditions:
             soon_ms = int((self._backend.rt.now() - self._begun_s) * 1000) + _PREWRITE_MS
             if condition.holds_until() <= self._terms.start_ts + Timestamp.compose(soon_ms):
                 await condition.renew()
-        await self._choose_protocol(call)
-        if len(self._plan.mutations) >= self._options.presplit_keys:
-            await presplit(self._backend, self._plan, self._options, call)
-        await as_step(self._backend.rt.now, "phase", "prewrite", self._prewrite.run(call))
-        if self._broken is not None:
-            raise self._broken
-        # Without keys, all mutations were successful checks.
-        if not self._keys:
-            self.outcome = Outcome.APPLIED
-            return
-        if self._terms.is_one_pc:
-            self._on_committed(self._prewrite.one_pc_commit_ts)
-        elif self._prewrite.one_pc_in_doubt and (committed_at := await self._committed_at(call)):
+
+    def _let_stores_commit(self) -> None:
+        """Complete the terms of async commit and 1PC."""
+        terms = self._terms
+        if terms.is_async_commit and len(self._keys) > 1:
+            terms.secondaries = list(filter(terms.primary.__ne__, self._keys))
+        elapsed_ms = int((self._backend.rt.now() - self._begun_s) * 1000)
+        terms.max_commit_ts = max_commit_ts(terms.start_ts, elapsed_ms, self._options.async_commit_window_ms)
+        for condition in self._conditions:
+            # A limit of 0 would mean none. A limit that has passed makes the store fall back to 2PC.
+            terms.max_commit_ts = min(terms.max_commit_ts, max(terms.start_ts, condition.holds_until() - 1))
+
+    async def _commit_locks(self, call: Call) -> None:
+        """The second phase, after a prewrite that has left locks."""
+        if self._prewrite.one_pc_in_doubt and (committed_at := await self._committed_at(call)):
             self._on_committed(committed_at)
         elif self._terms.is_async_commit:
             self._on_committed(self._prewrite.min_commit_ts)
@@ -203,35 +260,6 @@ class Committer:
         else:
             commit_ts = await self._new_commit_ts(call)
             await self._commit_others(await self._commit_primary(commit_ts, call), call)
-
-    def _check_age(self) -> None:
-        """Refuse a transaction that is so old that its rollback records may be gone.
-
-        This must happen before anything is sent. Later, other clients might commit what this client reports as failed.
-        """
-        age_s = self._backend.rt.now() - self._begun_s
-        if age_s > _AGE_MAX_S:
-            raise TransactionAborted(
-                f"the transaction began {age_s / 3600:.0f} hours ago; a commit is possible for 24 hours: retry it"
-            )
-
-    async def _choose_protocol(self, call: Call) -> None:
-        terms, options = self._terms, self._options
-        if self._broken is not None:
-            return
-        terms.is_async_commit, terms.is_one_pc = choose_protocol(self._plan, options)
-        if not terms.is_async_commit and not terms.is_one_pc:
-            return
-        if terms.is_async_commit and len(self._keys) > 1:
-            terms.secondaries = [key for key in self._keys if key != terms.primary]
-        if not options.causal or options.commit_wait_until is not None:
-            # Above a new timestamp, so that transactions that begin after the commit read at a later timestamp.
-            terms.min_commit_ts = await later_timestamp(self._backend, options, call) + 1
-        elapsed_ms = int((self._backend.rt.now() - self._begun_s) * 1000)
-        terms.max_commit_ts = max_commit_ts(terms.start_ts, elapsed_ms, options.async_commit_window_ms)
-        for condition in self._conditions:
-            # A limit of 0 would mean none. A limit that has passed makes the store fall back to 2PC.
-            terms.max_commit_ts = min(terms.max_commit_ts, max(terms.start_ts, condition.holds_until() - 1))
 
     def _begin_beat(self) -> None:
         """Start a heartbeat when the primary has been prewritten, because the other writes may take long."""
@@ -278,7 +306,7 @@ class Committer:
                 self._prewrite.groups = None
                 continue
             except TikvError as error:
-                self._is_in_doubt = error.outcome is not Outcome.NOT_APPLIED
+                self._is_in_doubt = error.outcome is not _NOT_APPLIED
                 raise
             if not response.HasField("error"):
                 self._on_committed(commit_ts)
@@ -295,14 +323,14 @@ class Committer:
             groups = await self._backend.group(self._keys, None, call)
         else:
             # The groups that the prewrite found can be reused.
-            groups = [(region, [mutation.key for mutation in some]) for region, some in found]
+            groups = [(region, list(map(mutation_key, some))) for region, some in found]
         return [(region, part) for region, keys in groups for part in batches(keys, len)]
 
     # --- after the commit point, or a failure -------------------------------------------------------------------------
 
     def _on_committed(self, commit_ts: int) -> None:
         self.commit_ts = Timestamp(commit_ts)
-        self.outcome = Outcome.APPLIED
+        self.outcome = _APPLIED
 
     def _committed(self, commit_ts: int) -> Committed:
         terms = self._terms
@@ -316,13 +344,13 @@ class Committer:
     async def _end_failed(self, call: Call | None) -> None:
         """Determine the outcome after a failure, and remove the locks. `call`: None if there is no time to ask a
         store."""
-        if self.outcome is Outcome.APPLIED:
+        if self.outcome is _APPLIED:
             await self._finish_committed()
             return
         if self._is_in_doubt or self._prewrite.may_be_committed:
             await self._end_in_doubt(call)
             return
-        self.outcome = Outcome.NOT_APPLIED
+        self.outcome = _NOT_APPLIED
         if self._flushed is not None:
             await self._resolve_flushed(0)
             return
@@ -362,7 +390,7 @@ class Committer:
                 if commit_ts:
                     self._on_committed(commit_ts)
                 else:
-                    self.outcome = Outcome.NOT_APPLIED
+                    self.outcome = _NOT_APPLIED
         except TikvError as error:
             logger.info("the outcome of transaction %d is still unknown: %s", start_ts, error)
         finally:

@@ -41,22 +41,13 @@ def committer_of(
     if not mutations:
         return None
     plan, elapsed_ms = Plan(mutations), int((backend.rt.now() - begun_s) * 1000)
-    terms = Terms(
-        choose_primary(mutations, None if locks is None else locks.primary),
-        start_ts,
-        lock_ttl_ms(plan.size, elapsed_ms, options.lock_ttl_ms),
-        for_update_ts=0 if locks is None else locks.for_update_ts,
-        assertion_level=ASSERTION_LEVELS[options.assertions],
-    )
-    return Committer(
-        backend,
-        options,
-        terms,
-        plan,
-        begun_s=begun_s,
-        beat=None if locks is None else locks.beat,
-        broken=None if locks is None else _broken_assertion(buffer, start_ts),
-    )
+    primary = choose_primary(mutations, None if locks is None else locks.primary)
+    terms = Terms(primary, start_ts, lock_ttl_ms(plan.size, elapsed_ms, options.lock_ttl_ms))
+    terms.assertion_level = ASSERTION_LEVELS[options.assertions]
+    if locks is None:
+        return Committer(backend, options, terms, plan, begun_s)
+    terms.for_update_ts = locks.for_update_ts
+    return Committer(backend, options, terms, plan, begun_s, locks.beat, _broken_assertion(buffer, start_ts))
 
 
 def _broken_assertion(buffer: WriteBuffer, start_ts: Timestamp) -> AssertionFailed | None:

@@ -449,7 +449,7 @@ class PessimisticLocks:
         self.end_beat()
         self._release_late()
         encode = self._backend.codec.encode_key
-        keys = [encode(key) for key, entry in self._buffer.items() if entry.flags & LOCKED]
+        keys = [encode(key) for key in self._buffer.sorted_keys() if self._buffer.flags(key) & LOCKED]
         keys += self._keys_in_doubt()
         if keys:
             await release_locks(self._backend, keys, self._start_ts, self._context, call)

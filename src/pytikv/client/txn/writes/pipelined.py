@@ -41,9 +41,11 @@ from pytikv.client.txn.plan import (
     Mutation,
     Plan,
     Terms,
+    add_mutations,
     choose_primary,
     mutation_key,
     plan_mutations,
+    put_of,
     sizes,
     write_size,
 )
@@ -112,7 +114,7 @@ class Pipeline:
         try:
             if is_first:
                 await self._flush_primary(mutations, call)
-                mutations = [mutation for mutation in mutations if mutation.key != self._primary]
+                mutations = [mutation for mutation in mutations if mutation_key(mutation) != self._primary]
             if mutations:
                 await self._flush_all(mutations, call)
         except BaseException as error:
@@ -123,14 +125,14 @@ class Pipeline:
         self._buffer.clear()
 
     def _note_range(self, mutations: Sequence[Mutation]) -> None:
-        first, last = mutations[0].key, mutations[-1].key
+        first, last = mutation_key(mutations[0]), mutation_key(mutations[-1])
         is_first = self._high == b""
         self._low = first if is_first else min(self._low, first)
         self._high = last + b"\x00" if is_first else max(self._high, last + b"\x00")
 
     async def _flush_primary(self, mutations: Sequence[Mutation], call: Call) -> None:
         assert self._primary is not None
-        own = [mutation for mutation in mutations if mutation.key == self._primary]
+        own = [mutation for mutation in mutations if mutation_key(mutation) == self._primary]
         await self._flush_all(own, call)
         self._beat = Beat(self._primary, self._start_ts, is_pipelined=True)
         Heartbeats.of(self._backend).begin(self._beat)
@@ -161,8 +163,7 @@ class Pipeline:
             lock_ttl=(self._options.lock_ttl_ms or MANAGED_TTL_MS) + elapsed_ms,
             assertion_level=self._level,  # type: ignore[arg-type]  # the stub knows the enum's members only
         )
-        for one in batch:
-            request.mutations.add(op=one.op, key=one.key, value=one.value, assertion=one.assertion)
+        add_mutations(request, batch)
         return request
 
     async def read(self, keys: Sequence[bytes], call: Call) -> dict[bytes, bytes | None]:
@@ -214,7 +215,7 @@ class Pipeline:
             self._backend,
             self._options,
             terms,
-            Plan([Mutation(kvrpcpb.Put, self._primary)]),
+            Plan([put_of(self._primary)]),
             begun_s=self._begun_s,
             beat=self._beat,
             flushed=Flushed(self._low, self._high),

@@ -74,6 +74,21 @@ class Prewrite:
     Then every prewrite succeeds, and only the records on the keys show the commit timestamp.
     """
 
+    __slots__ = (
+        "_backend",
+        "_context",
+        "_is_refused",
+        "_mutations",
+        "_on_primary",
+        "_size",
+        "_terms",
+        "_unsent",
+        "groups",
+        "min_commit_ts",
+        "one_pc_commit_ts",
+        "one_pc_in_doubt",
+    )
+
     def __init__(
         self,
         backend: TxnBackend,
@@ -130,6 +145,10 @@ class Prewrite:
         for region, items in groups:
             # After a region change the number of keys is unknown, and a store must not resolve them one by one.
             txn_size = UNKNOWN_TXN_SIZE if part.is_again else len(items)
+            if len(groups) == 1 and self._size < most:
+                # There is nothing to divide.
+                part.txn_size = txn_size
+                return [(region, part)]
             for batch in (items,) if self._size < most else batches(items, write_size, most):
                 parts.append((region, _Part(batch, txn_size, part.is_again, part.was_lost)))  # noqa: PERF401 (quicker)
         if len(parts) > 1:
@@ -171,8 +190,8 @@ class Prewrite:
         """Read the response to a successful prewrite."""
         terms = self._terms
         if request.try_one_pc:
-            if response.one_pc_commit_ts:
-                self.one_pc_commit_ts = response.one_pc_commit_ts
+            if commit_ts := response.one_pc_commit_ts:
+                self.one_pc_commit_ts = commit_ts
                 return
             terms.is_one_pc = terms.is_async_commit = False
         elif request.use_async_commit:
