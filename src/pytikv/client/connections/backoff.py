@@ -27,10 +27,9 @@ Errors name kinds of problems, never keys or values.
 
 from __future__ import annotations
 
-import dataclasses
 import enum
 import random
-from typing import Final
+from typing import Final, NamedTuple
 
 from pytikv.client.resilience.retry_budget import RetryBudget
 from pytikv.errors import (
@@ -60,8 +59,7 @@ class Jitter(enum.Enum):
     FULL = "full"
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class BackoffKind:
+class BackoffKind(NamedTuple):
     """One row of the table. `error` and `text` are raised if the call's time is over because of this kind."""
 
     name: str
@@ -144,7 +142,7 @@ class RetryRules:
                 base_ms = kind.base_ms if other.base_ms is None else other.base_ms
                 cap_ms = max(base_ms, kind.cap_ms) if other.cap_ms is None else other.cap_ms
                 jitter = kind.jitter if other.jitter is None else Jitter(other.jitter)
-                self._rows[kind] = dataclasses.replace(kind, base_ms=base_ms, cap_ms=cap_ms, jitter=jitter)
+                self._rows[kind] = kind._replace(base_ms=base_ms, cap_ms=cap_ms, jitter=jitter)
 
     @classmethod
     def of(cls, policy: RetryPolicy | None, budget: RetryBudget | None) -> RetryRules | None:

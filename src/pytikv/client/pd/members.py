@@ -13,8 +13,8 @@ is often unreachable from outside a container or a port forward.
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Iterable, Sequence
+from typing import NamedTuple
 
 from pytikv.errors import ConfigError
 from pytikv.proto import pdpb_pb2 as pdpb
@@ -35,8 +35,7 @@ def parse_endpoint(endpoint: str, *, uses_tls: bool) -> str:
     return full_endpoint(rest.rstrip("/"))
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Answer:
+class Answer(NamedTuple):
     """The response of `asked` to GetMembers. `leader` is None if there is no usable leader."""
 
     asked: str

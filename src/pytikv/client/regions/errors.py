@@ -23,10 +23,9 @@ components/raftstore/src/store/fsm/apply.rs (notify_region_removed, notify_stale
 
 from __future__ import annotations
 
-import dataclasses
 import enum
 from collections.abc import Mapping
-from typing import Final
+from typing import Final, NamedTuple
 
 from pytikv.client.connections import backoff
 from pytikv.client.connections.backoff import BackoffKind
@@ -53,8 +52,7 @@ class Action(enum.Enum):
     FAIL = "fail"  # end the call
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Rule:
+class Rule(NamedTuple):
     """A row of the table. `wait`: the wait before the next attempt; `error`: the exception if the call ends.
 
     `may_have_applied`: the write may still be applied, as after a lost response.
@@ -98,8 +96,7 @@ _MAX_TS: Final = Rule(Action.FAIL, error=ServerError)
 _UNKNOWN: Final = Rule(Action.NEXT_REPLICA, backoff.REGION_MISS)
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Verdict:
+class Verdict(NamedTuple):
     """A classified region error. `kind`: its name in errorpb, or `message` for a plain text."""
 
     kind: str

@@ -28,7 +28,7 @@ from __future__ import annotations
 import dataclasses
 import enum
 from collections.abc import Iterable, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from pytikv.errors import ServerError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
@@ -50,8 +50,7 @@ class Fate(enum.Enum):
     ALIVE = "alive"
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class TxnStatus:
+class TxnStatus(NamedTuple):
     """The status of a transaction. `primary` is the lock on its primary key, if there is one."""
 
     fate: Fate

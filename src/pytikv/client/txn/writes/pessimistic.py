@@ -37,11 +37,10 @@ acquire_pessimistic_lock.rs. For one task at a time.
 
 from __future__ import annotations
 
-import dataclasses
 import math
 from collections.abc import Sequence
 from functools import partial
-from typing import Any, Final, NoReturn
+from typing import Any, Final, NamedTuple, NoReturn
 
 from pytikv.client.connections import backoff
 from pytikv.client.connections.rpcs import KV_PESSIMISTIC_LOCK
@@ -83,8 +82,7 @@ _NEWER_VERSION: Final = frozenset((kvrpcpb.WriteConflict.PessimisticRetry, kvrpc
 """Conflicts after which the lock is requested again. TiKV before 6.3 gives no reason."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class LockWish:
+class LockWish(NamedTuple):
     """How to lock keys. `wait_s` None: wait as long as the call may take."""
 
     wait_s: float | None = None
@@ -95,8 +93,7 @@ class LockWish:
     must_not_exist: bool = False
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Found:
+class Found(NamedTuple):
     """Whether a locked key exists, and its value if requested."""
 
     exists: bool
