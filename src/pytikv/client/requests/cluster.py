@@ -10,7 +10,7 @@ import dataclasses
 import weakref
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from pytikv.calls.current import effective
 from pytikv.calls.interceptors import Interceptor
@@ -18,7 +18,6 @@ from pytikv.client.connections.backoff import RetryRules
 from pytikv.client.connections.middleware import AnyPool, MiddlewarePool
 from pytikv.client.connections.pool import ConnectionPool, PoolSettings
 from pytikv.client.connections.tokens import AuthorizedPool, TokenSource
-from pytikv.client.kubernetes import Route, find_route
 from pytikv.client.pd.client import PdClient
 from pytikv.client.regions.cache import RegionCache
 from pytikv.client.regions.health_feedback import HealthFeedbacks
@@ -26,7 +25,6 @@ from pytikv.client.regions.loader import RegionLoader
 from pytikv.client.regions.store_config import StoreConfigs, agreed_version
 from pytikv.client.regions.stores import StoreCache
 from pytikv.client.resilience.guard import Guards
-from pytikv.client.resource_control.controller import ResourceControl
 from pytikv.codec import api
 from pytikv.codec.api import KeyCodec
 from pytikv.observe import telemetry
@@ -38,6 +36,10 @@ from pytikv.settings.client_config import ClientConfig, check_config
 from pytikv.settings.url import Target
 from pytikv.wire.batch_commands import watch_frames
 from pytikv.wire.channel import ChannelConfig
+
+if TYPE_CHECKING:
+    from pytikv.client.kubernetes import Route
+    from pytikv.client.resource_control.controller import ResourceControl
 
 __all__ = ["Cluster", "PoolUser", "cluster_config", "connect_cluster", "open_cluster"]
 
@@ -205,6 +207,9 @@ async def open_cluster(rt: Runtime, target: Target, config: ClientConfig) -> Clu
     tls = None if config.tls is None else load_client_tls(config.tls, server_name=config.tls_server_name)
     if target.scheme != "k8s":
         return await _open(rt, target.endpoints, tls, config, deadline)
+    # The import is here because few programs connect through Kubernetes.
+    from pytikv.client.kubernetes import find_route
+
     route = await find_route(rt, target, config, deadline)
     try:
         cluster = await _open(route.runtime(rt), route.endpoints, tls or route.tls, config, deadline)
@@ -243,8 +248,12 @@ async def _open(
     regions = RegionCache(stores.entry, rt.rng)
     locator = RegionLoader(rt, pd, regions, rules, pd.loads)
     interceptors = config.interceptors
-    control = ResourceControl(rt, pool, pd, regions.replicas_of) if config.resource_control else None
-    if control is not None:
+    control = None
+    if config.resource_control:
+        # The import is here because the option is rare.
+        from pytikv.client.resource_control.controller import ResourceControl
+
+        control = ResourceControl(rt, pool, pd, regions.replicas_of)
         # The controller is innermost, so that only requests that are really sent cost units.
         interceptors = (*interceptors, control)
     configs = StoreConfigs(rt, stores, pool)
