@@ -22,7 +22,6 @@ Tables with text keys use `text_layout.TextLayout` instead.
 from __future__ import annotations
 
 import dataclasses
-import hashlib
 import types
 import zlib
 from collections.abc import Callable, Iterable, Sequence
@@ -32,6 +31,7 @@ from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError, shown
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
+from pytikv.model.storage.digests import sha256
 from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema
 from pytikv.model.storage.tuples import Desc, decode, encode, prefix_range
 
@@ -218,7 +218,7 @@ class Layout:
 
     def late_key(self, index: str, start_ts: int, note: bytes) -> bytes:
         """Return the key of a transaction's late note."""
-        digest = int.from_bytes(hashlib.sha256(note).digest()[:8])
+        digest = int.from_bytes(sha256(note)[:8])
         return self.sweep_key(index) + self._shard(note) + self._late_part(start_ts) + self._late_part(digest)
 
     def late_ranges(self, index: str, start_ts: int) -> list[Range]:
