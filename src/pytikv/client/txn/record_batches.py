@@ -37,7 +37,8 @@ from __future__ import annotations
 
 import dataclasses
 import operator
-from collections import Counter
+import sys
+from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
 from types import TracebackType
 from typing import Any, Final, Protocol, TypeVar
@@ -64,9 +65,9 @@ Item = tuple[str, Any]
 """A table's name and a row's key."""
 
 _Home = tuple[bytes, str]
-"""Identifies a table. The first two parts of a `_Place`."""
-_Place = tuple[bytes, str, bytes]
-"""Identifies a row, and sorts as rows are stored."""
+"""Identifies a table."""
+_Place = bytes
+"""The stored key of a row."""
 
 
 @dataclasses.dataclass(slots=True)
@@ -83,6 +84,11 @@ class Operation:
 
 class RowWriter(Protocol):
     """Turns the records of one table into writes."""
+
+    @property
+    def home(self) -> _Home:
+        """Identifies the table."""
+        ...
 
     def put_operation(self, record: Any) -> Operation:
         """Check and encode a record."""
@@ -127,7 +133,9 @@ class _Client(Protocol):
     def run(self, fn: Any, /, *args: Any, causal: bool) -> Coroutine[Any, Any, Any]: ...
 
 
-_Work = Callable[[AsyncTransaction, Sequence[Operation]], Coroutine[Any, Any, bool]]
+_Tables = dict[RowWriter, tuple[list[Any], list[Any]]]
+"""For each table, the encoded rows to put and the keys to delete."""
+_Work = Callable[[AsyncTransaction, _Tables], Coroutine[Any, Any, bool]]
 """Writes operations in a transaction. Returns whether that removed index entries."""
 
 _size_of: Final[Callable[[Operation], int]] = operator.attrgetter("size")
@@ -150,13 +158,15 @@ class AsyncBatchWriter:
         check_count("max_bytes", max_bytes, low=1)
         check_count("concurrency", concurrency, low=1, high=1024)
         self._db = db
-        self._max_items = max_items
+        self._max_items = sys.maxsize if max_items is None else max_items
         self._max_bytes = max_bytes
         self._concurrency = concurrency
         self._waiting: dict[_Place, Operation] = {}
         self._sent: dict[_Place, Operation] = {}  # sent, no response yet
         self.waiting_bytes = 0
         """Number of collected bytes that were not sent yet."""
+        self.is_full = False
+        """Whether enough records were collected to write them."""
         # By table, how many flushes found existing rows; and the tables where this flush did.
         shared: dict[_Home, int] = db._backend.shared.setdefault(_SHARED, {})
         self._known = {} if expect_new else shared
@@ -200,19 +210,13 @@ class AsyncBatchWriter:
             raise InvalidArgument("the batch has ended: begin another")
         self._waiting[operation.place] = operation
         self.waiting_bytes += operation.size
+        self.is_full = self.waiting_bytes >= self._max_bytes or len(self._waiting) >= self._max_items
         return operation.item
-
-    @property
-    def is_full(self) -> bool:
-        """Whether enough records were collected to write them."""
-        return self.waiting_bytes >= self._max_bytes or (
-            self._max_items is not None and len(self._waiting) >= self._max_items
-        )
 
     async def flush(self) -> BatchResult[Item]:
         """Write the collected records and return the result so far."""
-        self._sent, self._waiting, self.waiting_bytes = self._waiting, {}, 0
-        operations = [self._sent[place] for place in sorted(self._sent)]
+        self._sent, self._waiting, self.waiting_bytes, self.is_full = self._waiting, {}, 0, False
+        operations = list(map(self._sent.__getitem__, sorted(self._sent)))
         backend = self._db._backend
         pieces = engine.batches(operations, _size_of, int(backend.prewrite_bytes * _ROOM)) if operations else []
         if pieces:
@@ -265,19 +269,20 @@ class AsyncBatchWriter:
         return work
 
     async def _commit(self, operations: Sequence[Operation]) -> None:
-        homes = {operation.place[:2] for operation in operations}
+        tables = _by_table(operations)
+        homes = {writer.home for writer in tables}
         if not any(home in self._met or self._known.get(home, 0) >= self._known_most for home in homes):
             try:
-                await self._run(_insert, operations)
+                await self._run(_insert, tables, operations)
                 return
             except KeyExists:
                 self._met |= homes
-        await self._run(_apply, operations)
+        await self._run(_apply, tables, operations)
 
-    async def _run(self, work: _Work, operations: Sequence[Operation]) -> None:
+    async def _run(self, work: _Work, tables: _Tables, operations: Sequence[Operation]) -> None:
         for lost in range(_LOST_COMMITS):
             try:
-                has_released = await self._db.run(work, operations, causal=True)
+                has_released = await self._db.run(work, tables, causal=True)
             except CommitUndetermined:
                 self._lost.update(operation.place for operation in operations)
                 if lost == _LOST_COMMITS - 1:
@@ -297,45 +302,44 @@ class AsyncBatchWriter:
         self._is_closed = True
 
 
-async def _insert(txn: AsyncTransaction, operations: Sequence[Operation]) -> bool:
-    """Insert rows without reading. Raises KeyExists if a key exists, at the latest on commit. Return whether some
-    were deleted."""
-    by_table: dict[RowWriter, list[Any]] = {}
+def _by_table(operations: Sequence[Operation]) -> _Tables:
+    tables: _Tables = defaultdict(lambda: ([], []))
     for operation in operations:
-        if operation.row is not None:
-            by_table.setdefault(operation.writer, []).append(operation.row)
-    writes: dict[bytes, bytes] = {}
-    new: set[bytes] = set()
-    count = 0
-    for writer, rows in by_table.items():
-        pairs_of_rows, exclusive = await writer.insertions(txn, rows)
-        new.update(exclusive)
-        for pairs in pairs_of_rows:
-            writes.update(pairs)
-            count += len(pairs)
-    if len(writes) < count:
-        raise KeyExists("two records of the batch have the same value in a unique index")
-    # Deletions come first, as in `_apply`.
-    for operation in operations:
-        if operation.row is None:
-            await operation.writer.delete(txn, (operation.item[1],))
-    if not txn._write_at_once(writes, new):
-        for key, value in writes.items():
-            await (txn.insert(key, value) if key in new else txn.put(key, value))
-    return any(operation.row is None for operation in operations)
-
-
-async def _apply(txn: AsyncTransaction, operations: Sequence[Operation]) -> bool:
-    """Write and delete rows. Return whether that removed index entries."""
-    by_table: dict[RowWriter, tuple[list[Any], list[Any]]] = {}
-    for operation in operations:
-        records, keys = by_table.setdefault(operation.writer, ([], []))
+        rows, keys = tables[operation.writer]
         if operation.row is None:
             keys.append(operation.item[1])
         else:
-            records.append(operation.row)
+            rows.append(operation.row)
+    return tables
+
+
+async def _insert(txn: AsyncTransaction, tables: _Tables) -> bool:
+    """Insert rows without reading. Raises KeyExists if a key exists, at the latest on commit. Return whether some
+    were deleted."""
+    writes: dict[bytes, bytes] = {}
+    new: set[bytes] = set()
+    count = 0
+    for writer, (rows, _) in tables.items():
+        if rows:
+            pairs_of_rows, exclusive = await writer.insertions(txn, rows)
+            new.update(exclusive)
+            count += sum(map(len, pairs_of_rows))
+            for pairs in pairs_of_rows:
+                writes |= pairs
+    if len(writes) < count:
+        raise KeyExists("two records of the batch have the same value in a unique index")
+    # Deletions come first, as in `_apply`.
+    deleted = [await writer.delete(txn, keys) for writer, (_, keys) in tables.items() if keys]
+    if not txn._write_at_once(writes, new):
+        for key, value in writes.items():
+            await (txn.insert(key, value) if key in new else txn.put(key, value))
+    return bool(deleted)
+
+
+async def _apply(txn: AsyncTransaction, tables: _Tables) -> bool:
+    """Write and delete rows. Return whether that removed index entries."""
     has_released = False
-    for writer, (records, keys) in by_table.items():
+    for writer, (records, keys) in tables.items():
         # Deletions come first, so that new rows can take over the unique values of deleted rows.
         if keys:
             has_released = await writer.delete(txn, keys) > 0 or has_released

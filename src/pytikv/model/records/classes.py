@@ -138,8 +138,8 @@ class Records(ABC, Generic[R]):
         if not self._properties.keys().isdisjoint(names):
             return lambda record: tuple([self.get(record, name) for name in names])
         if len(names) == 1:
-            only = operator.attrgetter(names[0])
-            return lambda record: (only(record),)
+            (only,) = names
+            return lambda record: (getattr(record, only),)
         return operator.attrgetter(*names)
 
     def key_picker(self, names: Sequence[str]) -> Callable[[Any], tuple[Any, ...]]:

@@ -156,17 +156,23 @@ class Rows(NewRows[R]):
 
     # --- for batch writers --------------------------------------------------------------------------------------------
 
+    @property
+    def home(self) -> tuple[bytes, str]:
+        """Identifies the stored table, whichever object declares it."""
+        return self.schema.prefix, self.schema.name
+
     def put_operation(self, record: R) -> Operation:
         """Check and encode a record. Raises RowError."""
-        row, schema = self.new_row(record), self.schema
-        size = len(b"".join(row.puts)) + sum(map(len, row.puts.values()))
-        item = (schema.name, given_key(row.key))
-        return Operation(self, (schema.prefix, schema.name, row.encoded_key), item, size, row)
+        row = self.new_row(record)
+        size = 0
+        for key, value in row.puts.items():
+            size += len(key) + len(value)
+        return Operation(self, row.row_key, (self.schema.name, given_key(row.key)), size, row)
 
     def delete_operation(self, key: Any) -> Operation:
         """Check and encode the key of a row to delete. Raises RowError."""
-        encoded, schema = self.layout.encoded(key), self.schema
-        return Operation(self, (schema.prefix, schema.name, encoded), (schema.name, key), len(encoded))
+        encoded = self.layout.encoded(key)
+        return Operation(self, self.layout.row_key(encoded), (self.schema.name, key), len(encoded))
 
     async def insertions(
         self, txn: AsyncTransaction, rows: Sequence[NewRow[R]]

@@ -40,10 +40,12 @@ class NewRows(RowReads[R]):
         else:
             puts = {row_key: value or self.codec.encode(record)}
         entries = layout.entries(record, encoded, key) if schema.indexes else []
+        is_too_long = len(row_key) > _MAX_KEY
         for entry in entries:
             puts[entry.key] = entry.value
-        # Joining the keys is the quickest way to see that none of them is too long.
-        if len(b"".join(puts)) > _MAX_KEY:
+            if len(entry.key) > _MAX_KEY:
+                is_too_long = True
+        if is_too_long:
             self._check_lengths(key, row_key, entries)
         return NewRow(record, key, encoded, row_key, puts, entries)
 

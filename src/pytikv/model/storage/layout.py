@@ -92,6 +92,7 @@ class Layout:
         self._groups_head = schema.prefix + encode((schema.name, _GROUPS))
         self._notes_head = schema.prefix + encode((schema.name, _NOTES))
         self._index_heads = {name: schema.prefix + encode((schema.name, name)) for name in schema.indexes}
+        self._indexes, self._index_named = tuple(schema.indexes.values()), schema.indexes.__getitem__
         self._index_names = {name: f"index {name!r}" for name in schema.indexes}
         self._bare = {name: dataclasses.replace(index, covering=()) for name, index in schema.indexes.items()}
         self._descend = {
@@ -146,7 +147,9 @@ class Layout:
 
     def row_key(self, encoded_key: bytes) -> bytes:
         """Return the stored key of a row."""
-        return self._rows_head + (self._shard(encoded_key) if self._shards else b"") + encoded_key
+        if self._shards:
+            return self._rows_head + self._shard(encoded_key) + encoded_key
+        return self._rows_head + encoded_key
 
     def row_keys(self, encoded_keys: Iterable[bytes]) -> list[bytes]:
         """Return the stored keys of rows."""
@@ -232,10 +235,8 @@ class Layout:
         self, record: Any, encoded_key: bytes, key: tuple[Any, ...], names: Iterable[str] | None = None
     ) -> list[Entry]:
         """Return the entries of a record in all or some indexes. Raises RowError for values that do not fit."""
-        indexes = self.schema.indexes
         found = []
-        for name in indexes if names is None else names:
-            index = indexes[name]
+        for index in self._indexes if names is None else map(self._index_named, names):
             if index.where is not None and not self._is_wanted(index, record):
                 continue
             for values in self._values(index, record):
@@ -282,22 +283,22 @@ class Layout:
     def _entry(
         self, index: IndexSchema, record: Any, values: tuple[Any, ...], encoded_key: bytes, key: tuple[Any, ...]
     ) -> Entry:
-        head = self._index_heads[index.name]
-        encoded = self._encode(index.parts, values, self._index_names[index.name])
+        name = index.name
+        head, encoded = self._index_heads[name], self._encode(index.parts, values, self._index_names[name])
         is_exclusive = index.is_unique and None not in values
-        if not is_exclusive and not index.covering:
-            shard = self._shard(encoded_key) if self._shards else b""
-            return Entry(head + shard + encoded + encoded_key, _BARE, index.name, values, False)
-        if not index.covering and self._is_key_plain and None not in key:
-            value = _ENTRY_HEAD + b"\x05" + encoded_key + b"\0"  # a nested tuple, encoded like the key itself
-            return Entry(
-                head + (self._shard(encoded) if self._shards else b"") + encoded, value, index.name, values, True
-            )
-        held: list[Any] = [key if is_exclusive else None]
+        if self._shards:
+            head += self._shard(encoded if is_exclusive else encoded_key)
         if index.covering:
-            held.append(self._codec.encode_covered(record, index.covering))
-        where = self._shard(encoded) + encoded if is_exclusive else self._shard(encoded_key) + encoded + encoded_key
-        return Entry(head + where, _ENTRY_HEAD + encode(held), index.name, values, is_exclusive)
+            covered = self._codec.encode_covered(record, index.covering)
+            value = _ENTRY_HEAD + encode((key if is_exclusive else None, covered))
+        elif not is_exclusive:
+            value = _BARE
+        elif self._is_key_plain and None not in key:
+            value = _ENTRY_HEAD + b"\x05" + encoded_key + b"\0"  # a nested tuple, encoded like the key itself
+        else:
+            value = _ENTRY_HEAD + encode((key,))
+        where = head + encoded if is_exclusive else head + encoded + encoded_key
+        return Entry(where, value, name, values, is_exclusive)
 
     def unique_key(self, index: IndexSchema, values: Sequence[Any]) -> bytes:
         """Return the stored key of a unique entry. None of the values may be None."""
