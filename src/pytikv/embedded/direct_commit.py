@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from pytikv.client.txn.buffer import MUST_NOT_EXIST, Kind, WriteBuffer
+from pytikv.client.txn.buffer import DELETED, MUST_NOT_EXIST, WriteBuffer
 from pytikv.client.txn.options import TxnOptions
 from pytikv.codec import memcomparable
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
@@ -19,8 +19,8 @@ _DIRECT_BYTES: Final = 64 << 20
 """The largest change of the engine, which exists twice in memory while it is written."""
 _FRESH_S: Final = 3600.0
 """The protocol checks the age of older transactions."""
-_PUTS: Final = {0: kvrpcpb.Op.Put, MUST_NOT_EXIST: kvrpcpb.Op.Insert}
-_DELETES: Final = {0: kvrpcpb.Op.Del}
+_OPS: Final = {0: kvrpcpb.Op.Put, MUST_NOT_EXIST: kvrpcpb.Op.Insert, DELETED: kvrpcpb.Op.Del}
+"""The operations of simple entries, by their flags."""
 
 
 def may_be_direct(writes: WriteBuffer, options: TxnOptions, age_s: float) -> bool:
@@ -37,11 +37,10 @@ def may_be_direct(writes: WriteBuffer, options: TxnOptions, age_s: float) -> boo
 
 def simple_mutations(writes: WriteBuffer, prefix: bytes) -> list[Mutation]:
     """Return the mutations of a transaction that only writes, otherwise none."""
-    encode, put, nothing, mutations = memcomparable.encode, Kind.PUT, Kind.NONE, []
-    for key, entry in writes.items():
-        kind, value, encoded = entry.kind, entry.value, encode(prefix + key)
-        op = (_PUTS if kind is put else _DELETES).get(entry.flags)
-        if op is None or kind is nothing or len(encoded) > MAX_KEY_BYTES or len(value) > _LARGE_BYTES:
+    encode, mutations = memcomparable.encode, []
+    for key, value, flags in writes.items():
+        op, encoded = _OPS.get(flags), encode(prefix + key)
+        if op is None or len(encoded) > MAX_KEY_BYTES or len(value) > _LARGE_BYTES:
             return []
-        mutations.append(Mutation(op, encoded, value if kind is put else None))
+        mutations.append(Mutation(op, encoded, None if flags & DELETED else value))
     return mutations

@@ -7,12 +7,13 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
 from pytikv.client.txn.buffer import (
+    DELETED,
     LOCKED,
     LOCKED_EXISTS,
     MAX_KEY_BYTES,
     MUST_NOT_EXIST,
+    UNWRITTEN,
     BufferView,
-    Kind,
     WriteBuffer,
 )
 from pytikv.errors import InvalidArgument, TransactionTooLarge
@@ -33,7 +34,7 @@ def in_range(written: Written, low: bytes, high: bytes, reverse: bool) -> list[t
 def drain(view: BufferView, size: int) -> list[tuple[bytes, bytes | None]]:
     found = []
     while chunk := view.chunk(size):
-        found += [(key, entry.value if entry.kind is Kind.PUT else None) for key, entry in chunk]
+        found += [(key, entry.found) for key, entry in chunk]
     return found
 
 
@@ -58,7 +59,7 @@ class BufferMachine(RuleBasedStateMachine):
         if self.buffer.fill(writes, new):
             assert not self.twin
             self.twin.update(writes)
-            flagged = {key for key, entry in self.buffer.items() if entry.flags & MUST_NOT_EXIST}
+            flagged = {key for key, _, flags in self.buffer.items() if flags & MUST_NOT_EXIST}
             assert flagged == {key for key in new if writes.get(key) is not None}
 
     @rule(key=KEYS)
@@ -96,7 +97,7 @@ class BufferMachine(RuleBasedStateMachine):
     @rule(data=st.data(), size=st.integers(1, 3))
     def go_on(self, data: st.DataObject, size: int) -> None:
         view, _, seen = data.draw(st.sampled_from(self.views))
-        seen += [(key, entry.value if entry.kind is Kind.PUT else None) for key, entry in view.chunk(size)]
+        seen += [(key, entry.found) for key, entry in view.chunk(size)]
 
     @precondition(lambda self: not self.stages)
     @rule()
@@ -107,12 +108,15 @@ class BufferMachine(RuleBasedStateMachine):
 
     @invariant()
     def is_the_twin(self) -> None:
-        written = {key: entry for key, entry in self.buffer.items() if entry.kind is not Kind.NONE}
-        assert {k: e.value if e.kind is Kind.PUT else None for k, e in written.items()} == self.twin
+        items = self.buffer.items()
+        written = {key: None if flags & DELETED else value for key, value, flags in items if not flags & UNWRITTEN}
+        assert written == self.twin
+        assert {key: entry.found for key in self.buffer.sorted_keys() if (entry := self.buffer.written(key))} == written
+        assert not any(value for _, value, flags in self.buffer.items() if flags & (DELETED | UNWRITTEN))
         assert list(written) == sorted(self.twin)
         assert self.buffer.write_count == len(self.twin)
         assert self.buffer.byte_count == sum(len(key) + len(value or b"") for key, value in self.twin.items())
-        assert {key for key, entry in self.buffer.items() if entry.flags & LOCKED} == self.locked
+        assert {key for key, _, flags in self.buffer.items() if flags & LOCKED} == self.locked
 
     def teardown(self) -> None:
         for view, wanted, seen in self.views:
@@ -140,10 +144,7 @@ def test_flags_of_locks_outlive_an_undone_stage_and_others_do_not() -> None:
     own.put(b"k", b"v", add_flags=MUST_NOT_EXIST)
     own.mark(b"k", add=LOCKED | LOCKED_EXISTS)
     own.undo(stage)
-    entry = own.get(b"k")
-    assert entry is not None
-    assert entry.kind is Kind.NONE
-    assert entry.flags == LOCKED | LOCKED_EXISTS
+    assert own.flags(b"k") == UNWRITTEN | LOCKED | LOCKED_EXISTS
 
 
 def test_an_insert_keeps_its_check_when_the_key_is_written_again() -> None:
@@ -151,7 +152,7 @@ def test_an_insert_keeps_its_check_when_the_key_is_written_again() -> None:
     own.put(b"k", b"1", add_flags=MUST_NOT_EXIST)
     own.put(b"k", b"2")
     own.delete(b"k")
-    assert own.flags(b"k") == MUST_NOT_EXIST
+    assert own.flags(b"k") == DELETED | MUST_NOT_EXIST
 
 
 def test_limits_refuse_and_change_nothing() -> None:

@@ -1,13 +1,14 @@
 """The writes of a transaction before the commit: sorted entries with flags, and stages that can be undone.
 
-An *entry* says what the transaction does to a key: `PUT` with a value, `DELETE`, or `NONE` (only locked or marked).
-Never modify an entry. Every change replaces it, so the undo log and open views keep the old entry. Keys are
-users' keys.
+An *entry* says what the transaction does to a key: it has a value and flags. Without flags, the value is put. Most
+keys have none, so flags are stored apart from the values, and an `Entry` is only made for a reader or the undo log.
+Keys are users' keys.
 
-*Flags.* `MUST_NOT_EXIST`: the first write was an insert. The flag stays if the key is written again or deleted, because
-the store must still check this. `LOCKED`, `LOCKED_SHARED`, `LOCKED_EXISTS`, `LOCKED_ABSENT`: what is known about the
-key's lock. These four survive an undo, because the lock does. `ASSERT_EXIST`, `ASSERT_NOT_EXIST`: what the store checks
-at prewrite.
+*Flags.* `DELETED`: the key is deleted. `UNWRITTEN`: it is only locked or marked. With either, the value is empty.
+`MUST_NOT_EXIST`: the first write was an insert. The flag stays if the key is written again or deleted, because the
+store must still check this. `LOCKED`, `LOCKED_SHARED`, `LOCKED_EXISTS`, `LOCKED_ABSENT`: what is known about the key's
+lock. These four survive an undo, because the lock does. `ASSERT_EXIST`, `ASSERT_NOT_EXIST`: what the store checks at
+prewrite.
 
 *Stages* implement savepoints. `release` keeps the writes since `stage()`, `undo` restores the entries from before the
 stage. Stages nest, and closing a stage closes its inner stages. An undone new key keeps an empty entry, so that open
@@ -25,12 +26,12 @@ Source of the flags: client-go kv/keyflags.go, internal/unionstore/memdb_art.go.
 from __future__ import annotations
 
 import dataclasses
-import enum
-import math
+import itertools
+import sys
 import weakref
 from bisect import bisect_left, insort
 from collections.abc import Container, Iterator, Mapping
-from typing import Final
+from typing import Any, Final
 
 from pytikv.errors import InvalidArgument, TransactionTooLarge, format_key
 
@@ -41,39 +42,34 @@ LOCKED_EXISTS: Final = 8
 LOCKED_ABSENT: Final = 16
 ASSERT_EXIST: Final = 32
 ASSERT_NOT_EXIST: Final = 64
+DELETED: Final = 128
+UNWRITTEN: Final = 256
+_NO_VALUE: Final = DELETED | UNWRITTEN
 _LASTING: Final = LOCKED | LOCKED_SHARED | LOCKED_EXISTS | LOCKED_ABSENT
 
 MAX_KEY_BYTES: Final = 65_535
 _INSERTED_ONE_BY_ONE: Final = 16
 
 
-class Kind(enum.Enum):
-    """What the transaction does to a key."""
-
-    NONE = "none"
-    PUT = "put"
-    DELETE = "delete"
+Item = tuple[bytes, bytes, int]
+"""A key, and the value and flags of its entry."""
 
 
 @dataclasses.dataclass(slots=True)
 class Entry:
-    """What the transaction does to one key; `value` is empty except for a PUT."""
+    """What the transaction does to one key at one moment. Never modify it."""
 
-    kind: Kind
-    value: bytes = b""
-    flags: int = 0
+    value: bytes
+    flags: int
 
     @property
     def found(self) -> bytes | None:
         """The value that a read of this key returns, or None if the key was deleted."""
-        return self.value if self.kind is _PUT else None
+        return None if self.flags & _NO_VALUE else self.value
 
 
-_NOTHING: Final = Entry(Kind.NONE)
-_DELETED: Final = Entry(Kind.DELETE)
-# Each write needs these. Looking up a member of an enum is slow.
-_PUT: Final = Kind.PUT
-_NONE: Final = Kind.NONE
+_NOTHING: Final = Entry(b"", UNWRITTEN)
+_NO_FLAGS: Final = itertools.repeat(0)
 
 
 class WriteBuffer:
@@ -82,10 +78,24 @@ class WriteBuffer:
     `write_count` is the number of written keys, `byte_count` their size with their values.
     """
 
-    def __init__(self, *, max_entry_bytes: int, max_bytes: int | None) -> None:
+    __slots__ = (
+        "_flags",
+        "_max_bytes",
+        "_max_entry_bytes",
+        "_sorted",
+        "_stages",
+        "_unsorted",
+        "_values",
+        "_views",
+        "byte_count",
+        "write_count",
+    )
+
+    def __init__(self, max_entry_bytes: int, max_bytes: int | None) -> None:
         self._max_entry_bytes = max_entry_bytes
-        self._max_bytes = math.inf if max_bytes is None else max_bytes
-        self._entries: dict[bytes, Entry] = {}
+        self._max_bytes = sys.maxsize if max_bytes is None else max_bytes
+        self._values: dict[bytes, bytes] = {}  # of all keys
+        self._flags: dict[bytes, int] = {}  # a missing key has none
         self._sorted: list[bytes] = []
         self._unsorted: list[bytes] = []
         self._stages: list[dict[bytes, Entry]] = []
@@ -94,40 +104,43 @@ class WriteBuffer:
         self.write_count = 0
 
     def __len__(self) -> int:
-        return len(self._entries)
+        return len(self._values)
 
     @property
     def stages(self) -> int:
         """How many stages are open."""
         return len(self._stages)
 
-    def get(self, key: bytes) -> Entry | None:
-        """Return the entry of `key`, or None if there is none."""
-        return self._entries.get(key)
+    def get(self, key: bytes) -> Entry:
+        """Return the entry of `key`, which is UNWRITTEN if the key is unknown."""
+        value = self._values.get(key)
+        return _NOTHING if value is None else Entry(value, self._flags.get(key, 0))
 
     def written(self, key: bytes) -> Entry | None:
         """Return the entry of `key` if the transaction wrote or deleted it, else None."""
-        entry = self._entries.get(key)
-        return None if entry is None or entry.kind is _NONE else entry
+        value = self._values.get(key)
+        if value is None:
+            return None
+        flags = self._flags.get(key, 0)
+        return None if flags & UNWRITTEN else Entry(value, flags)
 
     def flags(self, key: bytes) -> int:
-        """Return the flags of `key`."""
-        entry = self._entries.get(key)
-        return 0 if entry is None else entry.flags
+        """Return the flags of `key`, or 0 if the key is unknown."""
+        return self._flags.get(key, 0)
 
-    def put(self, key: bytes, value: bytes, *, add_flags: int = 0) -> None:
+    def put(self, key: bytes, value: bytes, add_flags: int = 0) -> None:
         """Write a value. Raises InvalidArgument for a key that is too long, and TransactionTooLarge."""
         size = len(key) + len(value)
-        if len(key) > MAX_KEY_BYTES or size > self._max_entry_bytes or self.byte_count + size > self._max_bytes:
+        total = self.byte_count + size
+        if total > self._max_bytes or size > self._max_entry_bytes or len(key) > MAX_KEY_BYTES:
             self.check(key, value)
-        old = self._entries.get(key)
-        if old is not None or self._stages or self._views:
-            self._replace(key, old, Entry(_PUT, value, add_flags if old is None else old.flags | add_flags))
+        if add_flags or key in self._values or self._stages or self._views:
+            self._replace(key, value, self._flags.get(key, 0) & ~_NO_VALUE | add_flags)
             return
         # The usual case: a new key, and nobody needs the old state.
-        self._entries[key] = Entry(_PUT, value, add_flags)
+        self._values[key] = value
         self._unsorted.append(key)
-        self.byte_count += size
+        self.byte_count = total
         self.write_count += 1
 
     def fill(self, writes: Mapping[bytes, bytes | None], new: Container[bytes]) -> bool:
@@ -135,35 +148,35 @@ class WriteBuffer:
 
         Do nothing and return False if that needs more than one step, or if a limit may be exceeded.
         """
-        if self._entries or self._stages or self._views:
+        if self._values or self._stages or self._views:
             return False
-        key_bytes = sum(map(len, writes))
-        size = key_bytes + sum(map(len, filter(None, writes.values())))
-        if size > min(self._max_entry_bytes, self._max_bytes):
+        values: dict[bytes, Any] = dict(writes)
+        flags = dict.fromkeys(filter(new.__contains__, values), MUST_NOT_EXIST) if new else {}
+        if not all(values.values()):
+            for key, value in writes.items():
+                if value is None:
+                    values[key], flags[key] = b"", DELETED
+        key_bytes = sum(map(len, values))
+        size = key_bytes + sum(map(len, values.values()))
+        if size > self._max_entry_bytes or size > self._max_bytes:
             return False
-        if key_bytes > MAX_KEY_BYTES and max(map(len, writes)) > MAX_KEY_BYTES:
+        if key_bytes > MAX_KEY_BYTES and max(map(len, values)) > MAX_KEY_BYTES:
             return False
-        self._entries = {
-            key: _DELETED if value is None else Entry(_PUT, value, MUST_NOT_EXIST if key in new else 0)
-            for key, value in writes.items()
-        }
-        self._unsorted = list(writes)
-        self.byte_count, self.write_count = size, len(writes)
+        self._values, self._flags, self._unsorted = values, flags, list(values)
+        self.byte_count, self.write_count = size, len(values)
         return True
 
     def delete(self, key: bytes) -> None:
         """Delete a key. Raises like `put`."""
         self.check(key, b"")
-        old = self._entries.get(key)
-        self._replace(key, old, Entry(Kind.DELETE, b"", 0 if old is None else old.flags))
+        self._replace(key, b"", self._flags.get(key, 0) & ~UNWRITTEN | DELETED)
 
     def mark(self, key: bytes, *, add: int = 0, drop: int = 0) -> None:
         """Change the flags of a key."""
-        old = self._entries.get(key)
-        before = old or _NOTHING
-        flags = (before.flags & ~drop) | add
-        if flags != before.flags:
-            self._replace(key, old, Entry(before.kind, before.value, flags))
+        old = self.get(key)
+        flags = (old.flags & ~drop) | add
+        if flags != old.flags:
+            self._replace(key, old.value, flags)
 
     def check(self, key: bytes, value: bytes) -> None:
         """Raise what `put` would raise."""
@@ -176,31 +189,32 @@ class WriteBuffer:
                 f"more than the option max_entry_bytes={self._max_entry_bytes}; nothing was written"
             )
         if self.byte_count + size > self._max_bytes:
-            old = self._entries.get(key)
-            if self.byte_count + size - (0 if old is None else _size(key, old)) > self._max_bytes:
+            old = self.written(key)
+            if self.byte_count + size - (0 if old is None else len(key) + len(old.value)) > self._max_bytes:
                 raise TransactionTooLarge(
                     f"the transaction would hold more than the option max_txn_bytes={self._max_bytes}: "
                     "commit in parts, raise the option, or begin with pipelined=True"
                 )
 
-    def _replace(self, key: bytes, old: Entry | None, new: Entry) -> None:
-        if self._stages:
-            self._stages[-1].setdefault(key, old or _NOTHING)
-        self._set(key, old, new)
+    def _replace(self, key: bytes, value: bytes, flags: int) -> None:
+        if self._stages and key not in self._stages[-1]:
+            self._stages[-1][key] = self.get(key)
+        self._set(key, value, flags)
 
-    def _set(self, key: bytes, old: Entry | None, new: Entry) -> None:
+    def _set(self, key: bytes, value: bytes, flags: int) -> None:
         if self._views:
             for view in self._views:
-                view.keep(key, old or _NOTHING)
-        # The entry is stored first, so that no key lacks its entry after Ctrl-C.
-        self._entries[key] = new
+                view.keep(key, self.get(key))
+        old, old_flags = self._values.get(key), self._flags.get(key, 0)
+        # The entry is stored first, and no call separates its parts, so that every key has a whole entry after Ctrl-C.
+        self._values[key], self._flags[key] = value, flags
         if old is None:
             self._unsorted.append(key)
-        elif old.kind is not Kind.NONE:
-            self.byte_count -= len(key) + len(old.value)
+        elif not old_flags & UNWRITTEN:
+            self.byte_count -= len(key) + len(old)
             self.write_count -= 1
-        if new.kind is not Kind.NONE:
-            self.byte_count += len(key) + len(new.value)
+        if not flags & UNWRITTEN:
+            self.byte_count += len(key) + len(value)
             self.write_count += 1
 
     def clear(self) -> None:
@@ -208,10 +222,10 @@ class WriteBuffer:
         if self._stages:
             raise RuntimeError("a stage is open")
         for view in self._views or ():
-            for key, entry in self._entries.items():
-                view.keep(key, entry)
+            for key in self._values:
+                view.keep(key, self.get(key))
             view.detach(self.sorted_keys())
-        self._entries, self._sorted, self._unsorted = {}, [], []
+        self._values, self._flags, self._sorted, self._unsorted = {}, {}, [], []
         self._views = None
         self.byte_count = self.write_count = 0
 
@@ -236,9 +250,7 @@ class WriteBuffer:
         while len(self._stages) >= stage:
             inner = self._stages.pop()
             for key, old in inner.items():
-                now = self._entries[key]
-                lasting = now.flags & _LASTING
-                self._set(key, now, Entry(old.kind, old.value, (old.flags & ~_LASTING) | lasting))
+                self._set(key, old.value, (old.flags & ~_LASTING) | (self.flags(key) & _LASTING))
 
     def _check_stage(self, stage: int) -> None:
         if not 0 < stage <= len(self._stages):
@@ -257,10 +269,11 @@ class WriteBuffer:
             self._unsorted = []
         return self._sorted
 
-    def items(self) -> Iterator[tuple[bytes, Entry]]:
+    def items(self) -> Iterator[Item]:
         """Iterate over all entries in order; the buffer must not change meanwhile."""
         keys = self.sorted_keys()
-        return zip(keys, map(self._entries.__getitem__, keys))  # noqa: B905 (the lengths are equal)
+        flags = map(self._flags.get, keys, _NO_FLAGS) if self._flags else _NO_FLAGS
+        return zip(keys, map(self._values.__getitem__, keys), flags)  # noqa: B905 (`_NO_FLAGS` has no end)
 
     def view(self, start: bytes, end: bytes, *, reverse: bool) -> BufferView:
         """Return the entries of `[start, end)` as they are now; `b""` means no limit."""
@@ -298,13 +311,13 @@ class BufferView:
             keys = self._take(size)
             if not keys:
                 return []
-            found = [(key, entry) for key in keys if (entry := self._entry(key)).kind is not Kind.NONE]
+            found = [(key, entry) for key in keys if not (entry := self._entry(key)).flags & UNWRITTEN]
             if found:
                 return found
 
     def _entry(self, key: bytes) -> Entry:
         kept = self._kept.get(key)
-        return kept if kept is not None else self._buffer.get(key) or _NOTHING
+        return kept if kept is not None else self._buffer.get(key)
 
     def _take(self, size: int) -> list[bytes]:
         """Return the next keys and remove them from the range."""
@@ -324,7 +337,3 @@ class BufferView:
             keys = ordered[low : min(high, low + size)]
             self._start = keys[-1] + b"\x00"
         return keys
-
-
-def _size(key: bytes, entry: Entry) -> int:
-    return 0 if entry.kind is Kind.NONE else len(key) + len(entry.value)

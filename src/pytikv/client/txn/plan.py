@@ -2,13 +2,13 @@
 
 *Mutations* come from the buffer, in key order, with wire keys:
 
-    entry      flags             optimistic        pessimistic
-    PUT                          Put               Put
-    PUT        MUST_NOT_EXIST    Insert            Insert
-    DELETE                       Del               Del
-    DELETE     MUST_NOT_EXIST    CheckNotExists    Lock if it is locked, else nothing
-    NONE       LOCKED            Lock              Lock (SharedLock for a shared lock)
-    NONE                         nothing           nothing
+    flags                        optimistic        pessimistic
+    none                         Put               Put
+    MUST_NOT_EXIST               Insert            Insert
+    DELETED                      Del               Del
+    DELETED, MUST_NOT_EXIST      CheckNotExists    Lock if it is locked, else nothing
+    UNWRITTEN, LOCKED            Lock              Lock (SharedLock for a shared lock)
+    UNWRITTEN                    nothing           nothing
 
 CheckNotExists is prewritten but leaves no lock and is never committed. In a pessimistic transaction a locked key is
 prewritten with DO_PESSIMISTIC_CHECK: its lock must still exist. A key without a lock gets DO_CONSTRAINT_CHECK, so that
@@ -30,6 +30,8 @@ Sources: client-go txnkv/transaction/2pc.go and prewrite.go.
 from __future__ import annotations
 
 import dataclasses
+import functools
+import itertools
 import math
 import operator
 from bisect import bisect_left
@@ -39,13 +41,14 @@ from typing import Final, TypeVar
 from pytikv.client.txn.buffer import (
     ASSERT_EXIST,
     ASSERT_NOT_EXIST,
+    DELETED,
     LOCKED,
     LOCKED_ABSENT,
     LOCKED_EXISTS,
     LOCKED_SHARED,
     MUST_NOT_EXIST,
-    Entry,
-    Kind,
+    UNWRITTEN,
+    Item,
 )
 from pytikv.client.txn.options import TxnOptions
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
@@ -64,83 +67,96 @@ MANAGED_TTL_MS: Final = 20_000
 _TTL_MS_PER_ROOT_MIB: Final = 6000
 UNKNOWN_TXN_SIZE: Final = (1 << 64) - 1
 
-_WRITTEN: Final = Kind.PUT
-_PUT: Final = int(kvrpcpb.Put)
-_INSERT: Final = int(kvrpcpb.Insert)
 _CHECK_NOT_EXISTS: Final = int(kvrpcpb.CheckNotExists)
 _SHARED_LOCK: Final = int(kvrpcpb.SharedLock)
+_NOT_EXCLUSIVE: Final = frozenset((_CHECK_NOT_EXISTS, _SHARED_LOCK))
 _NO_ASSERTION: Final = kvrpcpb.Assertion.Value("None")
 _SKIP: Final = kvrpcpb.PrewriteRequest.SKIP_PESSIMISTIC_CHECK
 _CHECK_LOCK: Final = kvrpcpb.PrewriteRequest.DO_PESSIMISTIC_CHECK
 _CHECK_CONSTRAINT: Final = kvrpcpb.PrewriteRequest.DO_CONSTRAINT_CHECK
 
 
-@dataclasses.dataclass(slots=True)
-class Mutation:
-    """What a commit does to one key. Fields as in kvrpcpb.Mutation, `key` in wire form.
+@dataclasses.dataclass(slots=True, frozen=True)
+class Intent:
+    """What a commit does to a key, as in kvrpcpb.Mutation. Keys with the same flags share one.
 
     `expected_for_update_ts`: that of a lock taken in force-lock mode, which the store checks; 0: not checked.
     """
 
     op: int
-    key: bytes
-    value: bytes = b""
     assertion: int = _NO_ASSERTION
     action: int = _SKIP
     expected_for_update_ts: int = 0
 
 
-mutation_key: Final[Callable[[Mutation], bytes]] = operator.attrgetter("key")
+Mutation = tuple[bytes, bytes, int, Intent]
+"""A wire key, its value, the size of both, and the intent. An object for each key would cost five times as much."""
+
+mutation_key: Final[Callable[[Mutation], bytes]] = operator.itemgetter(0)
 """Returns the key of a mutation, for grouping by region."""
+write_size: Final[Callable[[Mutation], int]] = operator.itemgetter(2)
+"""Returns the size of a mutation for the limits of requests."""
 
 
 def put_of(key: bytes) -> Mutation:
     """Return a mutation that stands for a key whose lock is written already."""
-    return Mutation(_PUT, key)
+    return key, b"", len(key), Intent(kvrpcpb.Put)
 
 
 def plan_mutations(
-    items: Iterable[tuple[bytes, Entry]],
-    prefix: bytes,
-    *,
-    is_pessimistic: bool,
-    expected: Mapping[bytes, int] | None = None,
+    items: Iterable[Item], prefix: bytes, *, is_pessimistic: bool, expected: Mapping[bytes, int] | None = None
 ) -> list[Mutation]:
     """Return the mutations of a buffer.
 
     `prefix` turns a user key into a wire key. `expected`: the for_update_ts of locks in force-lock mode, by user key.
     """
+    intent_of = _pessimistic_intent if is_pessimistic else _optimistic_intent
     found = []
-    for key, entry in items:
-        kind, flags = entry.kind, entry.flags
-        op = (_INSERT if flags & MUST_NOT_EXIST else _PUT) if kind is _WRITTEN else _op(kind, flags, is_pessimistic)
-        if op is None:
-            continue
-        action = _SKIP
-        if is_pessimistic:
-            action = _CHECK_LOCK if flags & LOCKED else _CHECK_CONSTRAINT
-        assertion = 1 if flags & ASSERT_EXIST else 2 if flags & ASSERT_NOT_EXIST else 0
-        for_update_ts = expected.get(key, 0) if expected else 0
-        found.append(Mutation(op, prefix + key, entry.value, assertion, action, for_update_ts))
+    last_flags, intent = -1, None
+    for key, value, flags in items:
+        if flags != last_flags:
+            last_flags, intent = flags, intent_of(flags)
+        if intent is not None:
+            wire_key = prefix + key
+            own = _expecting(intent, expected[key]) if expected and key in expected else intent
+            found.append((wire_key, value, len(wire_key) + len(value), own))
     return found
 
 
-def _op(kind: Kind, flags: int, is_pessimistic: bool) -> int | None:
-    """Return the operation for an entry without a value, or None if the entry needs no mutation."""
-    if kind is Kind.DELETE:
-        if not flags & MUST_NOT_EXIST:
-            return kvrpcpb.Del
-        if not is_pessimistic:
-            return kvrpcpb.CheckNotExists
+def _expecting(intent: Intent, for_update_ts: int) -> Intent:
+    return Intent(intent.op, intent.assertion, intent.action, for_update_ts)
+
+
+@functools.cache
+def _optimistic_intent(flags: int) -> Intent | None:
+    op = kvrpcpb.CheckNotExists if flags & DELETED and flags & MUST_NOT_EXIST else _op(flags)
+    return None if op is None else Intent(op, _assertion(flags))
+
+
+@functools.cache
+def _pessimistic_intent(flags: int) -> Intent | None:
+    op = _op(flags)
+    return None if op is None else Intent(op, _assertion(flags), _CHECK_LOCK if flags & LOCKED else _CHECK_CONSTRAINT)
+
+
+def _op(flags: int) -> int | None:
+    """Return the operation that writes or locks a key, or None if there is none."""
+    if not flags & (DELETED | UNWRITTEN):
+        return kvrpcpb.Insert if flags & MUST_NOT_EXIST else kvrpcpb.Put
+    if flags & DELETED and not flags & MUST_NOT_EXIST:
+        return kvrpcpb.Del
     if not flags & LOCKED:
         return None
     return kvrpcpb.SharedLock if flags & LOCKED_SHARED else kvrpcpb.Lock
 
 
-def broken_assertion(items: Iterable[tuple[bytes, Entry]]) -> tuple[bytes, int] | None:
+def _assertion(flags: int) -> int:
+    return kvrpcpb.Exist if flags & ASSERT_EXIST else kvrpcpb.NotExist if flags & ASSERT_NOT_EXIST else _NO_ASSERTION
+
+
+def broken_assertion(items: Iterable[Item]) -> tuple[bytes, int] | None:
     """Return the first key whose assertion is known to be false since the key was locked, with the assertion."""
-    for key, entry in items:
-        flags = entry.flags
+    for key, _, flags in items:
         if flags & ASSERT_EXIST and flags & LOCKED_ABSENT:
             return key, ASSERT_EXIST
         if flags & ASSERT_NOT_EXIST and flags & LOCKED_EXISTS:
@@ -154,70 +170,54 @@ class Plan:
     `keys`: those that get a lock, which must be committed. `size`: bytes of all keys and values.
     """
 
-    __slots__ = ("has_shared_locks", "key_bytes", "keys", "mutations", "size")
+    __slots__ = ("has_shared_locks", "keys", "mutations", "size")
 
     def __init__(self, mutations: Sequence[Mutation]) -> None:
         self.mutations = mutations
-        self.keys: list[bytes] = []
         self.has_shared_locks = False
-        key_bytes = value_bytes = 0
-        for mutation in mutations:
-            op, key = mutation.op, mutation.key
-            key_bytes += len(key)
-            value_bytes += len(mutation.value)
-            if op != _CHECK_NOT_EXISTS:
-                self.keys.append(key)
-                if op == _SHARED_LOCK:
-                    self.has_shared_locks = True
-        self.key_bytes = key_bytes
-        self.size = key_bytes + value_bytes
+        keys, total = [], 0
+        for key, _, size, intent in mutations:
+            total += size
+            if intent.op not in _NOT_EXCLUSIVE:
+                keys.append(key)
+            elif intent.op == _SHARED_LOCK:
+                keys.append(key)
+                self.has_shared_locks = True
+        self.keys, self.size = keys, total
 
 
 def choose_primary(mutations: Sequence[Mutation], locked_first: bytes | None) -> bytes:
     """Return the primary key in wire form. `locked_first`: the primary of locks that exist already."""
     if locked_first is not None:
         return locked_first
-    for mutation in mutations:
-        if mutation.op not in (_CHECK_NOT_EXISTS, _SHARED_LOCK):
-            return mutation.key
-    return mutations[0].key
-
-
-def write_size(mutation: Mutation) -> int:
-    """Return the size of a mutation for the limits of requests."""
-    return len(mutation.key) + len(mutation.value)
+    for key, _, _, intent in mutations:
+        if intent.op not in _NOT_EXCLUSIVE:
+            return key
+    return mutation_key(mutations[0])
 
 
 def sizes(mutations: Iterable[Mutation]) -> list[tuple[bytes, int]]:
     """Return each key with its `write_size`."""
-    return [(mutation.key, write_size(mutation)) for mutation in mutations]
+    return [(key, size) for key, _, size, _ in mutations]
 
 
 def batches(items: Sequence[T], size_of: Callable[[T], int], limit: int = BATCH_BYTES) -> list[Sequence[T]]:
     """Divide items in order. A batch is closed when it has at least `limit` bytes."""
-    if len(items) == 1:
+    if len(items) <= 1:
         return [items]
+    before = list(itertools.accumulate(map(size_of, items), initial=0))
     found: list[Sequence[T]] = []
-    start = size = 0
-    for index, item in enumerate(items):
-        if size >= limit:
-            found.append(items[start:index])
-            start, size = index, 0
-        size += size_of(item)
-    found.append(items[start:])
+    start = 0
+    while start < len(items):
+        end = bisect_left(before, before[start] + limit, start + 1)
+        found.append(items[start:end])
+        start = end
     return found
 
 
 def split_keys(mutations: Sequence[Mutation], limit: int = PRESPLIT_BYTES) -> list[bytes]:
     """Return the keys at which to split a region before these sorted mutations are written."""
-    found = []
-    size = 0
-    for index, mutation in enumerate(mutations):
-        if size >= limit and index:
-            found.append(mutation.key)
-            size = 0
-        size += write_size(mutation)
-    return found[:SPLIT_KEYS_MAX]
+    return [mutation_key(batch[0]) for batch in batches(mutations, write_size, limit)[1:]][:SPLIT_KEYS_MAX]
 
 
 def lock_ttl_ms(size: int, elapsed_ms: int, chosen_ms: int | None = None) -> int:
@@ -248,7 +248,7 @@ def choose_protocol(plan: Plan, options: TxnOptions) -> tuple[bool, bool]:
         # Each mutation must lock its key, which a mere check does not.
         and len(plan.keys) == count
         and count <= options.async_commit_keys
-        and plan.key_bytes <= options.async_commit_bytes
+        and (plan.size <= options.async_commit_bytes or sum(map(len, plan.keys)) <= options.async_commit_bytes)
     )
     return is_async_commit, options.one_pc
 
@@ -269,21 +269,6 @@ class Terms:
     is_one_pc: bool = False
     secondaries: Sequence[bytes] = ()
 
-    @property
-    def least_commit_ts(self) -> int:
-        """The min_commit_ts of requests, above all timestamps that the transaction used. Never 0: readers cannot push
-        such a lock and would have to wait."""
-        return max(self.min_commit_ts, self.start_ts + 1, self.for_update_ts + 1)
-
-    @property
-    def ttl_ms(self) -> int:
-        """The TTL of requests. The lock of a pessimistic async commit must not expire before its latest commit_ts:
-        otherwise other clients could not see that the commit fell back to 2PC."""
-        if not (self.is_async_commit and self.for_update_ts):
-            return self.lock_ttl_ms
-        span_ms = Timestamp(self.max_commit_ts).physical_ms - Timestamp(self.start_ts).physical_ms
-        return max(self.lock_ttl_ms, span_ms + 1)
-
 
 def prewrite_request(terms: Terms, batch: Sequence[Mutation], txn_size: int) -> kvrpcpb.PrewriteRequest:
     """Return the prewrite of one batch. `txn_size`: the number of the transaction's keys in the region."""
@@ -291,9 +276,11 @@ def prewrite_request(terms: Terms, batch: Sequence[Mutation], txn_size: int) -> 
     request = kvrpcpb.PrewriteRequest()
     request.primary_lock = terms.primary
     request.start_version = terms.start_ts
-    request.lock_ttl = terms.ttl_ms
+    request.lock_ttl = terms.lock_ttl_ms
     request.txn_size = txn_size
-    request.min_commit_ts = terms.least_commit_ts
+    # Above all timestamps that the transaction used. Never 0: readers cannot push such a lock and would have to wait.
+    used = terms.for_update_ts if terms.for_update_ts > terms.start_ts else terms.start_ts
+    request.min_commit_ts = terms.min_commit_ts if terms.min_commit_ts > used else used + 1
     request.max_commit_ts = terms.max_commit_ts
     request.use_async_commit = terms.is_async_commit
     request.try_one_pc = terms.is_one_pc
@@ -301,7 +288,7 @@ def prewrite_request(terms: Terms, batch: Sequence[Mutation], txn_size: int) -> 
     if terms.assertion_level:
         request.assertion_level = terms.assertion_level  # type: ignore[assignment]  # the stub knows the enum's members
     if terms.for_update_ts:
-        _add_locks(request, terms.for_update_ts, batch)
+        _add_locks(request, terms, batch)
     if terms.secondaries and terms.is_async_commit and has_key(batch, terms.primary):
         request.secondaries.extend(terms.secondaries)
     return request
@@ -310,25 +297,30 @@ def prewrite_request(terms: Terms, batch: Sequence[Mutation], txn_size: int) -> 
 def add_mutations(request: kvrpcpb.PrewriteRequest | kvrpcpb.FlushRequest, batch: Sequence[Mutation]) -> None:
     """Add a batch to a request."""
     add = request.mutations.add
-    for mutation in batch:
+    for key, value, _, intent in batch:
         added = add()
-        added.key, added.value = mutation.key, mutation.value
-        if mutation.op:
-            added.op = mutation.op  # type: ignore[assignment]  # the stub knows the enum's members only
-        if mutation.assertion:
-            added.assertion = mutation.assertion  # type: ignore[assignment]  # as above
+        added.key = key
+        added.value = value
+        if intent.op:
+            added.op = intent.op  # type: ignore[assignment]  # the stub knows the enum's members only
+        if intent.assertion:
+            added.assertion = intent.assertion  # type: ignore[assignment]  # as above
 
 
-def _add_locks(request: kvrpcpb.PrewriteRequest, for_update_ts: int, batch: Sequence[Mutation]) -> None:
+def _add_locks(request: kvrpcpb.PrewriteRequest, terms: Terms, batch: Sequence[Mutation]) -> None:
     """Say which keys a pessimistic transaction has locked."""
-    request.for_update_ts = for_update_ts
-    request.pessimistic_actions.extend([mutation.action for mutation in batch])  # type: ignore[misc]
-    for index, mutation in enumerate(batch):
-        if mutation.expected_for_update_ts:
-            request.for_update_ts_constraints.add(index=index, expected_for_update_ts=mutation.expected_for_update_ts)
+    request.for_update_ts = terms.for_update_ts
+    if terms.is_async_commit:
+        # The lock must not expire before the latest commit_ts: other clients could not see a fallback to 2PC.
+        span_ms = Timestamp(terms.max_commit_ts).physical_ms - Timestamp(terms.start_ts).physical_ms
+        request.lock_ttl = max(terms.lock_ttl_ms, span_ms + 1)
+    request.pessimistic_actions.extend([intent.action for _, _, _, intent in batch])  # type: ignore[misc]
+    for index, (_, _, _, intent) in enumerate(batch):
+        if intent.expected_for_update_ts:
+            request.for_update_ts_constraints.add(index=index, expected_for_update_ts=intent.expected_for_update_ts)
 
 
 def has_key(batch: Sequence[Mutation], key: bytes) -> bool:
     """Return whether a batch, which is in key order, has a mutation of `key`."""
     at = bisect_left(batch, key, key=mutation_key)
-    return at < len(batch) and batch[at].key == key
+    return at < len(batch) and mutation_key(batch[at]) == key

@@ -9,16 +9,18 @@ from hypothesis import strategies as st
 from pytikv.client.txn.buffer import (
     ASSERT_EXIST,
     ASSERT_NOT_EXIST,
+    DELETED,
     LOCKED,
     LOCKED_ABSENT,
     LOCKED_EXISTS,
     LOCKED_SHARED,
     MUST_NOT_EXIST,
+    UNWRITTEN,
     Entry,
-    Kind,
 )
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.plan import (
+    Intent,
     Mutation,
     Plan,
     Terms,
@@ -39,55 +41,63 @@ from pytikv.types import Timestamp
 P = kvrpcpb.PrewriteRequest
 
 
-def planned(entry: Entry, *, pessimistic: bool = False) -> Mutation | None:
-    found = plan_mutations([(b"k", entry)], b"x", is_pessimistic=pessimistic)
-    return found[0] if found else None
+def mutation(op: int, key: bytes, value: bytes = b"", *rest: int) -> Mutation:
+    return key, value, len(key + value), Intent(op, *rest)
+
+
+def planned(entry: Entry, *, pessimistic: bool = False) -> list[Mutation]:
+    return plan_mutations([(b"k", entry.value, entry.flags)], b"x", is_pessimistic=pessimistic)
 
 
 @pytest.mark.parametrize(
     ("entry", "optimistic", "pessimistic"),
     [
-        (Entry(Kind.PUT, b"v"), kvrpcpb.Put, kvrpcpb.Put),
-        (Entry(Kind.PUT, b"v", MUST_NOT_EXIST), kvrpcpb.Insert, kvrpcpb.Insert),
-        (Entry(Kind.DELETE), kvrpcpb.Del, kvrpcpb.Del),
-        (Entry(Kind.DELETE, b"", MUST_NOT_EXIST), kvrpcpb.CheckNotExists, None),
-        (Entry(Kind.DELETE, b"", MUST_NOT_EXIST | LOCKED), kvrpcpb.CheckNotExists, kvrpcpb.Lock),
-        (Entry(Kind.NONE), None, None),
-        (Entry(Kind.NONE, b"", LOCKED), kvrpcpb.Lock, kvrpcpb.Lock),
-        (Entry(Kind.NONE, b"", LOCKED | LOCKED_SHARED), kvrpcpb.SharedLock, kvrpcpb.SharedLock),
+        (Entry(b"v", 0), kvrpcpb.Put, kvrpcpb.Put),
+        (Entry(b"v", MUST_NOT_EXIST), kvrpcpb.Insert, kvrpcpb.Insert),
+        (Entry(b"", DELETED), kvrpcpb.Del, kvrpcpb.Del),
+        (Entry(b"", DELETED | MUST_NOT_EXIST), kvrpcpb.CheckNotExists, None),
+        (Entry(b"", DELETED | MUST_NOT_EXIST | LOCKED), kvrpcpb.CheckNotExists, kvrpcpb.Lock),
+        (Entry(b"", UNWRITTEN), None, None),
+        (Entry(b"", UNWRITTEN | LOCKED), kvrpcpb.Lock, kvrpcpb.Lock),
+        (Entry(b"", UNWRITTEN | LOCKED | LOCKED_SHARED), kvrpcpb.SharedLock, kvrpcpb.SharedLock),
     ],
 )
 def test_each_entry_becomes_its_mutation(entry: Entry, optimistic: int | None, pessimistic: int | None) -> None:
     for is_pessimistic, op in ((False, optimistic), (True, pessimistic)):
-        mutation = planned(entry, pessimistic=is_pessimistic)
-        assert (mutation.op if mutation else None) == op
-        if mutation is not None:
-            assert mutation.key == b"xk"
-            assert mutation.value == entry.value
+        found = [(key, value, intent.op) for key, value, _, intent in planned(entry, pessimistic=is_pessimistic)]
+        assert found == ([] if op is None else [(b"xk", entry.value, op)])
 
 
 def test_pessimistic_actions_follow_the_locks() -> None:
-    locked, loose = Entry(Kind.PUT, b"v", LOCKED), Entry(Kind.PUT, b"v")
-    assert [planned(entry, pessimistic=True).action for entry in (locked, loose)] == [  # type: ignore[union-attr]
-        P.DO_PESSIMISTIC_CHECK,
-        P.DO_CONSTRAINT_CHECK,
-    ]
-    assert planned(locked).action == P.SKIP_PESSIMISTIC_CHECK  # type: ignore[union-attr]
+    locked, loose = Entry(b"v", LOCKED), Entry(b"v", 0)
+    assert planned(locked, pessimistic=True) == [mutation(kvrpcpb.Put, b"xk", b"v", 0, P.DO_PESSIMISTIC_CHECK)]
+    assert planned(loose, pessimistic=True) == [mutation(kvrpcpb.Put, b"xk", b"v", 0, P.DO_CONSTRAINT_CHECK)]
+    assert planned(locked) == [mutation(kvrpcpb.Put, b"xk", b"v", 0, P.SKIP_PESSIMISTIC_CHECK)]
+
+
+@given(st.lists(st.sampled_from([0, LOCKED, UNWRITTEN, DELETED, ASSERT_EXIST])), st.sets(st.integers(0, 9)))
+def test_a_mutation_does_not_depend_on_its_neighbours(flags: list[int], forced: set[int]) -> None:
+    items = [(b"%03d" % number, b"", one) for number, one in enumerate(flags)]
+    expected = {b"%03d" % number: 100 + number for number in forced}
+    alone = [plan_mutations([item], b"", is_pessimistic=True, expected=expected) for item in items]
+    together = plan_mutations(items, b"", is_pessimistic=True, expected=expected)
+    assert together == [one for found in alone for one in found]
+    assert all(intent.expected_for_update_ts == expected.get(key, 0) for key, _, _, intent in together)
 
 
 def test_the_primary_is_a_key_with_an_exclusive_lock() -> None:
-    check, shared = Mutation(kvrpcpb.CheckNotExists, b"a"), Mutation(kvrpcpb.SharedLock, b"b")
-    put = Mutation(kvrpcpb.Put, b"c")
+    check, shared = mutation(kvrpcpb.CheckNotExists, b"a"), mutation(kvrpcpb.SharedLock, b"b")
+    put = mutation(kvrpcpb.Put, b"c")
     assert choose_primary([check, shared, put], None) == b"c"
     assert choose_primary([check, shared, put], b"z") == b"z"
     assert choose_primary([check], None) == b"a"
 
 
 def test_a_plan_sums_up_its_mutations() -> None:
-    check, put = Mutation(kvrpcpb.CheckNotExists, b"a"), Mutation(kvrpcpb.Put, b"cc", b"value")
+    check, put = mutation(kvrpcpb.CheckNotExists, b"a"), mutation(kvrpcpb.Put, b"cc", b"value")
     plan = Plan([check, put])
-    assert (plan.keys, plan.key_bytes, plan.size, plan.has_shared_locks) == ([b"cc"], 3, 8, False)
-    assert Plan([put, Mutation(kvrpcpb.SharedLock, b"d")]).has_shared_locks
+    assert (plan.keys, plan.size, plan.has_shared_locks) == ([b"cc"], 8, False)
+    assert Plan([put, mutation(kvrpcpb.SharedLock, b"d")]).has_shared_locks
 
 
 @given(st.lists(st.binary(max_size=9), min_size=1), st.integers(1, 20))
@@ -102,7 +112,7 @@ def test_batches_keep_order_and_close_once_full(items: list[bytes], limit: int) 
 
 
 def test_a_region_is_split_where_so_many_bytes_are_written() -> None:
-    mutations = [Mutation(kvrpcpb.Put, b"%04d" % n, b"v" * 6) for n in range(100)]
+    mutations = [mutation(kvrpcpb.Put, b"%04d" % n, b"v" * 6) for n in range(100)]
     assert split_keys(mutations, 100) == [b"%04d" % n for n in range(10, 100, 10)]
     assert split_keys(mutations, 1 << 20) == []
 
@@ -123,34 +133,35 @@ def test_ttl_grows_with_the_write_and_its_age(size: int, elapsed_ms: int, chosen
 
 
 def test_the_choice_of_protocol_respects_limits_and_exclusions() -> None:
-    put = Mutation(kvrpcpb.Put, b"key")
+    put = mutation(kvrpcpb.Put, b"key")
     assert choose_protocol(Plan([put]), TxnOptions()) == (True, True)
     assert choose_protocol(Plan([put]), TxnOptions(async_commit=False)) == (False, True)
     assert choose_protocol(Plan([put]), TxnOptions(one_pc=False)) == (True, False)
     assert choose_protocol(Plan([put] * 257), TxnOptions()) == (False, True)
-    assert choose_protocol(Plan([Mutation(kvrpcpb.Put, b"k" * 4097)]), TxnOptions()) == (False, True)
+    assert choose_protocol(Plan([mutation(kvrpcpb.Put, b"k" * 4097)]), TxnOptions()) == (False, True)
+    assert choose_protocol(Plan([mutation(kvrpcpb.Put, b"k" * 4096, b"v")]), TxnOptions()) == (True, True)
     assert choose_protocol(Plan([put]), TxnOptions(commit_ts_check=lambda ts: True)) == (False, False)
-    assert choose_protocol(Plan([put, Mutation(kvrpcpb.SharedLock, b"s")]), TxnOptions()) == (False, False)
-    check = Mutation(kvrpcpb.CheckNotExists, b"c")
+    assert choose_protocol(Plan([put, mutation(kvrpcpb.SharedLock, b"s")]), TxnOptions()) == (False, False)
+    check = mutation(kvrpcpb.CheckNotExists, b"c")
     assert choose_protocol(Plan([check]), TxnOptions()) == (False, False)
     # A failed check leaves no record for readers.
     assert choose_protocol(Plan([put, check]), TxnOptions()) == (False, True)
 
 
 def test_assertions_are_checked_against_what_locking_told() -> None:
-    absent = Entry(Kind.PUT, b"v", ASSERT_EXIST | LOCKED | LOCKED_ABSENT)
-    present = Entry(Kind.PUT, b"v", ASSERT_NOT_EXIST | LOCKED | LOCKED_EXISTS)
-    sound = Entry(Kind.PUT, b"v", ASSERT_EXIST | LOCKED | LOCKED_EXISTS)
-    assert broken_assertion([(b"a", sound), (b"b", absent)]) == (b"b", ASSERT_EXIST)
-    assert broken_assertion([(b"a", present)]) == (b"a", ASSERT_NOT_EXIST)
-    assert broken_assertion([(b"a", sound)]) is None
+    absent = ASSERT_EXIST | LOCKED | LOCKED_ABSENT
+    present = ASSERT_NOT_EXIST | LOCKED | LOCKED_EXISTS
+    sound = ASSERT_EXIST | LOCKED | LOCKED_EXISTS
+    assert broken_assertion([(b"a", b"v", sound), (b"b", b"v", absent)]) == (b"b", ASSERT_EXIST)
+    assert broken_assertion([(b"a", b"v", present)]) == (b"a", ASSERT_NOT_EXIST)
+    assert broken_assertion([(b"a", b"v", sound)]) is None
 
 
 def test_the_request_of_an_async_commit() -> None:
     start_ts = Timestamp.compose(1000)
     terms = Terms(b"a", start_ts, 3000, max_commit_ts=max_commit_ts(start_ts, 10, 2000))
     terms.is_async_commit, terms.secondaries, terms.min_commit_ts = True, [b"b"], start_ts + 99
-    batch = [Mutation(kvrpcpb.Put, b"a", b"1", assertion=kvrpcpb.Exist), Mutation(kvrpcpb.Del, b"b")]
+    batch = [mutation(kvrpcpb.Put, b"a", b"1", kvrpcpb.Exist), mutation(kvrpcpb.Del, b"b")]
     request = prewrite_request(terms, batch, 2)
     assert [(m.op, m.key, m.value, m.assertion) for m in request.mutations] == [
         (kvrpcpb.Put, b"a", b"1", kvrpcpb.Exist),
@@ -170,8 +181,8 @@ def test_the_request_of_a_pessimistic_transaction() -> None:
     start_ts, later = Timestamp.compose(1000), Timestamp.compose(1500)
     terms = Terms(b"a", start_ts, 20_000, for_update_ts=later)
     batch = [
-        Mutation(kvrpcpb.Put, b"a", b"1", 0, P.DO_PESSIMISTIC_CHECK),
-        Mutation(kvrpcpb.Lock, b"b", b"", 0, P.DO_PESSIMISTIC_CHECK, later),
+        mutation(kvrpcpb.Put, b"a", b"1", 0, P.DO_PESSIMISTIC_CHECK),
+        mutation(kvrpcpb.Lock, b"b", b"", 0, P.DO_PESSIMISTIC_CHECK, later),
     ]
     request = prewrite_request(terms, batch, 2)
     assert list(request.pessimistic_actions) == [P.DO_PESSIMISTIC_CHECK] * 2
@@ -184,4 +195,4 @@ def test_the_request_of_a_pessimistic_transaction() -> None:
 
 
 def test_bytes_of_a_mutation() -> None:
-    assert write_size(Mutation(kvrpcpb.Put, b"key", b"value")) == 8
+    assert [write_size(one) for one in planned(Entry(b"value", 0))] == [len(b"xkvalue")]
