@@ -6,7 +6,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from pytikv.codec.columns import decode_batch, decode_columns
+from pytikv.codec.columns import Columns, decode_batch, decode_columns, values_of
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
 
@@ -20,6 +20,20 @@ def test_pairs_are_never_lost_or_shifted(pairs, is_raw):
     else:
         assert list(found.pairs(0)) == list(pairs.items())
         assert [key for key, _ in found.pairs(1)] == [key[1:] for key in pairs]
+
+
+@given(st.integers(0, 4), st.booleans(), st.booleans(), st.integers(0, 1), st.slices(5))
+def test_a_page_behaves_like_the_list_of_its_pairs(count, has_values, is_decoded, prefix_size, part):
+    stored = [(b"k%d" % at, b"v%d" % at if has_values else b"") for at in range(count)]
+    found = Columns([key for key, _ in stored], [value for _, value in stored if value])
+    page = (decode_columns(encoded(stored), b"k") if is_decoded else found).pairs(prefix_size)
+    wanted = [(key[prefix_size:], value) for key, value in stored]
+    assert (len(page), list(page), list(page), page[part]) == (count, wanted, wanted, wanted[part])
+    assert [page[at] for at in range(-count, count)] == wanted * 2
+    assert values_of(page) == values_of(wanted) == [value for _, value in wanted]
+    for at in (-count - 1, count):
+        with pytest.raises(IndexError):
+            page[at]
 
 
 @pytest.mark.parametrize("fields", [{"error": {}}, {"region_error": {}}, {"pairs": [{"key": b"k"}, {"error": {}}]}])

@@ -130,7 +130,7 @@ def _scan(
 ) -> Callable[[], list[Pair]]:
     """Return a function that returns the next page of a scan. The function may be called again after an error."""
     pages = view._core._scan(start, end, limit, False, False, batch_size)
-    return lambda: view._rt.run(pages.next_page())
+    return lambda: list(view._rt.run(pages.next_page()))
 
 
 def _without_markers(block: Block) -> Block:

@@ -17,7 +17,7 @@ coroutine and its tasks run, so lower layers find the record with `current_recor
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from types import CoroutineType
 from typing import Any, TypeVar, cast
 
@@ -44,7 +44,7 @@ class ObservedPages:
         """See `Pages`."""
         return self._pages.is_done
 
-    def next_page(self) -> CoroutineType[Any, Any, list[Pair]]:
+    def next_page(self) -> CoroutineType[Any, Any, Sequence[Pair]]:
         """See `Pages`."""
         return self._telemetry.call(self._method, self._facts(), self._pages.next_page)
 

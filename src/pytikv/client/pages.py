@@ -6,7 +6,7 @@ are requested. `Paging` says how the pages of one scan grow, and `client.scannin
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from typing import Final, NamedTuple, Protocol
 
 from pytikv.client.arguments import MAX_SCAN_PAGE, check_count
@@ -179,8 +179,8 @@ class Pages(Protocol):
         """Whether the scan already knows that no pairs are left."""
         ...
 
-    async def next_page(self) -> list[Pair]:
-        """Return the next pairs, or an empty list at the end. The scan can continue after an error."""
+    async def next_page(self) -> Sequence[Pair]:
+        """Return the next pairs, or none at the end. The scan can continue after an error."""
         ...
 
 

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import contextlib
 import weakref
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from typing import Any, Final, Protocol
 
@@ -77,7 +77,7 @@ class Scan:
         """See `Pages`."""
         return self._span is None and self._page is None
 
-    async def next_page(self) -> list[Pair]:
+    async def next_page(self) -> Sequence[Pair]:
         """See `Pages`."""
         # The page stays in `_page` until it is returned, so that a cancellation does not lose the page.
         while self._page is None or not self._page.found.keys:
@@ -85,7 +85,7 @@ class Scan:
                 return []
             await self._advance(self._span)
         found, self._page = self._page.found, None
-        return list(found.pairs(self._source.prefix_size))
+        return found.pairs(self._source.prefix_size)
 
     async def _advance(self, span: Span) -> None:
         """Get the first page of `span`, and request the page after it if that is worthwhile."""

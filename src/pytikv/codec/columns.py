@@ -13,11 +13,11 @@ from collections.abc import Iterator, Sequence
 from functools import cache
 from itertools import repeat
 from operator import itemgetter
-from typing import Any
+from typing import Any, overload
 
 from google.protobuf.message import DecodeError
 
-__all__ = ["Columns", "decode_batch", "decode_columns"]
+__all__ = ["Columns", "Pairs", "decode_batch", "decode_columns", "values_of"]
 
 
 class Columns:
@@ -30,15 +30,51 @@ class Columns:
         self.values = values
         self.size = sum(map(len, keys)) + sum(map(len, values)) if size is None else size
 
-    def pairs(self, prefix_size: int) -> Iterator[tuple[bytes, bytes]]:
-        """Iterate over the pairs, with the first `prefix_size` bytes cut off each key."""
+    def pairs(self, prefix_size: int) -> Pairs:
+        """Return the pairs, with the first `prefix_size` bytes cut off each key."""
+        return Pairs(self, prefix_size)
+
+
+class Pairs(Sequence[tuple[bytes, bytes]]):
+    """A view of columns as pairs. A slice is a list.
+
+    Tuples are made only as they are used: a whole page of them costs more than receiving the page.
+    """
+
+    __slots__ = ("_columns", "_prefix_size")
+
+    def __init__(self, columns: Columns, prefix_size: int) -> None:
+        self._columns = columns
+        self._prefix_size = prefix_size
+
+    def __len__(self) -> int:
+        return len(self._columns.keys)
+
+    def __iter__(self) -> Iterator[tuple[bytes, bytes]]:
+        return self._zipped(slice(None))
+
+    @overload
+    def __getitem__(self, at: int) -> tuple[bytes, bytes]: ...
+    @overload
+    def __getitem__(self, at: slice) -> list[tuple[bytes, bytes]]: ...
+    def __getitem__(self, at: int | slice) -> tuple[bytes, bytes] | list[tuple[bytes, bytes]]:
+        return list(self._zipped(at)) if isinstance(at, slice) else self[at : at + 1 or None][0]
+
+    def _zipped(self, part: slice) -> Iterator[tuple[bytes, bytes]]:
         # A slice copies a protobuf container in one step, which is quicker than iterating over the container.
-        keys = self.keys[:]
+        keys = self._columns.keys[part]
         return zip(
-            map(itemgetter(slice(prefix_size, None)), keys) if prefix_size else keys,
-            self.values[:] or repeat(b""),
+            map(itemgetter(slice(self._prefix_size, None)), keys) if self._prefix_size else keys,
+            self._columns.values[part] or repeat(b""),
             strict=False,
         )
+
+
+def values_of(pairs: Sequence[tuple[bytes, bytes]]) -> Sequence[bytes]:
+    """Return the values of some pairs. For `Pairs`, no key or tuple is made."""
+    if isinstance(pairs, Pairs):
+        return pairs._columns.values[:] or [b""] * len(pairs)
+    return [value for _, value in pairs]
 
 
 def decode_columns(data: bytes, lowest_key: bytes) -> Columns | None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
+from pytikv.codec.columns import values_of
 from pytikv.model.arrow.columns import Columns
 from pytikv.model.arrow.json_pages import json_pages
 from pytikv.model.queries.observing import page_runner
@@ -61,32 +62,38 @@ class BatchPages:
         decoder, pages = self._format.json_pages, self._pages
         if decoder is None or not pages.is_direct:
             return self._of_rows(await pages.next_page())
-        while found := await self._gathered():
+        while True:
+            stored, values = await self._gathered()
+            if not values:
+                return None
             now = None if self._format.rows.schema.expires is None else await time_of(self._txn)
-            batch = decoder.batch([value for _, value in found], now)
+            batch = decoder.batch(values, now)
             if batch is None:
-                rows = await pages.decoded(found)
+                rows = await pages.decoded([pair for page in stored for pair in page])
                 if rows:
                     return self._of_rows(rows[: pages.accept(len(rows))])
             elif batch.num_rows:
                 return batch[: pages.accept(batch.num_rows)]
-        return None
 
-    async def _gathered(self) -> list[Found]:
-        """Join the small pages of shards or of a limit, because a call of pyarrow's reader costs as much as 500 rows.
+    async def _gathered(self) -> tuple[list[Sequence[Found]], list[bytes]]:
+        """Return the next pages and their values.
 
-        The first batches stay small, for a caller that stops early.
+        The small pages of shards or of a limit are joined, because a call of pyarrow's reader costs as much as 500
+        rows. The first batches stay small, for a caller that stops early.
         """
         pages = self._pages
         wanted = min(pages.rows_read, _BATCH_ROWS)
         if self._limit is not None:
             wanted = min(wanted, self._limit - pages.rows_returned)
-        found = page = await pages.next_stored()
+        stored: list[Sequence[Found]] = []
+        values: list[bytes] = []
         size = 0
-        while page and len(found) < wanted and (size := size + sum([len(value) for _, value in page])) < _BATCH_BYTES:
-            page = await pages.next_stored()
-            found += page
-        return found
+        while page := await pages.next_stored():
+            stored.append(page)
+            values += (added := values_of(page))
+            if len(values) >= wanted or (size := size + sum(map(len, added))) >= _BATCH_BYTES:
+                break
+        return stored, values
 
     def _of_rows(self, rows: list[Any]) -> Any:
         if not rows:

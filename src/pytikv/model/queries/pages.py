@@ -185,7 +185,7 @@ class RowPages(Generic[R]):
 
     async def _next(self) -> tuple[list[Found], list[Any]]:
         """Return the next rows, and the stored pairs by which they were found."""
-        while found := await self.next_stored(_MAX_FETCHED):
+        while found := list(await self.next_stored(_MAX_FETCHED)):
             found, rows = await self._wanted_of(found)
             if self._left is not None:
                 del found[self._left :], rows[self._left :]
@@ -196,7 +196,7 @@ class RowPages(Generic[R]):
 
     # --- stored pairs -------------------------------------------------------------------------------------------------
 
-    async def next_stored(self, most: int | None = None) -> list[Found]:
+    async def next_stored(self, most: int | None = None) -> Sequence[Found]:
         """Return up to `most` stored rows or entries (None: a page of the scan), and none at the end.
 
         Raises SchemaError if the index is not built.

@@ -7,6 +7,7 @@ for each shard, or for each value of a list) are read in parallel and merged.
 from __future__ import annotations
 
 import heapq
+from collections.abc import Sequence
 from typing import Final
 
 from pytikv.client.pages import Pages, Paging
@@ -26,36 +27,41 @@ _MERGED_PAGE: Final = 512
 class _Range:
     """Reads one range page by page. `ignored`: the number of bytes after the head that the order ignores."""
 
-    __slots__ = ("_at", "_cut", "_head_size", "_is_done", "_page", "_pages")
+    __slots__ = ("_at", "_cut", "_end", "_head_size", "_is_done", "_page", "_pages")
 
     def __init__(self, pages: Pages, span: Span, ignored: int) -> None:
         self._pages = pages
         self._head_size = len(span.head)
         self._cut = self._head_size + ignored
-        self._page: list[Found] = []
-        self._at = 0
+        self._page: Sequence[Found] = []
+        self._at = self._end = 0
         self._is_done = False
 
     @property
     def is_done(self) -> bool:
         """Whether it is known without a request that no pair is left."""
-        return self._at == len(self._page) and (self._is_done or self._pages.is_done)
+        return self._at == self._end and (self._is_done or self._pages.is_done)
 
     async def has_more(self) -> bool:
         """Tell whether a pair is left. Fetch a page if necessary."""
-        if self._at == len(self._page) and not self.is_done:
+        if self._at == self._end and not self.is_done:
             self._page, self._at = await self._pages.next_page(), 0
-            self._is_done = not self._page
-        return self._at < len(self._page)
+            self._end = len(self._page)
+            self._is_done = not self._end
+        return self._at < self._end
 
     def rank(self) -> tuple[bytes, bytes]:
         """Return `Plan.rank` of the next pair."""
+        if not self._at:
+            # A merge takes single pairs, which is quickest from a list.
+            self._page = list(self._page)
         key = self._page[self._at][0]
         return key[self._cut :], key[self._head_size : self._cut]
 
-    def take(self, most: int | None) -> list[Found]:
+    def take(self, most: int | None) -> Sequence[Found]:
         """Remove and return up to `most` pairs of the current page."""
-        taken = self._page[self._at : None if most is None else self._at + most]
+        page, at = self._page, self._at
+        taken = page if most is None and not at else page[at : None if most is None else at + most]
         self._at += len(taken)
         return taken
 
@@ -91,8 +97,8 @@ class StoredPages:
         """Whether it is known without a request that no pair is left."""
         return not self._heads and not self._groups and (self._only is None or self._only.is_done)
 
-    async def next_page(self, most: int | None) -> list[Found]:
-        """Return up to `most` pairs (None: a page of the scan). The list is empty only at the end."""
+    async def next_page(self, most: int | None) -> Sequence[Found]:
+        """Return up to `most` pairs (None: a page of the scan). There are none only at the end."""
         while True:
             if self._heads:
                 return await self._merged(most or _MERGED_PAGE)

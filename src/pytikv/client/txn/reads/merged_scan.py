@@ -84,7 +84,7 @@ class MergedScan:
         return size if self._left is None else min(size, self._left)
 
     async def _fetch(self) -> None:
-        self._page = await self._theirs.next_page()
+        self._page = list(await self._theirs.next_page())
         self._at = 0
         self._ended = not self._page
 

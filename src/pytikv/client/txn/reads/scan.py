@@ -93,7 +93,7 @@ class SnapshotScan:
         """See `Pages`."""
         return self._scan is not None and self._scan.is_done
 
-    async def next_page(self) -> list[Pair]:
+    async def next_page(self) -> Sequence[Pair]:
         """See `Pages`."""
         if self._scan is None:
             low, high, limit, reverse, keys_only, paging = self._arguments

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 
 from pytikv.client.arguments import check_count, check_range
 from pytikv.client.pages import BatchSize, Pages, Pair, paging_of
@@ -46,7 +46,7 @@ class TransactionScan:
         """See `Pages`."""
         return self._scan is not None and self._scan.is_done
 
-    async def next_page(self) -> list[Pair]:
+    async def next_page(self) -> Sequence[Pair]:
         """See `Pages`."""
         with self._life:
             if self._scan is None:
