@@ -122,6 +122,21 @@ def test_generated_classes_and_pages(data):
     event(str(is_decoded_alike(table, data.draw(st.sampled_from([None, ["a"]])), bodies)))
 
 
+@pytest.mark.parametrize("block_bytes", [1, 100, 1000])
+def test_a_page_of_many_blocks_keeps_its_order_and_takes_rows_longer_than_a_block(monkeypatch, block_bytes):
+    monkeypatch.setattr("pytikv.model.arrow.json_pages._BLOCK_BYTES", block_bytes)
+    fields = [("a", str | None, REQUIRED), ("b", list[int] | None, None)]
+    table = Table("row", class_with("dataclass", fields), key="id")
+    rows = [
+        {"id": at, "a": "x" * (350 if at == 77 else at % 9) or None, "b": [at] * (at % 3) if 40 < at < 99 else None}
+        for at in range(200)
+    ]
+    bodies = list(map(msgspec.json.encode, rows))
+    assert is_decoded_alike(table, None, bodies)
+    for at, bad in itertools.product((0, 100, 199), (b'{"id":1,"a":5}', b'{"id":1', b'{"id":1}')):
+        assert not is_decoded_alike(table, None, [*bodies[:at], bad, *bodies[at + 1 :]])
+
+
 def test_a_missing_member_is_not_taken_for_a_stored_null():
     table = Table("row", class_with("dataclass", [("a", int | None, 5)]), key="id")
     assert is_decoded_alike(table, None, [b'{"id":1,"a":null}', b'{"a":null,"id":2}'])

@@ -144,6 +144,31 @@ def test_a_program_exits_while_a_library_reads_ahead_in_its_own_thread():
     assert (done.returncode, done.stderr) == (0, b"")
 
 
+SHARING_ONE_THREAD = """
+import dataclasses, os, pyarrow as pa, pyarrow.dataset, pytikv, warnings
+from pytikv.model import Table
+
+def count():
+    with pytikv.TransactionClient.connect("embedded://:memory:") as db:
+        db.run(table.put_many, [table.cls(number, "x" * 50_000) for number in range(100)])
+        stream = pa.RecordBatchReader.from_stream(table.arrow(db.snapshot()))
+        return pyarrow.dataset.Scanner.from_batches(stream).to_table().num_rows
+
+pa.set_cpu_count(1)
+table = Table("row", dataclasses.make_dataclass("Row", [("id", int), ("text", str)]), key="id")
+assert count() == 100
+warnings.simplefilter("ignore", DeprecationWarning)
+if not os.fork():
+    os._exit(count() != 100)
+assert os.wait()[1] == 0
+"""
+
+
+@pytest.mark.process
+def test_the_parser_shares_pyarrows_threads_with_the_reader_of_the_stream_also_after_a_fork():
+    subprocess.run([sys.executable, "-c", SHARING_ONE_THREAD], timeout=60, check=True)
+
+
 def test_a_part_takes_fields_and_a_function(driver):
     driver.do(load(driver.db, flights, made(10)))
     (part,) = driver.do(regions(driver.db, flights))

@@ -33,6 +33,8 @@ __all__ = ["JsonPages", "json_pages"]
 # pyarrow creates these functions when it is imported, so type checkers do not know them.
 pc: Any = _compute
 
+_BLOCK_BYTES: Final = 128 << 10
+"""The blocks of a page are parsed at the same time, by pyarrow's own threads."""
 _NATIVE: Final = (bool, int, float, str)
 _JSON_HEADS: Final = (bytes((CODECS["json"],)), b"")
 """The values of a table with text keys have no head."""
@@ -75,8 +77,11 @@ class JsonPages:
     def batch(self, values: Sequence[bytes], now: datetime.datetime | None) -> Any:
         """Return the batch of those rows that are not expired at `now`, or None if the codec must decode them."""
         try:
-            text = self._text(values)
-            options = arrow_json.ReadOptions(use_threads=False, block_size=len(text))
+            lines = self._lines(values)
+            text = lines.buffers()[2][: lines.total_values_length]
+            # The reader refuses a line that spans more than two blocks.
+            block_bytes = max(_BLOCK_BYTES, pc.max(pc.binary_length(lines)).as_py())
+            options = arrow_json.ReadOptions(use_threads=len(text) > block_bytes, block_size=block_bytes)
             parsed = arrow_json.read_json(pa.BufferReader(text), options, self._options).combine_chunks()
             if parsed.num_rows != len(values):
                 return None
@@ -91,12 +96,11 @@ class JsonPages:
         except (_Unusual, pa.ArrowException):
             return None
 
-    def _text(self, values: Sequence[bytes]) -> Any:
-        """Return a buffer with the bodies as lines."""
+    def _lines(self, values: Sequence[bytes]) -> Any:
+        """Return the bodies, each with a line break before it."""
         framed = pa.array(values, pa.large_binary())
         _where_all(framed, pc.starts_with(framed, self._head + b"{"))
-        lines = pc.binary_replace_slice(framed, 0, len(self._head), b"\n")
-        return lines.buffers()[2][: lines.total_values_length]
+        return pc.binary_replace_slice(framed, 0, len(self._head), b"\n")
 
 
 def _array(member: _Member, parsed: Any, text: Any) -> Any:
