@@ -244,9 +244,10 @@ def test_a_wrong_query_result_is_found(db: pytikv.TransactionClient) -> None:
     source = queries.Source([], believed[:-1])
     questions = queries.Questions(db, source, answers, random.Random(1), stage=lambda *_: None, step=lambda _: None)
     questions._get_many(1)
-    questions._pages("page", 1)
+    questions._pages(1)
     questions._counts(1)
-    assert len(answers.mismatches) == 1 + 2 + 1  # row 7; row 7 and one row too many; one row too many
+    # `get_many` finds row 7, and `count` the extra row. Each of the three kinds of pages finds both.
+    assert len(answers.mismatches) == 1 + 3 * 2 + 1
 
 
 def test_clearing_deletes_all_rows_and_entries(db: pytikv.TransactionClient) -> None:

@@ -93,9 +93,7 @@ class Questions:
         self._by_iata(times)
         self._get_many(times // 20)
         self._by_country(times // 10)
-        self._pages("page", times // 4)
-        self._pages("page_by_index", times // 4, index=BY_CARRIER)
-        self._covered(times // 4)
+        self._pages(times // 4)
         self._counts(times // 10)
         self._inserts(times // 5)
 
@@ -146,20 +144,17 @@ class Questions:
         flight = self._rng.choice(self._source.flights)
         return flight.carrier, flight.day
 
-    def _pages(self, name: str, times: int, index: str | None = None) -> None:
-        """Read pages of whole rows, by an index or by the table's key."""
-        for latencies, snapshot in self._timed(name, times):
+    def _pages(self, times: int) -> None:
+        """Read the same pages in three ways. They take turns, so that the load of the machine affects all alike."""
+        by_index, covered = Latencies(), Latencies()
+        for by_key, snapshot in self._timed("page", times):
             carrier, day = self._carrier_day()
-            found = list(_pages(latencies, snapshot, carrier, day, index=index))
-            self._answers.compare_all(f"{carrier} on {day}", found, self._source.by_carrier_and_day[carrier, day])
-
-    def _covered(self, times: int) -> None:
-        """Read pages of fields that are all in the index, so that no row is read."""
-        for latencies, snapshot in self._timed("covered", times):
-            carrier, day = self._carrier_day()
-            found = list(_pages(latencies, snapshot, carrier, day, fields=COVERED, index=BY_CARRIER))
-            expected = [_fields(flight) for flight in self._source.by_carrier_and_day[carrier, day]]
-            self._answers.compare_all(f"{carrier} on {day}, from the index", found, expected)
+            what, expected = f"{carrier} on {day}", self._source.by_carrier_and_day[carrier, day]
+            self._answers.compare_all(what, list(_pages(by_key, snapshot, carrier, day)), expected)
+            self._answers.compare_all(what, list(_pages(by_index, snapshot, carrier, day, index=BY_CARRIER)), expected)
+            found = list(_pages(covered, snapshot, carrier, day, fields=COVERED, index=BY_CARRIER))
+            self._answers.compare_all(f"{what}, from the index", found, list(map(_fields, expected)))
+        self._answers.operations |= {"page_by_index": by_index, "covered": covered}
 
     def _counts(self, times: int) -> None:
         for latencies, snapshot in self._timed("count", times):
