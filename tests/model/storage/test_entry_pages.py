@@ -72,9 +72,9 @@ def test_a_page_has_the_values_of_its_rows(rows):
     for table in TABLES:
         found = [entry_of(table, row) for row in rows]
         page, index = page_of(table, found), table.schema.indexes["i"]
-        assert page.encoded_keys == [table.rows.encoded_of(row) for row in rows]
-        assert page.columns("abcd") == {name: [getattr(row, name) for row in rows] for name in "abcd"}
-        assert page.covered() == [table.rows.layout.read_entry(index, *pair)[1] for pair in found]
+        assert list(page.encoded_keys) == [table.rows.encoded_of(row) for row in rows]
+        assert page.columns(tuple("abcd")) == {name: [getattr(row, name) for row in rows] for name in "abcd"}
+        assert page.covered() == [table.rows.layout.read_entry(index, *pair)[1] or b"" for pair in found]
         assert page.belong_to(rows[:1] * len(rows)) <= all((row.c, row.d) == (rows[0].c, rows[0].d) for row in rows)
         assert page_of(table, found[:1]).belong_to(rows[:1])
 
@@ -84,4 +84,4 @@ def test_a_truncated_entry_is_an_error(table):
     key, value = entry_of(table, Row("a", 300, "c", 70_000))
     for size in range(len(table.rows.layout.spans("i", b"", b"")[0].head), len(key)):
         with pytest.raises(RowError, match="unreadable entry"):
-            page_of(table, [(key[:size], value)]).columns("abcd")
+            page_of(table, [(key[:size], value), (key, value)]).columns(("a",))

@@ -52,9 +52,9 @@ class Cursors:
         seen: set[str] = set()
         first: CursorError | None = None
         while found is not None:
-            for key, identity in ((self._key, found.identity()), (self._first_key, found.identity(by_name=True))):
+            for key, by_name in ((self._key, False), (self._first_key, True)):
                 try:
-                    return found, open_cursor(key, identity, cursor)
+                    return found, open_cursor(key, found.identity(by_name=by_name), cursor)
                 except CursorError as error:
                     first = first or error
             if found.index is None:

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import itertools
-import operator
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, Generic, TypeVar, cast
@@ -22,6 +20,8 @@ R = TypeVar("R")
 
 _Decoders = tuple[Callable[[bytes], Any], dict[str, Callable[[bytes], Any]]]
 """The decoder of whole records, and one for each field."""
+
+_Names = tuple[str, ...]
 
 _MAX_PARTS: Final = 64
 REFUSALS: Final = (TypeError, ValueError, OverflowError, RecursionError, EncodeError, DecodeError)
@@ -50,8 +50,8 @@ class Body(ABC, Generic[R]):
     def decode_fields(self, bodies: list[bytes], renamed: Mapping[str, str], names: Iterable[str]) -> dict[str, Any]:
         """Return those of the named fields that were stored."""
 
-    def decode_parts(self, bodies: Sequence[bytes], names: tuple[str, ...]) -> list[dict[str, Any]] | None:
-        """Return some fields of each body. None if a body lacks one, or if the codec has no quick way."""
+    def decode_parts(self, bodies: Sequence[bytes], names: _Names, needed: _Names) -> list[dict[str, Any]] | None:
+        """Return a dict of `names` for each body, which must have the `needed` ones. None: there is no quick way."""
         return None
 
     def present_name(self, stored: str) -> str:
@@ -102,7 +102,7 @@ class _MapBody(Body[R]):
         self._unset = msgspec.UNSET
         self._defstruct = msgspec.defstruct
         self._asdict: Callable[[Any], dict[str, Any]] = msgspec.structs.asdict
-        self._parts: dict[tuple[str, ...], Callable[[bytes], Any]] = {}
+        self._parts: dict[tuple[_Names, _Names], Callable[[bytes], Any]] = {}
         self._encode, self._join = plain.encode, plain.encode_unsorted
         self._raw: Callable[[bytes], dict[str, Any]] = plain.decoder(dict[str, msgspec.Raw])
         self._wire_names = records.wire_names
@@ -174,18 +174,22 @@ class _MapBody(Body[R]):
 
         return self._plain.is_json and has_nan(value)
 
-    def _part_decoder(self, names: tuple[str, ...]) -> Callable[[bytes], Any]:
-        """Return a decoder that reads only some fields of a body. Fields that were not stored are unset.
+    def _part_decoder(self, names: _Names, needed: _Names) -> Callable[[bytes], Any]:
+        """Return a decoder that reads only some fields of a body. Those of a pydantic model are not validated yet.
 
-        The fields of a pydantic model are not validated yet.
+        A field that was not stored is unset, or an error if it is `needed`.
         """
+        if known := self._parts.get((names, needed)):
+            return known
         # The hints do not say that a field may be unset, because msgspec does not check defaults.
         declared, is_model = self._records.fields, self._records.kind == "pydantic"
-        fields = [(name, Any if is_model else declared[name].hint, self._unset) for name in dict.fromkeys(names)]
-        decode: Callable[[bytes], Any] = self._plain.decoder(self._defstruct("Part", fields, rename=self._wire_names))
+        hints = {name: Any if is_model else declared[name].hint for name in names}
+        fields = [(name, hint) if name in needed else (name, hint, self._unset) for name, hint in hints.items()]
+        part = self._defstruct("Part", fields, rename=self._wire_names, kw_only=True)
+        decode: Callable[[bytes], Any] = self._plain.decoder(part)
         if len(self._parts) >= _MAX_PARTS:
             self._parts.clear()
-        self._parts[names] = decode
+        self._parts[names, needed] = decode
         return decode
 
     def encode(self, record: Any, names: Iterable[str] | None, is_group: bool) -> bytes:
@@ -273,8 +277,7 @@ class _MapBody(Body[R]):
         if len(bodies) == 1 and not renamed and self._records.kind != "pydantic":
             names = tuple(names)
             try:
-                decode = self._parts.get(names) or self._part_decoder(names)
-                part = self._asdict(decode(bodies[0]))
+                part = self._asdict(self._part_decoder(names, ())(bodies[0]))
             except REFUSALS:
                 pass  # read the fields one by one below, so that the error names the field
             else:
@@ -288,15 +291,12 @@ class _MapBody(Body[R]):
                 return {name: getattr(record, name) for name in names if name in record.model_fields_set}
         return self._fields_one_by_one(bodies, renamed, names)
 
-    def decode_parts(self, bodies: Sequence[bytes], names: tuple[str, ...]) -> list[dict[str, Any]] | None:
-        if self._reshaped or not self._encoded_fields.isdisjoint(names):
+    def decode_parts(self, bodies: Sequence[bytes], names: _Names, needed: _Names) -> list[dict[str, Any]] | None:
+        if self._reshaped or not self._encoded_fields.isdisjoint(needed):
             return None
-        parts = list(map(self._asdict, map(self._parts.get(names) or self._part_decoder(names), bodies)))
-        values = itertools.chain.from_iterable(map(dict.values, parts))
-        if any(map(operator.is_, values, itertools.repeat(self._unset))):
-            return None
+        parts = list(map(self._asdict, map(self._part_decoder(names, needed), bodies)))
         if self._read_column is not None:
-            for name in dict.fromkeys(names):
+            for name in dict.fromkeys(needed):
                 for part, value in zip(parts, self._read_column(name, [part[name] for part in parts]), strict=True):
                     part[name] = value
         return parts

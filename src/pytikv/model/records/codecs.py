@@ -249,12 +249,15 @@ class RowCodec(Framing[R]):
             return None
 
     def decode_page_fields(
-        self, values: Sequence[bytes], names: tuple[str, ...], *, are_covered: bool = False
+        self, values: Sequence[bytes], names: tuple[str, ...], covered: tuple[str, ...] | None = None
     ) -> list[dict[str, Any]] | None:
-        """Like `decode_page`, for some fields. `are_covered`: the values are results of `encode_covered`."""
-        bodies = self.bodies(values, self._covered_head if are_covered else None)
+        """Like `decode_page`, for some fields.
+
+        If the values are results of `encode_covered`, `covered` names the fields to read. The caller fills the others.
+        """
+        bodies = self.bodies(values, None if covered is None else self._covered_head)
         try:
-            return None if bodies is None else self._body.decode_parts(bodies, names)
+            return None if bodies is None else self._body.decode_parts(bodies, names, covered or names)
         except REFUSALS:
             return None
 

@@ -206,31 +206,32 @@ class RowReads(Generic[R]):
             layout.row_key(encoded_key) if group is None else layout.group_key(encoded_key, group) for group in groups
         ]
 
-    def fields_of_entries(self, index: IndexSchema, entries: EntryPage, fields: Sequence[str]) -> list[dict[str, Any]]:
+    def fields_of_entries(
+        self, index: IndexSchema, entries: EntryPage, fields: tuple[str, ...]
+    ) -> list[dict[str, Any]]:
         """Return fields from index entries alone (see `Plan.held`), in the order of `fields`."""
         covered = tuple([field for field in fields if field in index.covering])
-        columns = entries.columns([field for field in fields if field not in covered])
-        if covered:
-            parts = self._covered(entries, covered)
-            columns |= {field: [part[field] for part in parts] for field in covered}
-        rows: list[dict[str, Any]] = [{} for _ in entries.encoded_keys]
-        for field in fields:
-            for row, value in zip(rows, columns[field], strict=True):
+        rows = (
+            self._covered(entries, fields, covered) if covered else [dict.fromkeys(fields) for _ in range(len(entries))]
+        )
+        for field, column in entries.columns(tuple([field for field in fields if field not in covered])).items():
+            for row, value in zip(rows, column, strict=True):
                 row[field] = value
         return rows
 
-    def _covered(self, entries: EntryPage, fields: tuple[str, ...]) -> list[dict[str, Any]]:
+    def _covered(self, entries: EntryPage, fields: tuple[str, ...], covered: tuple[str, ...]) -> list[dict[str, Any]]:
+        """Return a dict of `fields` for each entry, in which only the `covered` ones have their values."""
         values = entries.covered()
-        parts = self.codec.decode_page_fields([value or b"" for value in values], fields, are_covered=True)
-        if parts is not None:
-            return parts
-        parts = []
+        rows = self.codec.decode_page_fields(values, fields, covered)
+        if rows is not None:
+            return rows
+        rows = []
         for value, encoded_key in zip(values, entries.encoded_keys, strict=True):
             try:
-                parts.append(self.codec.decode_fields(() if value is None else (value,), fields))
+                rows.append(dict.fromkeys(fields) | self.codec.decode_fields((value,) if value else (), covered))
             except RowError as error:
                 raise self.stored.named(error, self.layout.row_key(encoded_key)) from error
-        return parts
+        return rows
 
     async def exists(self, txn: Reader, key: Any) -> bool:
         """Tell whether the row exists."""

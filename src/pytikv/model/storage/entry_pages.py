@@ -1,19 +1,21 @@
 """Take a page of index entries apart, column by column. No I/O. `layout` describes their form.
 
 The key of an entry contains the encoded key of its row, so finding the row decodes nothing. Of the values in the key,
-only those that a query returns are decoded, and equal ones only once.
+only those that a query returns are decoded.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+import functools
+import itertools
+from collections.abc import Sequence
 from typing import Any, Final
 
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.table_schema import IndexSchema, Part
-from pytikv.model.storage.tuples import decode_column, part_bounds
+from pytikv.model.storage.tuple_pages import Pieces, cut, decode_column
 
 __all__ = ["EntryPage"]
 
@@ -26,7 +28,7 @@ _WITH_KEY: Final = b"\x01\x05"
 class EntryPage:
     """One or more entries of an index, as pairs of key and value. `head_size`: the length of the head of their `Span`.
 
-    The constructor and the methods raise RowError for an unreadable entry.
+    The methods raise RowError for an unreadable entry.
     """
 
     def __init__(
@@ -36,23 +38,40 @@ class EntryPage:
         self._index = index
         self._found = found
         self._head_size = head_size
-        self._keys = [key for key, _ in found]
-        self._cuts: list[list[int]] = []
-        if layout.schema.is_text:
-            encoded_keys = [self._encoded_key(key, value) for key, value in found]
-        else:
-            self._cuts = self._cuts_of(self._keys, head_size, len(index.parts))
-            encoded_keys = [
-                key[end:] if value[:2] == _NO_KEY else self._encoded_key(key, value)
-                for (key, value), end in zip(found, self._cuts[-1], strict=True)
-            ]
-        self.encoded_keys = encoded_keys
-        """The keys of the rows. They are not checked: if a row is missing, `key_at` tells whether its key is valid."""
+        self._keys, self._values = zip(*found, strict=True)
+        least, most = min(self._values)[:3], max(self._values)[:3]
+        self._head = least if least == most else b""
+        """The first bytes of all values, if they are the same."""
+        self._is_text = layout.schema.is_text
+        self._halves: list[Sequence[bytes]] | None = None
 
-    def _cuts_of(self, encoded: Sequence[bytes], start: int, parts: int) -> list[list[int]]:
-        """Return where the first parts of some tuples begin, and where the last of them ends."""
+    def __len__(self) -> int:
+        return len(self._found)
+
+    @property
+    def encoded_keys(self) -> Sequence[bytes]:
+        """The keys of the rows."""
+        return self._values_and_keys()[1]
+
+    def _values_and_keys(self) -> list[Sequence[bytes]]:
+        """Return the encoded values of the index, and the encoded keys. With text keys there are no values."""
+        if self._halves is None:
+            if self._is_text:
+                self._halves = [[], [self._encoded_key(key, value) for key, value in self._found]]
+            else:
+                middle = len(self._index.parts)
+                self._halves = self._cut(((0, middle), (middle, middle + len(self._layout.schema.key))))
+        return self._halves
+
+    def _cut(self, pieces: Pieces) -> list[Sequence[bytes]]:
+        """Return pieces of the tuple that each entry stands for: the values of the index and then the row's key."""
+        tuples: Sequence[bytes] = self._keys
+        if not self._head.startswith(_NO_KEY):
+            tuples = [
+                key if value[:2] == _NO_KEY else key + self._encoded_key(key, value) for key, value in self._found
+            ]
         try:
-            return part_bounds(encoded, start, parts)
+            return cut(tuples, self._head_size, len(self._index.parts) + len(self._layout.schema.key), pieces)
         except InvalidArgument as error:
             raise self._layout._unreadable(self._index, error) from error
 
@@ -60,7 +79,7 @@ class EntryPage:
         """Return the encoded key of the row of a unique entry, or of any entry with text keys."""
         layout = self._layout
         # A nested tuple without None is encoded like the key itself.
-        is_plain = self._cuts and layout._is_key_plain and not self._index.covering
+        is_plain = not self._is_text and layout._is_key_plain and not self._index.covering
         if is_plain and value[:2] == _WITH_KEY and b"\0\xff" not in value:
             return value[2:-1]
         return layout.encoded_key(layout.read_entry(self._index, key, value)[0])
@@ -72,50 +91,41 @@ class EntryPage:
     def belong_to(self, records: Sequence[Any]) -> bool:
         """Tell whether each entry surely has the values of its record. A record needs only the fields of the index."""
         layout, index = self._layout, self._index
-        if index.each is not None or not self._cuts:
+        if index.each is not None or self._is_text:
             return False
         try:
             values = list(map(layout._pickers[index.name], records))
             encoded = {one: layout._encode(index.parts, one, "") for one in set(values)}
         except (RowError, TypeError):
             return False
-        start = self._head_size
-        return [encoded[one] for one in values] == [
-            key[start:end] for key, end in zip(self._keys, self._cuts[-1], strict=True)
-        ]
+        return [encoded[one] for one in values] == list(self._values_and_keys()[0])
 
-    def columns(self, fields: Collection[str]) -> dict[str, Sequence[Any]]:
+    def columns(self, fields: tuple[str, ...]) -> dict[str, Sequence[Any]]:
         """Return the values of some fields of the index and of the table's key."""
         layout, index = self._layout, self._index
-        if not self._cuts:
-            rows = [(*layout.entry_parts(index, key)[0], *self.key_at(at)) for at, key in enumerate(self._keys)]
+        if self._is_text:
+            rows = [(*layout.entry_parts(index, key)[0], *self.key_at(at)) for at, (key, _) in enumerate(self._found)]
             return dict(zip((*index.fields, *layout.schema.key_fields), zip(*rows, strict=True), strict=True))
-        found = self._columns(self._keys, self._cuts, index.parts, fields)
-        if rest := [field for field in fields if field not in found]:
-            keys = self.encoded_keys
-            cuts = [*self._cuts_of(keys, 0, len(layout.schema.key) - 1), list(map(len, keys))]
-            found |= self._columns(keys, cuts, layout.schema.key, rest)
-        return found
-
-    def _columns(
-        self, encoded: Sequence[bytes], cuts: list[list[int]], parts: Sequence[Part], fields: Collection[str]
-    ) -> dict[str, Sequence[Any]]:
+        wanted, pieces = _pieces(index.parts + layout.schema.key, fields)
+        columns = self._cut(pieces)
         try:
-            return {
-                part.field: decode_column(
-                    [data[low:high] for data, low, high in zip(encoded, *cuts[at : at + 2], strict=True)]
-                )
-                for at, part in enumerate(parts)
-                if part.field in fields
-            }
+            return dict(zip(wanted, map(decode_column, columns), strict=True))
         except InvalidArgument as error:
-            raise self._layout._unreadable(self._index, error) from error
+            raise layout._unreadable(index, error) from error
 
-    def covered(self) -> list[bytes | None]:
-        """Return the encoded covered fields of each entry."""
-        return [
-            value[3:-1].replace(b"\0\xff", b"\0")
-            if value[:3] == _COVERED and value[-1:] == b"\0"
-            else self._layout.read_entry(self._index, key, value)[1]
-            for key, value in self._found
-        ]
+    def covered(self) -> list[bytes]:
+        """Return the encoded covered fields of each entry. They are empty if the entry has none."""
+        if self._head == _COVERED:
+            # Within the fields, ff follows each zero byte. So only the end of a value matches the separator.
+            escaped = b"".join([b"\0", *self._values, _COVERED]).split(b"\0" + _COVERED)[1:-1]
+            if len(escaped) == len(self._values):
+                return list(map(bytes.replace, escaped, itertools.repeat(b"\0\xff"), itertools.repeat(b"\0")))
+        return [self._layout.read_entry(self._index, key, value)[1] or b"" for key, value in self._found]
+
+
+@functools.lru_cache(256)
+def _pieces(parts: tuple[Part, ...], fields: tuple[str, ...]) -> tuple[list[str], Pieces]:
+    """Return some fields in the order of their parts, and the piece of each."""
+    names = [part.field for part in parts]
+    wanted = sorted(set(fields), key=names.index)
+    return wanted, tuple((at, at + 1) for at in map(names.index, wanted))

@@ -44,12 +44,12 @@ import decimal
 import enum
 import struct
 import uuid
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 from pytikv.errors import InvalidArgument, WrongType
 
-__all__ = ["Desc", "decode", "decode_column", "encode", "part_bounds", "prefix_range"]
+__all__ = ["PART_SIZES", "Desc", "decode", "encode", "part_ends", "prefix_range"]
 
 _EPOCH: Final = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 _EPOCH_DAY: Final = datetime.date(1970, 1, 1).toordinal()
@@ -245,50 +245,15 @@ def decode(data: bytes) -> tuple[Any, ...]:
     return tuple(parts)
 
 
-def part_bounds(tuples: Sequence[bytes], start: int, parts: int) -> list[list[int]]:
-    """Return where the parts from `start` on begin in each encoded tuple, and where the last of them ends.
-
-    Raises InvalidArgument.
-    """
-    bounds, least, most = [[start] * len(tuples)], min(tuples), max(tuples)
+def part_ends(data: bytes) -> list[int]:
+    """Return where each part of an encoded tuple ends. Raises InvalidArgument."""
+    ends, at = [], 0
     try:
-        # If the least and the greatest tuple agree up to the byte after a part, all tuples have this part.
-        while len(bounds) <= parts and least[: (start := _end_of(least, start)) + 1] == most[: start + 1]:
-            bounds.append([start] * len(tuples))
-        while len(bounds) <= parts:
-            pairs = zip(tuples, bounds[-1], strict=True)
-            bounds.append([at + size if (size := _SIZES[data[at]]) else _end_of(data, at) for data, at in pairs])
+        while at < len(data):
+            ends.append(at := _decode_part(data, at, 0)[1])
     except _DAMAGE as error:
-        raise InvalidArgument("the bytes are not an encoded tuple") from error
-    return bounds
-
-
-def _end_of(data: bytes, at: int) -> int:
-    if size := _SIZES[data[at]]:
-        return at + size
-    if data[at] == _STR and data[(end := data.index(0, at) + 1) : end + 1] != b"\xff":
-        return end
-    return _decode_part(data, at, 0)[1]
-
-
-def decode_column(parts: Sequence[bytes]) -> list[Any]:
-    """Decode single parts, without `Desc`. Equal ones are decoded once. Raises InvalidArgument."""
-    try:
-        # Positive ints, such as ids, are the most common values that differ from row to row.
-        values = {
-            part: int.from_bytes(part[1:]) if _INT_SIZES.get(part[0]) == len(part) else _value_of(part)
-            for part in set(parts)
-        }
-    except _DAMAGE as error:
-        raise InvalidArgument("the bytes are not an encoded tuple") from error
-    return list(map(values.__getitem__, parts))
-
-
-def _value_of(part: bytes) -> Any:
-    value, end = _decode_part(part, 0, 0)
-    if end != len(part):
-        raise ValueError("other bytes follow the part")
-    return value.value if type(value) is Desc else value
+        raise InvalidArgument(f"the bytes are not an encoded tuple: error at byte {at}") from error
+    return ends
 
 
 def _decode_part(data: bytes, at: int, depth: int, end: bytes = b"\0") -> tuple[Any, int]:
@@ -400,8 +365,8 @@ _BODY_SIZES: Final = (
     | {code: size for code, (size, _) in _FIXED.items()}
 )
 _INT_SIZES: Final = {_ZERO + size: 1 + size for size in range(9)}
-_SIZES: Final = bytes(_BODY_SIZES.get(min(code, _DESCENDING - code), -1) + 1 for code in range(256))
-"""The length of a part by its first byte, in either order. 0: it depends on the body."""
+PART_SIZES: Final = {first: 1 + size for code, size in _BODY_SIZES.items() for first in (code, _DESCENDING - code)}
+"""The length of each part of a fixed size by its first byte, in either order."""
 
 
 def prefix_range(prefix: bytes) -> tuple[bytes, bytes]:
