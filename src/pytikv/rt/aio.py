@@ -164,13 +164,14 @@ def _creator_of_futures(own: asyncio.AbstractEventLoop) -> Callable[[], asyncio.
     Every request creates its future first. Without the check, a request from another loop could be sent although its
     caller gets an error.
     """
-    running, new_future = asyncio.get_running_loop, asyncio.Future
+    new_future = asyncio.Future
 
     def create_future() -> asyncio.Future[Any]:
-        if running() is not own:
+        # The future looks up the running loop. To do that twice would cost a system call in Python 3.11.
+        future: asyncio.Future[Any] = new_future()
+        if future.get_loop() is not own:
             raise _wrong_loop(own)
-        # The future finds the running loop faster than it reads a keyword.
-        return new_future()
+        return future
 
     return create_future
 
