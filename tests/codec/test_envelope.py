@@ -45,6 +45,10 @@ def test_a_tail_belongs_to_the_body(slot: int, body: bytes, tail: bytes, ident: 
     assert envelope.encode_one(slot, body, ident, tail) == envelope.encode_one(slot, body + tail, ident)
 
 
+def feedback_of(data: bytes) -> bytes | None:
+    return envelope.split(data)[3]
+
+
 def read(decode: Callable[[bytes, int], list[envelope.Command]], data: bytes) -> list[envelope.Command] | None:
     try:
         return decode(data, 3)
@@ -90,7 +94,7 @@ def test_we_read_what_protobuf_encodes(items: list[tuple[int, bytes, int]], feed
     for command, entry in zip(decoded, response.responses, strict=True):
         if command.slot:
             assert command.body == getattr(entry, SLOTS[command.slot]).SerializeToString()
-    found = envelope.decode_feedback(data)
+    found = feedback_of(data)
     assert (found is not None) == feedback
     assert not feedback or found == response.health_feedback.SerializeToString()
 
@@ -105,10 +109,16 @@ def test_unpacked_ids_are_decoded() -> None:
     assert envelope.decode(b"\x0a\x02\x6a\x00\x10\x05") == [(13, b"", 5)]
 
 
+@pytest.mark.parametrize("packed", [b"\x80", b"\x05\x80", b"\x80" * 10 + b"\x01"])
+def test_an_id_that_is_truncated_or_too_long_is_an_error(packed: bytes) -> None:
+    with pytest.raises(envelope.EnvelopeError):
+        envelope.split(b"\x0a\x02\x6a\x00\x12" + bytes([len(packed)]) + packed)
+
+
 @settings(max_examples=300)
 @given(st.binary(max_size=60))
 def test_garbage_raises_only_the_documented_error(data: bytes) -> None:
-    for function in (envelope.decode, envelope.decode_feedback):
+    for function in (envelope.decode, envelope.split):
         with contextlib.suppress(envelope.EnvelopeError):
             function(data)
 
@@ -132,8 +142,8 @@ def test_feedback_is_found_after_commands_of_any_size(size: int) -> None:
     commands = envelope.encode(
         (13, b'"' * size, ident) for ident in range(3)
     )  # the byte equals the tag of the feedback field
-    assert envelope.decode_feedback(commands) is None
-    assert envelope.decode_feedback(commands + b"\x22\x02\x08\x07") == b"\x08\x07"
+    assert feedback_of(commands) is None
+    assert feedback_of(commands + b"\x22\x02\x08\x07") == b"\x08\x07"
     for cut in (1, size):
         with contextlib.suppress(envelope.EnvelopeError):
-            assert envelope.decode_feedback(commands[:-cut]) is None
+            assert feedback_of(commands[:-cut]) is None

@@ -210,6 +210,33 @@ def test_unknown_commands_and_responses_of_the_wrong_type(scripted: Any) -> None
     scripted(body)
 
 
+@pytest.mark.parametrize("slot", [1, 16, 511, 512, 1 << 28])
+def test_a_response_in_any_other_field_fails_only_its_command(scripted: Any, slot: int) -> None:
+    async def body(s: Script) -> None:
+        one, two = s.start(), s.start()
+        await s.turn()
+        ((a, b),) = s.commands()
+        entry = envelope.varint(slot << 3 | 2) + b"\x00"
+        other = b"\x0a" + envelope.varint(len(entry)) + entry + b"\x10" + envelope.varint(b.id)
+        s.reply((13, b"mine", a.id), extra=other, head=True)
+        assert await one == b"mine"
+        assert (await error_of(two)).status == Status.INTERNAL
+
+    scripted(body)
+
+
+def test_an_id_with_more_bytes_than_necessary_finds_its_command(scripted: Any) -> None:
+    async def body(s: Script) -> None:
+        task = s.start()
+        await s.turn()
+        ((command,),) = s.commands()
+        assert command.id == 128
+        s.reply(extra=b"\x0a\x03\x6a\x01v\x12\x04\x80\x81\x80\x00", head=True)
+        assert await task == b"v"
+
+    scripted(body)
+
+
 def test_health_feedback_is_delivered(scripted: Any) -> None:
     seen: list[bytes] = []
 

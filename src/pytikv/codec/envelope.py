@@ -2,23 +2,30 @@
 
 BatchCommandsRequest and BatchCommandsResponse share the layout that matters, so one pair of functions serves both:
 field 1 is a list of messages that each hold one command in a `oneof` (`slot` is its field number, `body` the serialized
-command), and field 2 is the packed list of ids, one for each command. `decode` skips all other fields.
+command), and field 2 is the packed list of ids, one for each command. Decoding skips all other fields,
+except for the health feedback of a response.
 
-Nothing here parses a body. `decode` checks every length against the end of its buffer, raises EnvelopeError for
-malformed input, and allocates no more than the size of its input.
+Nothing here parses a body. Decoding checks every length against the end of its buffer, raises EnvelopeError for
+malformed input, and allocates memory in proportion to its input.
 
 Source: kvproto, proto/tikvpb.proto; protobuf's encoding guide.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
+from functools import lru_cache, partial
 from typing import Final, NamedTuple
 
 HEALTH_FEEDBACK_FIELD: Final = 4
-_FEEDBACK_TAG: Final = HEALTH_FEEDBACK_FIELD << 3 | 2  # one byte
+_ENTRY_TAG: Final = 0x0A
+_ID_TAGS: Final = (0x12, 0x10)  # packed, and alone
+_FEEDBACK_TAG: Final = HEALTH_FEEDBACK_FIELD << 3 | 2
 _SMALL: Final = 2048
 _SHORT: Final = 16_000
+_CACHED_HEADS: Final = 1024
+_find_varints: Final = re.compile(rb"[\x80-\xff]{0,9}[\x00-\x7f]").findall
 
 
 class EnvelopeError(ValueError):
@@ -31,6 +38,9 @@ class Command(NamedTuple):
     slot: int
     body: bytes
     id: int
+
+
+_new_command: Final = partial(tuple.__new__, Command)
 
 
 def _encode_varint(value: int) -> bytes:
@@ -54,6 +64,18 @@ def varint(value: int) -> bytes:
 def slot_tag(slot: int) -> bytes:
     """Return the tag that starts a message in field `slot`."""
     return _TAGS[slot]
+
+
+def slot_of(tag: bytes) -> int:
+    """The inverse of `slot_tag`."""
+    return _TAGS.index(tag)
+
+
+@lru_cache(_CACHED_HEADS)
+def entry_head(slot: int, size: int) -> bytes:
+    """Return what comes before a command of `size` bytes in an envelope."""
+    opening = _TAGS[slot] + varint(size)
+    return b"\x0a" + varint(size + len(opening)) + opening
 
 
 def encode_one(slot: int, body: bytes, command_id: int, tail: bytes = b"") -> bytes:
@@ -102,6 +124,8 @@ def encode(commands: Iterable[tuple[int, bytes, int]], tail: bytes = b"") -> byt
 def _read_varint(data: bytes, pos: int, end: int) -> tuple[int, int]:
     if pos < end and data[pos] < 128:
         return data[pos], pos + 1
+    if pos + 1 < end and data[pos + 1] < 128:
+        return data[pos] & 127 | data[pos + 1] << 7, pos + 2
     value = shift = 0
     while pos < end and shift < 70:
         byte = data[pos]
@@ -111,6 +135,16 @@ def _read_varint(data: bytes, pos: int, end: int) -> tuple[int, int]:
             return value & 0xFFFFFFFFFFFFFFFF, pos
         shift += 7
     raise EnvelopeError("a number is truncated or too long")
+
+
+def number_of(ident: bytes) -> int:
+    """Decode an id that `split` returned."""
+    size = len(ident)
+    if size == 2:
+        return ident[0] & 127 | ident[1] << 7
+    if size == 3:
+        return ident[0] & 127 | (ident[1] & 127) << 7 | ident[2] << 14
+    return _read_varint(ident, 0, size)[0]
 
 
 def _skip(data: bytes, pos: int, end: int, wire_type: int) -> int:
@@ -186,54 +220,57 @@ def decode(data: bytes, start: int = 0) -> list[Command]:
 
 
 def _decode_any(data: bytes, start: int) -> list[Command]:
-    entries: list[tuple[int, bytes]] = []
-    ids: list[int] = []
+    slots, bodies, idents, _ = split(data, start)
+    return list(map(_new_command, zip(slots, bodies, map(number_of, idents), strict=True)))
+
+
+def split(data: bytes, start: int = 0) -> tuple[list[int], list[bytes], list[bytes], bytes | None]:
+    """Return the slots, the bodies and the encoded ids of an envelope's commands, and its serialized HealthFeedback.
+
+    The three lists have the same length. Raises EnvelopeError.
+    """
+    slots: list[int] = []
+    bodies: list[bytes] = []
+    idents: list[bytes] = []
+    feedback = None
     pos, end = start, len(data)
     while pos < end:
-        tag = data[pos]
-        if tag == 0x0A:
-            pos += 1
-            if pos < end and data[pos] < 128:
-                size, pos = data[pos], pos + 1
-            else:
-                size, pos = _read_varint(data, pos, end)
-            stop = pos + size
-            if stop > end:
-                raise EnvelopeError("a command is truncated")
-            entries.append(_decode_entry(data, pos, stop))
-            pos = stop
-        elif tag == 0x12:
-            size, pos = _read_varint(data, pos + 1, end)
-            stop = pos + size
-            if stop > end:
-                raise EnvelopeError("the list of ids is truncated")
-            while pos < stop:
-                byte = data[pos]
-                if byte < 128:
-                    pos += 1
-                    ids.append(byte)
-                elif pos + 1 < stop and data[pos + 1] < 128:
-                    ids.append(byte & 127 | data[pos + 1] << 7)
-                    pos += 2
-                else:
-                    number, pos = _read_varint(data, pos, stop)
-                    ids.append(number)
-        elif tag == 0x10:
-            number, pos = _read_varint(data, pos + 1, end)
-            ids.append(number)
+        # The usual field is a command of less than 126 bytes with a field number below 16.
+        if data[pos] == _ENTRY_TAG and (begin := pos + 4) <= end:
+            size, tag = data[pos + 3], data[pos + 2]
+            if data[pos + 1] - 2 == size < 126 and tag & 0x87 == 2:
+                pos = begin + size
+                slots.append(tag >> 3)
+                bodies.append(data[begin:pos])
+                continue
+        tag, begin = _read_varint(data, pos, end)
+        if tag & 7 == 2:
+            size, begin = _read_varint(data, begin, end)
+            pos = begin + size
         else:
-            number, pos = _read_varint(data, pos, end)
-            pos = _skip(data, pos, end, number & 7)
-    if len(entries) != len(ids):
-        raise EnvelopeError(f"the envelope has {len(entries)} commands but {len(ids)} ids")
-    new = tuple.__new__
-    return [new(Command, (*entry, ident)) for entry, ident in zip(entries, ids, strict=True)]
+            pos = _skip(data, begin, end, tag & 7)
+        if pos > end:
+            break
+        if tag == _ENTRY_TAG:
+            slot, body = _decode_entry(data, begin, pos)
+            slots.append(slot)
+            bodies.append(body)
+        elif tag in _ID_TAGS:
+            idents += _split_ids(data[begin:pos])
+        elif tag == _FEEDBACK_TAG:
+            feedback = data[begin:pos]
+    if pos > end:
+        raise EnvelopeError("a field is truncated")
+    if len(slots) != len(idents):
+        raise EnvelopeError(f"the envelope has {len(slots)} commands but {len(idents)} ids")
+    return slots, bodies, idents, feedback
 
 
-def decode_feedback(data: bytes, start: int = 0) -> bytes | None:
-    """Return the serialized HealthFeedback of a response, or None if it has none. Raises EnvelopeError."""
-    # Most responses have none, and then the tag's byte usually appears nowhere.
-    return None if data.find(_FEEDBACK_TAG, start) < 0 else find_field(data, HEALTH_FEEDBACK_FIELD, start)
+def _split_ids(packed: bytes) -> list[bytes]:
+    idents = _find_varints(packed)
+    if b"".join(idents) != packed:
+        raise EnvelopeError("an id is truncated or too long")
+    return idents
 
 
 def find_field(data: bytes, number: int, start: int = 0) -> bytes | None:

@@ -11,7 +11,7 @@ bytes. The short path updates the engine's windows, so both paths can alternate.
 A *posted* command (`post`) has no waiting caller: a function gets its response whenever the connection is read next.
 
 Invariants: a future is in `pending` until its command gets a response, fails or is forgotten; a command that was
-forgotten before `flush` is never sent; everything in `_queued` was not sent.
+forgotten before `flush` is never sent; everything in `queued` was not sent.
 """
 
 from __future__ import annotations
@@ -39,8 +39,8 @@ _END_OPENING: Final = tuple(b"\x12" + bytes((1 + size,)) for size in range(16))
 _SEND_TIME_TAG: Final = 5 << 3
 _SEND_TIME_LEN: Final = 10
 
-Pending = tuple["Future[bytes] | _Posted", bytes, float]
-"""The future, the tag that its response must have, and the deadline."""
+Pending = tuple["Future[bytes] | _Posted", int, float]
+"""The future, the slot that its response must have, and the deadline."""
 
 
 Tell = Callable[[bytes | BaseException], None]
@@ -91,11 +91,11 @@ class BatchStream:
         "_max_requests",
         "_next",
         "_owner",
-        "_queued",
         "_write",
         "closed",
         "pending",
         "posted",
+        "queued",
         "stream",
     )
 
@@ -123,7 +123,8 @@ class BatchStream:
         self._next = 128
         self._high = b"\x01"
         self._heads: dict[int, tuple[bytes, bytes, int]] = {}
-        self._queued: list[tuple[bytes, bytes, bytes]] = []
+        self.queued: dict[bytes, tuple[bytes, bytes]] = {}
+        """The commands that `flush` will send, each with the bytes before it, by their ids."""
         self.pending: dict[bytes, Pending] = {}
         self.posted = 0
         """How many of the pending commands are posted."""
@@ -138,9 +139,8 @@ class BatchStream:
         if not number & 127:
             self._set_high(number)
         ident = _LOW[number & 127] + self._high
-        tag = envelope.slot_tag(slot)
-        self.pending[ident] = (future, tag, deadline)
-        self._queued.append((tag, request, ident))
+        self.pending[ident] = future, slot, deadline
+        self.queued[ident] = envelope.entry_head(slot, len(request)), request
         return ident
 
     def _set_high(self, number: int) -> None:
@@ -157,30 +157,20 @@ class BatchStream:
         """Return whether a posted command still waits for its response."""
         return self.posted > 0
 
-    @property
-    def queued(self) -> int:
-        """The number of commands that `flush` will send."""
-        return len(self._queued)
-
     def flush(self) -> None:
         """Encode the queued commands, in messages within the limits, and pass them to the engine."""
-        queued, self._queued = self._queued, []
+        queued, self.queued = self.queued, {}
         if self.closed:
             return
-        varint = envelope.varint
-        pending = self.pending
         parts: list[bytes] = []
         idents: list[bytes] = []
         size = 0
-        for tag, request, ident in queued:
-            if ident not in pending:
-                continue
-            length = len(request)
+        for ident, entry in queued.items():
+            length = len(entry[1])
             if idents and (len(idents) >= self._max_requests or size + length > self._max_bytes):
                 self._send(parts, idents)
                 parts, idents, size = [], [], 0
-            opening = tag + varint(length)
-            parts += (b"\x0a", varint(length + len(opening)), opening, request)
+            parts += entry
             idents.append(ident)
             size += length + 16
         if idents:
@@ -230,9 +220,7 @@ class BatchStream:
 
     def _head(self, slot: int, length: int, end_size: int) -> tuple[bytes, bytes, int]:
         """Return the bytes before a command of `length` bytes, its tag, and the payload size of its DATA frame."""
-        tag = envelope.slot_tag(slot)
-        opening = tag + envelope.varint(length)
-        entry = b"\x0a" + envelope.varint(length + len(opening)) + opening
+        tag, entry = envelope.slot_tag(slot), envelope.entry_head(slot, length)
         message_size = len(entry) + length + end_size
         size = message_size + 5
         # Such a command is queued. From 16 MiB on, its size would not even fit into a frame header.
@@ -245,7 +233,7 @@ class BatchStream:
     def forget(self, ident: bytes) -> bool:
         """Drop a command whose caller has gone, and ignore its response. Return True if the command was never sent."""
         self.pending.pop(ident, None)
-        return any(queued[2] == ident for queued in self._queued)
+        return self.queued.pop(ident, None) is not None
 
     # --- receiving --------------------------------------------------------------------------------------------------
 
@@ -276,7 +264,7 @@ class BatchStream:
     def expect(self, end: bytes, tag: bytes, future: Future[bytes], deadline: float) -> bytes:
         """Let `future` have the response to a command of `send_now`. Return the command's id."""
         ident = end[2:]
-        self.pending[ident] = future, tag, deadline
+        self.pending[ident] = future, envelope.slot_of(tag), deadline
         return ident
 
     def receive_short(self, data: bytes) -> bool:
@@ -299,22 +287,21 @@ class BatchStream:
     def _take(self, message: bytes) -> None:
         """Process a message."""
         try:
-            commands = envelope.decode(message)
-            feedback = None if self._feedback is None else envelope.decode_feedback(message)
+            slots, bodies, idents, feedback = envelope.split(message)
         except envelope.EnvelopeError as error:
             self._break(RpcError(Status.INTERNAL, f"malformed BatchCommandsResponse: {error}"))
             return
         pending = self.pending
-        varint = envelope.varint
-        for slot, body, number in commands:
-            entry = pending.pop(varint(number), None)
+        for at, ident in enumerate(idents):
+            # Protobuf allows a server to encode a number in more bytes than necessary.
+            entry = pending.pop(ident, None) or pending.pop(envelope.varint(envelope.number_of(ident)), None)
             if entry is None:
                 continue
-            future = entry[0]
+            future, slot = entry[0], slots[at]
             if future.done():
                 continue
-            if slot and envelope.slot_tag(slot) == entry[1]:
-                future.set_result(body)
+            if slot == entry[1]:
+                future.set_result(bodies[at])
             elif slot:
                 future.set_exception(RpcError(Status.INTERNAL, "the server answered with another type of command"))
             else:
@@ -360,12 +347,11 @@ class BatchStream:
     def fail_all(self, error: RpcError) -> None:
         """Fail every command; those never sent get `not_processed`."""
         self.closed = True
-        unsent = {ident for _, _, ident in self._queued}
         pending, self.pending = self.pending, {}
         for ident, (future, _, _) in pending.items():
             if not future.done():
                 # Each future needs its own exception object, because an exception collects tracebacks.
-                sure = error.not_processed or ident in unsent
+                sure = error.not_processed or ident in self.queued
                 if isinstance(error, ConnectionLost):
                     future.set_exception(ConnectionLost(error.details, not_processed=sure))
                 else:

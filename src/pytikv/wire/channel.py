@@ -61,34 +61,21 @@ class ClientChannel(ClientConnection):
             and not self._blocked
             and not self._is_doubtful
             and self.rt.is_alone()
+            and (sent := batch.send_now(slot, request)) is not None
         ):
-            sent = batch.send_now(slot, request)
-            if sent is not None:
-                data = self.rt.receive(self.transport, min(deadline, now + self.config.keepalive))  # type: ignore[arg-type]
-                answer = batch.answer_in(data, *sent)
-                return await self._look_further(batch, sent, data, deadline) if answer is None else answer
-        self.check_room()
-        future: Future[bytes] = self.rt.create_future()
-        ident = batch.submit(slot, request, future, deadline)
-        if not self._exclusive and batch.queued >= _SENT_TOGETHER:
-            self._flush_turn()
-        elif not self._flush_queued:
-            self._flush_soon()
-        return await self._answer_to(batch, ident, future, deadline)
-
-    async def _look_further(self, batch: BatchStream, sent: tuple[bytes, bytes], data: bytes, deadline: float) -> bytes:
-        """Wait for the response to a command of `send_now`. `data`: what was received first."""
-        # The connection may have ended before anybody expected the response.
-        if self._error is not None:
-            raise ConnectionLost(self._error.details)
-        future: Future[bytes] = self.rt.create_future()
-        ident = batch.expect(*sent, future, deadline)
-        if data:
-            self.data_received(data)
-        return await self._answer_to(batch, ident, future, deadline)
-
-    async def _answer_to(self, batch: BatchStream, ident: bytes, future: Future[bytes], deadline: float) -> bytes:
-        """Wait for the response to a command."""
+            data = self.rt.receive(self.transport, min(deadline, now + self.config.keepalive))  # type: ignore[arg-type]
+            answer = batch.answer_in(data, *sent)
+            if answer is not None:
+                return answer
+            ident, future = self._look_further(batch, sent, data, deadline)
+        else:
+            self.check_room()
+            future = self.rt.create_future()
+            ident = batch.submit(slot, request, future, deadline)
+            if not self._exclusive and len(batch.queued) >= _SENT_TOGETHER:
+                self._flush_turn()
+            elif not self._flush_queued:
+                self._flush_soon()
         try:
             if self._exclusive:
                 return await self._wait(future, deadline)
@@ -103,6 +90,19 @@ class ClientChannel(ClientConnection):
         except BaseException:
             batch.forget(ident)
             raise
+
+    def _look_further(
+        self, batch: BatchStream, sent: tuple[bytes, bytes], data: bytes, deadline: float
+    ) -> tuple[bytes, Future[bytes]]:
+        """Return the id of a command of `send_now`, and a future for its response. `data`: what was received first."""
+        # The connection may have ended before anybody expected the response.
+        if self._error is not None:
+            raise ConnectionLost(self._error.details)
+        future: Future[bytes] = self.rt.create_future()
+        ident = batch.expect(*sent, future, deadline)
+        if data:
+            self.data_received(data)
+        return ident, future
 
     def post(self, slot: int, request: bytes, deadline: float, tell: Tell) -> bool:
         """Send a command without waiting for its response, at the end of the loop's turn.

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from pytikv.client.txn.plan import mutation_key
 from pytikv.errors import (
     AssertionFailed,
     InvalidArgument,
@@ -432,7 +433,9 @@ def test_a_region_splits_before_a_step(store: Store, options: dict[str, Any], na
 
 
 def test_a_region_is_split_before_a_very_large_write(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("pytikv.client.txn.writes.presplit.split_keys", lambda items: [items[len(items) // 2].key])
+    monkeypatch.setattr(
+        "pytikv.client.txn.writes.presplit.split_keys", lambda items: [mutation_key(items[len(items) // 2])]
+    )
     node = store.node()
 
     async def run() -> None:
