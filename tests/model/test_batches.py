@@ -166,6 +166,22 @@ def test_a_full_batch_is_written(driver: Any, options: dict[str, int], flushes: 
         assert sorted(set(seen)) == [0, 25, 50, 75, 100]
 
 
+@pytest.mark.parametrize("options", [{}, {"shards": 4}, {"groups": {"photo": ["photo"]}}, {"keys": "text"}], ids=str)
+def test_a_row_has_one_place_and_counts_with_all_its_bytes(driver: Any, options: dict[str, Any]) -> None:
+    table = Table("batch-form", User, key="id", unique=["email"], index=["age"], **options)
+
+    def work(do: Any, writer: Any) -> None:
+        for n in range(20):
+            do(writer.put(table, user(n)))
+            do(writer.delete(table, n) if n % 2 else writer.put(table, user(n, age=50)))
+
+    assert fill(driver, work).result.written == 20
+    assert sorted(stored(driver, table), key=lambda row: row.id) == [user(n, age=50) for n in range(0, 20, 2)]
+    assert driver.do(table.check(driver.db)).is_sound
+    operation = table.rows.put_operation(user(1, photo=b"photo"))
+    assert operation.size == sum(len(key + value) for key, value in operation.row.puts.items())
+
+
 def test_an_exception_writes_nothing_more(driver: Any) -> None:
     writer = driver.db.batch(max_items=10)
     for n in range(15):
@@ -307,6 +323,20 @@ def test_new_rows_take_a_timestamp_and_a_prewrite(tikv_server: Any) -> None:
                     writer.put(users, user(n))
             assert writer.result.written == 10
     assert sent == ["request", "KvPrewrite"]  # the first one is for a timestamp
+
+
+def test_deletions_among_new_rows_are_read_together(tikv_server: Any) -> None:
+    tikv_server.clear()
+    with pytikv.TransactionClient.connect(tikv_server.url) as db:
+        with db.batch() as writer:
+            for n in range(10):
+                writer.put(users, user(n))
+        with requests() as sent, db.batch() as writer:
+            for n in range(10):
+                writer.delete(users, n)
+                writer.put(users, user(10 + n))
+        assert [row.id for row in users.query(db.snapshot())] == list(range(10, 20))
+    assert [name for name in sent if name != "request"] == ["KvBatchGet", "KvPrewrite"]
 
 
 def test_a_hundred_keys_take_one_round_of_requests(tikv_server: Any) -> None:

@@ -164,10 +164,7 @@ class Rows(NewRows[R]):
     def put_operation(self, record: R) -> Operation:
         """Check and encode a record. Raises RowError."""
         row = self.new_row(record)
-        size = 0
-        for key, value in row.puts.items():
-            size += len(key) + len(value)
-        return Operation(self, row.row_key, (self.schema.name, given_key(row.key)), size, row)
+        return Operation(self, row.row_key, (self.schema.name, given_key(row.key)), row.size, row)
 
     def delete_operation(self, key: Any) -> Operation:
         """Check and encode the key of a row to delete. Raises RowError."""

@@ -30,6 +30,8 @@ class NewRow(Generic[R]):
     row_key: bytes
     puts: dict[bytes, bytes]
     entries: list[Entry]
+    size: int
+    """The bytes of its values and declared entries, with their keys."""
 
 
 @dataclasses.dataclass(slots=True)

@@ -37,17 +37,17 @@ class NewRows(RowReads[R]):
             puts = {row_key: self.codec.encode(record, schema.main_fields)}
             for group, fields in schema.groups.items():
                 puts[layout.group_key(encoded, group)] = self.codec.encode(record, fields, is_group=True)
+            size = sum(map(len, [*puts, *puts.values()]))
         else:
-            puts = {row_key: value or self.codec.encode(record)}
+            value = value or self.codec.encode(record)
+            puts, size = {row_key: value}, len(row_key) + len(value)
         entries = layout.entries(record, encoded, key) if schema.indexes else []
-        is_too_long = len(row_key) > _MAX_KEY
         for entry in entries:
             puts[entry.key] = entry.value
-            if len(entry.key) > _MAX_KEY:
-                is_too_long = True
-        if is_too_long:
+            size += len(entry.key) + len(entry.value)
+        if size > _MAX_KEY:
             self._check_lengths(key, row_key, entries)
-        return NewRow(record, key, encoded, row_key, puts, entries)
+        return NewRow(record, key, encoded, row_key, puts, entries, size)
 
     def _for_duty(self, txn: AsyncTransaction, duty: Duty, rows: Sequence[NewRow[R]]) -> Sequence[NewRow[R]]:
         """Return prepared rows with the entries and notes that a duty asks for."""
@@ -66,7 +66,7 @@ class NewRows(RowReads[R]):
             self._check_lengths(row.key, row.row_key, entries)
             puts = {place: row.puts[place] for place in self.stored.places(row.encoded_key)}
             puts.update((entry.key, entry.value) for entry in entries)
-            changed.append(NewRow(row.record, row.key, row.encoded_key, row.row_key, puts, entries))
+            changed.append(NewRow(row.record, row.key, row.encoded_key, row.row_key, puts, entries, row.size))
         return changed
 
     def _check_lengths(self, key: tuple[Any, ...], row_key: bytes, entries: Sequence[Entry]) -> None:

@@ -92,7 +92,7 @@ class Layout:
         self._groups_head = schema.prefix + encode((schema.name, _GROUPS))
         self._notes_head = schema.prefix + encode((schema.name, _NOTES))
         self._index_heads = {name: schema.prefix + encode((schema.name, name)) for name in schema.indexes}
-        self._indexes, self._index_named = tuple(schema.indexes.values()), schema.indexes.__getitem__
+        self._indexes = tuple(schema.indexes.values())
         self._index_names = {name: f"index {name!r}" for name in schema.indexes}
         self._bare = {name: dataclasses.replace(index, covering=()) for name, index in schema.indexes.items()}
         self._descend = {
@@ -236,7 +236,7 @@ class Layout:
     ) -> list[Entry]:
         """Return the entries of a record in all or some indexes. Raises RowError for values that do not fit."""
         found = []
-        for index in self._indexes if names is None else map(self._index_named, names):
+        for index in self._indexes if names is None else map(self.schema.indexes.__getitem__, names):
             if index.where is not None and not self._is_wanted(index, record):
                 continue
             for values in self._values(index, record):
@@ -262,10 +262,10 @@ class Layout:
                 f"cannot evaluate where= of index {index.name!r} for {shown(record)}{hint}: {error!r}"
             ) from error
 
-    def _values(self, index: IndexSchema, record: Any) -> list[tuple[Any, ...]]:
+    def _values(self, index: IndexSchema, record: Any) -> Sequence[tuple[Any, ...]]:
         values = self._pickers[index.name](record)
         if index.each is None:
-            return [values]
+            return (values,)
         at = index.fields.index(index.each)
         if values[at] is None:
             return []

@@ -96,16 +96,16 @@ def encode(parts: Iterable[Any]) -> bytes:
     >>> encode((1, "a")) < encode((1, "b")) < encode((2,)) < encode((Desc(2),)) < encode((Desc(1),))
     True
     """
-    out = []
+    out = b""
     for part in parts:
         kind = type(part)
         if kind is int:  # int and str are the most common, so avoid the lookup
-            out.append(_SMALL[part] if 0 <= part < 256 else _encode_int(part))
-        elif kind is str:
-            out.append(_encode_text(part, b"\0"))
+            out += _SMALL[part] if 0 <= part < 256 else _encode_int(part)
+        elif kind is str and part.isprintable():  # it has no zero and no lone surrogate
+            out += f"\x02{part}\0".encode()
         else:
-            out.append(_encode_part(part, 0))
-    return b"".join(out)
+            out += _encode_part(part, 0)
+    return out
 
 
 def _encode_part(part: Any, depth: int, end: bytes = b"\0") -> bytes:
@@ -157,7 +157,7 @@ def _encode_int(part: int) -> bytes:
         return b"\x14"
     size = (part.bit_length() + 7) // 8
     if part > 0:
-        body = part.to_bytes(size, "big")
+        body = part.to_bytes(size)
         if size <= 8:
             return _POSITIVE[size] + body
         return (b"\x1d" + bytes((size,)) if size <= _LONGEST else b"\x1e" + size.to_bytes(4, "big")) + body
