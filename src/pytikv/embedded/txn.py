@@ -34,7 +34,7 @@ from pytikv.client.connections.backoff import Backoffer, RetryRules
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.connections.rpcs import KV_BATCH_GET, KV_GET, KV_PESSIMISTIC_LOCK, KV_SCAN, SPLIT_REGION, Rpc
 from pytikv.client.requests.by_region import Piece
-from pytikv.client.requests.sender import Call
+from pytikv.client.requests.call import Call
 from pytikv.client.txn.backend import DEFAULT_CONTEXT, ItemT, RequestContext
 from pytikv.client.txn.buffer import WriteBuffer
 from pytikv.client.txn.conditions import OWN_STORE
