@@ -107,7 +107,7 @@ TWINS = (
     Twin("client/txn/admin/blocking.py", "Administration", "client/txn/admin/facade.py:AsyncAdministration"),
     Twin("client/txn/blocking.py", "TransactionClient", "client/txn/client.py:AsyncTransactionClient"),
     Twin("client/txn/reads/scans.py", "Scans", "client/txn/reads/scans.py:AsyncScans"),
-    Twin("client/txn/blocking_snapshot.py", "Snapshot", "client/txn/reads/snapshot.py:AsyncSnapshot"),
+    Twin("client/txn/blocking_snapshot.py", "Snapshot", "client/txn/snapshot.py:AsyncSnapshot"),
     Twin("client/txn/blocking_transaction.py", "Transaction", "client/txn/transaction.py:AsyncTransaction"),
     Twin("client/watch/blocking.py", "Watch", "client/watch/watch.py:AsyncWatch"),
     k8s_twin("Resources", "k8s/resources.py:AsyncResources"),

@@ -75,7 +75,7 @@ if TYPE_CHECKING:
     from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
     from pytikv.client.txn.client import AsyncTransactionClient
     from pytikv.client.txn.options import ReadOptions, TxnOptions
-    from pytikv.client.txn.reads.snapshot import AsyncSnapshot
+    from pytikv.client.txn.snapshot import AsyncSnapshot
     from pytikv.client.txn.transaction import AsyncTransaction
     from pytikv.client.watch.blocking import Watch
     from pytikv.client.watch.changes import Change, ChangeSet, Lag
@@ -161,7 +161,7 @@ __all__ = [
 
 _LAZY = {
     "AsyncRawClient": "pytikv.client.raw.client",
-    "AsyncSnapshot": "pytikv.client.txn.reads.snapshot",
+    "AsyncSnapshot": "pytikv.client.txn.snapshot",
     "AsyncTransaction": "pytikv.client.txn.transaction",
     "AsyncTransactionClient": "pytikv.client.txn.client",
     "AsyncWatch": "pytikv.client.watch.watch",

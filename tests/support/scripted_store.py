@@ -17,8 +17,8 @@ from pytikv.client.requests.sender import Call, RegionStale
 from pytikv.client.txn.backend import DEFAULT_CONTEXT, GcState, RequestContext
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.options import ReadOptions
-from pytikv.client.txn.reads.snapshot import AsyncSnapshot
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
+from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.codec import api
 from pytikv.errors import InvalidArgument
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb

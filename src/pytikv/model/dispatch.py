@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 from pytikv.calls.outcome import counted
 from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.reads.snapshot import AsyncSnapshot
+from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model.storage.table_schema import TableSchema

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from typing import Any, Final
 
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.reads.snapshot import AsyncSnapshot
+from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.model.errors import RowError, shown
 from pytikv.model.regions import table_parts
 from pytikv.model.rows.by_key import Rows

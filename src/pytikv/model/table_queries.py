@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar, overload
 from pytikv.client.arguments import check_count
 from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.reads.snapshot import AsyncSnapshot
+from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.dispatch import AsyncReader, BlockingReader, no_transaction, on_whole_table, reading

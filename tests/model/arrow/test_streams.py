@@ -15,7 +15,7 @@ import pyarrow as pa
 import pytest
 
 import pytikv
-from pytikv.client.txn.reads.snapshot import AsyncSnapshot
+from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import ConfigError, InvalidArgument, WrongType
 from pytikv.model import Desc, Not, RowError, Table
 from pytikv.model.bulk import load

@@ -13,7 +13,7 @@ import pytest
 
 import pytikv
 from pytikv.client.txn.options import ReadOptions
-from pytikv.client.txn.reads.snapshot import AsyncSnapshot
+from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.embedded.txn import EmbeddedTxn
 from pytikv.errors import WrongType
 from pytikv.model import Desc, Index, Table

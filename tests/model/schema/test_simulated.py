@@ -14,7 +14,7 @@ import pytest
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.options import ReadOptions
-from pytikv.client.txn.reads.snapshot import AsyncSnapshot
+from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TikvError
 from pytikv.model import Desc, Index, Table, UniqueViolation

@@ -10,7 +10,7 @@ import queue
 import pytest
 
 import pytikv
-from pytikv.client.txn.reads.snapshot import AsyncSnapshot
+from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import InvalidArgument, WriteConflict, WrongType
 from pytikv.model import Index, SchemaError, Sweeper, apply, plan
 from pytikv.model.rows.expiring import ExpiringRows

@@ -1,5 +1,5 @@
 # `make generate` writes the public methods of these classes, except what is marked "By hand":
-#   Snapshot from client/txn/reads/snapshot.py:AsyncSnapshot
+#   Snapshot from client/txn/snapshot.py:AsyncSnapshot
 """The blocking snapshot. Each method runs the coroutine of its asyncio twin in the calling thread."""
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ from collections.abc import Iterable
 
 from pytikv.client.txn.reads.read_only import ReadOnly
 from pytikv.client.txn.reads.scans import Scans
-from pytikv.client.txn.reads.snapshot import AsyncSnapshot
+from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.rt.caller import CallerRuntime
 from pytikv.types import Timestamp, Versioned
 

@@ -21,8 +21,8 @@ from pytikv.client.txn.attempts import Attempts
 from pytikv.client.txn.backend import WATCHES, TxnBackend, open_txn_backend
 from pytikv.client.txn.factories import PLAIN, Factories
 from pytikv.client.txn.options import TxnOptions, read_options, txn_options
-from pytikv.client.txn.reads.snapshot import AsyncSnapshot
 from pytikv.client.txn.record_batches import AsyncBatchWriter
+from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import ClientClosed, WrongType
 from pytikv.observe.telemetry import Telemetry

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from pytikv.client.txn.attempts import Attempts
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.options import TxnOptions
-from pytikv.client.txn.reads.snapshot import AsyncSnapshot
+from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 
 

@@ -24,8 +24,8 @@ from pytikv.client.pages import Pages
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.factories import AsyncAttempt, Factories
 from pytikv.client.txn.options import TxnOptions
-from pytikv.client.txn.reads.snapshot import AsyncSnapshot
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
+from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.client.txn.writes.pessimistic import Found, LockWish
 from pytikv.observe.telemetry import Telemetry

@@ -5,7 +5,7 @@ The transaction holds the parts that do the work, and makes each part only if it
     Lifecycle          whether it is open, and that one operation runs at a time          `lifecycle`
     WriteBuffer        its writes until the commit; reads look here first                 `buffer`
     SnapshotReader     reads at `start_ts`, or with isolation RC at a new timestamp       `reads.snapshot_reader`
-    TransactionScan    a scan of the snapshot, merged with the buffer                     `reads.transaction_scan`
+    TransactionScan    a scan of the snapshot, merged with the buffer                     `transaction_scan`
     PessimisticLocks   pessimistic: locks keys at once, so the commit meets no conflict   `writes.pessimistic`
     Pipeline           pipelined: sends writes to the stores while the transaction runs   `writes.pipelined`
     Committer          runs the commit, where an optimistic transaction finds conflicts   `writes.committer`
@@ -43,7 +43,7 @@ from pytikv.client.txn.conditions import Condition
 from pytikv.client.txn.lifecycle import COMMITTED, FAILED, NEW, OPEN, ROLLED_BACK, Lifecycle, State
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.reads.scans import AsyncScans
-from pytikv.client.txn.reads.transaction_scan import TransactionScan
+from pytikv.client.txn.transaction_scan import TransactionScan
 from pytikv.client.txn.writes.savepoint import Savepoint
 from pytikv.errors import ClientClosed, InvalidArgument, KeyExists, Outcome, TikvError, format_key
 from pytikv.types import Timestamp

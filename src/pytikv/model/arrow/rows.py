@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
 from pytikv.client.txn.blocking import Snapshot
-from pytikv.client.txn.reads.snapshot import AsyncSnapshot
+from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.arrow.exported import ExportedBatches
 from pytikv.model.catalog.table_catalog import reads_newest

@@ -20,7 +20,7 @@ from pytikv.client.connections.shared_loads import SharedLoads
 from pytikv.client.txn.backend import TxnBackend, shared_service
 from pytikv.client.txn.conditions import OWN_STORE
 from pytikv.client.txn.options import ReadOptions
-from pytikv.client.txn.reads.snapshot import AsyncSnapshot
+from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import DeadlineExceeded
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.types import Timestamp

@@ -9,7 +9,7 @@ from typing import Final, TypeVar
 
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.options import TxnOptions
-from pytikv.client.txn.reads.snapshot import AsyncSnapshot
+from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, TransactionAborted, WriteConflict
 from pytikv.model.catalog.duties import Declaration

@@ -20,7 +20,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from pytikv.client.txn.backend import TxnBackend
-from pytikv.client.txn.reads.snapshot import AsyncSnapshot
+from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import DeadlineExceeded, TikvError
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.leases import Leases, share, snapshot_at

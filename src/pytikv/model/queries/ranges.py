@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from pytikv.client.pages import Pages, Paging
-from pytikv.client.txn.reads.snapshot import AsyncSnapshot
+from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.model.queries.planner import Plan
 from pytikv.model.rows.reads import Reader
 from pytikv.model.storage.layout import Span

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from pytikv.client.arguments import prefix_end
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.reads.snapshot import AsyncSnapshot
+from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.model.catalog.row import CatalogRow, marked_version
 from pytikv.model.storage.tuples import encode, prefix_range
 

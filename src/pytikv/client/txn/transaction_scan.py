@@ -1,4 +1,4 @@
-"""The scan of a transaction: the snapshot, merged with the transaction's own writes (`merged_scan`)."""
+"""The scan of a transaction: the snapshot, merged with the transaction's own writes (`reads.merged_scan`)."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """The asyncio snapshot: the data of one moment, read-only. The blocking class drives this class.
 
 The timestamp is given, or fetched by the first read or by awaiting the snapshot; tasks that read at the same time share
-that request. With isolation `RC` and no given timestamp, each read fetches its own instead. `snapshot_reader` reads
-keys, `scan` reads ranges.
+that request. With isolation `RC` and no given timestamp, each read fetches its own instead.
+`reads.snapshot_reader` reads keys, `reads.scan` reads ranges.
 """
 
 from __future__ import annotations
