@@ -2,27 +2,44 @@
 
 from __future__ import annotations
 
+import ast
 import importlib
+import inspect
 import subprocess
 import sys
 
 import pytest
 import typer
 
+from pytikv.client.txn import engine
 from pytikv.tools.cli.commands import COMMANDS
 
 OPTIONAL = "asyncio grpc pyarrow prometheus_client opentelemetry rich rocksdict uvloop"
 RARE = """ssl tomllib pytikv.backup pytikv.cluster pytikv.k8s pytikv.client.txn.admin.gc
     pytikv.client.txn.admin.locks pytikv.client.txn.admin.mvcc pytikv.client.txn.admin.split"""
-OF_TABLES = "pytikv.model.arrow pytikv.model.deployment pytikv.model.sweeper pytikv.model.bulk pytikv.client.watch"
+OF_TABLES = """pytikv.model.arrow pytikv.model.deployment pytikv.model.sweeper pytikv.model.bulk pytikv.client.watch
+    pytikv.model.schema pytikv.model.queries.cursors hashlib"""
+ENGINE = "pytikv.proto google.protobuf.descriptor pytikv.client.txn.locks pytikv.client.txn.writes.committer"
+OF_CLUSTERS = "pytikv.client.kubernetes pytikv.client.resource_control"
 NETWORK = "hpack pytikv.client.connections.pool pytikv.client.pd.client pytikv.client.regions.cache pytikv.wire.channel"
 STORE = "pytikv.embedded pytikv.server"
+
+DECLARE = """
+import dataclasses
+from pytikv.model import Table
+User = dataclasses.make_dataclass("User", [("id", int), ("age", int)])
+users = Table("user", User, key="id", index=["age"])
+"""
 
 UNUSED = {
     "pass": f"{NETWORK} {STORE} typer google.protobuf pytikv.client",
     "pytikv.RawClient": f"{NETWORK} {STORE} typer",
-    "pytikv.TransactionClient; from pytikv.model import Table": f"{NETWORK} {STORE} {OF_TABLES} typer difflib msgspec",
-    "pytikv.TransactionClient; import pytikv.client.txn.remote": f"{STORE} typer",
+    "pytikv.TransactionClient; from pytikv.model import Table": (
+        f"{NETWORK} {STORE} {OF_TABLES} {ENGINE} typer difflib msgspec"
+    ),
+    DECLARE: f"{NETWORK} {STORE} {OF_TABLES} {ENGINE}",
+    "pytikv.TransactionClient; import pytikv.client.txn.remote": f"{STORE} {OF_CLUSTERS} typer",
+    "pytikv.TransactionClient.connect('embedded://:memory:').close()": f"{NETWORK} typer",
     "pytikv.RawClient.connect('embedded://:memory:').close()": f"{NETWORK} typer",
     """
 from pytikv.tools.cli import main
@@ -34,12 +51,42 @@ assert "pytikv.embedded.raw" in sys.modules
 }
 
 
-@pytest.mark.parametrize(("code", "unused"), UNUSED.items(), ids=["bare", "raw", "tables", "remote", "embedded", "cli"])
+@pytest.mark.parametrize(
+    ("code", "unused"),
+    UNUSED.items(),
+    ids=["bare", "raw", "tables", "declared", "remote", "embedded transactions", "embedded", "cli"],
+)
 def test_heavy_modules_stay_unimported(code, unused):
     program = f"import contextlib, sys, pytikv\n{code}\nprint(*sys.modules)"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     imported = set(done.stdout.split()) & set(f"{OPTIONAL} {RARE} {unused}".split())
     assert not imported
+
+
+def test_reads_and_writes_import_nothing_once_the_client_is_connected():
+    program = f"""
+import sys, pytikv
+{DECLARE}
+with pytikv.TransactionClient.connect("embedded://:memory:") as db:
+    before = set(sys.modules)
+    for options in ({{}}, {{"pessimistic": True}}, {{"pipelined": True}}):
+        with db.begin(**options) as txn:
+            txn.get(b"k"), list(txn.scan()), txn.put(b"k", b"v")
+    with db.batch() as writer:
+        writer.put(users, User(1, 30))
+    db.run(users.put, User(1, 31))
+    assert list(users.query(db.snapshot(), age=31)) == [User(1, 31)]
+print(*set(sys.modules) - before)
+"""
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
+    assert done.stdout.split() == []
+
+
+def test_the_engine_has_the_names_that_type_checkers_see():
+    [block] = [node for node in ast.parse(inspect.getsource(engine)).body if isinstance(node, ast.If)]
+    declared = {name.name: line.module for line in block.body for name in line.names}
+    assert declared == engine._HOMES
+    assert not hasattr(engine, "nonsense")
 
 
 def test_names_that_are_imported_late_can_be_reached():

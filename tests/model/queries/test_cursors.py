@@ -73,6 +73,11 @@ def test_a_cursor_belongs_to_one_query(db: pytikv.TransactionClient, books: Tabl
                         books.page(txn, limit=2, cursor=cursor, **query)
 
 
+def test_a_secret_that_is_not_bytes_is_refused_by_the_declaration() -> None:
+    with pytest.raises(WrongType, match="secret of a table must be bytes, not str"):
+        make(b"", secret="text")
+
+
 def test_a_cursor_belongs_to_one_table_and_secret(
     db: pytikv.TransactionClient, books: Table[Book], new_prefix: Callable[[], bytes]
 ) -> None:
