@@ -290,12 +290,12 @@ def as_step(
     kind: str,
     name: str,
     coroutine: Coroutine[Any, Any, T],
-    *,
     store: str = "",
     detail: Any = None,
 ) -> CoroutineType[Any, Any, T]:
     """Wrap `coroutine` as a step of the current call. Without sinks, the argument is returned unchanged."""
-    record = _current.get()
+    # No argument is keyword-only, because CPython 3.11 does not specialize the calls of such a function.
+    record = current_record()
     if record is None:
         return coroutine  # type: ignore[return-value]
     return _timed(record, now, kind, name, coroutine, store, detail)  # type: ignore[return-value]
