@@ -83,7 +83,8 @@ def _ods_cell(value):
     elif isinstance(value, datetime.time):
         cell = table.TableCell(valuetype="time", timevalue=value.strftime("PT%HH%MM%SS"))
     elif isinstance(value, datetime.timedelta):
-        cell = table.TableCell(valuetype="time", timevalue=f"PT{value // datetime.timedelta(hours=1):02}H00M00S")
+        sign, hours = "-" if value.days < 0 else "", abs(value) // datetime.timedelta(hours=1)
+        cell = table.TableCell(valuetype="time", timevalue=f"{sign}PT{hours:02}H00M00S")
     else:
         cell = table.TableCell(valuetype="float", value=value)
     cell.addElement(text.P(text=str(value)))

@@ -13,11 +13,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from pytikv.errors import ConfigError, InvalidArgument
-from pytikv.transfer.cells import Unreadable, cell_text, is_exact_integer
+from pytikv.transfer.cells import cell_text, is_exact_integer
 from pytikv.transfer.csv_head import MAX_ABOVE, Head, Wanted, head_of_rows, match_names
 
 if TYPE_CHECKING:
-    from pytikv.transfer.error_cells import ErrorCells
+    from pytikv.transfer.misread_cells import Corrections
 
 __all__ = ["Sheet", "read_sheet"]
 
@@ -29,11 +29,11 @@ Note = Callable[[str], None]
 class Sheet:
     """The header and the records of a sheet. `size_bytes` is the size of its file."""
 
-    def __init__(self, cells: Any, head: Head, errors: ErrorCells, size_bytes: int, note: Note) -> None:
+    def __init__(self, cells: Any, head: Head, corrections: Corrections, size_bytes: int, note: Note) -> None:
         self.head = head
         self.size_bytes = size_bytes
         self._cells = cells
-        self._errors = errors
+        self._corrections = corrections
         self._note = note
         self._line = 0
         self._has_warned = False
@@ -44,7 +44,7 @@ class Sheet:
 
     def pieces(self) -> Iterator[tuple[Sequence[int], Sequence[list[Any]]]]:
         """Yield the records by the hundreds: their lines and their cells. Empty rows are left out."""
-        rows = (row for row in _rows(self._cells, self._errors) if row[0] > self.head.lines)
+        rows = (row for row in _rows(self._cells, self._corrections) if row[0] > self.head.lines)
         while piece := list(itertools.islice(rows, _PIECE_ROWS)):
             self._line = piece[-1][0]
             yield [line for line, _ in piece], [list(map(self._value, cells)) for _, cells in piece]
@@ -65,7 +65,7 @@ def read_sheet(
 
     `columns`: names for a sheet without a header. Raises InvalidArgument, ConfigError, OSError.
     """
-    from pytikv.transfer.error_cells import error_cells
+    from pytikv.transfer.misread_cells import Corrections
 
     try:
         import python_calamine as library
@@ -78,7 +78,7 @@ def read_sheet(
         visible = [one.name for one in book.sheets_metadata if one.visible == library.SheetVisibleEnum.Visible]
         names = visible if sheet is None else [_named(book.sheet_names, str(sheet))]
         cells = _only_sheet(map(book.get_sheet_by_name, names), wanted, columns, note)
-        errors = error_cells(file, format, cells.name)
+        corrections = Corrections(file, format, cells)
     if columns:
         head = Head("", tuple(columns), tuple(columns))
         if cells.width > len(columns):
@@ -87,7 +87,7 @@ def read_sheet(
         head = head_of_rows(_texts(cells), wanted)
     for line in head.notes:
         note(line)
-    return Sheet(cells, head, errors, path.stat().st_size, note)
+    return Sheet(cells, head, corrections, path.stat().st_size, note)
 
 
 @contextlib.contextmanager
@@ -137,15 +137,14 @@ def _has_header(cells: Any, wanted: Wanted) -> bool:
 
 def _texts(cells: Any) -> list[tuple[int, list[str]]]:
     """Return the rows that may be the header."""
-    return [(line, list(map(cell_text, row))) for line, row in itertools.islice(_rows(cells, {}), MAX_ABOVE)]
+    return [(line, list(map(cell_text, row))) for line, row in itertools.islice(_rows(cells, None), MAX_ABOVE)]
 
 
-def _rows(cells: Any, errors: ErrorCells) -> Iterator[tuple[int, list[Any]]]:
+def _rows(cells: Any, corrections: Corrections | None) -> Iterator[tuple[int, list[Any]]]:
     """Yield the rows that are not empty. calamine begins with the first row, but with the first column that is used."""
     first_column = cells.start[1]
     for at, row in enumerate(cells.iter_rows()):
-        for column, error in errors.get(at, ()):
-            if 0 <= column - first_column < len(row):
-                row[column - first_column] = Unreadable(error, "the cell has no valid value: correct or clear it")
+        if corrections is not None:
+            corrections.apply(at, first_column, row)
         if any(type(cell) is not str or cell.strip() for cell in row):
             yield at + 1, row

@@ -7,6 +7,7 @@ import datetime
 import decimal
 import sys
 import zipfile
+from pathlib import Path
 
 import pytest
 
@@ -62,6 +63,71 @@ def test_cells_keep_their_values(db, items, path):
         Item(3),
         Item(2**53 - 1, "12345", D(5), 3.0, False, day, midnight, None, hours),
     ]
+
+
+SAMPLES = Path(__file__).with_name("samples")
+"""One workbook, saved in each format by LibreOffice 7.4.
+
+Its sheet of articles has a title, a header from B5 on, and merged, grouped, empty and coloured cells. Most values of
+the articles 2 and 3 are formulas. A sheet of notes is before it, and a hidden sheet with the same header after it.
+"""
+
+
+@dataclasses.dataclass
+class Article:
+    id: int
+    name: str = ""
+    price: decimal.Decimal | None = None
+    share: float | None = None
+    is_new: bool | None = None
+    day: datetime.date | None = None
+    at: datetime.datetime | None = None
+    opens: datetime.time | None = None
+    lasts: datetime.timedelta | None = None
+    code: str = ""
+
+
+@pytest.mark.parametrize("format", FORMATS)
+def test_a_workbook_of_libreoffice(db, format):
+    table, day, hour = Table("article", Article, key="id"), datetime.date(2026, 3, 25), datetime.timedelta(hours=1)
+    at, midnight = datetime.datetime(2026, 3, 25, 9, 30, 15), datetime.datetime(2026, 3, 25)
+    report = load(db, table, SAMPLES / f"libreoffice.{format}", max_errors=9)
+    assert report.notes == [
+        "only the sheet 'Café & 東京' is read, not 'Notes'",
+        "line 2 is above the header and is ignored",
+    ]
+    rows, reasons = rows_of(db, table), dict(report.errors)
+    assert rows[:4] == [
+        Article(1, "Київ 😀", D("19.99"), 0.075, True, day, at, datetime.time(9, 30), 30.25 * hour, "007"),
+        Article(2, "merged", D("-39.98"), 0.25, False, day + 24 * hour, midnight, datetime.time(), 1.25 * hour, "501"),
+        Article(3, "", D(-3), -3, opens=datetime.time(8, 50), lasts=1208 * hour, code="123456789012345"),
+        Article(5, is_new=False, lasts=-6 * hour, code="PT30H15M00S"),
+    ]
+    assert "#DIV/0!" in reasons.pop(12)
+    assert "lost digits" in reasons.pop(14)
+    # `.xls` has the four rows from 1850 in different types of records.
+    if format == "ods":
+        assert (reasons, [(row.day or row.at).year for row in rows[4:]]) == ({}, [1850] * 4)
+    else:
+        assert (rows[4:], [line for line in reasons if "before 1900" in reasons[line]]) == ([], [15, 16, 17, 18])
+
+
+@pytest.mark.parametrize("format", ["xlsx", "xls"])
+def test_an_early_date_is_not_taken_for_a_time_of_day(db, items, tmp_path, format):
+    early = [datetime.datetime(1850, 6, 1, hours, minutes) for hours, minutes in ((0, 0), (6, 0), (7, 1))]
+    cells = [*early, datetime.date(1899, 12, 1), -18109, -1.5, datetime.time(6)]
+    report = load(
+        db, items, write_workbook(tmp_path / f"a.{format}", [["id", "code"], *enumerate(cells)]), max_errors=9
+    )
+    assert [row.code for row in rows_of(db, items)] == ["-18109", "-1.5", "06:00:00"]
+    assert ["before 1900" in reason for _, reason in report.errors] == [True] * 4
+
+
+def test_a_duration_of_any_length_is_no_text(db, items, path):
+    cells = [*(datetime.timedelta(hours=hours) for hours in (23, 24, 29, 30, 99, 100, -6, -30)), "PT30H00M00S"]
+    load(db, items, write_workbook(path, [["id", "code"], *enumerate(cells)]))
+    texts = [f"{hours}:00:00" for hours in (23, 24, 29, 30, 99, 100, "-06", -30)]
+    assert [row.code for row in rows_of(db, items)] == [*texts, "PT30H00M00S"]
 
 
 def test_a_number_that_excel_may_have_cut_to_15_digits_is_reported_once(db, items, path):

@@ -1,35 +1,56 @@
-"""Find the cells of a sheet that hold an error such as `#DIV/0!`, or a formula without a saved result.
+"""Find the cells of a sheet that python-calamine misreads, and what they hold.
 
-python-calamine returns them as empty cells, which a load would take for None or for the default of a field.
+* An error such as `#DIV/0!`, or a formula without a saved result, comes as an empty cell. A load would take that for
+  None or for the default of a field.
+* In `.xlsx` and `.xls`, a date before 1900 is a negative number, and comes as a time of day.
+* In `.ods`, a duration that is no time of day comes as a text, and a calculated 08:50 as 08:49:59.999999.
 """
 
 from __future__ import annotations
 
-import collections
+import datetime
+import functools
+import itertools
 import posixpath
 import re
 import struct
 import zipfile
-from collections.abc import Iterator, Mapping, Sequence
-from typing import BinaryIO, Final
+from collections.abc import Iterator, Sequence
+from typing import Any, BinaryIO, Final
 from xml.etree import ElementTree
 
-__all__ = ["ErrorCells", "error_cells"]
+from pytikv.transfer.cells import Unreadable
 
-ErrorCells = Mapping[int, Sequence[tuple[int, str]]]
-"""The columns and texts of errors by row. Rows and columns count from 0."""
-_Found = Iterator[tuple[int, int, str]]
+__all__ = ["Corrections"]
 
-_NO_RESULT: Final = "a formula without a result"
+_Found = Iterator[tuple[int, int, object]]
+"""The row, the column and the value of cells. Rows and columns count from 0."""
+
+_TOO_EARLY: Final = Unreadable(
+    "this date", "a date before 1900 (or 1904) cannot be read: store it as text, or save the workbook as .ods"
+)
+"""Stands for any number up to -1. Only calamine knows whether its cell has the format of a date."""
 _PIECE_BYTES: Final = 1 << 20
 
 
-def error_cells(file: BinaryIO, format: str, sheet: str) -> ErrorCells:
-    """Return the error cells of a sheet in an open workbook. A damaged file may raise any Exception."""
-    found = collections.defaultdict(list)
-    for row, column, text in {"xlsx": _of_xlsx, "ods": _of_ods, "xls": _of_xls}[format](file, sheet):
-        found[row].append((column, text))
-    return found
+class Corrections:
+    """The misread cells of a sheet that calamine has read from `file`. A damaged file may raise any Exception."""
+
+    def __init__(self, file: BinaryIO, format: str, sheet: Any) -> None:
+        self._rows: dict[int, list[tuple[int, object]]] = {}
+        for row, column, held in {"xlsx": _of_xlsx, "ods": _of_ods, "xls": _of_xls}[format](file, sheet):
+            self._rows.setdefault(row, []).append((column, held))
+
+    def apply(self, row: int, first_column: int, cells: list[Any]) -> None:
+        """Correct the cells of a row, which begin at `first_column`."""
+        for column, held in self._rows.get(row, ()):
+            at = column - first_column
+            if 0 <= at < len(cells) and (held is not _TOO_EARLY or type(cells[at]) is datetime.time):
+                cells[at] = held
+
+
+def _error(text: str | None) -> Unreadable:
+    return Unreadable(text or "an error", "the cell has no valid value: correct or clear it")
 
 
 def _has(archive: zipfile.ZipFile, member: str, sign: re.Pattern[bytes]) -> bool:
@@ -39,7 +60,7 @@ def _has(archive: zipfile.ZipFile, member: str, sign: re.Pattern[bytes]) -> bool
         while piece := data.read(_PIECE_BYTES):
             if sign.search(tail + piece):
                 return True
-            tail = piece[-32:]
+            tail = piece[-64:]
     return False
 
 
@@ -54,19 +75,21 @@ def _attributes(element: ElementTree.Element) -> dict[str, str]:
 # --- xlsx (ECMA-376) --------------------------------------------------------------------------------------------------
 
 _XLSX_SIGN: Final = re.compile(rb"""t=["']e["']|<(?:\w+:)?f[ >/]""")
+_XLSX_SIGN_WITH_TIMES: Final = re.compile(_XLSX_SIGN.pattern + rb"|v>-")
 
 
-def _of_xlsx(file: BinaryIO, sheet: str) -> _Found:
+def _of_xlsx(file: BinaryIO, sheet: Any) -> _Found:
+    has_times = any(datetime.time in map(type, row) for row in sheet.iter_rows())
     with zipfile.ZipFile(file) as archive:
-        member = _sheet_member(archive, sheet)
-        if not _has(archive, member, _XLSX_SIGN):
+        member = _sheet_member(archive, sheet.name)
+        if not _has(archive, member, _XLSX_SIGN_WITH_TIMES if has_times else _XLSX_SIGN):
             return
         with archive.open(member) as data:
             row = 0
             for _, element in ElementTree.iterparse(data):
                 if _local(element.tag) == "row":
                     row = int(element.get("r", row + 1))
-                    yield from ((row - 1, column, text) for column, text in _of_xlsx_row(element))
+                    yield from ((row - 1, column, held) for column, held in _of_xlsx_row(element))
                     element.clear()
 
 
@@ -79,25 +102,34 @@ def _sheet_member(archive: zipfile.ZipFile, sheet: str) -> str:
     return posixpath.normpath(posixpath.join("/xl", target)).lstrip("/")
 
 
-def _of_xlsx_row(row: ElementTree.Element) -> Iterator[tuple[int, str]]:
+def _of_xlsx_row(row: ElementTree.Element) -> Iterator[tuple[int, object]]:
     column = 0
     for cell in row:
-        letters = cell.get("r", "").rstrip("0123456789")
-        column = sum((ord(one) - 64) * 26**at for at, one in enumerate(reversed(letters))) or column + 1
+        column = _column_of(cell.get("r", "").rstrip("0123456789")) or column + 1
         kind, value = cell.get("t", "n"), cell.findtext("{*}v")
         if kind == "e":
-            yield column - 1, value or "an error"
+            yield column - 1, _error(value)
         elif kind == "n" and not value and cell.find("{*}f") is not None:
-            yield column - 1, _NO_RESULT
+            yield column - 1, _error("a formula without a result")
+        elif kind == "n" and value and value[0] == "-" and float(value) <= -1:
+            yield column - 1, _TOO_EARLY
+
+
+@functools.lru_cache(1024)
+def _column_of(letters: str) -> int:
+    return sum((ord(one) - 64) * 26**at for at, one in enumerate(reversed(letters)))
 
 
 # --- ods --------------------------------------------------------------------------------------------------------------
 
-_ODS_SIGN: Final = re.compile(rb"""value-type=["']error""")
+_ODD_TIME: Final = r"-PT|PT(?:2[4-9]|[3-9]\d|\d{3,})H|PT\d+H\d+M\d+\.\d{7}"
+"""The start of a time that is negative, has 24 hours or more, or has the digits of a rounding error."""
+_TIME: Final = re.compile(rf"(?={_ODD_TIME})(-?)PT(\d+)H(\d+)M(\d+(?:\.\d+)?)S")
+_ODS_SIGN: Final = re.compile(rf"""value-type=["']error|time-value=["'](?:{_ODD_TIME})""".encode())
 """OpenDocument has no type for errors. LibreOffice marks them with `calcext:value-type`."""
 
 
-def _of_ods(file: BinaryIO, sheet: str) -> _Found:
+def _of_ods(file: BinaryIO, sheet: Any) -> _Found:
     with zipfile.ZipFile(file) as archive:
         if not _has(archive, "content.xml", _ODS_SIGN):
             return
@@ -108,33 +140,44 @@ def _of_ods(file: BinaryIO, sheet: str) -> _Found:
                     name, row = _attributes(element).get("name", ""), 0
                 elif (event, _local(element.tag)) == ("end", "table-row"):
                     rows = range(row, row + int(_attributes(element).get("number-rows-repeated", 1)))
-                    for column, text in _of_ods_row(element) if name == sheet else ():
-                        yield from ((one, column, text) for one in rows)
+                    for column, held in _of_ods_row(element) if name == sheet.name else ():
+                        yield from ((one, column, held) for one in rows)
                     row = rows.stop
                     element.clear()
 
 
-def _of_ods_row(row: ElementTree.Element) -> Iterator[tuple[int, str]]:
+def _of_ods_row(row: ElementTree.Element) -> Iterator[tuple[int, object]]:
     column = 0
     for cell in row:
-        columns = range(column, column + int(_attributes(cell).get("number-columns-repeated", 1)))
+        attributes = _attributes(cell)
+        columns = range(column, column + int(attributes.get("number-columns-repeated", 1)))
         if any(_local(name) == "value-type" and value == "error" for name, value in cell.items()):
-            yield from ((one, "".join(cell.itertext()).strip() or "an error") for one in columns)
+            yield from zip(columns, itertools.repeat(_error("".join(cell.itertext()).strip())))
+        elif match := _TIME.fullmatch(attributes.get("time-value", "")):
+            yield from zip(columns, itertools.repeat(_ods_time(*match.groups())))
         column = columns.stop
+
+
+def _ods_time(sign: str, hours: str, minutes: str, seconds: str) -> datetime.time | datetime.timedelta:
+    size = datetime.timedelta(hours=int(hours), minutes=int(minutes), seconds=round(float(seconds), 3))
+    if sign:
+        return -size
+    return size if size.days else (datetime.datetime.min + size).time()
 
 
 # --- xls (MS-XLS, in a compound file of MS-CFB) -----------------------------------------------------------------------
 
 _BOUND_SHEET, _BOOL_ERR, _FORMULA, _END = 0x85, 0x205, 0x06, 0x0A
+_NUMBER, _RK, _MUL_RK = 0x203, 0x27E, 0xBD
 _XLS_ERRORS: Final = {0: "#NULL!", 7: "#DIV/0!", 15: "#VALUE!", 23: "#REF!", 29: "#NAME?", 36: "#NUM!", 42: "#N/A"}
 _LAST_SECTOR: Final = 0xFFFFFFFA
 
 
-def _of_xls(file: BinaryIO, sheet: str) -> _Found:
+def _of_xls(file: BinaryIO, sheet: Any) -> _Found:
     file.seek(0)
     stream = _workbook_stream(file.read())
     for kind, body in _records(stream, 0):
-        if kind == _BOUND_SHEET and body[8:].decode("utf-16-le" if body[7] & 1 else "latin-1", "replace") == sheet:
+        if kind == _BOUND_SHEET and body[8:].decode("utf-16-le" if body[7] & 1 else "latin-1", "replace") == sheet.name:
             yield from _of_xls_sheet(stream, int.from_bytes(body[:4], "little"))
 
 
@@ -143,7 +186,26 @@ def _of_xls_sheet(stream: bytes, start: int) -> _Found:
         is_result = kind == _FORMULA and body[6] == 2 and body[12:14] == b"\xff\xff"
         if is_result or (kind == _BOOL_ERR and body[7]):
             row, column = struct.unpack_from("<HH", body)
-            yield row, column, _XLS_ERRORS.get(body[8 if is_result else 6], "an error")
+            yield row, column, _error(_XLS_ERRORS.get(body[8 if is_result else 6]))
+        for at, number in enumerate(_xls_numbers(kind, body)):
+            if number <= -1:
+                row, column = struct.unpack_from("<HH", body)
+                yield row, column + at, _TOO_EARLY
+
+
+def _xls_numbers(kind: int, body: bytes) -> Sequence[float]:
+    """Return the numbers of the neighbouring cells in a record. A formula's result of another type is NaN."""
+    if kind in (_NUMBER, _FORMULA):
+        return struct.unpack_from("<d", body, 6)
+    if kind in (_RK, _MUL_RK):
+        return [_rk_number(*struct.unpack_from("<i", body, at)) for at in range(6, len(body) - 3, 6)]
+    return ()
+
+
+def _rk_number(bits: int) -> float:
+    """Decode an integer or the upper 30 bits of a float. The two lowest bits say which, and if it is hundredths."""
+    number: float = bits >> 2 if bits & 2 else struct.unpack("<d", struct.pack("<4xi", bits & ~3))[0]
+    return number / 100 if bits & 1 else number
 
 
 def _records(stream: bytes, at: int) -> Iterator[tuple[int, bytes]]:
