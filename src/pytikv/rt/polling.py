@@ -164,9 +164,12 @@ class CallScope:
             if earlier is not None:
                 # The entry is out of the list meanwhile, so that a Ctrl-C cannot make the job run twice.
                 entry = callbacks.pop(index)
-                with contextlib.suppress(ClientClosed):
+                try:
                     if not earlier():
                         callbacks.insert(index, entry)
+                except ClientClosed:
+                    # As in `end`.
+                    continue
 
     def end(self) -> None:
         """Run the callbacks in reverse order. Exceptions are logged and do not stop the others."""

@@ -158,7 +158,6 @@ class LoopTask(Generic[T]):
         self,
         loop: Loop,
         coroutine: Coroutine[Any, Any, T] | None,
-        *,
         name: str,
         context: Context | None,
         scope: Any = None,
@@ -167,10 +166,9 @@ class LoopTask(Generic[T]):
         self.scope = scope
         self.name = name
         self._context = context
-        self.run: Callable[[], None] = _nothing
         self.reset()
         if coroutine is not None:
-            self.take(coroutine)
+            self._coroutine = coroutine
 
     def take(self, coroutine: Coroutine[Any, Any, T]) -> None:
         """Run `coroutine` next. The task must be new or `reset`."""
@@ -178,7 +176,7 @@ class LoopTask(Generic[T]):
 
     def reset(self) -> None:
         """Return to the initial state. A loop reuses its root task, because creating a task is slow."""
-        self.run = self._step if self._context is None else partial(self._context.run, self._step)
+        self.run: Callable[[], None] = self._step if self._context is None else partial(self._context.run, self._step)
         self._awaited: LoopFuture[Any] | None = None
         self._throw: BaseException | None = None
         self._timer: LoopTimer | None = None
@@ -350,14 +348,8 @@ class Loop:
 
     def task(self, coroutine: Coroutine[Any, Any, T], *, name: str, context: Context | None = None) -> LoopTask[T]:
         """Start a coroutine, in a copy of the current context unless `context` is given."""
-        parent = self.current
-        task = LoopTask(
-            self,
-            coroutine,
-            name=name,
-            context=copy_context() if context is None else context,
-            scope=None if parent is None else parent.scope,
-        )
+        scope = None if self.current is None else self.current.scope
+        task = LoopTask(self, coroutine, name, copy_context() if context is None else context, scope)
         self.ready.append(task.run)
         return task
 

@@ -279,8 +279,8 @@ class Backoffer:
         """Return a copy for one parallel part of the call."""
         child = Backoffer(self._rt, self.deadline, self.rules)
         child.total_slept_s = self.total_slept_s
-        child._used = dict(self._used) if self._used is not None else None
-        child._slept_ms = dict(self._slept_ms)
+        if self._used is not None:
+            child._used, child._slept_ms = self._used.copy(), self._slept_ms.copy()
         child._causes = self._causes
         return child
 

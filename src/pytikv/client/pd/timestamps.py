@@ -17,6 +17,7 @@ Sources: pd client/clients/tso; client-go oracle/oracles/pd.go.
 from __future__ import annotations
 
 import copy
+import functools
 from types import CoroutineType
 from typing import Any, Final, Protocol
 
@@ -48,6 +49,7 @@ __all__ = ["MAX_BATCH", "TsoClient"]
 
 MAX_BATCH: Final = 10_000
 TSO_PATH: Final = b"/pdpb.PD/Tso"
+_CACHED_REQUESTS: Final = 256
 _MARGIN_S: Final = 0.01
 _MAX_INT64: Final = (1 << 63) - 1
 
@@ -58,6 +60,11 @@ class PdSource(LeaderSource, Protocol):
     @property
     def header(self) -> pdpb.RequestHeader: ...
     def check_cluster(self, address: str, header: pdpb.ResponseHeader) -> None: ...
+
+
+@functools.lru_cache(_CACHED_REQUESTS)
+def _request(cluster_id: int, count: int) -> bytes:
+    return pdpb.TsoRequest(header=pdpb.RequestHeader(cluster_id=cluster_id), count=count).SerializeToString()
 
 
 class TsoClient:
@@ -81,7 +88,6 @@ class TsoClient:
         self._combiner: Combiner[float, Timestamp] = Combiner(rt, self._flush, max_batch=MAX_BATCH, keeps_time=True)
         self._last = Timestamp(0)
         self._low = (Timestamp(0), float("-inf"))
-        self._request = (0, b"")  # the cached request for one timestamp, with its cluster id
 
     @property
     def waiting(self) -> int:
@@ -159,31 +165,23 @@ class TsoClient:
 
     async def _flush(self, deadlines: list[float]) -> list[Timestamp]:
         """Request a timestamp for each waiting caller. The first deadline is that of the caller that runs this."""
-        now, count = self._rt.now(), len(deadlines)
-        # End a little before that deadline, so that the error has the reason and is not only a timeout.
-        until = min(now + self._timeout_s, deadlines[0] - min(_MARGIN_S, (deadlines[0] - now) / 10))
-        exchange = self._stream.exchange(self._encode(count), until)
+        now, count, cluster_id = self._rt.now(), len(deadlines), self._source.header.cluster_id
+        until = now + self._timeout_s
+        if until > deadlines[0] - _MARGIN_S:
+            # End a little before that deadline, so that the error has the reason and is not only a timeout.
+            until = min(until, deadlines[0] - min(_MARGIN_S, (deadlines[0] - now) / 10))
+        exchange = self._stream.exchange(_request(cluster_id, count), until)
         data = await as_step(self._rt.now, "tso", "request", exchange, detail=count)
         try:
             response = pdpb.TsoResponse.FromString(data)
         except DecodeError:
             raise ServerError("PD's answer is not a valid TsoResponse") from None
         header = response.header
-        if header.cluster_id != self._source.header.cluster_id:
+        if header.cluster_id != cluster_id:
             self._source.check_cluster("the leader", header)
         if header.HasField("error"):
             check_header(header, "Tso")
         return self._read_block(response, count)
-
-    def _encode(self, count: int) -> bytes:
-        header = self._source.header
-        cluster_id, request = self._request
-        if count == 1 and request and cluster_id == header.cluster_id:
-            return request
-        request = pdpb.TsoRequest(header=header, count=count).SerializeToString()
-        if count == 1:
-            self._request = (header.cluster_id, request)
-        return request
 
     def _read_block(self, response: pdpb.TsoResponse, count: int) -> list[Timestamp]:
         """Return the timestamps of a response. Raises ServerError if their number is wrong or they go back."""

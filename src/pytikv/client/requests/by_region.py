@@ -10,6 +10,7 @@ halved until the key is alone, so that only invalid keys are reported.
 
 from __future__ import annotations
 
+import operator
 from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from functools import lru_cache, partial
@@ -139,7 +140,7 @@ async def run_bounded(rt: Runtime, jobs: Sequence[Job], limit: int) -> None:
         await jobs[0]()
         return
     if len(jobs) <= limit:
-        await rt.gather(*(job() for job in jobs))
+        await rt.gather(*map(operator.call, jobs))
         return
     waiting = iter(jobs)
 

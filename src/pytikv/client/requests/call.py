@@ -76,14 +76,9 @@ class Call:
 
     def fork(self) -> Call:
         """Return the state for one parallel part of the call."""
-        return Call(
-            self.backoffer.fork(),
-            self.lost,
-            self.explained,
-            context=self.context,
-            needs_own_stream=self.needs_own_stream,
-            late_stores=self.late_stores,
-        )
+        part = Call(self.backoffer.fork(), self.lost, self.explained)
+        part.context, part.needs_own_stream, part.late_stores = self.context, self.needs_own_stream, self.late_stores
+        return part
 
     def settle(self, error: TikvError) -> None:
         """Set the outcome of `error`, which ends the call, to UNDETERMINED if a write is in doubt."""

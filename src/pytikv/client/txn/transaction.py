@@ -23,7 +23,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import warnings
-from collections.abc import Callable, Container, Generator, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Coroutine, Generator, Iterable, Mapping, Sequence
 from types import TracebackType
 from typing import Any, Final, TypeVar
 
@@ -52,6 +52,7 @@ logger: Final = logging.getLogger("pytikv")
 
 _MAX_AGE_ERROR_S: Final = 0.1
 _NOT_APPLIED: Final = Outcome.NOT_APPLIED  # looking up a member of an enum is slow
+T = TypeVar("T")
 _Self = TypeVar("_Self", bound="AsyncTransaction")
 
 
@@ -90,9 +91,7 @@ class AsyncTransaction(AsyncScans):
         self._options = options
         self._on_done = on_done
         self._life = Lifecycle()
-        self._buffer = WriteBuffer(
-            max_entry_bytes=options.max_entry_bytes, max_bytes=None if options.pipelined else options.max_txn_bytes
-        )
+        self._buffer = WriteBuffer(options.max_entry_bytes, None if options.pipelined else options.max_txn_bytes)
         self._start_ts: Timestamp | None = None
         self._commit_ts: Timestamp | None = None
         self._outcome = _NOT_APPLIED
@@ -142,8 +141,9 @@ class AsyncTransaction(AsyncScans):
         newest = await self._backend.low_resolution_timestamp(_MAX_AGE_ERROR_S, self._deadline())
         return max(0, newest.physical_ms - ts.physical_ms) / 1000
 
-    async def __aenter__(self: _Self) -> _Self:
-        return await self._begin() if self._life.state is NEW else self
+    def __aenter__(self: _Self) -> Coroutine[Any, Any, _Self]:
+        # This method and `__aexit__` hand on a coroutine, because each wait runs through all frames around it.
+        return self._begin() if self._life.state is NEW else _ready(self)
 
     def __del__(self) -> None:
         life = getattr(self, "_life", None)
@@ -466,15 +466,12 @@ class AsyncTransaction(AsyncScans):
 
     # --- commit and rollback ------------------------------------------------------------------------------------------
 
-    async def __aexit__(
+    def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
+    ) -> Coroutine[Any, Any, None]:
         if self._life.state is not OPEN:
-            return
-        if error is None:
-            await self.commit()
-        else:
-            await self._abandon(waits=isinstance(error, Exception))
+            return _ready(None)
+        return self.commit() if error is None else self._abandon(waits=isinstance(error, Exception))
 
     async def commit(self) -> None:
         """Make all writes visible at once, at `commit_ts`. Without writes, nothing is sent.
@@ -580,6 +577,10 @@ class AsyncTransaction(AsyncScans):
         if self._on_done is not None:
             done, self._on_done = self._on_done, None
             done(self)
+
+
+async def _ready(value: T) -> T:
+    return value
 
 
 def _exists(key: bytes) -> KeyExists:

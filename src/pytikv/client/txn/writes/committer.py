@@ -24,7 +24,6 @@ Sources: client-go txnkv/transaction/2pc.go, commit.go, txn.go.
 
 from __future__ import annotations
 
-import contextlib
 import logging
 from collections.abc import Collection, Sequence
 from types import CoroutineType
@@ -76,6 +75,7 @@ _AGE_MAX_S: Final = 24 * 3600.0
 _PREWRITE_MS: Final = 250  # conditions that run out sooner than this are renewed before the prewrite
 _NOT_COMMITTED: Final = ("txn_lock_not_found", "commit_ts_expired")
 """Errors for the commit of the primary that prove that no earlier request committed the primary."""
+_CLOSED: Final = "the client is closed: readers resolve the locks of transaction %d"
 # Each commit needs these. Looking up a member of an enum is slow.
 _APPLIED: Final = Outcome.APPLIED
 _NOT_APPLIED: Final = Outcome.NOT_APPLIED
@@ -96,6 +96,14 @@ def _too_old(age_s: float) -> TransactionAborted:
     return TransactionAborted(
         f"the transaction began {age_s / 3600:.0f} hours ago; a commit is possible for 24 hours: retry it"
     )
+
+
+def _take_part(parts: list[Part], key: bytes) -> Part:
+    """Remove the part that contains a key, and return it."""
+    for index, (_, keys) in enumerate(parts):
+        if key in keys:
+            return parts.pop(index)
+    raise AssertionError("no part has the primary")
 
 
 class DirectCommit(Protocol):
@@ -295,8 +303,7 @@ class Committer:
         terms = self._terms
         while True:
             parts = await self._parts(call)
-            first = next(part for part in parts if terms.primary in part[1])
-            region, keys = first
+            region, keys = _take_part(parts, terms.primary)
             request = self._committed(commit_ts).request(keys)
             self._is_in_doubt = True
             try:
@@ -310,7 +317,7 @@ class Committer:
                 raise
             if not response.HasField("error"):
                 self._on_committed(commit_ts)
-                return [part for part in parts if part is not first]
+                return parts
             self._is_in_doubt = not any(map(response.error.HasField, _NOT_COMMITTED))
             if not response.error.HasField("commit_ts_expired"):
                 raise key_error(response.error, self._backend.codec, terms.start_ts)
@@ -337,9 +344,10 @@ class Committer:
         return Committed(terms.start_ts, commit_ts, terms.primary, terms.is_async_commit, self._context)
 
     async def _commit_others(self, parts: Sequence[Part], call: Call) -> None:
-        # If the client is closed, readers resolve the locks.
-        with contextlib.suppress(ClientClosed):
+        try:
             await commit_secondaries(self._backend, parts, self._committed(int(self.commit_ts or 0)), call)
+        except ClientClosed:
+            logger.info(_CLOSED, self._terms.start_ts)
 
     async def _end_failed(self, call: Call | None) -> None:
         """Determine the outcome after a failure, and remove the locks. `call`: None if there is no time to ask a
@@ -407,4 +415,4 @@ class Committer:
         try:
             await Background.of(self._backend).submit(work, name)
         except ClientClosed:
-            logger.info("the client is closed: readers resolve the locks of transaction %d", self._terms.start_ts)
+            logger.info(_CLOSED, self._terms.start_ts)

@@ -65,14 +65,16 @@ class Committed(NamedTuple):
 
     def request(self, keys: Sequence[bytes]) -> kvrpcpb.CommitRequest:
         """Return the request that commits some keys."""
-        return kvrpcpb.CommitRequest(
-            start_version=self.start_ts,
-            commit_version=self.commit_ts,
-            keys=keys,
-            primary_key=self.primary,
-            commit_role=kvrpcpb.Primary if self.primary in keys else kvrpcpb.Secondary,
-            use_async_commit=self.is_async_commit,
-        )
+        # Assignments are quicker than keyword arguments, and fields that keep their default cost nothing.
+        request = kvrpcpb.CommitRequest()
+        request.start_version = self.start_ts
+        request.commit_version = self.commit_ts
+        request.keys.extend(keys)
+        request.primary_key = self.primary
+        request.commit_role = kvrpcpb.Primary if self.primary in keys else kvrpcpb.Secondary
+        if self.is_async_commit:
+            request.use_async_commit = True
+        return request
 
 
 async def commit_secondaries(backend: TxnBackend, parts: Sequence[Part], txn: Committed, call: Call) -> None:
