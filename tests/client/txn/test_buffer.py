@@ -169,6 +169,7 @@ def test_limits_refuse_and_change_nothing() -> None:
     assert own.write_count == 2
     with pytest.raises(InvalidArgument, match="65535 bytes"):
         buffer().put(b"x" * (MAX_KEY_BYTES + 1), b"")
+    buffer().put(b"x" * MAX_KEY_BYTES, b"value")
 
 
 def test_a_closed_stage_is_refused() -> None:

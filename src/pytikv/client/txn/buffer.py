@@ -75,7 +75,7 @@ _NO_FLAGS: Final = itertools.repeat(0)
 class WriteBuffer:
     """The uncommitted writes of a transaction, sorted by key.
 
-    `write_count` is the number of written keys, `byte_count` their size with their values.
+    `byte_count` is the size of the written keys with their values.
     """
 
     __slots__ = (
@@ -85,10 +85,10 @@ class WriteBuffer:
         "_sorted",
         "_stages",
         "_unsorted",
+        "_unwritten",
         "_values",
         "_views",
         "byte_count",
-        "write_count",
     )
 
     def __init__(self, max_entry_bytes: int, max_bytes: int | None) -> None:
@@ -100,11 +100,16 @@ class WriteBuffer:
         self._unsorted: list[bytes] = []
         self._stages: list[dict[bytes, Entry]] = []
         self._views: weakref.WeakSet[BufferView] | None = None  # made with the first view
+        self._unwritten = 0  # how many keys are UNWRITTEN
         self.byte_count = 0
-        self.write_count = 0
 
     def __len__(self) -> int:
         return len(self._values)
+
+    @property
+    def write_count(self) -> int:
+        """The number of keys that are put or deleted."""
+        return len(self._values) - self._unwritten
 
     @property
     def stages(self) -> int:
@@ -132,16 +137,17 @@ class WriteBuffer:
         """Write a value. Raises InvalidArgument for a key that is too long, and TransactionTooLarge."""
         size = len(key) + len(value)
         total = self.byte_count + size
-        if total > self._max_bytes or size > self._max_entry_bytes or len(key) > MAX_KEY_BYTES:
+        if total > self._max_bytes or size > self._max_entry_bytes or size > MAX_KEY_BYTES:
             self.check(key, value)
-        if add_flags or key in self._values or self._stages or self._views:
+        if key in self._values or self._stages or self._views:
             self._replace(key, value, self._flags.get(key, 0) & ~_NO_VALUE | add_flags)
             return
         # The usual case: a new key, and nobody needs the old state.
         self._values[key] = value
+        if add_flags:
+            self._flags[key] = add_flags
         self._unsorted.append(key)
         self.byte_count = total
-        self.write_count += 1
 
     def fill(self, writes: Mapping[bytes, bytes | None], new: Container[bytes]) -> bool:
         """Put or delete (None) many keys of an empty buffer at once. Keys that are put and in `new` must not exist.
@@ -163,7 +169,7 @@ class WriteBuffer:
         if key_bytes > MAX_KEY_BYTES and max(map(len, values)) > MAX_KEY_BYTES:
             return False
         self._values, self._flags, self._unsorted = values, flags, list(values)
-        self.byte_count, self.write_count = size, len(values)
+        self.byte_count = size
         return True
 
     def delete(self, key: bytes) -> None:
@@ -210,12 +216,14 @@ class WriteBuffer:
         self._values[key], self._flags[key] = value, flags
         if old is None:
             self._unsorted.append(key)
-        elif not old_flags & UNWRITTEN:
+        elif old_flags & UNWRITTEN:
+            self._unwritten -= 1
+        else:
             self.byte_count -= len(key) + len(old)
-            self.write_count -= 1
-        if not flags & UNWRITTEN:
+        if flags & UNWRITTEN:
+            self._unwritten += 1
+        else:
             self.byte_count += len(key) + len(value)
-            self.write_count += 1
 
     def clear(self) -> None:
         """Remove all entries; open views keep theirs. Raises RuntimeError while a stage is open."""
@@ -227,7 +235,7 @@ class WriteBuffer:
             view.detach(self.sorted_keys())
         self._values, self._flags, self._sorted, self._unsorted = {}, {}, [], []
         self._views = None
-        self.byte_count = self.write_count = 0
+        self.byte_count = self._unwritten = 0
 
     def stage(self) -> int:
         """Open a stage and return its number."""

@@ -112,6 +112,7 @@ def plan_mutations(
     """
     intent_of = _pessimistic_intent if is_pessimistic else _optimistic_intent
     found = []
+    # Neighbours mostly have the same flags.
     last_flags, intent = -1, None
     for key, value, flags in items:
         if flags != last_flags:
