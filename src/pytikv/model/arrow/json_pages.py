@@ -33,7 +33,7 @@ __all__ = ["JsonPages", "json_pages"]
 # pyarrow creates these functions when it is imported, so type checkers do not know them.
 pc: Any = _compute
 
-_BLOCK_BYTES: Final = 128 << 10
+_BLOCK_BYTES: Final = 256 << 10
 """The blocks of a page are parsed at the same time, by pyarrow's own threads."""
 _NATIVE: Final = (bool, int, float, str)
 _JSON_HEADS: Final = (bytes((CODECS["json"],)), b"")
