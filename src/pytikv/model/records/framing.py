@@ -13,7 +13,7 @@ most `MAX_VALUE_BYTES`.
 from __future__ import annotations
 
 import functools
-from typing import Any, Final, Generic, TypeVar, cast
+from typing import Any, Final, Generic, TypeVar
 
 from pytikv.codec.hot_raw import varint
 from pytikv.errors import ConfigError
@@ -30,6 +30,8 @@ _NAMES: Final = {number: name for name, number in CODECS.items()}
 _COMPRESSED: Final = 0x80
 _WORTH_COMPRESSING: Final = 128
 _MAX_VERSION: Final = 2**32 - 1
+_idle_decompressors: Final[list[Any]] = []
+"""Making one takes longer than decompressing a row. Each serves one thread at a time, because `pop` is atomic."""
 
 
 class Framing(Generic[R]):
@@ -117,9 +119,17 @@ def _zstd() -> Any:
 def _decompress(body: bytes, records: Records[Any]) -> bytes:
     library = _zstd()
     try:
+        decompressor = _idle_decompressors.pop()
+    except IndexError:
+        decompressor = library.ZstdDecompressor()
+    try:
         size = library.frame_content_size(body)
         if size > MAX_VALUE_BYTES:
             raise records.error(f"has a stored row of {size} bytes when decompressed, more than {MAX_VALUE_BYTES}")
-        return cast("bytes", library.ZstdDecompressor().decompress(body, max_output_size=MAX_VALUE_BYTES))
+        unpacked: bytes = decompressor.decompress(body, max_output_size=MAX_VALUE_BYTES)
     except library.ZstdError as error:
         raise records.error(f"has a stored row whose compressed bytes are damaged: {error}") from error
+    # After a frame that does not state its size, the decompressor keeps a buffer of up to 128 MiB.
+    if size >= 0:
+        _idle_decompressors.append(decompressor)
+    return unpacked
