@@ -37,6 +37,7 @@ logger: Final = logging.getLogger("pytikv")
 
 _BLOCKING_THREADS: Final = 16
 _HIGH_WATER_BYTES: Final = 1 << 20
+_READ_BYTES: Final = 96 << 10
 _BACKLOG: Final = 1024
 _HANDSHAKE_TIMEOUT_S: Final = 10.0
 _ACCEPT_PAUSE_S: Final = 0.1
@@ -64,6 +65,9 @@ class AioTransport(asyncio.BaseProtocol):
         self._transport = cast("asyncio.Transport", transport)
         self._transport.set_write_buffer_limits(high=_HIGH_WATER_BYTES)
         self._write = self._transport.write
+        # asyncio allocates this much for each read. Its 256 KiB make malloc map and unmap memory every time.
+        if hasattr(transport, "max_size"):
+            transport.max_size = _READ_BYTES  # pyright: ignore[reportAttributeAccessIssue]
         raw = transport.get_extra_info("socket")
         if raw is not None and raw.family in (socket.AF_INET, socket.AF_INET6):
             raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
