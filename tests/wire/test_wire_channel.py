@@ -450,6 +450,29 @@ def test_a_cancelled_call_resets_its_stream(scripted: Any) -> None:
     scripted(body)
 
 
+@pytest.mark.parametrize("order", [(0.01, 0.03), (0.03, 0.01)])
+def test_each_recv_ends_at_its_own_deadline_and_leaves_its_stream_usable(scripted: Any, order: Any) -> None:
+    async def body(s: Script) -> None:
+        calls = [s.channel.stream("/a/b", deadline=None) for _ in order]
+
+        async def wait(call: Any, seconds: float) -> None:
+            deadline = s.rt.now() + seconds
+            assert (await error_of(call.recv(deadline))).status == Status.DEADLINE_EXCEEDED
+            assert s.rt.now() >= deadline - 0.002
+
+        await asyncio.gather(*map(wait, calls, order))
+        await s.turn()
+        for call, (stream, _) in zip(calls, s.server.requests, strict=True):
+            task = asyncio.ensure_future(call.recv(s.soon))
+            await s.turn()
+            s.server.engine.send_headers(stream, HEAD)
+            s.server.engine.send_data(stream, message_frame(b"late"))
+            s.wire.answer()
+            assert await task == b"late"
+
+    scripted(body)
+
+
 def test_keepalive_runs_only_while_calls_wait(scripted: Any) -> None:
     async def body(s: Script) -> None:
         await asyncio.sleep(0.1)

@@ -214,6 +214,7 @@ class Combiner(Generic[Item, Result]):
 
     async def submit(self, item: Item, deadline: float) -> Result:
         """Return the result for `item`. Raises what `flush` raised, or TimeoutError at `deadline`."""
+        turn: Any = None
         leads = False
         try:
             if self._is_busy:

@@ -32,7 +32,7 @@ _RESET_STATUS: Final = {
     ErrorCode.INADEQUATE_SECURITY: Status.PERMISSION_DENIED,
 }
 
-
+_NO_MESSAGE: Final = "no message before the deadline"
 _MESSAGE_COST: Final = 64
 """Overhead of a queued message, so that the limit also applies to many empty messages."""
 
@@ -56,6 +56,9 @@ class CallOwner(Protocol):
     def send_now(self, stream: Stream, message: bytes) -> bool:
         """Write a message at once, or return False."""
         ...
+
+    def expire_at(self, deadline: float) -> None:
+        """On a shared runtime, call `expire` of all calls at `deadline` or earlier."""
 
     def call_done(self, call: Call) -> None:
         """Called when the call has finished."""
@@ -140,6 +143,10 @@ class Call:
         self._deframer = grpc.Deframer(max_message_bytes)
 
     # --- for subclasses ---------------------------------------------------------------------------------------------
+
+    def expire(self, now: float) -> float | None:
+        """End the waits that are over before the call is. Return the next deadline of the call or its waits."""
+        return self.deadline
 
     def _messages(self, messages: list[bytes], size: int) -> None:
         raise NotImplementedError
@@ -249,7 +256,16 @@ class ClientStream(Call):
     Messages wait here until `recv` takes them. The peer must pause when they fill half of the stream's window.
     """
 
-    __slots__ = ("_arrived", "_drain_waiter", "_error", "_recv_waiter", "_sent_end", "_uncredited", "_waiting_bytes")
+    __slots__ = (
+        "_arrived",
+        "_drain_waiter",
+        "_error",
+        "_recv_until",
+        "_recv_waiter",
+        "_sent_end",
+        "_uncredited",
+        "_waiting_bytes",
+    )
 
     def __init__(self, owner: CallOwner, deadline: float | None, max_message_bytes: int) -> None:
         super().__init__(owner, deadline, max_message_bytes)
@@ -258,6 +274,7 @@ class ClientStream(Call):
         self._uncredited = 0
         self._error: RpcError | None = None
         self._recv_waiter: Future[None] | None = None
+        self._recv_until: float | None = None
         self._drain_waiter: Future[None] | None = None
         self._sent_end = False
 
@@ -271,8 +288,13 @@ class ClientStream(Call):
 
         Raises the call's RpcError if the call failed, or RESOURCE_EXHAUSTED if too much data waits.
         """
-        if self.done or self._sent_end or self.stream is None or not self.owner.send_now(self.stream, message):
+        # A shared runtime collects the messages of one turn of the loop.
+        if not (self.owner.rt.exclusive_connections and self._send_now(message)):
             self._send(grpc.message_frame(message), False)
+
+    def _send_now(self, message: bytes) -> bool:
+        stream = self.stream
+        return not (self.done or self._sent_end or stream is None) and self.owner.send_now(stream, message)
 
     def end(self) -> None:
         """Tell the server that no more messages follow. Idempotent, also after the call's end."""
@@ -311,7 +333,14 @@ class ClientStream(Call):
                 return None
             if self._recv_waiter is None or self._recv_waiter.done():
                 self._recv_waiter = self.owner.rt.create_future()
-            await self._wait(self._recv_waiter, deadline)
+            if deadline is None or self.owner.rt.exclusive_connections:
+                self._recv_until = None
+                await self._wait(self._recv_waiter, deadline)
+            else:
+                # The channel's timer ends this wait. A timer for each message would cost as much as the message.
+                self._recv_until = deadline
+                self.owner.expire_at(deadline)
+                await self._recv_waiter
         message = self._arrived.popleft()
         self._waiting_bytes -= len(message) + _MESSAGE_COST
         if self._uncredited and self.stream is not None and not self._is_full(self.stream):
@@ -325,7 +354,9 @@ class ClientStream(Call):
 
         Raises like `recv`.
         """
-        self.send(message)
+        # No other message can follow, so this one does not wait for the end of the loop's turn.
+        if not self._send_now(message):
+            self._send(grpc.message_frame(message), False)
         owner, stream = self.owner, self.stream
         if owner.transport is not None and stream is not None:
             data = owner.rt.receive(owner.transport, deadline)
@@ -335,6 +366,16 @@ class ClientStream(Call):
             if data:
                 owner.data_received(data)
         return await self.recv(deadline)
+
+    def expire(self, now: float) -> float | None:
+        """End a `recv` whose deadline has passed. See `Call.expire`."""
+        until, waiter = self._recv_until, self._recv_waiter
+        if until is None or waiter is None or waiter.done():
+            return self.deadline
+        if until > now:
+            return until if self.deadline is None else min(until, self.deadline)
+        waiter.set_exception(RpcError(Status.DEADLINE_EXCEEDED, _NO_MESSAGE))
+        return self.deadline
 
     def cancel(self) -> None:
         """End the call now and tell the server."""
@@ -346,7 +387,7 @@ class ClientStream(Call):
         try:
             await self.owner.rt.wait(future, until, self.owner.transport)
         except TimeoutError:
-            error = RpcError(Status.DEADLINE_EXCEEDED, "no message before the deadline")
+            error = RpcError(Status.DEADLINE_EXCEEDED, _NO_MESSAGE)
             if own is not None and until == own:
                 self.fail(error)
             raise error from None

@@ -216,12 +216,11 @@ class ClientConnection:
     def send_now(self, stream: Stream, message: bytes) -> bool:
         """Write a message at once.
 
-        Return False if the message must wait for other messages, a window or the end of the loop's turn.
+        Return False if the message must wait for other messages or a window.
         """
         engine, transport, size = self.engine, self.transport, len(message) + 5
         if (
-            not self._exclusive
-            or self._blocked
+            self._blocked
             or transport is None
             or engine.out
             or engine.closed
@@ -389,6 +388,11 @@ class ClientConnection:
 
     # --- time -------------------------------------------------------------------------------------------------------
 
+    def expire_at(self, deadline: float) -> None:
+        """On a shared runtime, call `expire` of all calls at `deadline` or earlier."""
+        if deadline < self._timer.when:
+            self._arm(deadline)
+
     def _arm(self, deadline: float) -> None:
         now = self.rt.now()
         is_first = self._timer.when == math.inf  # nothing was in flight
@@ -405,13 +409,11 @@ class ClientConnection:
             following += [at for at in expiries if at is not None]
             self._end_retired()
         for call in list(self._calls):
-            if call.deadline is None:
-                continue
-            if call.deadline <= now:
+            if call.deadline is not None and call.deadline <= now:
                 text = f"{self.address}: no answer within the deadline"
                 call.fail(RpcError(Status.DEADLINE_EXCEEDED, text, not_processed=call.stream is None))
-            else:
-                following.append(call.deadline)
+            elif (at := call.expire(now)) is not None:
+                following.append(at)
         if (self.in_flight or self.config.keepalive_without_calls) and self._error is None:
             following.append(self._check_alive(now))
         return min(following) if following and self._error is None else None
