@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from functools import lru_cache, partial
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 HEALTH_FEEDBACK_FIELD: Final = 4
@@ -38,9 +38,6 @@ class Command(NamedTuple):
     slot: int
     body: bytes
     id: int
-
-
-_new_command: Final = partial(tuple.__new__, Command)
 
 
 def _encode_varint(value: int) -> bytes:
@@ -139,12 +136,12 @@ def _read_varint(data: bytes, pos: int, end: int) -> tuple[int, int]:
 
 def number_of(ident: bytes) -> int:
     """Decode an id that `split` returned."""
-    size = len(ident)
-    if size == 2:
+    if len(ident) == 2:
         return ident[0] & 127 | ident[1] << 7
-    if size == 3:
-        return ident[0] & 127 | (ident[1] & 127) << 7 | ident[2] << 14
-    return _read_varint(ident, 0, size)[0]
+    number = 0
+    for byte in ident[::-1]:
+        number = number << 7 | byte & 127
+    return number & 0xFFFFFFFFFFFFFFFF
 
 
 def _skip(data: bytes, pos: int, end: int, wire_type: int) -> int:
@@ -221,7 +218,8 @@ def decode(data: bytes, start: int = 0) -> list[Command]:
 
 def _decode_any(data: bytes, start: int) -> list[Command]:
     slots, bodies, idents, _ = split(data, start)
-    return list(map(_new_command, zip(slots, bodies, map(number_of, idents), strict=True)))
+    new = tuple.__new__
+    return [new(Command, (slots[at], bodies[at], number_of(ident))) for at, ident in enumerate(idents)]
 
 
 def split(data: bytes, start: int = 0) -> tuple[list[int], list[bytes], list[bytes], bytes | None]:
@@ -235,15 +233,16 @@ def split(data: bytes, start: int = 0) -> tuple[list[int], list[bytes], list[byt
     feedback = None
     pos, end = start, len(data)
     while pos < end:
+        tag = data[pos]
         # The usual field is a command of less than 126 bytes with a field number below 16.
-        if data[pos] == _ENTRY_TAG and (begin := pos + 4) <= end:
-            size, tag = data[pos + 3], data[pos + 2]
-            if data[pos + 1] - 2 == size < 126 and tag & 0x87 == 2:
+        if tag == _ENTRY_TAG and (begin := pos + 4) <= end:
+            size, inner = data[pos + 3], data[pos + 2]
+            if data[pos + 1] - 2 == size < 126 and inner & 0x87 == 2:
                 pos = begin + size
-                slots.append(tag >> 3)
+                slots.append(inner >> 3)
                 bodies.append(data[begin:pos])
                 continue
-        tag, begin = _read_varint(data, pos, end)
+        tag, begin = (tag, pos + 1) if tag < 128 else _read_varint(data, pos, end)
         if tag & 7 == 2:
             size, begin = _read_varint(data, begin, end)
             pos = begin + size
