@@ -12,8 +12,8 @@ from typing import Any
 from pytikv.client.base import client_config
 from pytikv.client.connections.rpcs import KV_COMMIT, KV_PESSIMISTIC_LOCK, KV_PREWRITE, Rpc
 from pytikv.client.requests.sender import Call
-from pytikv.client.txn.backend import open_txn_backend, send_to_key
-from pytikv.client.txn.key_batches import for_each_batch
+from pytikv.client.txn.backend import open_txn_backend
+from pytikv.client.txn.key_batches import for_each_batch, send_to_key
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.rt.caller import CallerRuntime
 

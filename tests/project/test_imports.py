@@ -19,7 +19,8 @@ RARE = """ssl tomllib pytikv.backup pytikv.cluster pytikv.k8s pytikv.client.txn.
     pytikv.client.txn.admin.locks pytikv.client.txn.admin.mvcc pytikv.client.txn.admin.split"""
 OF_TABLES = """pytikv.model.arrow pytikv.model.deployment pytikv.model.sweeper pytikv.model.bulk pytikv.client.watch
     pytikv.model.schema pytikv.model.queries.cursors hashlib"""
-ENGINE = "pytikv.proto google.protobuf.descriptor pytikv.client.txn.locks pytikv.client.txn.writes.committer"
+AT_CONNECT = """pytikv.proto google.protobuf.descriptor pytikv.client.requests pytikv.client.txn.locks
+    pytikv.client.txn.writes.committer pytikv.settings.url"""
 OF_CLUSTERS = "pytikv.client.kubernetes pytikv.client.resource_control"
 NETWORK = "hpack pytikv.client.connections.pool pytikv.client.pd.client pytikv.client.regions.cache pytikv.wire.channel"
 STORE = "pytikv.embedded pytikv.server"
@@ -35,9 +36,9 @@ UNUSED = {
     "pass": f"{NETWORK} {STORE} typer google.protobuf pytikv.client",
     "pytikv.RawClient": f"{NETWORK} {STORE} typer",
     "pytikv.TransactionClient; from pytikv.model import Table": (
-        f"{NETWORK} {STORE} {OF_TABLES} {ENGINE} typer difflib msgspec"
+        f"{NETWORK} {STORE} {OF_TABLES} {AT_CONNECT} urllib typer difflib msgspec"
     ),
-    DECLARE: f"{NETWORK} {STORE} {OF_TABLES} {ENGINE}",
+    DECLARE: f"{NETWORK} {STORE} {OF_TABLES} {AT_CONNECT}",
     "pytikv.TransactionClient; import pytikv.client.txn.remote": f"{STORE} {OF_CLUSTERS} typer",
     "pytikv.TransactionClient.connect('embedded://:memory:').close()": f"{NETWORK} typer",
     "pytikv.RawClient.connect('embedded://:memory:').close()": f"{NETWORK} typer",

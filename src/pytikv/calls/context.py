@@ -14,10 +14,10 @@ Limits: `MAX_TEXT` characters for a text, `MAX_TOKEN` bytes for a token, `MAX_BA
 from __future__ import annotations
 
 import dataclasses
+import functools
 import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final, Generic, TypeVar
-from urllib.parse import quote
 
 from pytikv.errors import InvalidArgument, WrongType
 
@@ -138,9 +138,10 @@ class CallContext:
             if self.tracestate:
                 found.append(("tracestate", self.tracestate))
         if self.baggage:
+            quote = _quoter()
             found.append(("baggage", ",".join(f"{name}={quote(value, safe='')}" for name, value in self.baggage)))
         if self.tenant_id is not None:
-            found.append(("tenant-id", quote(self.tenant_id, safe=" !#$&'()*+,/:;=?@[]~")))
+            found.append(("tenant-id", _quoter()(self.tenant_id, safe=" !#$&'()*+,/:;=?@[]~")))
         if self.user_token is not None:
             found.append(bearer(self.user_token))
         return found
@@ -202,6 +203,14 @@ def _text(name: str, value: Any) -> str:
     return text
 
 
+@functools.cache
+def _quoter() -> Callable[..., str]:
+    """Return `urllib.parse.quote`. Few programs need it before `connect`, which imports it for the URL."""
+    from urllib.parse import quote
+
+    return quote
+
+
 def _hex(digits: int) -> Callable[[str, Any], str]:
     pattern = re.compile(rf"[0-9a-f]{{{digits}}}")
 
@@ -256,7 +265,7 @@ def _fit_baggage(members: Mapping[str, str]) -> tuple[tuple[str, str], ...]:
     kept: list[tuple[str, str]] = []
     size = 0
     for key, text in members.items():
-        size += len(key) + len(quote(text, safe="", errors="replace")) + 2
+        size += len(key) + len(_quoter()(text, safe="", errors="replace")) + 2
         if size > MAX_BAGGAGE or len(kept) == MAX_BAGGAGE_MEMBERS:
             break
         kept.append((key, text))

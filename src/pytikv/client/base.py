@@ -21,7 +21,6 @@ from pytikv.errors import ConfigError, WrongType
 from pytikv.observe.telemetry import Telemetry
 from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig, GatheredConfig, check_config, gather_config
-from pytikv.settings.url import Target, parse_target
 from pytikv.types import KeyRange
 
 if TYPE_CHECKING:
@@ -29,6 +28,7 @@ if TYPE_CHECKING:
 
     from pytikv.client.option_types import ConnectOptions
     from pytikv.observe.metrics import MetricsServer
+    from pytikv.settings.url import Target
 
 __all__ = ["AsyncBase", "client_config", "gathered_config", "install_metrics", "serve_metrics"]
 
@@ -56,6 +56,9 @@ def client_config(target: str | Sequence[str], options: Mapping[str, Any]) -> tu
 
 def gathered_config(target: str | Sequence[str], options: Mapping[str, Any]) -> tuple[Target, GatheredConfig]:
     """Like `client_config`, but also return the source of each option."""
+    # The import is here because only a program that connects needs the parser.
+    from pytikv.settings.url import parse_target
+
     place = parse_target(target)
     gathered = gather_config(options, place.query)
     if place.keyspace is not None:

@@ -19,7 +19,7 @@ import threading
 import warnings
 import weakref
 from collections.abc import Awaitable, Callable
-from typing import Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from pytikv.errors import ClientClosed
 from pytikv.observe import state, telemetry
@@ -28,7 +28,9 @@ from pytikv.observe.telemetry import Telemetry
 from pytikv.rt.interface import Runtime
 from pytikv.rt.turns import Turns
 from pytikv.settings.client_config import ClientConfig
-from pytikv.settings.url import Target
+
+if TYPE_CHECKING:
+    from pytikv.settings.url import Target
 
 __all__ = ["Backend", "Closed", "Connection", "View", "open_connections"]
 

@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import importlib
 from collections.abc import Mapping
-from typing import Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig
-from pytikv.settings.url import Target
+
+if TYPE_CHECKING:
+    from pytikv.settings.url import Target
 
 __all__ = ["Opener", "opener"]
 

@@ -22,7 +22,6 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar, cast
 from pytikv._pickles import loads_older_pickles
 from pytikv.client.lifetime import Backend
 from pytikv.client.openers import Opener, opener
-from pytikv.client.requests.call import Call, RegionStale
 from pytikv.observe.telemetry import Telemetry
 from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig, Priority, ReplicaRead
@@ -33,6 +32,7 @@ if TYPE_CHECKING:
 
     from pytikv.client.connections.rpcs import Rpc
     from pytikv.client.requests.by_region import Piece
+    from pytikv.client.requests.call import Call
     from pytikv.client.watch.stores import Stores
     from pytikv.codec.api import KeyCodec
 
@@ -229,18 +229,6 @@ class TxnBackend(Backend, Protocol):
     async def check_consistency(self) -> Consistency:
         """Check an embedded store's records against each other. Raises UnsupportedByServer for a cluster."""
         ...
-
-
-async def send_to_key(
-    backend: TxnBackend, rpc: Rpc, key: bytes, request: Message, call: Call, context: RequestContext = DEFAULT_CONTEXT
-) -> Any:
-    """Send a request to the region that holds `key`, located again if regions change; return the response message."""
-    while True:
-        region = await backend.find(key, call)
-        try:
-            return await backend.send(rpc, region, request, call, context)
-        except RegionStale:
-            continue
 
 
 def recorded_work(backend: TxnBackend, method: str, coroutine: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:

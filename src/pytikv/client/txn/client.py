@@ -28,7 +28,6 @@ from pytikv.errors import ClientClosed, WrongType
 from pytikv.observe.telemetry import Telemetry
 from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig, view_options
-from pytikv.settings.url import Target
 from pytikv.types import MAX_TIMESTAMP, Timestamp
 
 if TYPE_CHECKING:
@@ -38,6 +37,7 @@ if TYPE_CHECKING:
     from pytikv.client.txn.option_types import SnapshotOptions, TransactionOptions
     from pytikv.client.watch.changes import Change
     from pytikv.client.watch.watch import AsyncWatch
+    from pytikv.settings.url import Target
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")

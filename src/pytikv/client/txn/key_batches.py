@@ -1,4 +1,4 @@
-"""Requests of a transaction about many keys, divided by region and size and sent at once (`run_by_region`).
+"""Requests of a transaction about one key, or about many: divided by region and size, and sent at once.
 
 A request without keys is never sent, because a real store crashes on such a request.
 """
@@ -8,14 +8,29 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, TypeVar
 
+from google.protobuf.message import Message
+
+from pytikv.client.connections.rpcs import Rpc
 from pytikv.client.requests.by_region import run_by_region
-from pytikv.client.requests.call import Call
-from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.requests.call import Call, RegionStale
+from pytikv.client.txn.backend import DEFAULT_CONTEXT, RequestContext, TxnBackend
 from pytikv.client.txn.plan import BATCH_BYTES, batches
 
 COMMITTER_CONCURRENCY: Final = 128
 
 ItemT = TypeVar("ItemT")
+
+
+async def send_to_key(
+    backend: TxnBackend, rpc: Rpc, key: bytes, request: Message, call: Call, context: RequestContext = DEFAULT_CONTEXT
+) -> Any:
+    """Send a request to the region that holds `key`, located again if regions change; return the response message."""
+    while True:
+        region = await backend.find(key, call)
+        try:
+            return await backend.send(rpc, region, request, call, context)
+        except RegionStale:
+            continue
 
 
 async def for_each_batch(

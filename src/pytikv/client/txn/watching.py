@@ -10,7 +10,8 @@ from pytikv.client.connections.rpcs import KV_CHECK_SECONDARY_LOCKS
 from pytikv.client.lifetime import Connection
 from pytikv.client.requests.call import RegionStale
 from pytikv.client.txn.admin.locks import scan_page
-from pytikv.client.txn.backend import WATCHES, TxnBackend, send_to_key
+from pytikv.client.txn.backend import WATCHES, TxnBackend
+from pytikv.client.txn.key_batches import send_to_key
 from pytikv.client.txn.key_errors import user_key
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.watch.changes import Change

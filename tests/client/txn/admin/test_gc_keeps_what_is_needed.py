@@ -15,7 +15,7 @@ import pytikv
 from pytikv.client.connections.rpcs import KV_COMMIT
 from pytikv.client.raw.client import AsyncRawClient
 from pytikv.client.txn.admin import locks
-from pytikv.client.txn.backend import send_to_key
+from pytikv.client.txn.key_batches import send_to_key
 from pytikv.client.txn.reads.visibility import Visibility
 from pytikv.errors import InvalidArgument, SnapshotTooOld
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb

@@ -31,10 +31,11 @@ from typing import Any, Final, NamedTuple, Protocol
 
 from pytikv.client.connections.rpcs import KV_CHECK_TXN_STATUS, KV_COMMIT
 from pytikv.client.requests.call import Call, RegionStale
-from pytikv.client.txn.backend import TxnBackend, send_to_key
+from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.background import Background
 from pytikv.client.txn.buffer import WriteBuffer
 from pytikv.client.txn.conditions import Condition, ensure
+from pytikv.client.txn.key_batches import send_to_key
 from pytikv.client.txn.key_errors import key_error
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.plan import (

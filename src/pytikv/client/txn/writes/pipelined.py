@@ -30,10 +30,10 @@ from typing import Any, Final
 
 from pytikv.client.connections.rpcs import KV_BUFFER_BATCH_GET, KV_FLUSH, KV_TXN_HEART_BEAT
 from pytikv.client.requests.call import Call
-from pytikv.client.txn.backend import TxnBackend, send_to_key
+from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.background import Background
 from pytikv.client.txn.buffer import WriteBuffer
-from pytikv.client.txn.key_batches import for_each_batch
+from pytikv.client.txn.key_batches import for_each_batch, send_to_key
 from pytikv.client.txn.key_errors import key_error, refused_entry
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.plan import (
