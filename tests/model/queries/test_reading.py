@@ -90,6 +90,24 @@ def test_covering_indexes_serve_queries_without_reading_rows(store: Any) -> None
     store.run(run(), node)
 
 
+@pytest.mark.parametrize("unique", [False, True])
+@pytest.mark.parametrize("options", [{}, {"shards": 3}, {"keys": "text"}], ids=str)
+def test_entries_give_exactly_the_requested_fields(store: Any, options: dict[str, Any], unique: bool) -> None:
+    node, items = store.node(), ITEMS[:4]
+    table = Table("requested", Item, key="id", index=[Index("kind", "name", unique=unique)], **options)
+
+    async def run() -> None:
+        async with node.begin() as txn:
+            await table.put_many(txn, items)
+        snapshot = AsyncSnapshot(node, None, ReadOptions())
+        for fields in ([], ["id"], ["name"], ["id", "kind"], ["name", "id", "kind"]):
+            assert table.explain(kind="a", fields=fields).endswith("; entries alone are read")
+            found = [list(one.items()) async for one in table.query(snapshot, kind="a", fields=fields)]
+            assert found == [[(field, getattr(item, field)) for field in fields] for item in items[::2]]
+
+    store.run(run(), node)
+
+
 def test_groups_are_read_only_if_requested(store: Any) -> None:
     node, table = store.node(), table_of()
 

@@ -105,7 +105,8 @@ class EntryPage:
         layout, index = self._layout, self._index
         if self._is_text:
             rows = [(*layout.entry_parts(index, key)[0], *self.key_at(at)) for at, (key, _) in enumerate(self._found)]
-            return dict(zip((*index.fields, *layout.schema.key_fields), zip(*rows, strict=True), strict=True))
+            held = dict(zip((*index.fields, *layout.schema.key_fields), zip(*rows, strict=True), strict=True))
+            return {field: held[field] for field in fields}
         wanted, pieces = _pieces(index.parts + layout.schema.key, fields)
         columns = self._cut(pieces)
         try:
