@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime
 import decimal
+import operator
 import uuid
 
 import pytest
@@ -23,6 +24,7 @@ USUAL = [
     st.booleans(),
     st.integers(0, 2**64 - 1),
     st.integers(-(2**64) + 1, 2**64 - 1),
+    st.builds(operator.lshift, st.integers(-255, 255), st.integers(56, 120)),
     st.floats(allow_nan=False),
     TEXTS,
     TRICKY,
@@ -33,7 +35,7 @@ USUAL = [
     st.sampled_from([decimal.Decimal("Infinity"), decimal.Decimal("-Infinity")]),
 ]
 RARE = [
-    st.integers(-(2**80), 2**80),
+    st.sampled_from([2**128, -(2**128)]),
     st.tuples(st.none(), TRICKY),
     st.sampled_from(["1e255", "-1e-300"]).map(decimal.Decimal),
 ]

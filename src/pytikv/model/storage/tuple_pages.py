@@ -22,9 +22,13 @@ Pieces = tuple[tuple[int, int], ...]
 _END: Final = b"\x7f"
 """Follows each tuple of a page. No part begins with this byte."""
 _EXPONENT: Final = rb"(?:[\x14\xeb]|[\x13\x15\xea\xec].)"
+_LONG_INTS: Final = range(9, 17)
+"""Sizes of ints that begin with their length, up to those of UUIDs and IPv6 addresses."""
 _VARIABLE_PARTS: Final = (
     rb"[\x01\x02][^\0]*(?:\0\xff[^\0]*)+\0",  # a text with zero bytes
     rb"[\xfc\xfd][^\xff]*(?:\xff\0[^\xff]*)*\xff\xfe",  # a descending text
+    rb"[\x1d\xf3](?:%s)" % b"|".join(rb"\x%02x.{%d}" % (size, size) for size in _LONG_INTS),  # a plain length
+    rb"[\x0b\xe1](?:%s)" % b"|".join(rb"\x%02x.{%d}" % (size ^ 0xFF, size) for size in _LONG_INTS),  # an inverted one
     rb"\x42[\0\x02\x04]|\xbc[\xff\xfd\xfb]",  # a Decimal that is zero or infinite
     rb"(?:\x42\x03|\xbc\xfe)%s[^\0]*\0" % _EXPONENT,  # a Decimal with plain digits
     rb"(?:\x42\x01|\xbc\xfc)%s[^\xff]*\xff" % _EXPONENT,  # and with inverted ones
@@ -55,7 +59,7 @@ def _cut_one(data: bytes, count: int, pieces: Pieces) -> list[bytes]:
 def _pattern(start: int, count: int, pieces: Pieces) -> re.Pattern[bytes]:
     """Return a pattern that matches one tuple, or else the rest of the page.
 
-    It does not know nested tuples, ints of more than 8 bytes, and Decimals with exponents beyond 255.
+    It does not know nested tuples, ints of more than 16 bytes, and Decimals with exponents beyond 255.
     """
     parts = [_any_part()] * count
     for first, end in pieces:
