@@ -123,6 +123,28 @@ def test_rows_take_over_the_values_of_their_neighbours(driver: Any, monkeypatch:
     assert driver.do(users.check(driver.db)).is_sound
 
 
+@pytest.mark.parametrize("options", [{}, {"shards": 8}], ids=str)
+def test_rows_are_written_in_the_order_of_their_keys(
+    driver: Any, monkeypatch: pytest.MonkeyPatch, options: dict[str, Any]
+) -> None:
+    """So neighbours share a transaction and can swap unique values, and the lower key gets a disputed value."""
+    monkeypatch.setattr(EmbeddedTxn, "prewrite_bytes", 2000)
+    table = Table("batch-order", User, key="id", unique=["email"], **options)
+
+    def written(emails: dict[int, str]) -> Any:
+        def work(do: Any, writer: Any) -> None:
+            for n in reversed(emails):
+                do(writer.put(table, User(n, emails[n])))
+
+        return fill(driver, work, concurrency=1).result
+
+    emails = {n: f"u{n}" for n in range(100, 180)}
+    assert written(emails).written == 80
+    assert written(emails | {102: "u103", 103: "u102", 104: "u105", 105: "u104"}).errors == {}
+    refused = written({n: f"v{n // 2}" for n in range(200, 220)}).errors
+    assert sorted(key for _, key in refused) == list(range(201, 220, 2))
+
+
 @pytest.mark.parametrize("duplicates", [1, 7])
 def test_a_refused_record_does_not_affect_others(driver: Any, duplicates: int) -> None:
     def work(do: Any, writer: Any) -> None:

@@ -67,7 +67,7 @@ Item = tuple[str, Any]
 _Home = tuple[bytes, str]
 """Identifies a table."""
 _Place = bytes
-"""The stored key of a row."""
+"""Identifies a row, and sorts by its key. Not by its shard: only rows in one transaction can swap unique values."""
 
 
 @dataclasses.dataclass(slots=True)

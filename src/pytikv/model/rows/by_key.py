@@ -164,12 +164,13 @@ class Rows(NewRows[R]):
     def put_operation(self, record: R) -> Operation:
         """Check and encode a record. Raises RowError."""
         row = self.new_row(record)
-        return Operation(self, row.row_key, (self.schema.name, given_key(row.key)), row.size, row)
+        place = self.layout.unsharded_key(row.encoded_key)
+        return Operation(self, place, (self.schema.name, given_key(row.key)), row.size, row)
 
     def delete_operation(self, key: Any) -> Operation:
         """Check and encode the key of a row to delete. Raises RowError."""
         encoded = self.layout.encoded(key)
-        return Operation(self, self.layout.row_key(encoded), (self.schema.name, key), len(encoded))
+        return Operation(self, self.layout.unsharded_key(encoded), (self.schema.name, key), len(encoded))
 
     async def insertions(
         self, txn: AsyncTransaction, rows: Sequence[NewRow[R]]

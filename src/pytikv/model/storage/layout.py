@@ -151,6 +151,10 @@ class Layout:
             return self._rows_head + self._shard(encoded_key) + encoded_key
         return self._rows_head + encoded_key
 
+    def unsharded_key(self, encoded_key: bytes) -> bytes:
+        """Return the stored key of a row without its shard. It identifies the row, and sorts like the table's key."""
+        return self._rows_head + encoded_key
+
     def row_keys(self, encoded_keys: Iterable[bytes]) -> list[bytes]:
         """Return the stored keys of rows."""
         head = self._rows_head
