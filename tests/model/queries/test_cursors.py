@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import dataclasses
 import datetime
+import enum
 import os
 import subprocess
 import sys
@@ -162,6 +163,13 @@ def test_changed_cursors_are_refused(db: pytikv.TransactionClient, books: Table[
 @given(st.binary(max_size=300), st.text(max_size=30), st.binary(max_size=40))
 def test_cursors_round_trip(key: bytes, query: str, position: bytes) -> None:
     assert open_cursor(key, query, seal_cursor(key, query, position)) == position
+
+
+def test_the_identity_of_a_query_does_not_depend_on_earlier_queries_of_other_tables() -> None:
+    """Their declarations may be equal and yet print differently, and another process may ask in another order."""
+    for year in ("year", enum.StrEnum("Field", ["year"])["year"]):
+        plan = Table("book", Book, key="id", index=[year])._planner.plan({"year": 1990})
+        assert f"(field={year!r}," in plan.identity()
 
 
 def test_invalid_cursors(db: pytikv.TransactionClient, books: Table[Book]) -> None:

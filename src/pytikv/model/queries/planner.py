@@ -35,7 +35,6 @@ MAX_RANGES: Final = 1024
 MAX_SHAPES: Final = 256
 """The number of shapes of queries whose paths a table remembers."""
 _KEPT_BY_KEYS: Final = frozenset({int, float, str, bytes, bool, uuid.UUID, type(None)})
-_repr: Final = functools.lru_cache(MAX_SHAPES)(repr)
 
 
 @dataclasses.dataclass(slots=True)
@@ -72,8 +71,8 @@ class Plan:
         ranges = [[(span.start, span.end) for span in group] for group in self.spans]
         filters = sorted([(field, identity_of(wanted)) for field, wanted in self.filters.items()])
         one = self.index
-        index = _repr(one and (one.name if by_name else (one.name, one.parts, one.is_unique, one.each)))
-        return f"({', '.join([index, *map(repr, (ranges, filters, self.reverse, *self.ignored.values()))])})"
+        index = one and (one.name if by_name else (one.name, one.parts, one.is_unique, one.each))
+        return repr((index, ranges, filters, self.reverse, *self.ignored.values()))
 
     def holds(self, key: bytes) -> bool:
         """Tell whether a stored key is in one of the ranges."""

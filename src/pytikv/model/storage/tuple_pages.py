@@ -27,8 +27,9 @@ _LONG_INTS: Final = range(9, 17)
 _VARIABLE_PARTS: Final = (
     rb"[\x01\x02][^\0]*(?:\0\xff[^\0]*)+\0",  # a text with zero bytes
     rb"[\xfc\xfd][^\xff]*(?:\xff\0[^\xff]*)*\xff\xfe",  # a descending text
-    rb"[\x1d\xf3](?:%s)" % b"|".join(rb"\x%02x.{%d}" % (size, size) for size in _LONG_INTS),  # a plain length
-    rb"[\x0b\xe1](?:%s)" % b"|".join(rb"\x%02x.{%d}" % (size ^ 0xFF, size) for size in _LONG_INTS),  # an inverted one
+    # A long int, positive and ascending or negative and descending. The other two have the length inverted.
+    rb"[\x1d\xf3](?:%s)" % b"|".join(rb"\x%02x.{%d}" % (size, size) for size in _LONG_INTS),
+    rb"[\x0b\xe1](?:%s)" % b"|".join(rb"\x%02x.{%d}" % (size ^ 0xFF, size) for size in _LONG_INTS),
     rb"\x42[\0\x02\x04]|\xbc[\xff\xfd\xfb]",  # a Decimal that is zero or infinite
     rb"(?:\x42\x03|\xbc\xfe)%s[^\0]*\0" % _EXPONENT,  # a Decimal with plain digits
     rb"(?:\x42\x01|\xbc\xfc)%s[^\xff]*\xff" % _EXPONENT,  # and with inverted ones
