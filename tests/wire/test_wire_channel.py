@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -164,8 +165,11 @@ def test_messages_are_split_by_count_and_bytes(scripted: Any) -> None:
 
 def test_late_responses_are_ignored(scripted: Any) -> None:
     async def body(s: Script) -> None:
-        first, second = s.start(body=b"1"), s.start(body=b"2", deadline=s.rt.now() + 0.02)
-        await s.turn()
+        # The clock stands still until both are sent, because a garbage collection can outlast the short deadline.
+        began = s.rt.now()
+        with mock.patch.object(s.rt, "now", return_value=began):
+            first, second = s.start(body=b"1"), s.start(body=b"2", deadline=began + 0.02)
+            await s.turn()
         (message,) = s.commands()
         first.cancel()
         error = await error_of(second)
