@@ -74,7 +74,7 @@ def test_a_page_has_the_values_of_its_rows(rows):
         page, index = page_of(table, found), table.schema.indexes["i"]
         assert list(page.encoded_keys) == [table.rows.encoded_of(row) for row in rows]
         assert page.columns(tuple("abcd")) == {name: [getattr(row, name) for row in rows] for name in "abcd"}
-        assert page.covered() == [table.rows.layout.read_entry(index, *pair)[1] or b"" for pair in found]
+        assert page.covered() == [table.rows.layout.read_entry(index, *pair)[1] for pair in found]
         assert page.belong_to(rows[:1] * len(rows)) <= all((row.c, row.d) == (rows[0].c, rows[0].d) for row in rows)
         assert page_of(table, found[:1]).belong_to(rows[:1])
 
@@ -85,3 +85,12 @@ def test_a_truncated_entry_is_an_error(table):
     for size in range(len(table.rows.layout.spans("i", b"", b"")[0].head), len(key)):
         with pytest.raises(RowError, match="unreadable entry"):
             page_of(table, [(key[:size], value), (key, value)]).columns(("a",))
+
+
+def test_truncated_covered_fields_are_an_error_and_not_their_defaults():
+    table = TABLES[3]
+    key, value = entry_of(table, Row(1, 2, 3, 4, "note"))
+    for size in range(3, len(value) - 1):
+        page = page_of(table, [(key, value[:size] + b"\0")])
+        with pytest.raises(RowError):
+            table.rows.fields_of_entries(table.schema.indexes["i"], page, ("note",))

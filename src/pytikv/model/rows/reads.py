@@ -222,15 +222,16 @@ class RowReads(Generic[R]):
     def _covered(self, entries: EntryPage, fields: tuple[str, ...], covered: tuple[str, ...]) -> list[dict[str, Any]]:
         """Return a dict of `fields` for each entry, in which only the `covered` ones have their values."""
         values = entries.covered()
-        rows = self.codec.decode_page_fields(values, fields, covered)
+        rows = self.codec.decode_page_fields([value or b"" for value in values], fields, covered)
         if rows is not None:
             return rows
         rows = []
         for value, encoded_key in zip(values, entries.encoded_keys, strict=True):
             try:
-                rows.append(dict.fromkeys(fields) | self.codec.decode_fields((value,) if value else (), covered))
+                found = self.codec.decode_fields(() if value is None else (value,), covered)
             except RowError as error:
                 raise self.stored.named(error, self.layout.row_key(encoded_key)) from error
+            rows.append(dict.fromkeys(fields) | found)
         return rows
 
     async def exists(self, txn: Reader, key: Any) -> bool:

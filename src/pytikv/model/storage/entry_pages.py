@@ -114,14 +114,14 @@ class EntryPage:
         except InvalidArgument as error:
             raise layout._unreadable(index, error) from error
 
-    def covered(self) -> list[bytes]:
-        """Return the encoded covered fields of each entry. They are empty if the entry has none."""
+    def covered(self) -> Sequence[bytes | None]:
+        """Return the encoded covered fields of each entry, or None for an entry without them."""
         if self._head == _COVERED:
             # Within the fields, ff follows each zero byte. So only the end of a value matches the separator.
             escaped = b"".join([b"\0", *self._values, _COVERED]).split(b"\0" + _COVERED)[1:-1]
             if len(escaped) == len(self._values):
                 return list(map(bytes.replace, escaped, itertools.repeat(b"\0\xff"), itertools.repeat(b"\0")))
-        return [self._layout.read_entry(self._index, key, value)[1] or b"" for key, value in self._found]
+        return [self._layout.read_entry(self._index, key, value)[1] for key, value in self._found]
 
 
 @functools.lru_cache(256)
