@@ -2,8 +2,8 @@
 
 On a shared runtime (asyncio, simulation), all requests of one turn of the loop leave in one write, commands among them
 in one BatchCommands message, and one timer serves deadlines and keepalive. On an exclusive runtime (the blocking API),
-the caller's own wait has the deadline. A single command, and a stream with one message at a time, bypass the HTTP/2
-engine (`send_now`, `answer_in`).
+the caller's own wait has the deadline, and a single command bypasses the HTTP/2 engine (`send_now`, `answer_in`). On
+both, a stream with one message at a time sends that message at once (`ClientStream.ask`).
 
 All errors are RpcError or subclasses of it. Limits: `ChannelConfig`.
 
