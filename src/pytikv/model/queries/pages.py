@@ -74,9 +74,9 @@ def needs_of(rows: Rows[Any], plan: Plan, wish: Wish) -> Needs:
     # A function or a property may read any field.
     if wish.where is not None or (index is not None and index.each is not None) or not declared >= plan.filters.keys():
         return _RECORDS
-    fields = tuple(dict.fromkeys((*wish.fields, *plan.filters)))
+    fields = (*wish.fields, *plan.filters)
     if index is None:
-        return Needs(fields)
+        return Needs(tuple(dict.fromkeys(fields)))
     expires = () if rows.schema.expires is None else (rows.schema.expires,)
     if plan.held.issuperset(fields + expires):
         return Needs(tuple(dict.fromkeys(fields + expires)), True)

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import contextlib
 import datetime
+import itertools
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, TypeVar, cast
 
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -188,7 +189,7 @@ class RowReads(Generic[R]):
 
     def check_fields(self, fields: Any) -> None:
         """Raise WrongType or RowError if `fields` does not name fields of the table."""
-        if isinstance(fields, (str, bytes)) or not isinstance(fields, Iterable):
+        if isinstance(fields, (str, bytes)) or not isinstance(fields, (tuple, list, Iterable)):
             raise WrongType(f"fields must be a list of names, not {shown(fields)}")
         for field in fields:
             if field not in self.records.fields:
@@ -210,11 +211,9 @@ class RowReads(Generic[R]):
         self, index: IndexSchema, entries: EntryPage, fields: tuple[str, ...]
     ) -> list[dict[str, Any]]:
         """Return fields from index entries alone (see `Plan.held`), in the order of `fields`."""
-        covered = tuple([field for field in fields if field in index.covering])
-        rows = (
-            self._covered(entries, fields, covered) if covered else [dict.fromkeys(fields) for _ in range(len(entries))]
-        )
-        for field, column in entries.columns(tuple([field for field in fields if field not in covered])).items():
+        covered = tuple(filter(index.covering.__contains__, fields))
+        rows = self._covered(entries, fields, covered) if covered else list(map(dict.fromkeys, [fields] * len(entries)))
+        for field, column in entries.columns(tuple(itertools.filterfalse(covered.__contains__, fields))).items():
             for row, value in zip(rows, column, strict=True):
                 row[field] = value
         return rows
@@ -222,7 +221,7 @@ class RowReads(Generic[R]):
     def _covered(self, entries: EntryPage, fields: tuple[str, ...], covered: tuple[str, ...]) -> list[dict[str, Any]]:
         """Return a dict of `fields` for each entry, in which only the `covered` ones have their values."""
         values = entries.covered()
-        rows = self.codec.decode_page_fields([value or b"" for value in values], fields, covered)
+        rows = self.codec.decode_page_fields(cast("list[bytes]", values), fields, covered) if all(values) else None
         if rows is not None:
             return rows
         rows = []
