@@ -63,7 +63,8 @@ class ClientChannel(ClientConnection):
             and self.rt.is_alone()
             and (sent := batch.send_now(slot, request)) is not None
         ):
-            data = self.rt.receive(self.transport, min(deadline, now + self.config.keepalive))  # type: ignore[arg-type]
+            look = now + self.config.keepalive
+            data = self.rt.receive(self.transport, look if look < deadline else deadline)  # type: ignore[arg-type]
             answer = batch.answer_in(data, *sent)
             if answer is not None:
                 return answer
