@@ -16,7 +16,7 @@ import re
 import struct
 import zipfile
 from collections.abc import Iterator, Sequence
-from typing import Any, BinaryIO, Final
+from typing import IO, Any, BinaryIO, Final
 from xml.etree import ElementTree
 
 from pytikv.transfer.cells import Unreadable
@@ -76,6 +76,18 @@ def _attributes(element: ElementTree.Element) -> dict[str, str]:
 
 _XLSX_SIGN: Final = re.compile(rb"""t=["']e["']|<(?:\w+:)?f[ >/]""")
 _XLSX_SIGN_WITH_TIMES: Final = re.compile(_XLSX_SIGN.pattern + rb"|v>-")
+_XLSX_EMPTY: Final = re.compile(rb'<c r="\w+" s="\d+"(?: t="n")? ?/>(?=<c r=|</row>)')
+"""A cell with nothing but a format, unless the next cell names no column and so depends on this one."""
+
+
+class _WithoutEmptyCells:
+    """Reads the XML of a sheet. A formatted range may have millions of empty cells, which are slow to parse."""
+
+    def __init__(self, data: IO[bytes]) -> None:
+        self._data = data
+
+    def read(self, size: int = -1) -> bytes:
+        return _XLSX_EMPTY.sub(b"", self._data.read(size))
 
 
 def _of_xlsx(file: BinaryIO, sheet: Any) -> _Found:
@@ -86,7 +98,7 @@ def _of_xlsx(file: BinaryIO, sheet: Any) -> _Found:
             return
         with archive.open(member) as data:
             row = 0
-            for _, element in ElementTree.iterparse(data):
+            for _, element in ElementTree.iterparse(_WithoutEmptyCells(data)):
                 if _local(element.tag) == "row":
                     row = int(element.get("r", row + 1))
                     yield from ((row - 1, column, held) for column, held in _of_xlsx_row(element))
@@ -106,10 +118,11 @@ def _of_xlsx_row(row: ElementTree.Element) -> Iterator[tuple[int, object]]:
     column = 0
     for cell in row:
         column = _column_of(cell.get("r", "").rstrip("0123456789")) or column + 1
-        kind, value = cell.get("t", "n"), cell.findtext("{*}v")
+        parts = {_local(part.tag): part.text for part in cell}
+        kind, value = cell.get("t", "n"), parts.get("v")
         if kind == "e":
             yield column - 1, _error(value)
-        elif kind == "n" and not value and cell.find("{*}f") is not None:
+        elif kind == "n" and not value and "f" in parts:
             yield column - 1, _error("a formula without a result")
         elif kind == "n" and value and value[0] == "-" and float(value) <= -1:
             yield column - 1, _TOO_EARLY

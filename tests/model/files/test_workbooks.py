@@ -14,6 +14,7 @@ import pytest
 from pytikv.errors import ConfigError, InvalidArgument
 from pytikv.model import Table
 from pytikv.model.bulk import load
+from pytikv.transfer import misread_cells
 from tests.support.workbooks import ERROR, FORMATS, write_workbook
 
 D = decimal.Decimal
@@ -172,6 +173,28 @@ def test_error_cells_and_lost_digits_make_bad_rows(db, items, path):
 def test_a_formula_without_a_result_is_not_an_empty_cell(db, items, tmp_path):
     report = load(db, items, write_workbook(tmp_path / "a.xlsx", [["id", "price", "code"], [1, "=1+1", "a"]]))
     assert "cannot be a formula without a result" in report.errors[0].reason
+
+
+@pytest.mark.parametrize("place", [' r="{}"', ""], ids=["named", "counted"])
+@pytest.mark.parametrize("ending", ["/>", ' t="n" />'], ids=["Excel", "openpyxl"])
+def test_formatted_empty_cells_are_not_parsed_and_shift_no_error(db, items, tmp_path, monkeypatch, place, ending):
+    def row(n):
+        price = f'<c{place.format(f"C{n}")} t="e"><v>#N/A</v></c>' if n % 2 else ""
+        empty = [f'<c r="{column}{n}" s="0"{ending}' for column in "BDEFGHIJKLMNOPQRSTUVWXYZ"]
+        return f'<row r="{n}"><c r="A{n}"><v>{n}</v></c>{empty[0]}{price}{"".join(empty[1:])}</row>'
+
+    lines, path = range(2, 100), tmp_path / "a.xlsx"
+    header = write_workbook(tmp_path / "b.xlsx", [["id", "code", "price"]])
+    with zipfile.ZipFile(header) as old, zipfile.ZipFile(path, "w") as new:
+        for member in old.namelist():
+            new.writestr(member, old.read(member).replace(b"</row>", b"</row>" + "".join(map(row, lines)).encode()))
+    parsed, of_row = [], misread_cells._of_xlsx_row
+    monkeypatch.setattr(misread_cells, "_of_xlsx_row", lambda cells: parsed.extend(cells) or of_row(cells))
+    report = load(db, items, path, max_errors=100)
+    assert [error.line for error in report.errors] == list(lines[1::2])
+    assert all("price" in error.reason and "#N/A" in error.reason for error in report.errors)
+    assert rows_of(db, items) == [Item(n) for n in lines[::2]]
+    assert len(parsed) < 3 * len(lines)
 
 
 def test_the_format_of_texts_does_not_apply_to_numbers_and_dates(db, items, tmp_path):
