@@ -64,11 +64,13 @@ def test_heavy_modules_stay_unimported(code, unused):
     assert not imported
 
 
-def test_reads_and_writes_import_nothing_once_the_client_is_connected():
+@pytest.mark.parametrize("is_remote", [False, True], ids=["embedded", "remote"])
+def test_reads_and_writes_import_nothing_once_the_client_is_connected(is_remote, request):
+    url = request.getfixturevalue("clean_tikv_server").url if is_remote else "embedded://:memory:"
     program = f"""
 import sys, pytikv
 {DECLARE}
-with pytikv.TransactionClient.connect("embedded://:memory:") as db:
+with pytikv.TransactionClient.connect({url!r}) as db:
     before = set(sys.modules)
     for options in ({{}}, {{"pessimistic": True}}, {{"pipelined": True}}):
         with db.begin(**options) as txn:
@@ -80,7 +82,8 @@ with pytikv.TransactionClient.connect("embedded://:memory:") as db:
 print(*set(sys.modules) - before)
 """
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
-    assert done.stdout.split() == []
+    # The decoder of scans is made from protobuf's descriptors when the first page arrives.
+    assert [name for name in done.stdout.split() if not (is_remote and name.startswith("google.protobuf."))] == []
 
 
 def test_the_engine_has_the_names_that_type_checkers_see():

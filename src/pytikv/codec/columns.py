@@ -38,7 +38,7 @@ class Columns:
 class Pairs(Sequence[tuple[bytes, bytes]]):
     """A view of columns as pairs. A slice is a list.
 
-    Tuples are made only as they are used: a whole page of them costs more than receiving the page.
+    Tuples are made only as they are used: making those of a whole page takes longer than receiving it.
     """
 
     __slots__ = ("_columns", "_prefix_size")

@@ -2,6 +2,8 @@
 
 With protobuf they are a quarter of the time that an import of the clients would take. The public classes and
 `pytikv.model` reach them only through this module, so a program can declare its tables without that cost.
+
+Each name is listed twice: in `_HOMES` for the interpreter, and as an import for type checkers.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ _HOMES: Final = {
 
 
 def load() -> None:
-    """Import all parts, so that no request, finalizer or forked child has to."""
+    """Import all parts, so that no request or finalizer has to."""
     globals().update({name: getattr(importlib.import_module(home), name) for name, home in _HOMES.items()})
 
 
@@ -52,7 +54,7 @@ if TYPE_CHECKING:
     from pytikv.client.txn.writes.pessimistic import PessimisticLocks as PessimisticLocks
     from pytikv.client.txn.writes.pipelined import Pipeline as Pipeline
 else:
-
+    # A transaction on a backend that `connect` did not open, as in a simulation, loads the parts at their first use.
     def __getattr__(name: str) -> object:
         if name not in _HOMES:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
