@@ -145,15 +145,24 @@ def test_a_program_exits_while_a_library_reads_ahead_in_its_own_thread():
 
 
 SHARING_ONE_THREAD = """
-import dataclasses, os, pyarrow as pa, pyarrow.dataset, pytikv, warnings
+import dataclasses, os, pyarrow as pa, pyarrow.compute as pc, pyarrow.dataset, pytikv, warnings
 from pytikv.model import Table
 
 def count():
     with pytikv.TransactionClient.connect("embedded://:memory:") as db:
         db.run(table.put_many, [table.cls(number, "x" * 50_000) for number in range(100)])
-        stream = pa.RecordBatchReader.from_stream(table.arrow(db.snapshot()))
-        return pyarrow.dataset.Scanner.from_batches(stream).to_table().num_rows
+        streams[:] = [table.arrow(db.snapshot())]
+        scanned = pyarrow.dataset.Scanner.from_batches(pa.RecordBatchReader.from_stream(streams[0])).to_table()
+        call = pc.Expression._call("rows", [pc.field("x")])
+        in_pool = pyarrow.dataset.dataset(pa.table({"x": [1]})).to_table({"n": call})
+        assert in_pool["n"].to_pylist() == [scanned.num_rows]
+        return streams[0].read_all().num_rows
 
+def rows(context, x):
+    return pa.array([streams[0].read_all().num_rows])
+
+streams = []
+pc.register_scalar_function(rows, "rows", {"summary": "", "description": ""}, {"x": pa.int64()}, pa.int64())
 pa.set_cpu_count(1)
 table = Table("row", dataclasses.make_dataclass("Row", [("id", int), ("text", str)]), key="id")
 assert count() == 100
@@ -165,7 +174,7 @@ assert os.wait()[1] == 0
 
 
 @pytest.mark.process
-def test_the_parser_shares_pyarrows_threads_with_the_reader_of_the_stream_also_after_a_fork():
+def test_a_stream_can_be_read_inside_and_outside_of_pyarrows_only_thread_also_after_a_fork():
     subprocess.run([sys.executable, "-c", SHARING_ONE_THREAD], timeout=60, check=True)
 
 

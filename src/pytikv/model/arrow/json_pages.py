@@ -11,6 +11,7 @@ import datetime
 import decimal
 import inspect
 import json
+import threading
 import typing
 import uuid
 from collections.abc import Callable, Sequence
@@ -81,7 +82,9 @@ class JsonPages:
             text = lines.buffers()[2][: lines.total_values_length]
             # The reader refuses a line that spans more than two blocks.
             block_bytes = max(_BLOCK_BYTES, pc.max(pc.binary_length(lines)).as_py())
-            options = arrow_json.ReadOptions(use_threads=len(text) > block_bytes, block_size=block_bytes)
+            # Any other thread may belong to pyarrow's pool, and would then wait for itself.
+            is_main = threading.get_ident() == threading.main_thread().ident
+            options = arrow_json.ReadOptions(use_threads=is_main and len(text) > block_bytes, block_size=block_bytes)
             parsed = arrow_json.read_json(pa.BufferReader(text), options, self._options).combine_chunks()
             if parsed.num_rows != len(values):
                 return None
