@@ -7,46 +7,18 @@ import sys
 import threading
 from collections.abc import Iterator
 from pathlib import Path
-from types import FrameType
 from typing import Any
 
 import pytest
 
 import pytikv
+from tests.support.interrupts import Interrupt
 
 KEYS = (b"a", b"b")
 
 
 class TimeLimit(Exception):
     """An exception from a program's signal handler, like celery's soft time limit."""
-
-
-class Interrupt:
-    """Raises an exception in this thread at the given call or end of a call, where Python runs signal handlers."""
-
-    def __init__(self, number: int, kind: type[BaseException]) -> None:
-        self._left = number
-        self._kind = kind
-        self.has_come = False
-
-    def __enter__(self) -> Interrupt:
-        sys.setprofile(self._profile)
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        sys.setprofile(None)
-
-    def _profile(self, frame: FrameType, event: str, function: Any) -> None:
-        if event not in ("call", "c_return") or "pytikv" not in frame.f_code.co_filename:
-            return
-        if getattr(function, "__name__", "") == "__enter__":
-            # Here Python 3.14 leaks the lock of any `with` statement; see docs/reference/versions.md.
-            return
-        self._left -= 1
-        if self._left < 0:
-            sys.setprofile(None)
-            self.has_come = True
-            raise self._kind
 
 
 @pytest.fixture

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import itertools
 import signal
 import threading
 import time
@@ -10,9 +12,12 @@ from typing import Any
 
 import pytest
 
+from pytikv.rt import shared
 from pytikv.rt.caller import CallerRuntime, CallLoop
 from pytikv.rt.shared import Combiner, SharedFuture, SingleFlight
+from tests.support.interrupts import Interrupt
 from tests.support.runtimes import Collector
+from tests.support.waiting import until
 
 pytestmark = [
     pytest.mark.skipif(not hasattr(signal, "pthread_kill"), reason="signals to threads"),
@@ -303,32 +308,56 @@ def test_of_a_leader_lets_a_follower_take_over(caller: CallerRuntime, kind: str)
     assert caller.run(nothing()) == "goes on"
 
 
-@pytest.mark.parametrize("place", ["_lock", "_pass_on"])
-def test_between_the_steps_of_a_leader(caller: CallerRuntime, place: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    interrupts = iter([KeyboardInterrupt])
+def interrupt_a_combiner(caller: CallerRuntime, role: str, interrupt: Interrupt) -> None:
+    """Let this thread submit an item together with two others, which must be served long before their deadlines."""
+    is_ready, has_left = threading.Event(), threading.Event()
+    served: list[str] = []
+    threads: list[threading.Thread] = []
 
-    class Lock:
-        """A lock after whose first release Ctrl-C comes."""
+    def call(item: str) -> None:
+        served.append(caller.run(combiner.submit(item, caller.now() + 60)))
 
-        def __enter__(self) -> None:
-            pass
+    def start(*items: str) -> None:
+        for item in items:
+            threads.append(threading.Thread(target=call, args=(item,), daemon=True))
+            threads[-1].start()
+        until(lambda: combiner.waiting == 2)
 
-        def __exit__(self, *_: object) -> None:
-            for interrupt in interrupts:
-                raise interrupt
-
-    async def flush(items: list[int]) -> list[int]:
+    async def flush(items: list[str]) -> list[str]:
+        if items == ["first"]:
+            start("a", "b")
+            is_ready.set()
+            until(lambda: combiner.waiting == 3 or has_left.is_set())
+        elif items == ["ours"]:
+            start("a", "b")
+            if role == "failing leader":
+                raise KeyError
         return items
 
-    combiner: Combiner[int, int] = Combiner(caller, flush)
-    pass_on = combiner._pass_on
+    combiner: Combiner[str, str] = Combiner(caller, flush, keeps_time=True)
+    first = threading.Thread(target=lambda: caller.run(combiner.submit("first", caller.now() + 60)), daemon=True)
+    if role in ("waiter", "successor"):
+        first.start()
+        assert is_ready.wait(30)
+    # The waiter with the most time leads next.
+    submit = combiner.submit("ours", caller.now() + (90 if role == "successor" else 30))
+    with contextlib.suppress(KeyboardInterrupt, KeyError), contextlib.closing(submit), interrupt:
+        assert caller.run(submit) == "ours"
+    has_left.set()
+    for thread in threads:
+        thread.join(10)
+    assert sorted(served) == ["a", "b"][: len(threads)]
+    if first.ident is not None:
+        first.join(10)
+    assert caller.run(combiner.submit("later", caller.now() + 10)) == "later"
+    assert combiner.waiting == 0
 
-    def late() -> None:
-        for interrupt in interrupts:
-            raise interrupt
-        pass_on()
 
-    monkeypatch.setattr(combiner, place, Lock() if place == "_lock" else late)
-    with pytest.raises(KeyboardInterrupt):
-        caller.run(combiner.submit(1, caller.now() + 60))
-    assert caller.run(combiner.submit(2, caller.now() + 5)) == 2
+@pytest.mark.parametrize("role", ["first leader", "failing leader", "waiter", "successor"])
+def test_at_any_point_of_a_combiner_leaves_no_caller_waiting(caller: CallerRuntime, role: str) -> None:
+    for number in itertools.count():
+        interrupt = Interrupt(number, KeyboardInterrupt, within=shared.__file__)
+        interrupt_a_combiner(caller, role, interrupt)
+        if not interrupt.has_come:
+            break
+    assert number > 5

@@ -351,7 +351,7 @@ def test_combiner_that_loses_its_leaders(seed: int) -> None:
         assert outcomes["served"]
         assert outcomes["late"]
         assert not combiner._waiting
-        assert not combiner._has_leader
+        assert combiner._leader is None
 
 
 def test_combiner_with_threads_that_loses_its_leaders(caller: CallerRuntime) -> None:
@@ -374,7 +374,7 @@ def test_combiner_with_threads_that_loses_its_leaders(caller: CallerRuntime) -> 
     results = in_threads(THREADS, work)
     assert all(isinstance(result, int) for result in results), results
     assert not combiner._waiting
-    assert not combiner._has_leader
+    assert combiner._leader is None
 
 
 def test_wrong_number_of_responses_is_an_error(caller: CallerRuntime) -> None:

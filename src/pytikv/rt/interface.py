@@ -292,7 +292,7 @@ class SharedFutureLike(Protocol[T_co]):
         ...
 
     def add_waker(self, waker: Callable[[], None]) -> bool:
-        """Call `waker` once when done, from any thread. Return False, without a call, if already done."""
+        """Call `waker` when done, from any thread. Return False, without a call, if already done."""
         ...
 
     def remove_waker(self, waker: Callable[[], None]) -> None:

@@ -25,6 +25,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, Hashable
+from functools import partial
 from operator import itemgetter
 from typing import Any, Final, Generic, TypeVar, cast
 
@@ -74,7 +75,10 @@ class SharedFuture(Generic[T]):
         return self._set(_ERROR, error)
 
     def add_waker(self, waker: Callable[[], None]) -> bool:
-        """Call `waker` once when done, from the thread that sets the value. Return False if already done."""
+        """Call `waker` when done, from the thread that sets the value. Return False if already done.
+
+        It is called once, or twice if Ctrl-C interrupts the first call.
+        """
         with self._lock:
             if self._state:
                 return False
@@ -88,15 +92,22 @@ class SharedFuture(Generic[T]):
                 self._wakers.remove(waker)
 
     def _set(self, state: int, value: Any) -> bool:
-        with self._lock:
-            if self._state:
-                return False
-            self._value = value
-            # The state is set after the value, because readers check the state without the lock.
-            self._state = state
-            wakers, self._wakers = self._wakers, []
-        for waker in wakers:
-            waker()
+        wakers: list[Callable[[], None]] = []
+        try:
+            with self._lock:
+                if self._state:
+                    return False
+                self._value = value
+                # The state is set after the value, because readers check the state without the lock.
+                self._state = state
+                wakers, self._wakers = self._wakers, wakers
+            while wakers:
+                wakers[0]()
+                del wakers[0]
+        finally:
+            # Ctrl-C must not leave a waiter asleep.
+            for waker in wakers:
+                waker()
         return True
 
 
@@ -163,6 +174,8 @@ class _Lead:
 
 _LEAD: Final = _Lead()
 
+_UNCHOSEN: Final = object()
+"""Holds the lead of a busy combiner until the end of the loop's turn."""
 
 _Entry = tuple[Item, float, Any]
 """An item that waits, its deadline, and its *turn*: the future that gets its result or `_LEAD`."""
@@ -199,9 +212,8 @@ class Combiner(Generic[Item, Result]):
         # The entries are kept by their turns, the oldest first. A caller that leaves removes its entry.
         self._waiting: dict[Any, _Entry[Item]] = {}
         self._batch: dict[Any, _Entry[Item]] = {}
-        self._successor: Any = None
-        """The turn that got `_LEAD` last."""
-        self._has_leader = False
+        self._leader: Any = None
+        """The turn of the caller that leads or is told to. Without a leader, nobody waits."""
         self._has_threads = rt.exclusive_connections
         self._is_busy = False
         """Whether the last batch came from several tasks."""
@@ -215,37 +227,34 @@ class Combiner(Generic[Item, Result]):
     async def submit(self, item: Item, deadline: float) -> Result:
         """Return the result for `item`. Raises what `flush` raised, or TimeoutError at `deadline`."""
         turn: Any = None
-        leads = False
         try:
-            if self._is_busy:
-                # The callers are tasks of one loop, which need no lock.
-                turn = self._queue(item, deadline)
-            else:
-                with self._lock:
-                    if self._has_leader:
-                        turn = self._queue(item, deadline)
-                    else:
-                        self._has_leader = leads = True
-                # If nobody waits, the batch consists of this item alone.
-                if leads:
-                    return (await self._process([item], deadline))[0]
-        finally:
-            if leads:
-                try:
-                    self._pass_on()
-                except BaseException:
-                    # Ctrl-C may have come before the first step of `_pass_on`.
-                    self._pass_on()
-                    raise
-        value: Result
-        try:
-            value = await (self._rt.wait(turn, deadline) if self._has_threads else turn)
+            try:
+                if self._is_busy:
+                    # The callers are tasks of one loop, which need no lock.
+                    turn = self._queue(item, deadline)
+                else:
+                    with self._lock:
+                        is_alone = self._leader is None
+                        if is_alone:
+                            # This caller never waits, so any object of its own serves as its turn.
+                            self._leader = turn = object()
+                        else:
+                            turn = self._queue(item, deadline)
+                    if is_alone:
+                        results = await self._process([item], deadline)
+                        self._leave(turn)
+                        return results[0]
+                value: Result = await (self._rt.wait(turn, deadline) if self._has_threads else turn)
+                return await self._lead(turn, deadline) if value is _LEAD else value
+            except BaseException:
+                self._leave(turn)
+                raise
         except BaseException as error:
-            self._withdraw(turn)
+            # Ctrl-C may have interrupted that `_leave`.
+            self._leave(turn)
             if isinstance(error, RuntimeError):
                 self._rt.check_loop()
             raise
-        return await self._lead(turn, deadline) if value is _LEAD else value
 
     def _queue(self, item: Item, deadline: float) -> Any:
         """Let an item wait for a leader, and return its turn."""
@@ -256,9 +265,9 @@ class Combiner(Generic[Item, Result]):
             turn = self._rt.create_future()
             if deadline < self._timer.when:
                 self._timer.want(deadline)
-            if not self._has_leader:
-                self._rt.call_soon(self._pass_on)
-                self._has_leader = True
+            if self._leader is None:
+                self._rt.call_soon(partial(self._leave, _UNCHOSEN))
+                self._leader = _UNCHOSEN
         self._waiting[turn] = item, deadline, turn
         return turn
 
@@ -269,15 +278,6 @@ class Combiner(Generic[Item, Result]):
             if deadline <= now and not turn.done():
                 turn.set_exception(TimeoutError())
         return min((deadline for _, deadline, _ in entries if deadline > now), default=None)
-
-    def _withdraw(self, turn: Any) -> None:
-        """Remove an entry. If its caller has just become leader, choose another leader."""
-        with self._lock:
-            self._waiting.pop(turn, None)
-            self._batch.pop(turn, None)
-            leads = turn is self._successor
-        if leads:
-            self._pass_on()
 
     def _process(self, items: list[Item], deadline: float) -> Awaitable[list[Result]]:
         if self._keeps_time:
@@ -292,27 +292,21 @@ class Combiner(Generic[Item, Result]):
 
     async def _lead(self, own: Any, deadline: float) -> Result:
         """Flush the waiting items. `own` is the leader's turn, which is done."""
-        batch: list[_Entry[Item]] = []
+        batch = self._take(own)
         try:
-            batch = self._take(own)
             results = await self._process([entry[0] for entry in batch], deadline)
         except Exception as error:
-            if isinstance(error, TimeoutError) and self._rt.now() >= deadline:
-                self._give_back(own)
-            else:
+            # After the leader's deadline, only the leader has failed.
+            if not (isinstance(error, TimeoutError) and self._rt.now() >= deadline):
                 for _, _, turn in batch:
                     if not turn.done():
                         turn.set_exception(error)
-            self._pass_on()
-            raise
-        except BaseException:
-            self._give_back(own)
-            self._pass_on()
             raise
         for (_, _, turn), result in zip(batch, results, strict=True):
             if not turn.done():
                 turn.set_result(result)
-        self._pass_on()
+        self._batch = {}
+        self._leave(own)
         return results[0]
 
     def _take(self, own: Any) -> list[_Entry[Item]]:
@@ -324,20 +318,20 @@ class Combiner(Generic[Item, Result]):
             self._is_busy = len(batch) > 1 and not self._has_threads
             return list(batch.values())
 
-    def _give_back(self, own: Any) -> None:
-        """Return the batch to the head of the queue, without the leader's own entry."""
+    def _leave(self, turn: Any) -> None:
+        """Remove a caller. If it leads, pass the lead to the waiter with the latest deadline. May be called again."""
         with self._lock:
-            self._waiting = self._batch | self._waiting
-            self._waiting.pop(own, None)
-
-    def _pass_on(self) -> None:
-        """End the batch, and pass the lead to the waiter with the latest deadline, if anybody waits."""
-        with self._lock:
-            self._batch.clear()
-            if not self._waiting:
-                self._has_leader = False
-                return
-            successor = self._successor = max(self._waiting.values(), key=_deadline_of)[2]
-        # A successor whose turn is done is leaving, and passes the lead on by itself.
-        if not successor.done():
-            successor.set_result(_LEAD)
+            self._waiting.pop(turn, None)
+            if turn is self._leader:
+                if self._batch:
+                    # Those of the batch that still wait return to the head of the queue.
+                    unserved = {other: entry for other, entry in self._batch.items() if not other.done()}
+                    self._waiting, self._batch = unserved | self._waiting, {}
+                self._leader = max(self._waiting.values(), key=_deadline_of)[2] if self._waiting else None
+            else:
+                self._batch.pop(turn, None)
+            leader = self._leader
+            is_due = leader in self._waiting
+        # A leader whose turn is done was told already, or is leaving and passes the lead on by itself.
+        if is_due and not leader.done():
+            leader.set_result(_LEAD)

@@ -1,0 +1,39 @@
+"""Ctrl-C at a chosen point of the library's code."""
+
+from __future__ import annotations
+
+import sys
+from types import FrameType
+from typing import Any
+
+
+class Interrupt:
+    """Raises an exception in this thread at the given call or end of a call, where Python runs signal handlers.
+
+    Only the code of files whose path contains `within` counts.
+    """
+
+    def __init__(self, number: int, kind: type[BaseException], within: str = "pytikv") -> None:
+        self._within = within
+        self._left = number
+        self._kind = kind
+        self.has_come = False
+
+    def __enter__(self) -> Interrupt:
+        sys.setprofile(self._profile)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        sys.setprofile(None)
+
+    def _profile(self, frame: FrameType, event: str, function: Any) -> None:
+        if event not in ("call", "c_return") or self._within not in frame.f_code.co_filename:
+            return
+        if getattr(function, "__name__", "") == "__enter__":
+            # Here Python 3.14 leaks the lock of any `with` statement; see docs/reference/versions.md.
+            return
+        self._left -= 1
+        if self._left < 0:
+            sys.setprofile(None)
+            self.has_come = True
+            raise self._kind
