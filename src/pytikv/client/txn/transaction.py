@@ -23,7 +23,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import warnings
-from collections.abc import Callable, Container, Coroutine, Generator, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Generator, Iterable, Mapping, Sequence
 from types import TracebackType
 from typing import Any, Final, TypeVar
 
@@ -52,7 +52,6 @@ logger: Final = logging.getLogger("pytikv")
 
 _MAX_AGE_ERROR_S: Final = 0.1
 _NOT_APPLIED: Final = Outcome.NOT_APPLIED  # looking up a member of an enum is slow
-T = TypeVar("T")
 _Self = TypeVar("_Self", bound="AsyncTransaction")
 
 
@@ -141,9 +140,8 @@ class AsyncTransaction(AsyncScans):
         newest = await self._backend.low_resolution_timestamp(_MAX_AGE_ERROR_S, self._deadline())
         return max(0, newest.physical_ms - ts.physical_ms) / 1000
 
-    def __aenter__(self: _Self) -> Coroutine[Any, Any, _Self]:
-        # This method and `__aexit__` hand on a coroutine, because each wait runs through all frames around it.
-        return self._begin() if self._life.state is NEW else _ready(self)
+    async def __aenter__(self: _Self) -> _Self:
+        return await self._begin() if self._life.state is NEW else self
 
     def __del__(self) -> None:
         life = getattr(self, "_life", None)
@@ -466,12 +464,15 @@ class AsyncTransaction(AsyncScans):
 
     # --- commit and rollback ------------------------------------------------------------------------------------------
 
-    def __aexit__(
+    async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> Coroutine[Any, Any, None]:
+    ) -> None:
         if self._life.state is not OPEN:
-            return _ready(None)
-        return self.commit() if error is None else self._abandon(waits=isinstance(error, Exception))
+            return
+        if error is None:
+            await self.commit()
+        else:
+            await self._abandon(waits=isinstance(error, Exception))
 
     async def commit(self) -> None:
         """Make all writes visible at once, at `commit_ts`. Without writes, nothing is sent.
@@ -577,10 +578,6 @@ class AsyncTransaction(AsyncScans):
         if self._on_done is not None:
             done, self._on_done = self._on_done, None
             done(self)
-
-
-async def _ready(value: T) -> T:
-    return value
 
 
 def _exists(key: bytes) -> KeyExists:

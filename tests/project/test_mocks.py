@@ -1,0 +1,22 @@
+"""Programs can replace the public classes with mocks in their own tests."""
+
+import asyncio
+import importlib
+from unittest import mock
+
+import pytest
+
+from tests.project.test_signatures import MODULES
+
+PUBLIC = [getattr(module, name) for module in map(importlib.import_module, MODULES.split()) for name in module.__all__]
+ASYNC_BLOCKS = [value for value in PUBLIC if isinstance(value, type) and hasattr(value, "__aenter__")]
+
+
+@pytest.mark.parametrize("kind", ASYNC_BLOCKS)
+def test_a_mock_of_a_class_works_in_async_with(kind):
+    # `mock` makes a method awaitable only if it is defined with `async def`.
+    async def use():
+        async with mock.create_autospec(kind, instance=True):
+            pass
+
+    asyncio.run(use())
