@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import gc
+import socket
+from collections.abc import Callable
 from typing import Any
 
 import pytest
 
-from pytikv.rt.aio import AioRuntime
+from pytikv.rt.aio import AioRuntime, AioTransport
 
 
 def test_a_failure_in_the_turn_of_a_cancellation_is_reported() -> None:
@@ -36,3 +39,26 @@ def test_a_failure_in_the_turn_of_a_cancellation_is_reported() -> None:
     asyncio.run(main())
     gc.collect()
     assert complaints == []
+
+
+def test_a_turn_of_the_loop_reads_as_much_as_asyncio_would() -> None:
+    """A loop that is busy with other tasks reads once in each turn, so smaller reads slow down large responses."""
+
+    async def first_read(wrap: Callable[[Any], Any]) -> int:
+        loop = asyncio.get_running_loop()
+        size: asyncio.Future[int] = loop.create_future()
+
+        class Reader(asyncio.Protocol):
+            def data_received(self, data: bytes) -> None:
+                if not size.done():
+                    size.set_result(len(data))
+
+        ours, theirs = socket.socketpair()
+        with theirs:
+            theirs.setblocking(False)
+            theirs.send(bytes(1 << 20))
+            transport, _ = await loop.create_connection(lambda: wrap(Reader()), sock=ours)
+            with contextlib.closing(transport):
+                return await size
+
+    assert asyncio.run(first_read(AioTransport)) >= asyncio.run(first_read(lambda plain: plain))

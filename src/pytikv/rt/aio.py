@@ -37,7 +37,7 @@ logger: Final = logging.getLogger("pytikv")
 
 _BLOCKING_THREADS: Final = 16
 _HIGH_WATER_BYTES: Final = 1 << 20
-_READ_BYTES: Final = 96 << 10
+_MORE_THAN_A_READ: Final = 1 << 20
 _BACKLOG: Final = 1024
 _HANDSHAKE_TIMEOUT_S: Final = 10.0
 _ACCEPT_PAUSE_S: Final = 0.1
@@ -65,9 +65,6 @@ class AioTransport(asyncio.BaseProtocol):
         self._transport = cast("asyncio.Transport", transport)
         self._transport.set_write_buffer_limits(high=_HIGH_WATER_BYTES)
         self._write = self._transport.write
-        # asyncio allocates this much for each read. Its 256 KiB make malloc map and unmap memory every time.
-        if hasattr(transport, "max_size"):
-            transport.max_size = _READ_BYTES  # pyright: ignore[reportAttributeAccessIssue]
         raw = transport.get_extra_info("socket")
         if raw is not None and raw.family in (socket.AF_INET, socket.AF_INET6):
             raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -154,6 +151,15 @@ class AioListener:
             await asyncio.wait([self._task])
 
 
+def _keep_reads_on_the_heap() -> None:
+    """Allocate and free one large block, which saves three system calls and two page faults in each read.
+
+    asyncio allocates 256 KiB for each read. glibc maps and unmaps such a block every time, until the process has freed
+    a larger one (mallopt(3), M_MMAP_THRESHOLD).
+    """
+    bytes(_MORE_THAN_A_READ)
+
+
 def _wrong_loop(own: asyncio.AbstractEventLoop) -> InvalidArgument:
     state = "has been closed" if own.is_closed() else "is not the running one"
     return InvalidArgument(
@@ -200,6 +206,7 @@ class AioRuntime:
         self._blocking_threads = blocking_threads
         self._executor: futures.Executor | None = None
         self._connected: weakref.WeakSet[AioTransport] = weakref.WeakSet()
+        _keep_reads_on_the_heap()
 
     @property
     def _loop(self) -> asyncio.AbstractEventLoop:
