@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import tracemalloc
 from collections.abc import Callable
 
 import pytest
@@ -113,6 +114,20 @@ def test_unpacked_ids_are_decoded() -> None:
 def test_an_id_that_is_truncated_or_too_long_is_an_error(packed: bytes) -> None:
     with pytest.raises(envelope.EnvelopeError):
         envelope.split(b"\x0a\x02\x6a\x00\x12" + bytes([len(packed)]) + packed)
+
+
+@pytest.mark.parametrize("ident", [b"\x01", b"\x81\x01", b"\x80"])
+def test_ids_without_commands_are_refused_with_little_memory(ident: bytes) -> None:
+    packed = ident * 100_000
+    data = b"\x12" + envelope.varint(len(packed)) + packed
+    tracemalloc.start()
+    try:
+        with pytest.raises(envelope.EnvelopeError):
+            envelope.decode(data)
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert peak < 32 * len(data)
 
 
 @settings(max_examples=300)

@@ -2,8 +2,8 @@
 
 BatchCommandsRequest and BatchCommandsResponse share the layout that matters, so one pair of functions serves both:
 field 1 is a list of messages that each hold one command in a `oneof` (`slot` is its field number, `body` the serialized
-command), and field 2 is the packed list of ids, one for each command. Decoding skips all other fields,
-except for the health feedback of a response.
+command), and field 2 is the packed list of ids, one for each command. Decoding skips all other fields, except for the
+health feedback of a response.
 
 Nothing here parses a body. Decoding checks every length against the end of its buffer, raises EnvelopeError for
 malformed input, and allocates memory in proportion to its input.
@@ -267,7 +267,8 @@ def split(data: bytes, start: int = 0) -> tuple[list[int], list[bytes], list[byt
 
 def _split_ids(packed: bytes) -> list[bytes]:
     idents = _find_varints(packed)
-    if b"".join(idents) != packed:
+    # The search skips the bytes that belong to no valid number.
+    if sum(map(len, idents)) != len(packed):
         raise EnvelopeError("an id is truncated or too long")
     return idents
 
