@@ -20,10 +20,11 @@ from pytikv.k8s import Cluster, Forbidden, NotFound, OperatorClient, Secret, Tid
 from pytikv.k8s.locate import find_cluster
 from pytikv.testing.server import ServerProcess
 from pytikv.tools.cli.app import app
-from tests.support.kube.api_server import ApiServer, free_port
+from tests.support.kube.api_server import ApiServer
 from tests.support.kube.certificates import Authority
 from tests.support.kube.fake_kubelet import FakeKubelet, add_pod, add_service
 from tests.support.kube.simulated_operator import SimulatedOperator
+from tests.support.ports import free_port
 
 
 class Pods:

@@ -11,12 +11,7 @@ import pytest
 from pytikv.client.connections.pool import PoolSettings
 from pytikv.errors import ConfigError, ConnectionFailed, DeadlineExceeded, RegionUnavailable
 from pytikv.proto import metapb_pb2 as metapb
-
-
-def free_port() -> int:
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        return listener.getsockname()[1]
+from tests.support.ports import free_port
 
 
 def test_connects_and_learns_the_members(fakes, with_pd) -> None:

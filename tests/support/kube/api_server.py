@@ -6,9 +6,7 @@ import base64
 import contextlib
 import json
 import os
-import random
 import shutil
-import socket
 import ssl
 import subprocess
 import time
@@ -23,6 +21,7 @@ import yaml
 
 from tests.support.kube.certificates import Authority
 from tests.support.paths import ROOT
+from tests.support.ports import free_port
 
 HOME = ROOT / ".cache" / "kube"
 _START_S = 90.0
@@ -35,15 +34,6 @@ def program(name: str) -> str | None:
 
 def _base64(data: str | bytes) -> str:
     return base64.b64encode(data.encode() if isinstance(data, str) else data).decode()
-
-
-def free_port() -> int:
-    """Return a free port below the range of outgoing connections, so that it stays free for a later restart."""
-    while True:
-        port = random.randrange(20_000, 32_000)
-        with socket.socket() as tried, contextlib.suppress(OSError):
-            tried.bind(("127.0.0.1", port))
-            return port
 
 
 class ApiServer:

@@ -31,11 +31,16 @@ from pytikv.tools.doctor import gather, judges
 from pytikv.tools.doctor.examine import CHECKS
 from pytikv.tools.doctor.site import open_site
 from tests.support.paths import ROOT
+from tests.support.ports import free_port
 from tests.support.serving import Serving
 
 GOSERVER = ROOT / "benchmarks" / "bin" / "goserver"
-BEHIND_A_PROXY = ["--addr", "127.0.0.2:0", "--pd-addr", "127.0.0.2:0", "--advertise-host", "127.0.0.1"]
-"""Options of a server that advertises the proxies' addresses instead of its own."""
+
+
+def behind_a_proxy() -> list[str]:
+    """Return the options of a server that advertises the proxies' addresses, where the same ports must be free."""
+    store, pd = (f"127.0.0.2:{free_port()}" for _ in range(2))
+    return ["--addr", store, "--pd-addr", pd, "--advertise-host", "127.0.0.1"]
 
 
 class Seen:
@@ -158,7 +163,7 @@ def test_a_safe_point_that_has_never_moved(
 
 
 def test_a_distant_store() -> None:
-    with ServerProcess(None, *BEHIND_A_PROXY) as server:
+    with ServerProcess(None, *behind_a_proxy()) as server:
         pd_port = int(server.url.rpartition(":")[2])
         with FaultProxy("127.0.0.2", pd_port, listen_port=pd_port):
             port = int(find_stores(server.url)[0].address.rpartition(":")[2])
@@ -390,7 +395,7 @@ def test_values_at_both_ends_are_sampled(server: ServerProcess) -> None:
 
 def test_an_unreachable_store() -> None:
     """PD is reached through a proxy, and the store's port is closed."""
-    with ServerProcess(None, *BEHIND_A_PROXY) as server:
+    with ServerProcess(None, *behind_a_proxy()) as server:
         port = int(server.url.rpartition(":")[2])
         with FaultProxy("127.0.0.2", port, listen_port=port):
             seen = Seen(server.url, timeout_s=8)
