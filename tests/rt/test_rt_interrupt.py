@@ -361,3 +361,28 @@ def test_at_any_point_of_a_combiner_leaves_no_caller_waiting(caller: CallerRunti
         if not interrupt.has_come:
             break
     assert number > 5
+
+
+def interrupt_a_flight(caller: CallerRuntime, fails: bool, interrupt: Interrupt) -> None:
+    """Let this thread load a key. A later load of the key must not wait for it."""
+    flights = SingleFlight(caller)
+
+    async def load() -> str:
+        if fails:
+            raise KeyError
+        return "loaded"
+
+    run = flights.run("key", load, caller.now() + 30)
+    with contextlib.suppress(KeyboardInterrupt, KeyError), contextlib.closing(run), interrupt:
+        assert caller.run(run) == "loaded"
+    assert caller.run(flights.run("key", nothing, caller.now() + 10)) == "goes on"
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_at_any_point_of_a_flight_frees_its_key(caller: CallerRuntime, fails: bool) -> None:
+    for number in itertools.count():
+        interrupt = Interrupt(number, KeyboardInterrupt, within=shared.__file__)
+        interrupt_a_flight(caller, fails, interrupt)
+        if not interrupt.has_come:
+            break
+    assert number > 5

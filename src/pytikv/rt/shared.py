@@ -133,13 +133,17 @@ class SingleFlight:
         raised in all callers. Raises TimeoutError at `deadline` (a value of `rt.now()`).
         """
         while True:
-            with self._lock:
-                flight = self._flights.get(key)
-                leads = flight is None
-                if flight is None:
-                    flight = self._flights[key] = SharedFuture()
-            if leads:
-                return await self._lead(key, flight, factory, deadline)
+            own: SharedFuture[Any] = SharedFuture()
+            try:
+                with self._lock:
+                    flight = self._flights.setdefault(key, own)
+                if flight is own:
+                    return await self._lead(key, own, factory, deadline)
+            except BaseException:
+                # Ctrl-C may have come before `_lead` began, or while it ended.
+                self._remove(key, own)
+                own.set_result(_ABANDONED)
+                raise
             value = await self._rt.wait(flight, deadline)
             if value is not _ABANDONED:
                 return cast("T", value)
@@ -160,12 +164,16 @@ class SingleFlight:
             failure = error
             raise
         finally:
-            with self._lock:
-                del self._flights[key]
+            self._remove(key, flight)
             if failure is not None:
                 flight.set_exception(failure)
             else:
                 flight.set_result(result)
+
+    def _remove(self, key: Hashable, flight: SharedFuture[Any]) -> None:
+        with self._lock:
+            if self._flights.get(key) is flight:
+                del self._flights[key]
 
 
 class _Lead:

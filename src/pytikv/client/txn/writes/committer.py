@@ -252,7 +252,7 @@ class Committer:
         """Complete the terms of async commit and 1PC."""
         terms = self._terms
         if terms.is_async_commit and len(self._keys) > 1:
-            terms.secondaries = list(filter(terms.primary.__ne__, self._keys))
+            terms.secondaries = [key for key in self._keys if key != terms.primary]
         elapsed_ms = int((self._backend.rt.now() - self._begun_s) * 1000)
         terms.max_commit_ts = max_commit_ts(terms.start_ts, elapsed_ms, self._options.async_commit_window_ms)
         for condition in self._conditions:
