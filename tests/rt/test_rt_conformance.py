@@ -661,6 +661,19 @@ def test_a_deadline_fires_its_timer_once(harness: Any) -> None:
     harness.run(scenario)
 
 
+def test_with_deadline_never_times_out_early(harness: Any) -> None:
+    """The leader of a shared load tells its own timeout from one of the load by the clock."""
+
+    async def scenario(rt: Any) -> None:
+        for seconds in (0.0004, 0.0014, 0.0024):
+            deadline = rt.now() + seconds
+            with pytest.raises(TimeoutError):
+                await rt.with_deadline(rt.sleep(30), deadline)
+            assert rt.now() >= deadline
+
+    harness.run(scenario)
+
+
 def test_wait_that_ends_by_deadline_while_connected(harness: Any) -> None:
     async def scenario(rt: Any, host: str, port: int) -> None:
         collector = Collector(rt)

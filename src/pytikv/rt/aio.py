@@ -345,8 +345,15 @@ class AioRuntime:
 
     async def with_deadline(self, coroutine: Coroutine[Any, Any, T], deadline: float) -> T:
         """See `Runtime.with_deadline`."""
-        async with asyncio.timeout(max(0.0, deadline - self.now())):
-            return await coroutine
+        limit = asyncio.timeout(max(0.0, deadline - self.now()))
+        try:
+            async with limit:
+                return await coroutine
+        except TimeoutError:
+            # uvloop runs timers up to a millisecond early. Callers tell this timeout from others by the clock.
+            while limit.expired() and (left_s := deadline - self.now()) > 0:  # noqa: ASYNC110 (waits for a time)
+                await asyncio.sleep(left_s)
+            raise
 
     def spawn(self, coroutine: Coroutine[Any, Any, Any], *, name: str) -> asyncio.Task[Any]:
         """See `Runtime.spawn`."""

@@ -198,7 +198,7 @@ class Runtime(Protocol):
         ...
 
     async def with_deadline(self, coroutine: Coroutine[Any, Any, T], deadline: float) -> T:
-        """Run `coroutine`; cancel it at `deadline` and raise TimeoutError."""
+        """Run `coroutine`; cancel it at `deadline` and raise TimeoutError, when `now()` has reached `deadline`."""
         ...
 
     def spawn(self, coroutine: Coroutine[Any, Any, Any], *, name: str) -> Task[Any]:
