@@ -28,6 +28,8 @@ class Row:
     goal: float | None = None
     delay_ms: int = 0
     """If given, the row also runs with a server that delays each response."""
+    on_tikv: float | None = None
+    """The row's figure on a real TiKV at the commit `_ON_TIKV`. If given, the instructions are compared with then."""
 
     @property
     def name(self) -> str:
@@ -42,12 +44,13 @@ ROWS = (
     Row("2PC over two regions", "2pc", 50),
     Row("1,000 keys in a transaction", "large", 3),
     Row("64 raw gets in flight", "raw_in_flight", 1280),
-    Row("64 transactions in flight", "txns_in_flight", 320, goal=1.0, delay_ms=5),
+    Row("64 transactions in flight", "txns_in_flight", 320, goal=1.0, delay_ms=5, on_tikv=1.25),
     Row("raw batch_get of 100 keys", "raw_batch_get", 100, goal=1.0),
     Row("snapshot batch_get of 100 keys", "batch_get", 100),
     Row("raw scan of 100,000 pairs", "raw_scan", 1, goal=0.9),
     Row("snapshot scan of 100,000 pairs", "scan", 1, goal=0.9),
 )
+_ON_TIKV = "6c95a557"
 _OURS = Contender("ours", "ours_like_go.py")
 _THEIRS = Contender("client-go", "client_go.go")
 
@@ -98,9 +101,19 @@ def _time_with_delay(effort: Effort, row: Row) -> Line:
 def _costs(url: str, rows: Sequence[Row]) -> list[Line]:
     try:
         costs = instructions.of_cases(harness.ROOT / "src", _OURS.script, url, {row.case: row.sample for row in rows})
+        gains = [_gain(url, row, costs[row.case], row.on_tikv) for row in rows if row.on_tikv]
     except Unavailable as error:
         return [Line("client-go: pytikv's instructions", skipped=str(error))]
     return [
         Line(f"{row.title}, instructions", value=cost.instructions, detail=f"{cost.calls:,.0f} calls")
         for row, cost in zip(rows, costs.values(), strict=True)
-    ]
+    ] + gains
+
+
+def _gain(url: str, row: Row, now: instructions.Cost, on_tikv: float) -> Line:
+    """Compare a row with `_ON_TIKV`. The goal would match client-go on TiKV if only the client's work counted."""
+    with instructions.source_at(_ON_TIKV) as before:
+        then = instructions.of_cases(before, _OURS.script, url, {row.case: row.sample})[row.case]
+    detail = f"{now.instructions:,.0f} against {then.instructions:,.0f}"
+    name = f"{row.title}, instructions against {_ON_TIKV}"
+    return Line(name, "times", now.instructions / then.instructions, 1 / on_tikv, detail=detail)
