@@ -10,7 +10,6 @@ import datetime
 import importlib.metadata
 import io
 import itertools
-import os
 import subprocess
 import sys
 import zipfile
@@ -65,18 +64,15 @@ def _costs(
         except Unavailable as error:
             return [Line(name, skipped=str(error))]
         arguments = [*command, str(file), "--url", f"embedded://{directory / 'store'}"]
-        process = subprocess.Popen(
-            [sys.executable, "-m", "pytikv", *arguments], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
-        )
-        _, status, usage = os.wait4(process.pid, 0)
-        process.returncode = os.waitstatus_to_exitcode(status)
+        measured = [sys.executable, str(harness.WORKERS / "usage.py"), sys.executable, "-m", "pytikv", *arguments]
+        process = subprocess.run(measured, capture_output=True, text=True, check=False)
     if process.returncode:
         return [Line(name, skipped=f"the command failed with exit code {process.returncode}")]
-    seconds = usage.ru_utime + usage.ru_stime
+    seconds, peak_kib = map(float, process.stdout.split())
     detail = f"{rows:,} rows in {seconds:.1f} s of CPU time"
     return [
         Line(f"{name}, CPU time of a row", "us", seconds / rows * 1e6, goal_us, detail=detail, load=harness.load()),
-        Line(f"{name}, peak memory", "MB", usage.ru_maxrss / 1024, goal_mb, detail=f"{rows:,} rows"),
+        Line(f"{name}, peak memory", "MB", peak_kib / 1024, goal_mb, detail=f"{rows:,} rows"),
     ]
 
 
