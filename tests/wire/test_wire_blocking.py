@@ -561,7 +561,7 @@ def exchange(pieces: list[bytes], *, is_short: bool) -> tuple[Any, ...]:
         future.set_result(answer)
         del pieces[0]
     else:
-        batch.expect(*sent, future, 9.0)  # type: ignore[arg-type]
+        batch.expect(13, sent[0], future, 9.0)  # type: ignore[arg-type]
     for data in pieces:
         channel.data_received(data)
     engine = channel.engine

@@ -63,11 +63,6 @@ def slot_tag(slot: int) -> bytes:
     return _TAGS[slot]
 
 
-def slot_of(tag: bytes) -> int:
-    """The inverse of `slot_tag`."""
-    return _TAGS.index(tag)
-
-
 @lru_cache(_CACHED_HEADS)
 def entry_head(slot: int, size: int) -> bytes:
     """Return what comes before a command of `size` bytes in an envelope."""

@@ -261,10 +261,10 @@ class BatchStream:
             return None
         return data[pos:stop]
 
-    def expect(self, end: bytes, tag: bytes, future: Future[bytes], deadline: float) -> bytes:
+    def expect(self, slot: int, end: bytes, future: Future[bytes], deadline: float) -> bytes:
         """Let `future` have the response to a command of `send_now`. Return the command's id."""
         ident = end[2:]
-        self.pending[ident] = future, envelope.slot_of(tag), deadline
+        self.pending[ident] = future, slot, deadline
         return ident
 
     def receive_short(self, data: bytes) -> bool:

@@ -64,11 +64,12 @@ class ClientChannel(ClientConnection):
             and (sent := batch.send_now(slot, request)) is not None
         ):
             look = now + self.config.keepalive
+            # A channel that has sent a command has a transport, which the type checker does not know.
             data = self.rt.receive(self.transport, look if look < deadline else deadline)  # type: ignore[arg-type]
             answer = batch.answer_in(data, *sent)
             if answer is not None:
                 return answer
-            ident, future = self._look_further(batch, sent, data, deadline)
+            ident, future = self._look_further(batch, slot, sent[0], data, deadline)
         else:
             self.check_room()
             future = self.rt.create_future()
@@ -93,14 +94,14 @@ class ClientChannel(ClientConnection):
             raise
 
     def _look_further(
-        self, batch: BatchStream, sent: tuple[bytes, bytes], data: bytes, deadline: float
+        self, batch: BatchStream, slot: int, end: bytes, data: bytes, deadline: float
     ) -> tuple[bytes, Future[bytes]]:
         """Return the id of a command of `send_now`, and a future for its response. `data`: what was received first."""
         # The connection may have ended before anybody expected the response.
         if self._error is not None:
             raise ConnectionLost(self._error.details)
         future: Future[bytes] = self.rt.create_future()
-        ident = batch.expect(*sent, future, deadline)
+        ident = batch.expect(slot, end, future, deadline)
         if data:
             self.data_received(data)
         return ident, future
