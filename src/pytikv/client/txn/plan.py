@@ -119,13 +119,11 @@ def plan_mutations(
             last_flags, intent = flags, intent_of(flags)
         if intent is not None:
             wire_key = prefix + key
-            own = _expecting(intent, expected[key]) if expected and key in expected else intent
+            own = intent
+            if expected and key in expected:
+                own = dataclasses.replace(intent, expected_for_update_ts=expected[key])
             found.append((wire_key, value, len(wire_key) + len(value), own))
     return found
-
-
-def _expecting(intent: Intent, for_update_ts: int) -> Intent:
-    return Intent(intent.op, intent.assertion, intent.action, for_update_ts)
 
 
 @functools.cache
@@ -315,6 +313,7 @@ def _add_locks(request: kvrpcpb.PrewriteRequest, terms: Terms, batch: Sequence[M
         # The lock must not expire before the latest commit_ts: other clients could not see a fallback to 2PC.
         span_ms = Timestamp(terms.max_commit_ts).physical_ms - Timestamp(terms.start_ts).physical_ms
         request.lock_ttl = max(terms.lock_ttl_ms, span_ms + 1)
+    # The stub accepts only the enum's members, not ints.
     request.pessimistic_actions.extend([intent.action for _, _, _, intent in batch])  # type: ignore[misc]
     for index, (_, _, _, intent) in enumerate(batch):
         if intent.expected_for_update_ts:

@@ -329,11 +329,13 @@ async def _insert(txn: AsyncTransaction, tables: _Tables) -> bool:
     if len(writes) < count:
         raise KeyExists("two records of the batch have the same value in a unique index")
     # Deletions come first, as in `_apply`.
-    deleted = [await writer.delete(txn, keys) for writer, (_, keys) in tables.items() if keys]
+    deletions = {writer: keys for writer, (_, keys) in tables.items() if keys}
+    for writer, keys in deletions.items():
+        await writer.delete(txn, keys)
     if not txn._write_at_once(writes, new):
         for key, value in writes.items():
             await (txn.insert(key, value) if key in new else txn.put(key, value))
-    return bool(deleted)
+    return bool(deletions)
 
 
 async def _apply(txn: AsyncTransaction, tables: _Tables) -> bool:
