@@ -111,7 +111,7 @@ def _costs(url: str, rows: Sequence[Row]) -> list[Line]:
 
 
 def _gain(url: str, row: Row, now: instructions.Cost, on_tikv: float) -> Line:
-    """Compare a row with `_ON_TIKV`. The goal would match client-go on TiKV if only the client's work counted."""
+    """Compare a row's instructions with `_ON_TIKV`. The goal assumes that the client is the limit on TiKV."""
     with instructions.source_at(_ON_TIKV) as before:
         then = instructions.of_cases(before, _OURS.script, url, {row.case: row.sample})[row.case]
     detail = f"{now.instructions:,.0f} against {then.instructions:,.0f}"

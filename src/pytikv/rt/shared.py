@@ -183,7 +183,7 @@ class _Lead:
 _LEAD: Final = _Lead()
 
 _UNCHOSEN: Final = object()
-"""Holds the lead of a busy combiner until the end of the loop's turn."""
+"""A placeholder for the leader of a busy combiner, who is chosen at the end of the loop's turn."""
 
 _Entry = tuple[Item, float, Any]
 """An item that waits, its deadline, and its *turn*: the future that gets its result or `_LEAD`."""

@@ -207,7 +207,7 @@ def _of_xls_sheet(stream: bytes, start: int) -> _Found:
 
 
 def _xls_numbers(kind: int, body: bytes) -> Sequence[float]:
-    """Return the numbers of the neighbouring cells in a record. A formula's result of another type is NaN."""
+    """Return the numbers in a record, one for each of its cells. A formula with a non-numeric result gives NaN."""
     if kind in (_NUMBER, _FORMULA):
         return struct.unpack_from("<d", body, 6)
     if kind in (_RK, _MUL_RK):

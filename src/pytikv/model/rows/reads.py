@@ -189,6 +189,7 @@ class RowReads(Generic[R]):
 
     def check_fields(self, fields: Any) -> None:
         """Raise WrongType or RowError if `fields` does not name fields of the table."""
+        # Tuples and lists come first, because the check for an abstract class is slow.
         if isinstance(fields, (str, bytes)) or not isinstance(fields, (tuple, list, Iterable)):
             raise WrongType(f"fields must be a list of names, not {shown(fields)}")
         for field in fields:
@@ -219,7 +220,7 @@ class RowReads(Generic[R]):
         return rows
 
     def _covered(self, entries: EntryPage, fields: tuple[str, ...], covered: tuple[str, ...]) -> list[dict[str, Any]]:
-        """Return a dict of `fields` for each entry, in which only the `covered` ones have their values."""
+        """Return a dict of `fields` for each entry. Only the `covered` fields are filled in."""
         values = entries.covered()
         rows = self.codec.decode_page_fields(cast("list[bytes]", values), fields, covered) if all(values) else None
         if rows is not None:
