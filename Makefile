@@ -14,10 +14,10 @@ CLIENT_TESTS := $(addprefix tests/,rt wire codec embedded settings/test_url.py m
                 $(wildcard tests/test_*.py) --ignore=tests/client/resilience
 
 .DEFAULT_GOAL := help
-.PHONY: help tools kube demo test newest lint type sim bench interop docs check generate proto lock clean
+.PHONY: help tools kube demo test test-long newest lint type sim bench interop docs check generate proto lock clean
 
 help: ## List the targets
-	@grep -E '^[a-z]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 12
+	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 12
 
 $(STAMP): locks/dev.txt pyproject.toml
 	@$(PYTHON) -c 'import sys; sys.exit(0 if sys.version_info >= (3, 11) else "pytikv needs Python 3.11 or newer, this is " + sys.version.split()[0] + "; try: make PYTHON=python3.11")'
@@ -46,8 +46,11 @@ kube: $(STAMP) ## Install a Kubernetes API server and TiDB Operator's CRDs, whic
 demo: $(STAMP) ## Load a real data set into the embedded store and read it back
 	$(BIN)/pytikv demo $(ARGS)
 
-test: $(STAMP) ## Run the tests on all cores (ARGS="-k raw" selects some and runs them in one process; WORKERS=2)
+test: $(STAMP) ## Run the quick tests on all cores (ARGS="-k raw" selects some and runs them in one process; WORKERS=2)
 	$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal $(ARGS)
+
+test-long: $(STAMP) ## Run the long tests: fault runs, simulations and large inputs
+	$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal --long -m long $(ARGS)
 
 newest: ## Run the clients' tests on the newest supported Python, from PATH or conda-forge; without it, only name it
 	@python=$$(command -v python$(NEWEST)); \

@@ -15,7 +15,7 @@ import pytest
 import typer.main
 from hypothesis import HealthCheck, settings
 
-from tests.support import older_tikv, watch_witness
+from tests.support import long_runs, older_tikv, watch_witness
 from tests.support.wire_guard import MARKS, WireGuard
 
 # If the environment disables .pyc files, every process that a test starts would have to compile everything again.
@@ -40,7 +40,8 @@ def nothing_is_left_behind(pytikv_leak_guard: None) -> None:
 
 
 def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
-    """Register the profiles of older releases here, so that their option is known when the arguments are read."""
+    """Register our plugins here, so that their options are known when the arguments are read."""
+    pluginmanager.register(long_runs)
     pluginmanager.register(older_tikv)
 
 
