@@ -23,10 +23,9 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Coroutine, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
+from typing import Any, Final, TypeVar, overload
 
-from pytikv.client.txn.blocking import Snapshot, Transaction
-from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.client.txn.blocking import Transaction
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model.dispatch import AsyncReader, BlockingReader, reading, writing
@@ -43,9 +42,6 @@ from pytikv.model.storage.text_layout import TextLayout, check_text
 from pytikv.model.storage.upgrades import UpgradeFunction, Upgrades
 from pytikv.model.table_queries import Page, TableQueries
 from pytikv.model.whole_table import TableUpkeep
-
-if TYPE_CHECKING:
-    from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows
 
 __all__ = ["AsyncReader", "BlockingReader", "Page", "Table"]
 
@@ -244,40 +240,6 @@ class Table(TableQueries[R], TableUpkeep[R]):
     def exists(self, txn: Any, key: Any) -> Any:
         """Return whether there is a row with this key."""
         return reading(self.schema, "exists", txn, self.rows.exists, key)
-
-    @overload  # generated
-    def by(self, txn: BlockingReader, **fields: Any) -> R | None: ...
-    @overload
-    def by(self, txn: AsyncReader, **fields: Any) -> Coroutine[Any, Any, R | None]: ...
-    def by(self, txn: Any, **fields: Any) -> Any:
-        """Return the row with these values in a unique index, or None: `users.by(txn, email="a@b")`.
-
-        The fields of the key work too. Raises RowError if no unique index has exactly these fields.
-        """
-        return reading(self.schema, "by", txn, self.rows.by, fields)
-
-    @overload  # generated
-    def arrow(self, snapshot: Snapshot, *, types: Mapping[str, Any] | None = None, **query: Any) -> ArrowRows: ...
-    @overload
-    def arrow(
-        self, snapshot: AsyncSnapshot, *, types: Mapping[str, Any] | None = None, **query: Any
-    ) -> AsyncArrowRows: ...
-    def arrow(self, snapshot: Any, *, types: Mapping[str, Any] | None = None, **query: Any) -> Any:
-        """Return the rows of a query as an Arrow stream, for pandas, Polars or DuckDB. Needs the extra `arrow`.
-
-        Nothing is read before the first batch is requested. The types of the columns follow from the class. A value
-        that does not fit its column raises RowError when it is read.
-
-        Args:
-            snapshot: A snapshot. A transaction is refused, because it may change between two readings.
-            types: Other Arrow types for some fields, or their names: `{"price": "decimal(12, 2)"}`. "string" holds
-                any value. "datetime" and "Decimal" stand for all values of that class, so
-                `{"datetime": "timestamp[us]"}` is for a class whose times have no zone.
-            query: The conditions and options of `query`, such as `fields`, `order_by` and `limit`.
-        """
-        from pytikv.model.arrow.rows import arrow_rows
-
-        return arrow_rows(snapshot, self.rows, *self._planned(query), types)
 
     # --- writing ------------------------------------------------------------------------------------------------------
 

@@ -28,6 +28,7 @@ from pytikv.model.storage.walk import BATCH, OnProgress, Progress
 from pytikv.model.whole_table import maintenance
 
 if TYPE_CHECKING:
+    from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows
     from pytikv.model.queries.cursors import Cursors
 
 __all__ = ["Page", "TableQueries"]
@@ -242,6 +243,40 @@ class TableQueries(Generic[R]):
         pages = RowPages(txn, self.rows, plan, Wish(None, after, where, fields), is_settled=plan is best)
         rows, position = await noted(pages, pages.take(limit))
         return Page(rows, None if position is None else self._cursors.seal(plan, position))
+
+    @overload  # generated
+    def by(self, txn: BlockingReader, **fields: Any) -> R | None: ...
+    @overload
+    def by(self, txn: AsyncReader, **fields: Any) -> Coroutine[Any, Any, R | None]: ...
+    def by(self, txn: Any, **fields: Any) -> Any:
+        """Return the row with these values in a unique index, or None: `users.by(txn, email="a@b")`.
+
+        The fields of the key work too. Raises RowError if no unique index has exactly these fields.
+        """
+        return reading(self.schema, "by", txn, self.rows.by, fields)
+
+    @overload  # generated
+    def arrow(self, snapshot: Snapshot, *, types: Mapping[str, Any] | None = None, **query: Any) -> ArrowRows: ...
+    @overload
+    def arrow(
+        self, snapshot: AsyncSnapshot, *, types: Mapping[str, Any] | None = None, **query: Any
+    ) -> AsyncArrowRows: ...
+    def arrow(self, snapshot: Any, *, types: Mapping[str, Any] | None = None, **query: Any) -> Any:
+        """Return the rows of a query as an Arrow stream, for pandas, Polars or DuckDB. Needs the extra `arrow`.
+
+        Nothing is read before the first batch is requested. The types of the columns follow from the class. A value
+        that does not fit its column raises RowError when it is read.
+
+        Args:
+            snapshot: A snapshot. A transaction is refused, because it may change between two readings.
+            types: Other Arrow types for some fields, or their names: `{"price": "decimal(12, 2)"}`. "string" holds
+                any value. "datetime" and "Decimal" stand for all values of that class, so
+                `{"datetime": "timestamp[us]"}` is for a class whose times have no zone.
+            query: The conditions and options of `query`, such as `fields`, `order_by` and `limit`.
+        """
+        from pytikv.model.arrow.rows import arrow_rows
+
+        return arrow_rows(snapshot, self.rows, *self._planned(query), types)
 
     @overload  # generated
     def delete_where(
