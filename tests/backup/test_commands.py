@@ -9,7 +9,7 @@ import pytest
 from typer.testing import CliRunner
 
 import pytikv
-from pytikv.tools.cli import backup as commands
+from pytikv.tools.cli import backup_runs as commands
 from pytikv.tools.cli.app import app
 
 

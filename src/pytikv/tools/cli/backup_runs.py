@@ -1,0 +1,134 @@
+"""What the commands for backups share: options, progress and the summary."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import json
+import re
+import sys
+import time
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
+
+import typer
+
+from pytikv.errors import Outcome, TikvError
+from pytikv.tools.cli import output
+from pytikv.tools.cli.failures import USAGE, Failure
+from pytikv.transfer.escape import unescape
+
+if TYPE_CHECKING:
+    from pytikv.backup import Report
+
+_LOG_EVERY_S: Final = 10.0
+_RATE: Final = re.compile(r"(\d+(?:\.\d+)?) ?(?:([kmg])(i?))?b?(?:/s)?", re.IGNORECASE)
+
+SourceArgument = Annotated[str, typer.Argument(help="Folder of the backup: a path or a URL.", show_default=False)]
+PrefixOption = Annotated[str | None, typer.Option(metavar="PREFIX", help="Only the keys with this prefix (escaped).")]
+StartOption = Annotated[str | None, typer.Option(metavar="KEY", help="First key (escaped), instead of --prefix.")]
+EndOption = Annotated[str | None, typer.Option(metavar="KEY", help="End of the range (escaped, exclusive).")]
+KindOption = Annotated[
+    Literal["txn", "raw"] | None,
+    typer.Option(help="Only transactional or only raw data. Needed to read a store with API v1."),
+]
+RateOption = Annotated[
+    str | None, typer.Option(metavar="BYTES", help="Limit for keys and values per second, such as 20MB.")
+]
+IdentityOption = Annotated[
+    str | None, typer.Option(metavar="FILE", help="File with the age identity that decrypts the backup.")
+]
+JobsOption = Annotated[int, typer.Option(min=1, max=64, help="Number of regions or parts at once.")]
+StartOverOption = Annotated[
+    bool, typer.Option("--start-over", help="Delete what an interrupted run wrote, instead of continuing it.")
+]
+
+
+@contextlib.contextmanager
+def running(
+    name: str,
+    prefix: str | None,
+    start: str | None,
+    end: str | None,
+    kind: str | None,
+    rate: str | None,
+    jobs: int,
+    *,
+    as_json: bool,
+) -> Iterator[dict[str, Any]]:
+    """Show progress during the block, which gets the arguments that all four functions share."""
+    keys = {"prefix": prefix, "start": start, "end": end}
+    options: dict[str, Any] = {option: unescape(text) for option, text in keys.items() if text is not None}
+    options |= {"kind": kind, "jobs": jobs, "rate": None if rate is None else _rate(rate)}
+    with output.progress(known=False) as bar:
+        task = bar.add_task(name, total=None, detail="")
+
+        def draw(report: Report) -> None:
+            bar.update(task, detail=_progress(report))
+
+        try:
+            yield options | {"on_progress": _logger(name, as_json=as_json) if bar.disable else draw}
+        except TikvError as error:
+            # Unlike other writes with an unknown outcome, these are safe to repeat.
+            if error.outcome is Outcome.UNDETERMINED and (notes := getattr(error, "__notes__", None)):
+                raise Failure(str(error), advice=notes[-1]) from error
+            raise
+
+
+def _rate(text: str) -> float:
+    match = _RATE.fullmatch(text.strip())
+    if match is None:
+        raise Failure(f"--rate must be a number of bytes such as 500kB or 20MB, not {text!r}", code=USAGE)
+    power = "kmg".index(match[2].lower()) + 1 if match[2] else 0
+    return float(match[1]) * float(1024 if match[3] else 1000) ** power
+
+
+def _logger(name: str, *, as_json: bool) -> Callable[[Report], None]:
+    """Return a function that writes a line of progress now and then, for logs."""
+    due = time.monotonic() + _LOG_EVERY_S
+
+    def log(report: Report) -> None:
+        nonlocal due
+        if time.monotonic() >= due:
+            due = time.monotonic() + _LOG_EVERY_S
+            output.note(json.dumps({"progress": _record(report)}) if as_json else f"{name}: {_progress(report)}")
+            sys.stderr.flush()
+
+    return log
+
+
+def _progress(report: Report) -> str:
+    text = f"{output.amount(report.pairs, 'pair')}, {size_text(report.bytes)}, {size_text(report.rate)}/s"
+    if report.seconds_left is None:
+        return text
+    minutes, seconds = divmod(round(report.seconds_left), 60)
+    return f"{text}, about {minutes // 60}:{minutes % 60:02}:{seconds:02} left"
+
+
+def size_text(size: float) -> str:
+    for unit, factor in (("GB", 1e9), ("MB", 1e6), ("kB", 1e3)):
+        if size >= factor:
+            return f"{size / factor:,.1f} {unit}"
+    return f"{size:.0f} B"
+
+
+def _record(report: Report) -> dict[str, Any]:
+    return {"pairs": report.pairs, **dataclasses.asdict(report)}
+
+
+def summarize(verb: str, report: Report, *, as_json: bool) -> None:
+    if as_json:
+        output.print_json(_record(report))
+        return
+    pairs = f"{report.txn_pairs:,} transactional and {report.raw_pairs:,} raw pairs"
+    output.line(f"{verb} {pairs} ({size_text(report.bytes)}) in {report.seconds:.1f} s, {size_text(report.rate)}/s")
+    if report.ts is not None:
+        output.line(f"timestamp {report.ts} ({output.time_text(report.ts)} UTC)")
+    if report.parts:
+        output.line(f"the backup has {output.amount(report.parts, 'part')} with {size_text(report.stored_bytes)}")
+    if not report.pairs and not report.expired:
+        output.note("there was no data: check the URL, the keyspace and the range")
+    if report.expired:
+        output.line(f"left out {output.amount(report.expired, 'expired pair')}")
+    if report.continued:
+        output.line("continued an interrupted run")
