@@ -14,7 +14,7 @@ transactions run at once. If a transaction is refused because of one record (Uni
 is split in half until that record is alone: the result names the record, and all others are written. If the batch has
 changed unique values of old rows, the refused records are tried again, since their values may be free by then.
 Transactions are retried as in `db.run`. Undetermined commits are retried too, which is safe because whole rows are put
-or deleted.
+or deleted. A transaction that replaces or deletes too many bytes for a watch (`step_size`) is split in half as well.
 
 The writer first assumes that rows are *new*. The writer then reads nothing and inserts rows and unique entries, and the
 store refuses keys that exist. Refused records are written again as normal puts, and so are all later records of those
@@ -46,6 +46,7 @@ from typing import Any, Final, Protocol, TypeVar
 from pytikv.client.arguments import check_count
 from pytikv.client.batch_result import BatchResult, unanswered
 from pytikv.client.txn import engine
+from pytikv.client.txn.step_size import check_step
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, InvalidArgument, KeyExists, TikvError, TransactionTooLarge
 from pytikv.observe.tables import METHOD_PREFIX
@@ -282,7 +283,7 @@ class AsyncBatchWriter:
     async def _run(self, work: _Work, tables: _Tables, operations: Sequence[Operation]) -> None:
         for lost in range(_LOST_COMMITS):
             try:
-                has_released = await self._db.run(work, tables, causal=True)
+                has_released = await self._db.run(_bounded, work, tables, len(operations), causal=True)
             except CommitUndetermined:
                 self._lost.update(operation.place for operation in operations)
                 if lost == _LOST_COMMITS - 1:
@@ -311,6 +312,15 @@ def _by_table(operations: Sequence[Operation]) -> _Tables:
         else:
             rows.append(operation.row)
     return tables
+
+
+async def _bounded(txn: AsyncTransaction, work: _Work, tables: _Tables, count: int) -> bool:
+    """Run `work` for `count` records. Raises StepTooLarge if several replace or delete too much."""
+    has_released = await work(txn, tables)
+    # New rows replace nothing.
+    if count > 1 and (work is _apply or has_released):
+        await check_step(txn)
+    return has_released
 
 
 async def _insert(txn: AsyncTransaction, tables: _Tables) -> bool:

@@ -34,7 +34,7 @@ from pytikv.model.rows.writes import read_to_write, violation
 from pytikv.model.schema.checks import CheckReport, Claims, Problem
 from pytikv.model.storage.layout import Entry
 from pytikv.model.storage.stored_rows import StoredRow
-from pytikv.model.storage.walk import BATCH, Found, OnProgress, Progress, batches, repeatable, walk
+from pytikv.model.storage.walk import BATCH, Found, OnProgress, Progress, Steps, batches, repeatable, walk
 
 __all__ = ["CheckReport", "Maintenance", "Problem"]
 
@@ -322,15 +322,15 @@ class Maintenance(Generic[R]):
         on_progress: OnProgress | None = None,
     ) -> Progress:
         """Delete the rows of a query. A row that changes meanwhile is looked at again."""
-        check_count("batch", batch, low=1, high=10_240)
+        steps = Steps(db, batch, locks=False)
         key_fields = self._rows.schema.key_fields
 
-        async def step(txn: AsyncTransaction, after: bytes | None) -> tuple[int, bytes | None]:
+        async def step(after: bytes | None, txn: AsyncTransaction, size: int) -> tuple[int, bytes | None]:
             nonlocal plan
             if after is None:
                 plan = await settled(txn, self._rows, plan)
             pages = RowPages(txn, self._rows, plan, Wish(after=after, where=where, fields=key_fields))
-            found, position = await pages.take(batch)
+            found, position = await pages.take(size)
             keys = [tuple([row[name] for name in key_fields]) for row in found]
             if len(key_fields) == 1:
                 keys = [key for (key,) in keys]
@@ -338,7 +338,7 @@ class Maintenance(Generic[R]):
 
         progress = Progress(0, 0, None)
         while True:
-            count, position = await repeatable(db, step, progress.position)
+            count, position = await steps.run(functools.partial(step, progress.position))
             progress = Progress(progress.rows + count, progress.changed + count, position)
             if on_progress is not None:
                 on_progress(progress)

@@ -19,6 +19,7 @@ extension conflicts with the deletion. Any number of sweeps may run at once.
 from __future__ import annotations
 
 import datetime
+import functools
 import json
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, NamedTuple
@@ -26,14 +27,14 @@ from typing import Any, Final, NamedTuple
 from pytikv.client.arguments import check_count
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.errors import InvalidArgument, TransactionAborted, WriteConflict
+from pytikv.errors import InvalidArgument
 from pytikv.model.catalog.row import READY
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import LATE_S, late_notes, noted_entries, time_at
 from pytikv.model.rows.writes import read_to_write, write_all
 from pytikv.model.schema.checks import Claims
 from pytikv.model.storage.layout import Span
-from pytikv.model.storage.walk import BATCH, OnProgress, Progress, batches, repeatable
+from pytikv.model.storage.walk import BATCH, OnProgress, Progress, Steps, batches, repeatable
 from pytikv.types import Timestamp
 
 __all__ = ["Sweep", "expiry_index"]
@@ -70,6 +71,12 @@ def expiry_index(rows: Rows[Any]) -> str:
     return rows.schema.expiry_index
 
 
+async def _delete_first(keys: list[bytes], txn: AsyncTransaction, size: int) -> list[bytes]:
+    """Delete the first `size` keys, and return the others."""
+    await write_all(txn, dict.fromkeys(keys[:size]))
+    return keys[size:]
+
+
 class Sweep:
     """One sweep of a table. `pause` is awaited after each transaction."""
 
@@ -101,9 +108,10 @@ class Sweep:
         after = 0 if full else after
         spans = self._spans(after, now)
         # The notes come first: the scan then sees all entries whose notes were deleted.
-        await self._follow_notes(db, after, spans[0])
+        steps = Steps(db, self._batch)
+        await self._follow_notes(db, steps, after, spans[0])
         async for _, found in batches(db, [(one.head + one.start, one.head + one.end) for one in spans], self._batch):
-            await self._settle(db, [entry for entry, _ in found])
+            await self._settle(steps, [entry for entry, _ in found])
         await repeatable(db, write_all, {key: json.dumps(position._asdict()).encode()}, attempts=_ATTEMPTS)
         return self._report(None)
 
@@ -113,45 +121,40 @@ class Sweep:
         low, high = time_at(after) + _MICROSECOND if after else None, time_at(upto) + _MICROSECOND
         return self._layout.spans(self._name, *self._layout.between(index, index.parts, (), low, high, "a sweep"))
 
-    async def _follow_notes(self, db: AsyncTransactionClient, swept: int, ahead: Span) -> None:
+    async def _follow_notes(self, db: AsyncTransactionClient, steps: Steps, swept: int, ahead: Span) -> None:
         """Settle the noted entries that the scan from `ahead` on will not reach, and delete the notes."""
         ranges = self._layout.late_ranges(self._name, max(0, swept - Timestamp.compose(LATE_S * 1000)))
+        note_steps = Steps(db, _NOTES)
         async for _, notes in batches(db, ranges, _NOTES):
             # A scan from the beginning reaches all entries.
             noted = {entry for _, value in notes for entry in noted_entries(value)} if swept else ()
             behind = sorted(entry for entry in noted if entry[len(ahead.head) :] < ahead.start)
-            for at in range(0, len(behind), self._batch):
-                await self._settle(db, behind[at : at + self._batch])
-            if notes:
-                await repeatable(db, write_all, dict.fromkeys(key for key, _ in notes), attempts=_ATTEMPTS)
+            await self._settle(steps, behind)
+            keys = [key for key, _ in notes]
+            while keys:
+                keys = await note_steps.run(functools.partial(_delete_first, keys), len(keys))
                 await self._paused()
 
-    async def _settle(self, db: AsyncTransactionClient, entries: Sequence[bytes]) -> None:
-        """Run `_step`. After conflicts, divide the entries; a single row is locked, so it cannot be too busy."""
-        if not entries:
-            return
-        is_single = len(entries) == 1
-        try:
-            attempts = _ATTEMPTS if is_single else 2
-            self._deleted += await repeatable(db, self._step, entries, attempts=attempts, pessimistic=is_single)
-        except (WriteConflict, TransactionAborted):
-            if is_single:
-                raise
-            await self._settle(db, entries[: len(entries) // 2])
-            await self._settle(db, entries[len(entries) // 2 :])
-            return
-        self._seen += len(entries)
-        self._report(entries[-1])
-        await self._paused()
+    async def _settle(self, steps: Steps, entries: Sequence[bytes]) -> None:
+        """Run `_step` until all entries are done."""
+        done = 0
+        while done < len(entries):
+            some = entries[done : done + self._batch]
+            taken, deleted = await steps.run(functools.partial(self._step, some), len(some))
+            done += taken
+            self._seen += taken
+            self._deleted += deleted
+            self._report(entries[done - 1])
+            await self._paused()
 
-    async def _step(self, txn: AsyncTransaction, entries: Sequence[bytes]) -> int:
-        """Delete the expired rows of some entries, and return their number."""
+    async def _step(self, entries: Sequence[bytes], txn: AsyncTransaction, size: int) -> tuple[int, int]:
+        """Delete the expired rows of the first `size` entries. Return the number of entries and of deleted rows."""
         index = self._rows.schema.indexes[self._name]
-        owners = {entry: self._layout.row_of_timed_entry(index, entry) for entry in entries}
+        owners = {entry: self._layout.row_of_timed_entry(index, entry) for entry in entries[:size]}
         deleted = await self._rows.delete_expired(txn, sorted(set(owners.values())))
         if left := await txn.batch_get(list(owners)):
             await self._correct(txn, {entry: owners[entry] for entry in left})
-        return len(deleted)
+        return size, len(deleted)
 
     async def _correct(self, txn: AsyncTransaction, owners: dict[bytes, bytes]) -> None:
         """Replace entries by those that their rows have now.
