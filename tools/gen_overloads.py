@@ -13,7 +13,7 @@ from pathlib import Path
 from gen_twins import TO_BLOCKING, translated
 
 HEADER = "# `make generate` writes the blocking overloads in this file, each from the asyncio overload below it.\n"
-BLOCKING = ("Transaction", "TransactionClient", "Snapshot", "BlockingReader")
+BLOCKING = ("Transaction", "TransactionClient", "Snapshot", "BlockingReader", "Readable", "Writable")
 
 
 def files(package: Path) -> Iterator[tuple[Path, str]]:

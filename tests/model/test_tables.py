@@ -252,7 +252,7 @@ def test_tasks_share_a_table() -> None:
 
 def test_objects_that_are_no_transactions(driver: Any) -> None:
     table = make_table("dataclass")
-    for wrong in (None, driver.db, "txn"):
+    for wrong in (None, object(), "txn"):
         with pytest.raises(pytikv.WrongType, match="a transaction or a snapshot"):
             table.get(wrong, 1)
     with pytest.raises(pytikv.WrongType, match="a snapshot is read-only"):

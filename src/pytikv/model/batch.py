@@ -15,11 +15,12 @@ from collections.abc import Coroutine, Mapping, Sequence
 from typing import Any, Final, overload
 
 from pytikv.client.batch_result import MAX_BYTES
+from pytikv.client.txn.access import backend_of
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.record_batches import AsyncBatchWriter, BatchWriter, Item
 from pytikv.errors import WrongType
-from pytikv.model.dispatch import AsyncReader, BlockingReader, in_transaction, recorded
+from pytikv.model.dispatch import AsyncReadable, AsyncReader, Readable, in_transaction, recorded
 from pytikv.model.table import Table
 
 __all__ = ["AsyncBatchWriter", "BatchWriter", "Item", "batch", "multi_get"]
@@ -61,20 +62,20 @@ def batch(
 
 @overload  # generated
 def multi_get(
-    txn: BlockingReader,
+    txn: Readable,
     wanted: Mapping[Table[Any], Sequence[Any]],
     *,
     fields: Mapping[Table[Any], Sequence[str]] | None = None,
 ) -> dict[Table[Any], list[Any]]: ...
 @overload
 def multi_get(
-    txn: AsyncReader,
+    txn: AsyncReadable,
     wanted: Mapping[Table[Any], Sequence[Any]],
     *,
     fields: Mapping[Table[Any], Sequence[str]] | None = None,
 ) -> Coroutine[Any, Any, dict[Table[Any], list[Any]]]: ...
 def multi_get(
-    txn: BlockingReader | AsyncReader,
+    txn: Readable | AsyncReadable,
     wanted: Mapping[Table[Any], Sequence[Any]],
     *,
     fields: Mapping[Table[Any], Sequence[str]] | None = None,
@@ -90,7 +91,7 @@ def multi_get(
 async def _multi_get(
     txn: AsyncReader, wanted: Mapping[Table[Any], Sequence[Any]], fields: Mapping[Table[Any], Sequence[str]]
 ) -> dict[Table[Any], list[Any]]:
-    rt = txn._backend.rt
+    rt = backend_of(txn).rt
     jobs = [
         recorded(table.schema, "multi_get", txn, table.rows.get_fields, list(keys), tuple(fields[table]))
         if table in fields

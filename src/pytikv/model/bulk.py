@@ -37,6 +37,7 @@ from typing import Any, Final, NamedTuple, Protocol, TypeVar, overload
 from pytikv._pickles import loads_older_pickles
 from pytikv.calls.outcome import settle
 from pytikv.client.arguments import check_count
+from pytikv.client.txn.access import backend_of, core_of, runtime_of
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import InvalidArgument, KeyExists, Outcome, TikvError, WrongType
@@ -222,7 +223,7 @@ def load(
         raise InvalidArgument("split reads the rows twice: give it a list or a file, not an iterator")
     if not isinstance(db, (TransactionClient, AsyncTransactionClient)):
         raise WrongType(f"the first argument must be a transaction client, not {type(db).__name__}")
-    core = db._core if isinstance(db, TransactionClient) else db
+    core = core_of(db)
     # The loader cuts the waves, not the writer, because it must know the line of each refused row.
     writer = AsyncBatchWriter(core, max_items=None, max_bytes=1 << 62, concurrency=concurrency, expect_new=True)
     state = None if checkpoint is None else Checkpoint(Path(checkpoint), f"{source.name} into table {table.name!r}")
@@ -260,16 +261,16 @@ class _Loader:
     """Why the rest of the source could not be read."""
 
     def __post_init__(self) -> None:
-        self._began_s = self._db._backend.rt.now()
+        self._began_s = backend_of(self._db).rt.now()
 
     def run_blocking(self, db: TransactionClient) -> LoadReport:
         done, borders = self._begin()
         if borders:
-            db._rt.run(self._db.split(borders, scatter=True))
+            runtime_of(db).run(self._db.split(borders, scatter=True))
         with self._source.open() as opened:
             self._pass(opened, done)
             more = self._fill(opened)
-            while db._rt.run(self._wave(opened)) and more is _MORE:
+            while runtime_of(db).run(self._wave(opened)) and more is _MORE:
                 more = self._fill(opened)
         return self._end(more)
 
@@ -306,7 +307,7 @@ class _Loader:
         report.error = report.error or self._unreadable
         if report.duplicates:
             report.tell(self._duplicates.note)
-        report.seconds = self._db._backend.rt.now() - self._began_s
+        report.seconds = backend_of(self._db).rt.now() - self._began_s
         if self._state is not None:
             if report.is_complete:
                 self._state.remove()
@@ -350,7 +351,7 @@ class _Loader:
     async def _write(self, opened: OpenedRows) -> bool:
         """Write the wave. Return False if the load must stop."""
         report, result = self.report, await self._writer.flush()
-        report.rows, report.seconds = result.written, self._db._backend.rt.now() - self._began_s
+        report.rows, report.seconds = result.written, backend_of(self._db).rt.now() - self._began_s
         report.done_bytes = opened.position()
         goes_on = True
         for item, error in sorted(result.errors.items(), key=lambda pair: self._lines[pair[0]]):

@@ -9,10 +9,10 @@ from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Final, overload
 
 from pytikv.client.arguments import check_count
+from pytikv.client.txn.access import backend_of, now_ts
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import WrongType
-from pytikv.model.catalog.leases import now_ts
 from pytikv.model.dispatch import in_client
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.rows.expiry import time_at
@@ -116,15 +116,15 @@ async def _steps(db: AsyncTransactionClient, table: Table[Any], sample: int | No
     """Return the steps of one table, in the order in which they must be done."""
     step = functools.partial(Step, table.name)
     try:
-        report = await table.rows.catalog.report(db._backend, tries_upgrades=False)
+        report = await table.rows.catalog.report(backend_of(db), tries_upgrades=False)
     except SchemaError as error:
         return [step("unsafe", "", str(error))]
     unbuilt = [name for name, status in report.items() if status.state not in ("ready", "undeclared")]
-    unproven = await table.rows.catalog.unproven(db._backend)
+    unproven = await table.rows.catalog.unproven(backend_of(db))
     # A build of the index on the time fails if a stored time has no zone.
     indexes, by_time = table.schema.indexes, table.schema.expiry_index
     unsure = [name for name in dict.fromkeys(unbuilt + unproven) if indexes[name].is_unique or name == by_time]
-    misfits = Misfits(table.rows, unsure, time_at(await now_ts(db._backend)))
+    misfits = Misfits(table.rows, unsure, time_at(await now_ts(backend_of(db))))
     async for row in sample_rows(db, table, sample):
         misfits.look(row)
     steps = [step("unsafe", name, reason) for name, reason in misfits.found()]

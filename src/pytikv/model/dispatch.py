@@ -1,7 +1,10 @@
 """Run a coroutine for blocking and asynchronous clients alike.
 
 With a blocking transaction or client, the coroutine runs in the calling thread and its result is returned. With an
-asynchronous one, the coroutine itself is returned.
+asynchronous one, the coroutine itself is returned. So the results here are `Any`, and the overloads of the public
+methods give them their types.
+
+A client can stand in for a transaction. A read then gets a new snapshot, and a write its own transaction with retries.
 
 The functions that take a table and the name of an operation also record it for metrics, traces and logs (see
 `observe.tables`). While nothing observes the client, they only check a flag.
@@ -10,9 +13,10 @@ The functions that take a table and the name of an operation also record it for 
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 from pytikv.calls.outcome import counted
+from pytikv.client.txn.access import core_of, is_observed, record_call, runtime_of, telemetry_of, unwrap
 from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
@@ -20,18 +24,24 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model.storage.table_schema import TableSchema
 from pytikv.observe.tables import METHOD_PREFIX
-from pytikv.observe.telemetry import Telemetry
 
 __all__ = [
+    "AsyncReadable",
     "AsyncReader",
+    "AsyncWritable",
     "BlockingReader",
+    "Readable",
+    "Writable",
     "in_client",
     "in_transaction",
+    "locking",
     "no_transaction",
     "on_whole_table",
+    "reader_of",
     "reading",
     "recorded",
     "recorded_in_client",
+    "refuse_client",
     "writing",
 ]
 
@@ -39,27 +49,54 @@ T = TypeVar("T")
 
 BlockingReader = Transaction | Snapshot
 AsyncReader = AsyncTransaction | AsyncSnapshot
+Readable = Transaction | Snapshot | TransactionClient
+AsyncReadable = AsyncTransaction | AsyncSnapshot | AsyncTransactionClient
+Writable = Transaction | TransactionClient
+AsyncWritable = AsyncTransaction | AsyncTransactionClient
 Work = Callable[..., Coroutine[Any, Any, T]]
 
+# `isinstance` is faster with tuples than with unions.
+_BLOCKING: Final = (Transaction, Snapshot)
+_ASYNC: Final = (AsyncTransaction, AsyncSnapshot)
+_TRANSACTIONS: Final = (Transaction, AsyncTransaction)
+_SNAPSHOTS: Final = (Snapshot, AsyncSnapshot)
+_CLIENTS: Final = (TransactionClient, AsyncTransactionClient)
 
-def in_transaction(txn: Any, work: Work[T], *args: Any) -> Any:
-    """Run `work` in a transaction or snapshot."""
-    if isinstance(txn, (Transaction, Snapshot)):
-        return txn._rt.run(work(txn._core, *args))
-    if isinstance(txn, (AsyncTransaction, AsyncSnapshot)):
-        return work(txn, *args)
+
+def reader_of(txn: object) -> BlockingReader | AsyncReader:
+    """Return a transaction or snapshot as it is, and for a client a snapshot of the present. Raises WrongType."""
+    if isinstance(txn, _BLOCKING + _ASYNC):
+        return txn
+    if isinstance(txn, _CLIENTS):
+        return txn.snapshot()
     raise no_transaction(txn)
 
 
-def no_transaction(found: Any) -> WrongType:
-    """Return the error for an argument that is not a transaction."""
-    return WrongType(f"the first argument must be a transaction or a snapshot, not {type(found).__name__}")
+def no_transaction(found: object) -> WrongType:
+    """Return the error for a first argument of the wrong class."""
+    kind = type(found).__name__
+    return WrongType(f"the first argument must be a transaction or a snapshot, not {kind}. A client works too")
 
 
-def in_client(db: Any, work: Work[T], *args: Any, **options: Any) -> Any:
+def refuse_client(operation: str, txn: object) -> None:
+    """Raise WrongType if an operation that locks was given a client."""
+    if isinstance(txn, _CLIENTS):
+        raise WrongType(f"{operation} needs a transaction, because its locks end with it: use db.begin() or db.run")
+
+
+def in_transaction(txn: object, work: Work[T], *args: object) -> Any:
+    """Run `work`, which only reads if `txn` is not a transaction."""
+    reader = reader_of(txn)
+    if isinstance(reader, _ASYNC):
+        return work(reader, *args)
+    core, rt, _ = unwrap(reader)
+    return rt.run(work(core, *args))
+
+
+def in_client(db: object, work: Work[T], *args: object, **options: object) -> Any:
     """Run `work` with a client. Its errors have the outcome of all its transactions together (`calls.outcome`)."""
     if isinstance(db, TransactionClient):
-        return db._rt.run(counted(work, db._core, *args, **options))
+        return runtime_of(db).run(counted(work, core_of(db), *args, **options))
     if isinstance(db, AsyncTransactionClient):
         return counted(work, db, *args, **options)
     raise WrongType(f"the first argument must be a transaction client, not {type(db).__name__}")
@@ -68,33 +105,46 @@ def in_client(db: Any, work: Work[T], *args: Any, **options: Any) -> Any:
 # --- operations of a table --------------------------------------------------------------------------------------------
 
 
-def reading(table: TableSchema, operation: str, txn: Any, work: Work[T], *args: Any) -> Any:
+def reading(table: TableSchema, operation: str, txn: object, work: Work[T], *args: object) -> Any:
     """Like `in_transaction`, as an operation of a table."""
-    if isinstance(txn, (Transaction, Snapshot)):
-        core = txn._core
-        return txn._rt.run(recorded(table, operation, core, work, *args) if core._is_observed else work(core, *args))
-    if isinstance(txn, (AsyncTransaction, AsyncSnapshot)):
-        return recorded(table, operation, txn, work, *args) if txn._is_observed else work(txn, *args)
-    raise no_transaction(txn)
+    if isinstance(txn, _BLOCKING):
+        core, rt, is_recorded = unwrap(txn)
+        return rt.run(recorded(table, operation, core, work, *args) if is_recorded else work(core, *args))
+    if isinstance(txn, _ASYNC):
+        return recorded(table, operation, txn, work, *args) if is_observed(txn) else work(txn, *args)
+    return reading(table, operation, reader_of(txn), work, *args)
 
 
-def writing(table: TableSchema, operation: str, txn: Any, work: Work[T], *args: Any) -> Any:
-    """Like `reading`, for `work` that writes. Raises WrongType for a snapshot."""
-    if isinstance(txn, (Snapshot, AsyncSnapshot)):
-        raise WrongType("a snapshot is read-only: write in a transaction (with db.begin() as txn)")
-    return reading(table, operation, txn, work, *args)
+def writing(table: TableSchema, operation: str, txn: object, work: Work[T], *args: object) -> Any:
+    """Like `reading`, for `work` that writes. With a client, `work` may run several times."""
+    if isinstance(txn, _TRANSACTIONS):
+        return reading(table, operation, txn, work, *args)
+    if isinstance(txn, _SNAPSHOTS):
+        raise WrongType("a snapshot is read-only: write in a transaction (with db.begin() as txn), or pass the client")
+    if not isinstance(txn, _CLIENTS):
+        raise no_transaction(txn)
+    running = core_of(txn).run(lambda own: recorded(table, operation, own, work, *args))
+    return runtime_of(txn).run(running) if isinstance(txn, TransactionClient) else running
 
 
-def recorded(table: TableSchema, operation: str, txn: Any, work: Work[T], *args: Any) -> Coroutine[Any, Any, T]:
-    """Return `work(txn, *args)`, with a record of its own if the asynchronous transaction or snapshot is observed."""
-    if not txn._is_observed:
+def locking(table: TableSchema, operation: str, txn: object, work: Work[T], *args: object) -> Any:
+    """Like `writing`, for `work` that locks rows for later calls. Raises WrongType for a client."""
+    refuse_client(operation, txn)
+    return writing(table, operation, txn, work, *args)
+
+
+def recorded(
+    table: TableSchema, operation: str, txn: AsyncReader, work: Work[T], *args: object
+) -> Coroutine[Any, Any, T]:
+    """Return `work(txn, *args)`, with a record of its own if the transaction or snapshot is observed."""
+    if not is_observed(txn):
         return work(txn, *args)
-    telemetry: Telemetry = txn._backend.shared[Telemetry]
-    facts = {"table": table.name, "start_ts": txn._facts()["start_ts"]}
-    return telemetry.call(METHOD_PREFIX + operation, facts, work, txn, *args)
+    return record_call(txn, METHOD_PREFIX + operation, {"table": table.name}, work, txn, *args)
 
 
-def on_whole_table(table: TableSchema, operation: str, db: Any, work: Work[T], *args: Any, **options: Any) -> Any:
+def on_whole_table(
+    table: TableSchema, operation: str, db: object, work: Work[T], *args: object, **options: object
+) -> Any:
     """Like `in_client`, as an operation of a table."""
     return in_client(db, lambda core: recorded_in_client(table, operation, core, counted(work, core, *args, **options)))
 
@@ -103,5 +153,5 @@ def recorded_in_client(
     table: TableSchema, operation: str, db: AsyncTransactionClient, work: Coroutine[Any, Any, T]
 ) -> Coroutine[Any, Any, T]:
     """Return `work`, with a record of its own if the client is observed."""
-    telemetry = db._connection.telemetry
+    telemetry = telemetry_of(db)
     return work if telemetry is None else telemetry.run(METHOD_PREFIX + operation, work, {"table": table.name})

@@ -19,6 +19,7 @@ import itertools
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Sequence
 from typing import Any, TypeVar, overload
 
+from pytikv.client.txn.access import backend_of, core_of, runtime_of
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import InvalidArgument
@@ -59,7 +60,7 @@ def regions(db: Any, table: Table[Any], *, ts: int | None = None) -> Any:
 
 async def table_parts(db: AsyncTransactionClient, table: Table[Any], ts: int | None) -> list[TablePart]:
     """Implements `regions`."""
-    backend = db._backend
+    backend = backend_of(db)
     call = backend.call()
     if ts is None:
         ts = await backend.timestamp(call.backoffer.deadline)
@@ -92,12 +93,12 @@ def scan_part(
     table or declaration.
     """
     if isinstance(db, TransactionClient):
-        return _scan_blocking(db, part_pages(db._core, table, part, where))
+        return _scan_blocking(db, part_pages(core_of(db), table, part, where))
     return iterate_rows(part_pages(db, table, part, where))
 
 
 def _scan_blocking(db: TransactionClient, pages: RowPages[R]) -> Iterator[R]:
-    while page := db._rt.run(pages.next_page()):
+    while page := runtime_of(db).run(pages.next_page()):
         yield from page
 
 

@@ -17,6 +17,7 @@ from typing import Any, Final, Self
 
 from pytikv.calls.current import forget_ambient
 from pytikv.client.arguments import check_count, check_seconds
+from pytikv.client.txn.access import backend_of, core_of, runtime_of
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import ClientClosed, InvalidArgument, TikvError, WrongType
@@ -68,8 +69,8 @@ class Sweeper:
             raise WrongType(f"a Sweeper needs a transaction client, not {type(db).__name__}")
         check_count("batch", batch, low=1, high=10_240)
         self._given = db
-        self._db: AsyncTransactionClient = db._core if isinstance(db, TransactionClient) else db
-        self._rt = self._db._backend.rt
+        self._db = core_of(db)
+        self._rt = backend_of(self._db).rt
         self._every_s = check_seconds("every_s", every_s, high=_MAX_EVERY_S)
         if not self._every_s:
             raise InvalidArgument("every_s must be more than 0 seconds")
@@ -91,7 +92,7 @@ class Sweeper:
     def __exit__(self, *exception: object) -> None:
         assert isinstance(self._given, TransactionClient)
         with contextlib.suppress(ClientClosed):
-            self._given._rt.run(self._stop())
+            runtime_of(self._given).run(self._stop())
 
     async def __aenter__(self) -> Self:
         if isinstance(self._given, TransactionClient):

@@ -28,7 +28,17 @@ from typing import Any, Final, TypeVar, overload
 from pytikv.client.txn.blocking import Transaction
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
-from pytikv.model.dispatch import AsyncReader, BlockingReader, reading, writing
+from pytikv.model.dispatch import (
+    AsyncReadable,
+    AsyncReader,
+    AsyncWritable,
+    BlockingReader,
+    Readable,
+    Writable,
+    locking,
+    reading,
+    writing,
+)
 from pytikv.model.queries.planner import Planner
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.hints import class_of, reachable
@@ -164,14 +174,14 @@ class Table(TableQueries[R], TableUpkeep[R]):
     # --- reading ------------------------------------------------------------------------------------------------------
 
     @overload  # generated
-    def get(self, txn: BlockingReader, key: Any) -> R | None: ...
+    def get(self, txn: Readable, key: Any) -> R | None: ...
     @overload
-    def get(self, txn: AsyncReader, key: Any) -> Coroutine[Any, Any, R | None]: ...
+    def get(self, txn: AsyncReadable, key: Any) -> Coroutine[Any, Any, R | None]: ...
     @overload  # generated
-    def get(self, txn: BlockingReader, key: Any, *, fields: Sequence[str]) -> dict[str, Any] | None: ...
+    def get(self, txn: Readable, key: Any, *, fields: Sequence[str]) -> dict[str, Any] | None: ...
     @overload
     def get(
-        self, txn: AsyncReader, key: Any, *, fields: Sequence[str]
+        self, txn: AsyncReadable, key: Any, *, fields: Sequence[str]
     ) -> Coroutine[Any, Any, dict[str, Any] | None]: ...
     def get(self, txn: Any, key: Any, *, fields: Sequence[str] | None = None) -> Any:
         """Return the row with this key, or None.
@@ -187,16 +197,14 @@ class Table(TableQueries[R], TableUpkeep[R]):
         return (await self.rows.get_fields(txn, [key], fields))[0]
 
     @overload  # generated
-    def get_many(self, txn: BlockingReader, keys: Iterable[Any]) -> list[R | None]: ...
+    def get_many(self, txn: Readable, keys: Iterable[Any]) -> list[R | None]: ...
     @overload
-    def get_many(self, txn: AsyncReader, keys: Iterable[Any]) -> Coroutine[Any, Any, list[R | None]]: ...
+    def get_many(self, txn: AsyncReadable, keys: Iterable[Any]) -> Coroutine[Any, Any, list[R | None]]: ...
     @overload  # generated
-    def get_many(
-        self, txn: BlockingReader, keys: Iterable[Any], *, fields: Sequence[str]
-    ) -> list[dict[str, Any] | None]: ...
+    def get_many(self, txn: Readable, keys: Iterable[Any], *, fields: Sequence[str]) -> list[dict[str, Any] | None]: ...
     @overload
     def get_many(
-        self, txn: AsyncReader, keys: Iterable[Any], *, fields: Sequence[str]
+        self, txn: AsyncReadable, keys: Iterable[Any], *, fields: Sequence[str]
     ) -> Coroutine[Any, Any, list[dict[str, Any] | None]]: ...
     def get_many(self, txn: Any, keys: Iterable[Any], *, fields: Sequence[str] | None = None) -> Any:
         """Return the rows with these keys, in the same order, with None for missing ones.
@@ -218,7 +226,7 @@ class Table(TableQueries[R], TableUpkeep[R]):
         that back could undo another transaction. An optimistic transaction fails to commit (WriteConflict) if
         somebody else changes the row meanwhile, even if it does not write the row itself.
         """
-        return writing(self.schema, "get_for_update", txn, self._get_for_update, key)
+        return locking(self.schema, "get_for_update", txn, self._get_for_update, key)
 
     async def _get_for_update(self, txn: AsyncTransaction, key: Any) -> R | None:
         return (await self.rows.get_for_update(txn, (key,)))[0]
@@ -231,12 +239,12 @@ class Table(TableQueries[R], TableUpkeep[R]):
     ) -> Coroutine[Any, Any, list[R | None]]: ...
     def get_many_for_update(self, txn: Any, keys: Iterable[Any]) -> Any:
         """Return rows like `get_for_update`, in the order of their keys. All are read and locked together."""
-        return writing(self.schema, "get_many_for_update", txn, self.rows.get_for_update, list(keys))
+        return locking(self.schema, "get_many_for_update", txn, self.rows.get_for_update, list(keys))
 
     @overload  # generated
-    def exists(self, txn: BlockingReader, key: Any) -> bool: ...
+    def exists(self, txn: Readable, key: Any) -> bool: ...
     @overload
-    def exists(self, txn: AsyncReader, key: Any) -> Coroutine[Any, Any, bool]: ...
+    def exists(self, txn: AsyncReadable, key: Any) -> Coroutine[Any, Any, bool]: ...
     def exists(self, txn: Any, key: Any) -> Any:
         """Return whether there is a row with this key."""
         return reading(self.schema, "exists", txn, self.rows.exists, key)
@@ -244,9 +252,9 @@ class Table(TableQueries[R], TableUpkeep[R]):
     # --- writing ------------------------------------------------------------------------------------------------------
 
     @overload  # generated
-    def put(self, txn: Transaction, record: R) -> None: ...
+    def put(self, txn: Writable, record: R) -> None: ...
     @overload
-    def put(self, txn: AsyncTransaction, record: R) -> Coroutine[Any, Any, None]: ...
+    def put(self, txn: AsyncWritable, record: R) -> Coroutine[Any, Any, None]: ...
     def put(self, txn: Any, record: R) -> Any:
         """Write a row and its index entries. It replaces the row with the same key.
 
@@ -256,9 +264,9 @@ class Table(TableQueries[R], TableUpkeep[R]):
         return writing(self.schema, "put", txn, self.rows.put, (record,), False)
 
     @overload  # generated
-    def put_many(self, txn: Transaction, records: Iterable[R]) -> None: ...
+    def put_many(self, txn: Writable, records: Iterable[R]) -> None: ...
     @overload
-    def put_many(self, txn: AsyncTransaction, records: Iterable[R]) -> Coroutine[Any, Any, None]: ...
+    def put_many(self, txn: AsyncWritable, records: Iterable[R]) -> Coroutine[Any, Any, None]: ...
     def put_many(self, txn: Any, records: Iterable[R]) -> Any:
         """Write rows like `put`, with all reads in parallel. If one is refused, none of them is written.
 
@@ -267,25 +275,25 @@ class Table(TableQueries[R], TableUpkeep[R]):
         return writing(self.schema, "put_many", txn, self.rows.put, tuple(records), False)
 
     @overload  # generated
-    def insert(self, txn: Transaction, record: R) -> None: ...
+    def insert(self, txn: Writable, record: R) -> None: ...
     @overload
-    def insert(self, txn: AsyncTransaction, record: R) -> Coroutine[Any, Any, None]: ...
+    def insert(self, txn: AsyncWritable, record: R) -> Coroutine[Any, Any, None]: ...
     def insert(self, txn: Any, record: R) -> Any:
         """Write a new row. Raises RowExists if there is a row with its key, and otherwise the errors of `put`."""
         return writing(self.schema, "insert", txn, self.rows.put, (record,), True)
 
     @overload  # generated
-    def insert_many(self, txn: Transaction, records: Iterable[R]) -> None: ...
+    def insert_many(self, txn: Writable, records: Iterable[R]) -> None: ...
     @overload
-    def insert_many(self, txn: AsyncTransaction, records: Iterable[R]) -> Coroutine[Any, Any, None]: ...
+    def insert_many(self, txn: AsyncWritable, records: Iterable[R]) -> Coroutine[Any, Any, None]: ...
     def insert_many(self, txn: Any, records: Iterable[R]) -> Any:
         """Write new rows like `insert`, with all reads in parallel."""
         return writing(self.schema, "insert_many", txn, self.rows.put, tuple(records), True)
 
     @overload  # generated
-    def update(self, txn: Transaction, key: Any, **changes: Any) -> R | None: ...
+    def update(self, txn: Writable, key: Any, **changes: Any) -> R | None: ...
     @overload
-    def update(self, txn: AsyncTransaction, key: Any, **changes: Any) -> Coroutine[Any, Any, R | None]: ...
+    def update(self, txn: AsyncWritable, key: Any, **changes: Any) -> Coroutine[Any, Any, R | None]: ...
     def update(self, txn: Any, key: Any, **changes: Any) -> Any:
         """Change fields of a row and return the new row, or None if there is none.
 
@@ -297,9 +305,9 @@ class Table(TableQueries[R], TableUpkeep[R]):
         return writing(self.schema, "update", txn, self.rows.update, key, changes)
 
     @overload  # generated
-    def delete(self, txn: Transaction, key: Any) -> bool: ...
+    def delete(self, txn: Writable, key: Any) -> bool: ...
     @overload
-    def delete(self, txn: AsyncTransaction, key: Any) -> Coroutine[Any, Any, bool]: ...
+    def delete(self, txn: AsyncWritable, key: Any) -> Coroutine[Any, Any, bool]: ...
     def delete(self, txn: Any, key: Any) -> Any:
         """Delete a row and its index entries. Return whether it existed."""
         return writing(self.schema, "delete", txn, self._delete_one, key)
@@ -308,9 +316,9 @@ class Table(TableQueries[R], TableUpkeep[R]):
         return await self.rows.delete(txn, (key,)) == 1
 
     @overload  # generated
-    def delete_many(self, txn: Transaction, keys: Iterable[Any]) -> int: ...
+    def delete_many(self, txn: Writable, keys: Iterable[Any]) -> int: ...
     @overload
-    def delete_many(self, txn: AsyncTransaction, keys: Iterable[Any]) -> Coroutine[Any, Any, int]: ...
+    def delete_many(self, txn: AsyncWritable, keys: Iterable[Any]) -> Coroutine[Any, Any, int]: ...
     def delete_many(self, txn: Any, keys: Iterable[Any]) -> Any:
         """Delete rows. Return how many existed."""
         return writing(self.schema, "delete_many", txn, self.rows.delete, tuple(keys))

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack, overload
 
+from pytikv.client.txn.access import backend_of
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.model.catalog.duties import IndexStatus
@@ -211,7 +212,7 @@ class TableUpkeep(Generic[R]):
         return on_whole_table(self.rows.schema, "index_states", db, self._index_states)
 
     async def _index_states(self, db: AsyncTransactionClient) -> dict[str, str]:
-        return await self.rows.catalog.states(db._backend)
+        return await self.rows.catalog.states(backend_of(db))
 
     @overload  # generated
     def index_report(self, db: TransactionClient) -> dict[str, IndexStatus]: ...
@@ -225,7 +226,7 @@ class TableUpkeep(Generic[R]):
         return on_whole_table(self.rows.schema, "index_report", db, self._index_report)
 
     async def _index_report(self, db: AsyncTransactionClient) -> dict[str, IndexStatus]:
-        return await self.rows.catalog.report(db._backend)
+        return await self.rows.catalog.report(backend_of(db))
 
     @overload  # generated
     def needs_migration(self, db: TransactionClient) -> bool: ...

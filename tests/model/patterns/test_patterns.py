@@ -401,8 +401,8 @@ def test_bad_input(db: pytikv.TransactionClient) -> None:
                 untyped.add(txn, amount)
         with pytest.raises(WrongType, match="first argument must be a transaction client, not Transaction"):
             untyped.add_now(txn)
-    with pytest.raises(WrongType, match="first argument must be a transaction or a snapshot, not TransactionClient"):
-        untyped.add(db)
+    with pytest.raises(WrongType, match="first argument must be a transaction or a snapshot, not str"):
+        untyped.add("db")
     for make in (Counter, Sequence, Lease):
         with pytest.raises(WrongType, match="must be a non-empty str, not ''"):
             make("")

@@ -17,15 +17,13 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from pytikv.calls.current import end_of_call
 from pytikv.client.connections.shared_loads import SharedLoads
-from pytikv.client.txn.backend import TxnBackend, shared_service
-from pytikv.client.txn.conditions import OWN_STORE
-from pytikv.client.txn.options import ReadOptions
-from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.client.txn.access import now_ts, own_store, shared_service, snapshot_at
+from pytikv.client.txn.backend import TxnBackend
 from pytikv.errors import DeadlineExceeded
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.types import Timestamp
 
-__all__ = ["LEASE_S", "Leases", "View", "is_alone", "lease", "now_ts", "share", "snapshot_at"]
+__all__ = ["LEASE_S", "Leases", "View", "is_alone", "lease", "share"]
 
 T = TypeVar("T")
 
@@ -38,16 +36,6 @@ _POLL_S: Final = 0.001
 def lease() -> int:
     """Return the length of a lease as a difference of timestamps."""
     return Timestamp.compose(int(LEASE_S * 1000))
-
-
-async def now_ts(backend: TxnBackend) -> int:
-    """Return a new timestamp."""
-    return int(await backend.timestamp(end_of_call(backend.rt.now(), backend.config)))
-
-
-def snapshot_at(backend: TxnBackend, ts: int | None) -> AsyncSnapshot:
-    """Return a snapshot for the table's own reads. None is the present."""
-    return AsyncSnapshot(backend, ts, ReadOptions())
 
 
 class View(NamedTuple):
@@ -63,13 +51,16 @@ class _Connection:
     """What the tables of one connection share."""
 
     def __init__(self, backend: TxnBackend) -> None:
-        store = backend.shared.get(OWN_STORE)
+        store = own_store(backend)
         self.is_alone = store is not None
         self.tables: dict[bytes, Leases] = {} if store is None else _of_stores.setdefault(store, {})
+        """By the wire key of the catalog row. The connections to one embedded store share it."""
+        self.by_key: dict[bytes, Leases] = {}
+        """The same by the row's key, which saves encoding it for each transaction."""
         self.loads = SharedLoads(backend.rt)
 
 
-_of_stores: Final[weakref.WeakKeyDictionary[Any, dict[bytes, Leases]]] = weakref.WeakKeyDictionary()
+_of_stores: Final[weakref.WeakKeyDictionary[object, dict[bytes, Leases]]] = weakref.WeakKeyDictionary()
 
 
 def is_alone(backend: TxnBackend) -> bool:
@@ -105,11 +96,12 @@ class Leases:
 
     @staticmethod
     def of(backend: TxnBackend, key: bytes) -> Leases:
-        """Return the leases on the catalog row at `key`. They are kept under that key in `backend.shared`."""
-        found: Leases | None = backend.shared.get(key)
+        """Return the leases on the catalog row at `key`."""
+        connection = shared_service(backend, _Connection, _Connection)
+        found = connection.by_key.get(key)
         if found is None:
-            tables = shared_service(backend, _Connection, _Connection).tables
-            found = backend.shared[key] = tables.setdefault(backend.codec.encode_key(key), Leases(key))
+            found = connection.tables.setdefault(backend.codec.encode_key(key), Leases(key))
+            connection.by_key[key] = found
         return found
 
     def cached(self, moment: int) -> View | None:

@@ -17,11 +17,21 @@ from __future__ import annotations
 import logging
 from typing import Any, Final
 
+from pytikv.client.txn.access import (
+    Reader,
+    backend_of,
+    conditions_of,
+    has_writes,
+    now_ts,
+    read_ts,
+    reads_newest,
+    snapshot_at,
+)
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TransactionAborted
 from pytikv.model.catalog.duties import Declaration, Duty, IndexStatus
-from pytikv.model.catalog.leases import Leases, View, now_ts, snapshot_at
+from pytikv.model.catalog.leases import Leases, View
 from pytikv.model.catalog.row import BUILDING, MISSING, READY, CatalogRow, marked_version
 from pytikv.model.catalog.transitions import Transitions, is_empty
 from pytikv.model.catalog.upgrade_proofs import UpgradeProofs
@@ -50,7 +60,8 @@ class Catalog:
         )
         self._last: tuple[bytes | None, Duty] = (None, declaration.duty(CatalogRow({}, {})))
 
-    def _duty_of(self, view: View) -> Duty:
+    def duty_of(self, view: View) -> Duty:
+        """Return what writers must maintain according to a view."""
         last = self._last
         if last[0] != view.value:
             last = self._last = (view.value, self.declaration.duty(view.row))
@@ -61,7 +72,7 @@ class Catalog:
         leases = Leases.of(backend, self.key)
         if self._identity in leases.introduced:
             view = leases.cached(moment) or await leases.view(backend, moment)
-            if view.value is not None and not self._duty_of(view).moved:
+            if view.value is not None and not self.duty_of(view).moved:
                 return view
         return await self.load(backend)
 
@@ -72,7 +83,7 @@ class Catalog:
         if not self.declaration.is_noted(view.value):
             await Transitions(self.declaration, backend).introduce()
             view = await leases.read(backend)
-        duty = self._duty_of(view)
+        duty = self.duty_of(view)
         self._refuse_moved(duty.moved)
         if self._identity not in leases.introduced:
             leases.introduced.add(self._identity)
@@ -95,27 +106,29 @@ class Catalog:
 
     def known_duty(self, txn: AsyncTransaction) -> Duty | None:
         """Like `duty`, if that needs no request. Otherwise return None."""
-        guard: Any = txn._conditions.get(self)
-        if guard is None:
-            leases = txn._backend.shared.get(self.key)
-            if leases is None or self._identity not in leases.introduced:
-                return None
-            view, (value, duty) = leases.cached(txn._start_ts or 0), self._last
-            if view is None or value is None or view.value != value or duty.blocked or duty.moved:
-                return None
-            guard = txn._conditions[self] = _Guard(self, txn._backend, leases, view, duty)
-        return guard.duty  # type: ignore[no-any-return]
+        conditions = conditions_of(txn)
+        if isinstance(guard := conditions.get(self), _Guard):
+            return guard.duty
+        backend = backend_of(txn)
+        leases = Leases.of(backend, self.key)
+        if self._identity not in leases.introduced:
+            return None
+        view, (value, duty) = leases.cached(txn.start_ts), self._last
+        if view is None or value is None or view.value != value or duty.blocked or duty.moved:
+            return None
+        conditions[self] = _Guard(self, backend, leases, view, duty)
+        return duty
 
     async def duty(self, txn: AsyncTransaction) -> Duty:
         """Return what the writes of a transaction must maintain. It commits only if that is still enough."""
         if (duty := self.known_duty(txn)) is not None:
             return duty
-        backend = txn._backend
+        backend = backend_of(txn)
         view = await self._view(backend, txn.start_ts)
-        while (duty := self._duty_of(view)).blocked:
+        while (duty := self.duty_of(view)).blocked:
             await Transitions(self.declaration, backend).retire(lambda row: self.declaration.duty(row).blocked)
             view = await self.load(backend)
-        txn._conditions[self] = _Guard(self, backend, Leases.of(backend, self.key), view, duty)
+        conditions_of(txn)[self] = _Guard(self, backend, Leases.of(backend, self.key), view, duty)
         return duty
 
     async def read(self, txn: AsyncTransaction) -> CatalogRow:
@@ -126,15 +139,15 @@ class Catalog:
         """Write the row in a transaction, after the transaction's other writes to the table."""
         await txn.put(self.key, row.encode())
         # Any other change of the row now conflicts with the transaction, so its guard needs no lease.
-        guard: Any = txn._conditions.pop(self, None)
-        if guard is not None:
+        guard = conditions_of(txn).pop(self, None)
+        if isinstance(guard, _Guard):
             guard.check(self.declaration.duty(row))
 
     # --- readers ------------------------------------------------------------------------------------------------------
 
-    async def require(self, txn: Any, index: str, *, asks_again: bool = True) -> None:
+    async def require(self, txn: Reader, index: str, *, asks_again: bool = True) -> None:
         """Raise SchemaError unless a reader may use an index. `asks_again`: read the catalog before raising."""
-        backend, moment = txn._backend, await read_ts(txn)
+        backend, moment = backend_of(txn), await read_ts(txn)
         view = await self._view(backend, moment)
         error = await self._refusal(backend, view, index, moment)
         if error is not None and asks_again:
@@ -142,12 +155,12 @@ class Catalog:
         if error is not None:
             raise error
 
-    async def require_table(self, txn: Any) -> None:
+    async def require_table(self, txn: Reader) -> None:
         """Raise SchemaError if the rows were stored with another key or other shards."""
-        await self._view(txn._backend, await read_ts(txn))
+        await self._view(backend_of(txn), await read_ts(txn))
 
     async def _refusal(self, backend: TxnBackend, view: View, index: str, moment: int) -> SchemaError | None:
-        since = self._duty_of(view).usable.get(index)
+        since = self.duty_of(view).usable.get(index)
         if since is None:
             return self._not_ready(view.row, index, self.declaration.status(view.row, index))
         if since > moment and not await is_empty(snapshot_at(backend, moment), self.declaration.layout.everything()):
@@ -168,11 +181,11 @@ class Catalog:
             f"index {index!r} of table {self._schema.name!r} is {state}, because {status.reason}. Run {advice}"
         )
 
-    async def doubt(self, txn: Any, index: str) -> None:
+    async def doubt(self, txn: Reader, index: str) -> None:
         """Report an entry that does not match its row. Raises SchemaError if an upgrade may be the reason."""
-        if reads_newest(txn) or (isinstance(txn, AsyncTransaction) and len(txn._buffer)):
+        if reads_newest(txn) or has_writes(txn):
             return  # the row may have changed since the entry was read
-        backend, moment = txn._backend, await read_ts(txn)
+        backend, moment = backend_of(txn), await read_ts(txn)
         row = (await self._view(backend, moment)).row
         if self._proofs.is_open(row, index, moment):
             self._proofs.note_change(backend, index)
@@ -260,7 +273,7 @@ class _Guard:
 
     async def renew(self) -> None:
         view = await self._leases.view(self._backend, self.holds_until())
-        self.check(self._catalog._duty_of(view))
+        self.check(self._catalog.duty_of(view))
         self._view = view
 
     def check(self, duty: Duty) -> None:
@@ -273,17 +286,3 @@ class _Guard:
 
     def end_commit(self) -> None:
         self._leases.committing.discard(self)
-
-
-def reads_newest(txn: Any) -> bool:
-    """Tell whether each read of a transaction or snapshot has a timestamp of its own."""
-    return txn._options.isolation == "RC" if isinstance(txn, AsyncTransaction) else txn._ts == MAX_TIMESTAMP
-
-
-async def read_ts(txn: Any) -> int:
-    """Return the timestamp at which a transaction or snapshot reads."""
-    if reads_newest(txn):
-        return await now_ts(txn._backend)
-    if isinstance(txn, AsyncTransaction):
-        return txn.start_ts
-    return int((txn._reader or await txn._begin()).start_ts)

@@ -7,13 +7,14 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final, TypeVar
 
+from pytikv.client.txn.access import snapshot_at
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, TransactionAborted, WriteConflict
 from pytikv.model.catalog.duties import Declaration
-from pytikv.model.catalog.leases import Leases, is_alone, lease, snapshot_at
+from pytikv.model.catalog.leases import Leases, is_alone, lease
 from pytikv.model.catalog.row import BUILDING, LEAVING, MISSING, READY, CatalogRow, marked_version, version_mark
 
 __all__ = ["Transitions", "is_empty"]

@@ -19,11 +19,12 @@ import logging
 from collections.abc import Sequence
 from typing import Any, Final
 
+from pytikv.client.txn.access import snapshot_at
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import DeadlineExceeded, TikvError
 from pytikv.model.catalog.duties import Declaration
-from pytikv.model.catalog.leases import Leases, share, snapshot_at
+from pytikv.model.catalog.leases import Leases, share
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.transitions import Transitions
 from pytikv.model.errors import RowError

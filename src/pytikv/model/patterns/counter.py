@@ -14,11 +14,12 @@ from collections.abc import Coroutine
 from typing import Any, Final, overload
 
 from pytikv.client.arguments import check_count
-from pytikv.client.txn.blocking import Transaction, TransactionClient
+from pytikv.client.txn.access import backend_of
+from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
-from pytikv.model.dispatch import AsyncReader, BlockingReader, in_client, in_transaction
+from pytikv.model.dispatch import AsyncReadable, AsyncWritable, Readable, Writable, in_client, in_transaction
 from pytikv.model.patterns.names import name_key
 from pytikv.model.rows.by_key import Reader
 from pytikv.model.storage.tuples import decode, encode
@@ -44,13 +45,15 @@ class Counter:
         self.name = name
 
     @overload  # generated
-    def add(self, txn: Transaction, amount: int = 1) -> None: ...
+    def add(self, txn: Writable, amount: int = 1) -> None: ...
     @overload  # the asynchronous form first: type checkers then accept `db.run(counter.add, 3)` for both clients
-    def add(self, txn: AsyncTransaction, amount: int = 1) -> Coroutine[Any, Any, None]: ...
+    def add(self, txn: AsyncWritable, amount: int = 1) -> Coroutine[Any, Any, None]: ...
     def add(self, txn: Any, amount: int = 1) -> Any:
-        """Add `amount`, which may be negative, in a transaction."""
+        """Add `amount`, which may be negative, in a transaction. With a client, this is `add_now`."""
         if isinstance(amount, bool) or not isinstance(amount, int):
             raise WrongType(f"amount must be an int, not {type(amount).__name__}")
+        if isinstance(txn, (TransactionClient, AsyncTransactionClient)):
+            return in_client(txn, self._add_now, amount)
         return in_transaction(txn, self._add, amount)
 
     @overload  # generated
@@ -64,15 +67,15 @@ class Counter:
         return in_client(db, self._add_now, amount)
 
     @overload  # generated
-    def value(self, txn: BlockingReader) -> int: ...
+    def value(self, txn: Readable) -> int: ...
     @overload
-    def value(self, txn: AsyncReader) -> Coroutine[Any, Any, int]: ...
+    def value(self, txn: AsyncReadable) -> Coroutine[Any, Any, int]: ...
     def value(self, txn: Any) -> Any:
-        """Return the value that a transaction or snapshot sees."""
+        """Return the value that a transaction or snapshot sees. With a client, return the newest value."""
         return in_transaction(txn, self._value)
 
     async def _add(self, txn: AsyncTransaction, amount: int) -> None:
-        key = self._keys[txn._backend.rt.rng.randrange(len(self._keys))]
+        key = self._keys[backend_of(txn).rt.rng.randrange(len(self._keys))]
         stored = await txn.get_for_update(key) if txn.is_pessimistic else await txn.get(key)
         before = 0 if stored is None else decode(stored)[0]
         await txn.put(key, encode((before + amount,)))

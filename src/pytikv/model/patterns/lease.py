@@ -24,7 +24,7 @@ from pytikv.client.txn.blocking import Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, TransactionError
-from pytikv.model.dispatch import in_client, in_transaction
+from pytikv.model.dispatch import in_client, in_transaction, refuse_client
 from pytikv.model.patterns.names import name_key
 from pytikv.model.storage.tuples import decode, encode
 
@@ -95,6 +95,7 @@ class Lease:
     def guard(self, txn: AsyncTransaction) -> Coroutine[Any, Any, None]: ...
     def guard(self, txn: Any) -> Any:
         """Let a transaction commit only if the lease is still held then. Raises LeaseLost if it is not held now."""
+        refuse_client("guard", txn)
         return in_transaction(txn, self._guard)
 
     async def _read(self, txn: AsyncTransaction) -> tuple[int, int, str]:

@@ -14,9 +14,8 @@ from __future__ import annotations
 from collections.abc import Coroutine
 from typing import Any, TypeVar, overload
 
-from pytikv.client.txn.blocking import Transaction
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.model.dispatch import in_transaction
+from pytikv.model.dispatch import AsyncWritable, Writable, writing
 from pytikv.model.errors import RowError, shown
 from pytikv.model.table import Table
 
@@ -34,10 +33,10 @@ class StaleRow(RowError):
 
 
 @overload  # generated
-def put_version(txn: Transaction, table: Table[R], record: R, *, field: str = "version") -> R: ...
+def put_version(txn: Writable, table: Table[R], record: R, *, field: str = "version") -> R: ...
 @overload
 def put_version(
-    txn: AsyncTransaction, table: Table[R], record: R, *, field: str = "version"
+    txn: AsyncWritable, table: Table[R], record: R, *, field: str = "version"
 ) -> Coroutine[Any, Any, R]: ...
 def put_version(txn: Any, table: Table[R], record: R, *, field: str = "version") -> Any:
     """Write `record` if the stored row still has its version. Return the record with the next version.
@@ -45,7 +44,7 @@ def put_version(txn: Any, table: Table[R], record: R, *, field: str = "version")
     `field` names an int field that counts versions. A new record has version 0. Raises StaleRow if the row was changed
     or deleted since it was read, and the errors of `Table.put`.
     """
-    return in_transaction(txn, _put_version, table, record, field)
+    return writing(table.schema, "put", txn, _put_version, table, record, field)
 
 
 async def _put_version(txn: AsyncTransaction, table: Table[R], record: R, field: str) -> R:

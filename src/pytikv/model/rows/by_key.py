@@ -12,6 +12,7 @@ import dataclasses
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, TypeVar
 
+from pytikv.client.txn.access import write_at_once
 from pytikv.client.txn.record_batches import Operation
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.duties import Duty
@@ -55,7 +56,7 @@ class Rows(NewRows[R]):
             rows = self._for_duty(txn, duty, rows)
         if not duty.layout.schema.indexes and not must_be_new:
             writes = rows[0].puts if len(rows) == 1 else {key: value for row in rows for key, value in row.puts.items()}
-            if not txn._write_at_once(writes):
+            if not write_at_once(txn, writes):
                 await write_all(txn, writes)
             return False
         wanted = [row.row_key for row in rows]

@@ -10,7 +10,7 @@ import datetime
 from collections.abc import Iterable
 from typing import Any, Final
 
-from pytikv.model.catalog.table_catalog import read_ts
+from pytikv.client.txn.access import read_ts
 from pytikv.model.storage.layout import Entry, Layout
 from pytikv.model.storage.tuples import decode, encode
 from pytikv.types import Timestamp

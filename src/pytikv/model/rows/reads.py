@@ -8,11 +8,11 @@ import itertools
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Generic, TypeVar, cast
 
-from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.client.txn.access import Reader, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model.catalog.duties import Declaration
-from pytikv.model.catalog.table_catalog import Catalog, reads_newest
+from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
@@ -26,9 +26,6 @@ from pytikv.model.storage.upgrades import Upgrades
 __all__ = ["Reader", "RowReads"]
 
 R = TypeVar("R")
-
-Reader = AsyncTransaction | AsyncSnapshot
-"""What rows can be read from."""
 
 
 class RowReads(Generic[R]):

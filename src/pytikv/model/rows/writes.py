@@ -20,9 +20,9 @@ import contextlib
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
+from pytikv.client.txn.access import backend_of, snapshot_at, write_at_once
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.duties import Duty
-from pytikv.model.catalog.leases import snapshot_at
 from pytikv.model.errors import RowError, RowExists, UniqueViolation, shown
 from pytikv.model.rows.changes import Changes, NewRow, removing, replacing
 from pytikv.model.rows.reads import RowReads
@@ -39,7 +39,7 @@ async def read_to_write(txn: AsyncTransaction, keys: Sequence[bytes]) -> dict[by
 
 async def write_all(txn: AsyncTransaction, writes: Mapping[bytes, bytes | None]) -> None:
     """Write all pairs, or none if one is refused (too large, or locked by another transaction). None deletes."""
-    if txn._write_at_once(writes):
+    if write_at_once(txn, writes):
         return
     if txn.is_pessimistic and len(writes) > 1:
         await txn.lock_keys(list(writes))  # one request for all that are not locked yet
@@ -135,7 +135,7 @@ class Write:
 
         An index that is not ready may lack entries anyway, and its build deletes stale ones.
         """
-        snapshot, ready = snapshot_at(self._txn._backend, None), self._duty.ready
+        snapshot, ready = snapshot_at(backend_of(self._txn), None), self._duty.ready
         there = await snapshot.batch_get([one.key for row, _ in guessed for one in entries[row.row_key]])
         wanted: dict[str, dict[bytes, list[Entry]]] = {}
         for row, unknown in guessed:
@@ -177,7 +177,7 @@ class Write:
                     raise violation(self._layout.schema.name, entry)
             writes.update(changes.puts)
             seen.update(changes.puts)
-        if not self._txn._write_at_once(writes):
+        if not write_at_once(self._txn, writes):
             await write_all(self._txn, writes)
 
     def _belongs_to_other(self, entry: Entry, encoded_key: bytes) -> bool:

@@ -13,13 +13,13 @@ from collections.abc import Iterable, Sequence
 from itertools import pairwise, takewhile
 from typing import Any, TypeVar
 
+from pytikv.client.txn.access import backend_of, core_of, runtime_of, snapshot_at, watch_parts
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.watch.blocking import Watch
 from pytikv.client.watch.changes import Change
 from pytikv.client.watch.watch import AsyncWatch
 from pytikv.errors import WrongType
-from pytikv.model.catalog.leases import snapshot_at
 from pytikv.model.rows.reads import RowReads
 from pytikv.model.storage.tuples import encode
 from pytikv.model.watch.changes import RecordChange, WatchOptions
@@ -35,7 +35,8 @@ def watch_rows(db: Any, rows: RowReads[Any], options: WatchOptions) -> Any:
     if unknown := options.keys() - WatchOptions.__optional_keys__:
         raise WrongType(f"the watch of a table has no option {min(unknown)!r}")
     if isinstance(db, TransactionClient):
-        return Watch(db._rt.run(_RecordWatch(db._core, rows, options).__aenter__()), db._rt)
+        rt = runtime_of(db)
+        return Watch(rt.run(_RecordWatch(core_of(db), rows, options).__aenter__()), rt)
     if isinstance(db, AsyncTransactionClient):
         return _RecordWatch(db, rows, options)
     raise WrongType(f"the first argument must be a transaction client, not {type(db).__name__}")
@@ -49,14 +50,14 @@ class _RecordWatch(AsyncWatch[RecordChange[R]]):
 
     def __init__(self, db: AsyncTransactionClient, rows: RowReads[R], options: WatchOptions) -> None:
         self._rows = rows
-        self._backend = db._backend
+        self._backend = backend_of(db)
         # The groups come right after the rows.
         ranges = rows.layout.everything()[: 2 if rows.schema.groups else 1]
         self._rows_head, self._groups_head = ranges[0][0], ranges[-1][0]
         self._group_ends = [encode((group,)) for group in rows.schema.groups]
         self._empty_row = _empty_row(rows)
         plain = db.watch(start=self._rows_head, end=ranges[-1 if options.get("ordered", True) else 0][1], **options)
-        super().__init__(plain._connection, plain._plan, plain._start)
+        super().__init__(*watch_parts(plain))
 
     def _converted(self, changes: deque[Change]) -> deque[RecordChange[R]]:
         joined: dict[tuple[int, int, bytes], RecordChange[R]] = {}

@@ -1,0 +1,201 @@
+"""What tables may use of clients, transactions and snapshots beyond their public methods. For the library itself.
+
+Code in `model/` touches no private attribute of the client, which the linter checks. It calls these functions instead,
+so the type checkers see every use. A blocking object wraps an asyncio object, its *core*, which does the work.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Coroutine, Mapping
+from typing import TYPE_CHECKING, Any, TypeVar, overload
+
+from pytikv.calls.current import end_of_call
+from pytikv.client.pages import BatchSize, Pages
+from pytikv.client.txn.backend import TxnBackend, shared_service
+from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.conditions import OWN_STORE, Condition
+from pytikv.client.txn.options import ReadOptions, TxnOptions
+from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.observe.telemetry import Telemetry
+from pytikv.rt.caller import CallerRuntime
+from pytikv.types import MAX_TIMESTAMP
+
+if TYPE_CHECKING:
+    from pytikv.client.lifetime import Connection
+    from pytikv.client.watch.feed import Feed
+    from pytikv.client.watch.options import Plan
+    from pytikv.client.watch.watch import AsyncWatch
+
+__all__ = [
+    "Reader",
+    "backend_of",
+    "conditions_of",
+    "core_of",
+    "has_one_timestamp",
+    "has_writes",
+    "is_observed",
+    "now_ts",
+    "own_store",
+    "read_ts",
+    "reads_newest",
+    "record_call",
+    "run_with_options",
+    "runtime_of",
+    "scan_pages",
+    "shared_service",
+    "snapshot_at",
+    "telemetry_of",
+    "unwrap",
+    "watch_parts",
+    "write_at_once",
+]
+
+T = TypeVar("T")
+
+Reader = AsyncTransaction | AsyncSnapshot
+"""What keys can be read from."""
+
+_READ_OPTIONS = ReadOptions()
+
+# --- blocking objects -------------------------------------------------------------------------------------------------
+
+
+@overload
+def core_of(one: TransactionClient | AsyncTransactionClient) -> AsyncTransactionClient: ...
+@overload
+def core_of(one: Transaction | AsyncTransaction) -> AsyncTransaction: ...
+@overload
+def core_of(one: Snapshot | AsyncSnapshot) -> AsyncSnapshot: ...
+def core_of(
+    one: TransactionClient | AsyncTransactionClient | Transaction | Snapshot | Reader,
+) -> AsyncTransactionClient | Reader:
+    """Return the asyncio object of a blocking one. An asyncio object is returned itself."""
+    return one._core if isinstance(one, (TransactionClient, Transaction, Snapshot)) else one
+
+
+def runtime_of(blocking: TransactionClient | Transaction | Snapshot) -> CallerRuntime:
+    """Return the runtime whose `run` runs a coroutine of the core in the calling thread."""
+    return blocking._rt
+
+
+def unwrap(blocking: Transaction | Snapshot) -> tuple[Reader, CallerRuntime, bool]:
+    """Return `core_of`, `runtime_of` and `is_observed` in one call, since every read of a row needs all three."""
+    core = blocking._core
+    return core, blocking._rt, core._is_observed
+
+
+# --- the connection ---------------------------------------------------------------------------------------------------
+
+
+def backend_of(one: AsyncTransactionClient | Reader) -> TxnBackend:
+    """Return the backend, which has the runtime, the options and the timestamps."""
+    return one._backend
+
+
+def own_store(backend: TxnBackend) -> object | None:
+    """Return an object that identifies the embedded store, or None if other processes can use the store."""
+    found: object | None = backend.shared.get(OWN_STORE)
+    return found
+
+
+async def now_ts(backend: TxnBackend) -> int:
+    """Return a new timestamp."""
+    return int(await backend.timestamp(end_of_call(backend.rt.now(), backend.config)))
+
+
+def snapshot_at(backend: TxnBackend, ts: int | None) -> AsyncSnapshot:
+    """Return a snapshot for the library's own reads, which are not recorded. None is the present."""
+    return AsyncSnapshot(backend, ts, _READ_OPTIONS)
+
+
+def run_with_options(
+    db: TransactionClient | AsyncTransactionClient,
+    fn: Callable[..., Any],
+    args: tuple[object, ...],
+    attempts: int | None,
+    options: Callable[[], TxnOptions],
+) -> Any:
+    """Like `db.run`, but `options` returns the options of each attempt."""
+    return db._run(fn, args, core_of(db)._attempts(attempts, TxnOptions(pessimistic=True)), options)
+
+
+def watch_parts(watch: AsyncWatch[Any]) -> tuple[Connection, Plan, Callable[[], Coroutine[Any, Any, Feed]]]:
+    """Return the arguments with which a subclass of `AsyncWatch` takes the place of a watch that has not begun."""
+    return watch._connection, watch._plan, watch._start
+
+
+# --- reading ----------------------------------------------------------------------------------------------------------
+
+
+def reads_newest(txn: Reader) -> bool:
+    """Tell whether each read of a transaction or snapshot has a timestamp of its own."""
+    if isinstance(txn, AsyncTransaction):
+        return txn._options.isolation == "RC"
+    return txn._ts == MAX_TIMESTAMP
+
+
+def has_one_timestamp(snapshot: AsyncSnapshot) -> bool:
+    """Tell whether all reads of a snapshot see the same data."""
+    if snapshot._ts is None:
+        return snapshot._options.isolation != "RC"
+    return snapshot._ts != MAX_TIMESTAMP
+
+
+async def read_ts(txn: Reader) -> int:
+    """Return the timestamp at which a transaction or snapshot reads."""
+    if reads_newest(txn):
+        return await now_ts(txn._backend)
+    if isinstance(txn, AsyncTransaction):
+        return txn.start_ts
+    reader = txn._reader or await txn._begin()
+    return int(reader.start_ts)
+
+
+def scan_pages(txn: Reader, start: bytes, end: bytes, *, reverse: bool, keys_only: bool, paging: BatchSize) -> Pages:
+    """Like `txn.scan`, but return the source of its pages."""
+    return txn._scan(start, end, None, reverse, keys_only, paging)
+
+
+# --- writing ----------------------------------------------------------------------------------------------------------
+
+
+def has_writes(txn: Reader) -> bool:
+    """Tell whether this is a transaction that has written or locked a key."""
+    return isinstance(txn, AsyncTransaction) and len(txn._buffer) > 0
+
+
+def write_at_once(txn: AsyncTransaction, writes: Mapping[bytes, bytes | None], new: Container[bytes] = ()) -> bool:
+    """Put, delete (None) or insert (keys in `new`) all pairs or none.
+
+    If that needs a request, as in a pessimistic or pipelined transaction, write nothing and return False.
+    """
+    return txn._write_at_once(writes, new)
+
+
+def conditions_of(txn: AsyncTransaction) -> dict[object, Condition]:
+    """Return the conditions of the commit by their owners. An owner may add, replace and remove its own."""
+    return txn._conditions
+
+
+# --- metrics, traces and logs -----------------------------------------------------------------------------------------
+
+
+def is_observed(txn: Reader) -> bool:
+    """Tell whether the calls of a transaction or snapshot are recorded."""
+    return txn._is_observed
+
+
+def record_call(
+    txn: Reader, method: str, facts: Mapping[str, object], work: Callable[..., Coroutine[Any, Any, T]], *args: object
+) -> Coroutine[Any, Any, T]:
+    """Return `work(*args)` as a recorded call of an observed transaction or snapshot."""
+    telemetry: Telemetry = txn._backend.shared[Telemetry]
+    start_ts = txn._start_ts if isinstance(txn, AsyncTransaction) else txn.ts
+    return telemetry.call(method, {**facts, "start_ts": start_ts}, work, *args)
+
+
+def telemetry_of(db: AsyncTransactionClient) -> Telemetry | None:
+    """Return what records the calls of a client, or None if nothing observes it."""
+    return db._connection.telemetry

@@ -1,0 +1,79 @@
+"""A client in place of a transaction or snapshot."""
+
+from __future__ import annotations
+
+import dataclasses
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import pytikv
+from pytikv.model import RowExists, Table, UniqueViolation
+from pytikv.model.batch import multi_get
+from pytikv.model.patterns import Counter, Lease
+from tests.support.table_fixtures import db
+
+__all__ = ["db"]
+
+
+@dataclasses.dataclass
+class User:
+    id: int
+    email: str
+    city: str = ""
+    note: str = ""
+
+
+@pytest.fixture
+def users():
+    return Table("user", User, key="id", unique=["email"])
+
+
+def test_each_call_commits_and_each_read_sees_the_newest_data(driver, users):
+    db, do = driver.db, driver.do
+    do(users.insert(db, User(1, "a")))
+    do(users.put(db, User(2, "b")))
+    do(users.put_many(db, iter([User(3, "c")])))
+    do(users.insert_many(db, iter([User(4, "d")])))
+    assert do(users.update(db, 1, city="Oslo")) == do(users.get(db, 1)) == User(1, "a", "Oslo")
+    assert do(users.delete(db, 2))
+    assert do(users.delete_many(db, iter([2, 3]))) == 1
+    assert do(users.get_many(db, [2, 3, 4], fields=["email"])) == [None, None, {"email": "d"}]
+    assert do(users.exists(db, 4))
+    assert do(multi_get(db, {users: [4]})) == {users: [User(4, "d")]}
+    counter = Counter("visits")
+    do(counter.add(db, 3))
+    assert do(counter.value(db)) == 3
+
+
+def test_a_refused_call_writes_nothing(driver, users):
+    db, do = driver.db, driver.do
+    do(users.insert(db, User(1, "a")))
+    with pytest.raises(RowExists):
+        do(users.insert(db, User(1, "b")))
+    with pytest.raises(UniqueViolation):
+        do(users.put_many(db, [User(2, "b"), User(3, "a")]))
+    assert do(users.get_many(db, [1, 2, 3])) == [User(1, "a"), None, None]
+
+
+def test_calls_that_lock_need_a_transaction(driver, users):
+    calls = [
+        lambda: users.get_for_update(driver.db, 1),
+        lambda: users.get_many_for_update(driver.db, [1]),
+        lambda: Lease("leader").guard(driver.db),
+    ]
+    for call in calls:
+        with pytest.raises(pytikv.WrongType, match="needs a transaction, because its locks end with it"):
+            call()
+
+
+def test_conflicts_are_retried(db, users):
+    users.insert(db, User(1, "a"))
+
+    def change(field):
+        for number in range(50):
+            users.update(db, 1, **{field: str(number)})
+
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(change, ["city", "note"]))
+    assert users.get(db, 1) == User(1, "a", "49", "49")
