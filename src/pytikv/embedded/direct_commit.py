@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import dataclasses
+from operator import attrgetter
 from typing import Final
 
 from pytikv.client.txn.buffer import DELETED, MUST_NOT_EXIST, WriteBuffer
@@ -22,14 +24,27 @@ _FRESH_S: Final = 3600.0
 _OPS: Final = {0: kvrpcpb.Op.Put, MUST_NOT_EXIST: kvrpcpb.Op.Insert, DELETED: kvrpcpb.Op.Del}
 """The operations of simple entries, by their flags."""
 
+_OF_READS: Final = ("isolation", "start_ts", "replica_read", "not_fill_cache", "cache")
+_OF_THE_BUFFER: Final = ("max_entry_bytes", "max_txn_bytes", "assertions")
+"""The buffer enforces its limits. An entry with an assertion is not simple."""
+_OF_THE_PROTOCOL: Final = (
+    *("async_commit", "async_commit_keys", "async_commit_bytes", "async_commit_window_ms", "causal", "lock_ttl_ms"),
+    *("commit_wait_timeout_ms", "flush_keys", "flush_bytes", "presplit_keys"),
+)
+"""These tune steps that a direct commit does not have."""
+_OF_SERVERS: Final = ("priority", "disk_full", "task_id", "request_source", "resource_group_tag")
+SERVED_OPTIONS: Final = frozenset((*_OF_READS, *_OF_THE_BUFFER, *_OF_THE_PROTOCOL, *_OF_SERVERS))
+"""The options that may have any value in a direct commit. All others, also future ones, must have their defaults."""
+_other_options: Final = attrgetter(
+    *(option.name for option in dataclasses.fields(TxnOptions) if option.init and option.name not in SERVED_OPTIONS)
+)
+_DEFAULTS: Final = _other_options(TxnOptions())
+
 
 def may_be_direct(writes: WriteBuffer, options: TxnOptions, age_s: float) -> bool:
     """Return whether the options, size and age of a transaction allow a direct commit."""
     return (
-        options.one_pc
-        and options.commit_ts_check is None
-        and options.commit_wait_until is None
-        and not options.txn_source
+        _other_options(options) == _DEFAULTS
         and 0 < len(writes) * _KEY_BYTES + writes.byte_count <= _DIRECT_BYTES
         and age_s < _FRESH_S
     )

@@ -1,0 +1,122 @@
+"""The quick prewrite and commit of `actions.plain` do what the general code does, on any state of the keys."""
+
+import contextlib
+from unittest import mock
+
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+
+from pytikv.codec import memcomparable
+from pytikv.errors import StorageError
+from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+from pytikv.server.engine.interface import CF_DEFAULT, CF_LOCK, CF_WRITE
+from pytikv.server.engine.memory import MemoryEngine
+from pytikv.server.mvcc.errors import MvccError
+from pytikv.server.mvcc.reader import MvccReader
+from pytikv.server.mvcc.txn import MvccTxn
+from pytikv.server.storage.actions import commands, commit, plain
+from pytikv.server.storage.actions.cleanup import cleanup
+from pytikv.server.storage.actions.model import CommitKind, Mutation, TransactionProperties
+
+Op = kvrpcpb.Op
+KEYS = [b"", b"a", b"a\0", b"b", b"12345678", b"123456789"]
+# Few timestamps, so that starts, commits and rollbacks often meet.
+TIMES = st.integers(1, 8)
+VALUES = st.sampled_from([b"", b"v", b"v\x01v", bytes(255), bytes(256)])
+OPS = st.sampled_from([Op.Put] * 6 + [Op.Del, Op.Insert] * 2 + [Op.Lock, Op.CheckNotExists])
+ASSERTIONS = st.sampled_from([0] * 14 + [kvrpcpb.Exist, kvrpcpb.NotExist])
+
+
+@st.composite
+def transactions(draw):
+    keys = draw(st.lists(st.sampled_from(KEYS), min_size=1, max_size=4, unique=True))
+    mutations = []
+    for key in keys:
+        op = draw(OPS)
+        value = draw(VALUES) if op in (Op.Put, Op.Insert) else None
+        mutations.append(Mutation(op, memcomparable.encode(key), value, draw(ASSERTIONS)))
+    start_ts, primary = draw(TIMES), draw(st.sampled_from([*keys, b"elsewhere"]))
+    props = TransactionProperties(
+        start_ts,
+        primary,
+        commit_kind=draw(st.sampled_from(CommitKind)),
+        max_commit_ts=draw(st.sampled_from([0, 0, start_ts + 2])),
+        lock_ttl_ms=draw(st.sampled_from([0, 3000])),
+        txn_size=draw(st.sampled_from([0, 4])),
+        min_commit_ts=draw(st.sampled_from([0, start_ts + 1, start_ts + 3])),
+        skip_constraint_check=draw(st.sampled_from([False] * 7 + [True])),
+        assertion_level=kvrpcpb.AssertionLevel.Strict,
+        txn_source=draw(st.sampled_from([0, 7])),
+    )
+    secondaries = tuple(key for key in keys if key != primary) if props.commit_kind is CommitKind.ASYNC else None
+    end = draw(st.sampled_from(["commit"] * 4 + ["rollback", "protected rollback", "repeat", "none"]))
+    return props, mutations, secondaries, end, start_ts + draw(st.integers(1, 4)), draw(TIMES)
+
+
+class Store:
+    """Runs commands, and notes all that a command returns or changes."""
+
+    def __init__(self, *, is_quick):
+        self.engine, self.log, self.is_quick = MemoryEngine(), [], is_quick
+
+    def run(self, start_ts, command):
+        txn = MvccTxn(start_ts)
+        try:
+            result = command(txn, MvccReader(self.engine))
+        except (MvccError, StorageError) as error:
+            self.log.append((type(error), str(error)))
+            return
+        self.engine.write(txn.batch)
+        data = [list(self.engine.scan(cf, b"", b"")) for cf in (CF_DEFAULT, CF_LOCK, CF_WRITE)]
+        self.log.append((repr(result), sorted(txn.new_locks), txn.released, data))
+
+    def prewrite(self, txn, reader, props, mutations, secondaries, max_ts):
+        def publish(keys, lock):
+            return max(lock.min_commit_ts, max_ts + 1)
+
+        is_one_pc = props.commit_kind is CommitKind.ONE_PC
+        if self.is_quick and is_one_pc and plain.are_free(reader, props.start_ts, mutations):
+            commit_ts = max(props.min_commit_ts, props.start_ts + 1, max_ts + 1)
+            if not 0 < props.max_commit_ts < commit_ts:
+                txn.batch = plain.commit_records(mutations, props.start_ts, commit_ts, props.txn_source)
+                return commands.PrewriteResult(one_pc_commit_ts=commit_ts)
+        return commands.prewrite_all(txn, reader, props, mutations, secondaries, publish)
+
+    def play(self, props, mutations, secondaries, end, commit_ts, max_ts):
+        keys = [mutation.key for mutation in mutations]
+        for _ in range(2 if end == "repeat" else 1):
+            self.run(props.start_ts, lambda *state: self.prewrite(*state, props, mutations, secondaries, max_ts))
+        if end == "commit":
+            self.run(props.start_ts, lambda *state: commit.commit_all(*state, keys, commit_ts))
+        elif end.endswith("rollback"):
+            protects = end != "rollback"
+            self.run(
+                props.start_ts, lambda *state: [cleanup(*state, key, 0, protect_rollback=protects) for key in keys]
+            )
+
+
+@contextlib.contextmanager
+def only_general_code():
+    with (
+        mock.patch.object(commands, "prewrite_plainly", return_value=None),
+        mock.patch.object(commit, "pattern_of", return_value=None),
+    ):
+        yield
+
+
+def put(start_ts, end):
+    mutations = [Mutation(Op.Put, memcomparable.encode(b"a"), b"v")]
+    return TransactionProperties(start_ts, b"a"), mutations, None, end, start_ts + 1, 1
+
+
+# A late prewrite meets its rollback, which is only a mark in the record of another transaction.
+@example([put(1, "commit"), put(2, "rollback"), put(2, "commit")])
+@settings(max_examples=80)
+@given(st.lists(transactions(), min_size=1, max_size=6))
+def test_results_and_records_are_those_of_the_general_code(history):
+    quick, general = Store(is_quick=True), Store(is_quick=False)
+    for transaction in history:
+        quick.play(*transaction)
+        with only_general_code():
+            general.play(*transaction)
+        assert quick.log == general.log
