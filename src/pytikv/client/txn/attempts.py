@@ -6,7 +6,8 @@ commit. A commit whose response was lost is never retried. The waits are random,
 
 If the caller gives a number of attempts, that is the limit. Otherwise new attempts start until the time of one call is
 over. No limit interrupts a running attempt, and none starts after the ambient deadline. The last error is raised; its
-text says how many attempts there were.
+text says how many attempts there were. If the deadline passes during an attempt, the error names whatever request was
+under way. So the conflicts of the earlier attempts are put in front of its text.
 
 The `with` block of an `attempts` loop commits at its end. If that commit fails, the block can only suppress the error,
 and Python continues after the block. This is right if the loop's next iteration follows, and wrong if a `return` or
@@ -23,7 +24,7 @@ from typing import Final
 
 from pytikv.calls.current import Timed, current_deadline, end_of_call
 from pytikv.client.arguments import check_count
-from pytikv.errors import InvalidArgument, Outcome, TikvError, WriteConflict
+from pytikv.errors import DeadlineExceeded, InvalidArgument, Outcome, TikvError, TransactionError, WriteConflict
 from pytikv.observe.telemetry import gave_up
 from pytikv.rt.interface import Runtime
 
@@ -49,7 +50,18 @@ def may_retry(error: BaseException, outcome: Outcome | None) -> bool:
 class Attempts:
     """Counts the attempts of one `run` or one loop. Belongs to one task or thread."""
 
-    __slots__ = ("_began", "_is_open", "_is_pessimistic", "_limit", "_made", "_options", "_rt", "_wants_more", "wait_s")
+    __slots__ = (
+        "_began",
+        "_conflicts",
+        "_is_open",
+        "_is_pessimistic",
+        "_limit",
+        "_made",
+        "_options",
+        "_rt",
+        "_wants_more",
+        "wait_s",
+    )
 
     def __init__(self, rt: Runtime, limit: int | None, options: Timed, *, is_pessimistic: bool) -> None:
         """`limit`: the number of attempts; None: retry for as long as a call with these `options` may take."""
@@ -59,6 +71,8 @@ class Attempts:
         self._is_pessimistic = is_pessimistic
         self._began = 0.0
         self._made = 0
+        self._conflicts: tuple[int, float, str] | None = None
+        """How many attempts ended with a conflict, and when and how the last of them did."""
         self._wants_more = True
         self._is_open = False
         self.wait_s = 0.0
@@ -87,6 +101,8 @@ class Attempts:
     def failed(self, error: BaseException, outcome: Outcome | None) -> bool:
         """Note that the attempt failed. Return whether to retry after `wait_s`; if not, the caller raises the error."""
         self._is_open = False
+        if self._conflicts is not None and isinstance(error, DeadlineExceeded):
+            self._name_conflicts(error, *self._conflicts)
         if not may_retry(error, outcome):
             return False
         now = self._rt.now()
@@ -96,10 +112,17 @@ class Attempts:
             self._explain(error, now)
             gave_up(error)
             return False
+        if isinstance(error, TransactionError):
+            self._conflicts = (1 if self._conflicts is None else self._conflicts[0] + 1), now, str(error)
         longest = min(CAP_S, BASE_S * (1 << min(self._made - 1, 20)))
         self.wait_s = min(self._rt.rng.uniform(0, longest), left_s / 2)
         self._wants_more = True
         return True
+
+    def _name_conflicts(self, error: BaseException, count: int, until: float, last: str) -> None:
+        conflicts = "1 conflict" if count == 1 else f"{count} conflicts"
+        text = f"the time ran out after {conflicts} in {until - self._began:.3g} s. The last: {last}. Then: {error}"
+        error.args = (text, *error.args[1:])
 
     def _explain(self, error: BaseException, now: float) -> None:
         """Add the number of attempts to the text of the last error."""

@@ -101,7 +101,7 @@ class Transaction(Scans[AsyncTransaction]):
     def insert(self, key: bytes, value: bytes) -> None:
         """Write a pair whose key must not exist. Otherwise like `put`.
 
-        Raises KeyExists at the commit, or at once if the transaction is pessimistic or has read the key.
+        Raises KeyExists at the commit, or at once if the transaction is pessimistic or has written the key.
         """
         self._rt.run(self._core.insert(key, value))
 

@@ -270,7 +270,7 @@ class AsyncTransaction(AsyncScans):
     async def insert(self, key: bytes, value: bytes) -> None:
         """Write a pair whose key must not exist. Otherwise like `put`.
 
-        Raises KeyExists at the commit, or at once if the transaction is pessimistic or has read the key.
+        Raises KeyExists at the commit, or at once if the transaction is pessimistic or has written the key.
         """
         check_key(key)
         check_value(value)

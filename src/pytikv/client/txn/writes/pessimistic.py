@@ -165,10 +165,12 @@ class PessimisticLocks:
         self._check(keys, wish)
         found = await self._look_at_held(keys, wish)
         wanted = [key for key in keys if not self._buffer.flags(key) & LOCKED]
-        if wish.only_if_exists and self.primary is None and len(wanted) > 1:
-            found |= await self._lock_some(wanted[:1], wish, call)
-            return found | await self.lock(wanted[1:], wish, call)
-        return found | await self._lock_some(wanted, wish, call) if wanted else found
+        done = 0
+        # The primary must be a key that gets a lock, so keys are tried one by one until one exists.
+        while wish.only_if_exists and self.primary is None and done < len(wanted):
+            found |= await self._lock_some([wanted[done]], wish, call)
+            done += 1
+        return found | await self._lock_some(wanted[done:], wish, call) if done < len(wanted) else found
 
     def _check(self, keys: Sequence[bytes], wish: LockWish) -> None:
         if self.beat is not None and self.beat.failure is not None:

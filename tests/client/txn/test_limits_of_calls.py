@@ -1,0 +1,44 @@
+"""What a transaction does when a call has very many keys, or conflicts use up its time."""
+
+import pytest
+
+import pytikv
+
+
+@pytest.fixture
+def db():
+    with pytikv.TransactionClient.connect("embedded://:memory:") as client:
+        yield client
+
+
+def test_any_number_of_missing_keys_may_come_before_the_first_lock(db):
+    keys = [b"%04d" % number for number in range(1500)]
+    db.run(lambda txn: [txn.put(key, b"v") for key in (keys[1400], keys[1450])])
+    with db.begin(pessimistic=True) as txn:
+        assert txn.batch_get_for_update(keys, only_if_exists=True) == {keys[1400]: b"v", keys[1450]: b"v"}
+        assert [(lock.key, lock.primary) for lock in db.list_locks()] == [(keys[1400],) * 2, (keys[1450], keys[1400])]
+
+
+def with_run(db, work):
+    db.run(work, attempts=4)
+
+
+def with_attempts(db, work):
+    for txn in db.attempts(4):
+        with txn:
+            work(txn)
+
+
+@pytest.mark.parametrize("retry", [with_run, with_attempts])
+def test_a_deadline_that_passes_after_conflicts_names_them(db, retry):
+    attempts = []
+
+    def lose(txn):
+        attempts.append(txn)
+        txn.put(b"stock", b"mine")
+        if len(attempts) == 4:
+            raise pytikv.DeadlineExceeded("PD did not respond")
+        db.run(lambda rival: rival.put(b"stock", b"theirs"))
+
+    with pytest.raises(pytikv.DeadlineExceeded, match=r"^the time ran out after 3 conflicts .*b'stock'.*Then: PD did"):
+        retry(db, lose)
