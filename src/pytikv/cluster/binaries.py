@@ -13,19 +13,20 @@ from pytikv.cluster.members import Programs
 __all__ = ["find_binaries"]
 
 _HOW_TO = (
-    "install them with `tiup install pd tikv`, or copy /pd-server and /tikv-server out of the images pingcap/pd and "
-    "pingcap/tikv, and name their folder"
+    "install them with `tiup install pd tikv` and name ~/.tiup, or copy /pd-server and /tikv-server out of the images "
+    "pingcap/pd and pingcap/tikv and name their folder"
 )
 
 
 def find_binaries(folder: str | None = None) -> Programs:
     """Return the paths of the real servers: in `folder`, otherwise on PATH, otherwise the newest version that tiup has
-    installed.
+    installed. `folder` may also be tiup's own, such as `~/.tiup`.
 
     Raises ClusterError, which says how to install them.
     """
     if folder is not None:
-        found = _in_folder(Path(folder).expanduser())
+        path = Path(folder).expanduser()
+        found = _in_folder(path) or _of_tiup(path / "components")
         if found is None:
             raise ClusterError(f"{folder} does not contain both pd-server and tikv-server; {_HOW_TO}")
         return found

@@ -13,12 +13,15 @@
 
 The ini option `pytikv_api_version` (`1`, `1ttl` or `2`) sets the API version of all these stores. Without the option,
 the embedded stores have version 2, and the server and the cluster version 1.
+
+With `--pytikv-binaries DIR`, or the ini option `pytikv_binaries`, all these stores are real PD and TiKV.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager, closing
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
@@ -26,17 +29,49 @@ import pytest
 if TYPE_CHECKING:
     from pytikv import AsyncRawClient, AsyncTransactionClient, RawClient, TransactionClient
     from pytikv.cluster import AsyncLocalCluster, LocalCluster
+    from pytikv.testing.real_server import RealServer
+    from pytikv.testing.real_stores import RealStores
     from pytikv.testing.server import ServerProcess
 
 
 _MEMORY = "embedded://:memory:"
 _OPTION = "pytikv_api_version"
+_BINARIES = "pytikv_binaries"
 _EMBEDDED_OPTIONS = {"": "", "1": "?api_version=1", "1ttl": "?api_version=1&ttl=true", "2": "?api_version=2"}
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Declare the ini option."""
+    """Declare the options."""
     parser.addini(_OPTION, "API version of the stores in pytikv's fixtures: 1, 1ttl or 2", default="")
+    meaning = "folder with pd-server and tikv-server: the stores in pytikv's fixtures are then real PD and TiKV"
+    parser.addini(_BINARIES, meaning, default="")
+    parser.getgroup("pytikv").addoption("--pytikv-binaries", metavar="DIR", help=meaning)
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """End the run at once if the real servers are missing, so that no test passes on another store."""
+    binaries = _binaries(config)
+    if binaries is None:
+        return
+    from pytikv.cluster.binaries import find_binaries
+    from pytikv.cluster.errors import ClusterError
+
+    try:
+        find_binaries(binaries)
+    except ClusterError as error:
+        raise pytest.UsageError(f"--pytikv-binaries: {error}") from None
+
+
+def _binaries(config: pytest.Config) -> str | None:
+    """Return the folder of the real servers, or None. A path in the configuration file is relative to that file."""
+    given = config.getoption(_BINARIES)
+    if given == "":
+        raise pytest.UsageError("--pytikv-binaries is empty; name the folder of pd-server and tikv-server")
+    if given is not None:
+        return str(config.invocation_params.dir / Path(given).expanduser())
+    configured = config.getini(_BINARIES)
+    base = config.rootpath if config.inipath is None else config.inipath.parent
+    return str(base / Path(configured).expanduser()) if configured else None
 
 
 def _api_version(config: pytest.Config) -> str:
@@ -47,78 +82,109 @@ def _api_version(config: pytest.Config) -> str:
     return version
 
 
-def _memory(config: pytest.Config) -> str:
-    return _MEMORY + _EMBEDDED_OPTIONS[_api_version(config)]
+@pytest.fixture(scope="session")
+def _real_stores(pytestconfig: pytest.Config) -> Iterator[RealStores | None]:
+    """The clusters of real PD and TiKV, or None without `--pytikv-binaries`."""
+    binaries = _binaries(pytestconfig)
+    if binaries is None:
+        yield None
+        return
+    from pytikv.testing.real_stores import RealStores
+
+    with closing(RealStores(binaries)) as stores:
+        yield stores
 
 
 @pytest.fixture
-def tikv(pytestconfig: pytest.Config) -> Iterator[RawClient]:
-    """A raw client on a new store in memory."""
+def _new_url(pytestconfig: pytest.Config, _real_stores: RealStores | None) -> Iterator[Callable[[], str]]:
+    """A function that returns the URL of an empty store for this test."""
+    version = _api_version(pytestconfig)
+    if _real_stores is None:
+        yield lambda: _MEMORY + _EMBEDDED_OPTIONS[version]
+        return
+    with ExitStack() as stack:
+        yield lambda: stack.enter_context(_real_stores.empty(version or "2"))
+
+
+@pytest.fixture
+def tikv(_new_url: Callable[[], str]) -> Iterator[RawClient]:
+    """A raw client on an empty store."""
     import pytikv
 
-    with pytikv.RawClient.connect(_memory(pytestconfig)) as client:
+    with pytikv.RawClient.connect(_new_url()) as client:
         yield client
 
 
 @pytest.fixture
-def tikv_db(pytestconfig: pytest.Config) -> Iterator[TransactionClient]:
-    """A transactional client on a new store in memory."""
+def tikv_db(_new_url: Callable[[], str]) -> Iterator[TransactionClient]:
+    """A transactional client on an empty store."""
     import pytikv
 
-    with pytikv.TransactionClient.connect(_memory(pytestconfig)) as client:
+    with pytikv.TransactionClient.connect(_new_url()) as client:
         yield client
 
 
 @pytest.fixture
-def async_tikv(pytestconfig: pytest.Config) -> AbstractAsyncContextManager[AsyncRawClient]:
-    """A raw client for asyncio on a new store in memory. Open it with `async with`."""
+def async_tikv(_new_url: Callable[[], str]) -> AbstractAsyncContextManager[AsyncRawClient]:
+    """A raw client for asyncio on an empty store. Open it with `async with`."""
+    url = _new_url()
 
     @asynccontextmanager
     async def opened() -> AsyncIterator[AsyncRawClient]:
         import pytikv
 
-        async with pytikv.AsyncRawClient.connect(_memory(pytestconfig)) as client:
+        async with pytikv.AsyncRawClient.connect(url) as client:
             yield client
 
     return opened()
 
 
 @pytest.fixture
-def async_tikv_db(pytestconfig: pytest.Config) -> AbstractAsyncContextManager[AsyncTransactionClient]:
-    """A transactional client for asyncio on a new store in memory. Open it with `async with`."""
+def async_tikv_db(_new_url: Callable[[], str]) -> AbstractAsyncContextManager[AsyncTransactionClient]:
+    """A transactional client for asyncio on an empty store. Open it with `async with`."""
+    url = _new_url()
 
     @asynccontextmanager
     async def opened() -> AsyncIterator[AsyncTransactionClient]:
         import pytikv
 
-        async with pytikv.AsyncTransactionClient.connect(_memory(pytestconfig)) as client:
+        async with pytikv.AsyncTransactionClient.connect(url) as client:
             yield client
 
     return opened()
 
 
 @pytest.fixture(scope="session")
-def tikv_server(pytestconfig: pytest.Config) -> Iterator[ServerProcess]:
+def tikv_server(pytestconfig: pytest.Config, _real_stores: RealStores | None) -> Iterator[ServerProcess | RealServer]:
     """A development server in its own process, shared by the session."""
+    version = _api_version(pytestconfig) or "1"
+    if _real_stores is not None:
+        from pytikv.testing.real_server import RealServer
+        from pytikv.testing.real_stores import real_cluster
+
+        with real_cluster(_real_stores.binaries, version, stores=1) as cluster:
+            yield RealServer(cluster)
+        return
     from pytikv.testing.server import ServerProcess
 
     # With TiKV's interval, an ordered watch would wait up to a second for each change.
-    with ServerProcess(None, "--cdc-min-ts-interval", "0.05", api_version=_api_version(pytestconfig) or "1") as server:
+    with ServerProcess(None, "--cdc-min-ts-interval", "0.05", api_version=version) as server:
         yield server
 
 
 @pytest.fixture
-def clean_tikv_server(tikv_server: ServerProcess) -> ServerProcess:
+def clean_tikv_server(tikv_server: ServerProcess | RealServer) -> ServerProcess | RealServer:
     """The session's development server, emptied."""
     tikv_server.clear()
     return tikv_server
 
 
 @pytest.fixture(scope="session")
-def _session_cluster(pytestconfig: pytest.Config) -> Iterator[LocalCluster]:
+def _session_cluster(pytestconfig: pytest.Config, _real_stores: RealStores | None) -> Iterator[LocalCluster]:
     from pytikv.cluster import LocalCluster
 
-    with LocalCluster(api_version=_api_version(pytestconfig) or None) as cluster:
+    binaries = None if _real_stores is None else _real_stores.binaries
+    with LocalCluster(api_version=_api_version(pytestconfig) or None, binaries=binaries) as cluster:
         yield cluster
 
 

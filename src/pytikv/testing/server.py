@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from pytikv.rt.guard import Guard
 from pytikv.rt.own_command import own_command
+from pytikv.testing.wiping import wipe
 
 if TYPE_CHECKING:
     from pytikv import RawClient
@@ -24,7 +25,6 @@ if TYPE_CHECKING:
 _START_SECONDS = 30.0
 _STOP_SECONDS = 20.0
 _LOG_TAIL_BYTES = 4000
-_LAST_KEY = b"\xff" * 64  # with API v1, transactional ranges need an end
 
 
 class ServerProcess:
@@ -76,14 +76,7 @@ class ServerProcess:
 
     def clear(self) -> None:
         """Delete all data, raw and transactional."""
-        import pytikv
-
-        with self.client() as client:
-            client.delete_range(b"", b"")
-        # A store in v1ttl mode does not support transactions.
-        if self._api_version != "1ttl":
-            with pytikv.TransactionClient.connect(self.url, api_version=int(self._api_version)) as db:
-                db.delete_range(b"", _LAST_KEY)
+        wipe(self.url, self._api_version)
 
     # --- the process --------------------------------------------------------------------------------------------------
 

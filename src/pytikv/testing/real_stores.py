@@ -1,0 +1,129 @@
+"""Empty stores on real PD and TiKV, for the pytest plugin's option `--pytikv-binaries`.
+
+A cluster needs seconds to start, so tests reuse it. With API v2 each store is a new keyspace. API v1 has no keyspaces,
+so a store is a whole cluster, which is wiped afterwards. A cluster is replaced once a test has changed it for good.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+from collections.abc import Generator
+from typing import Any, Final
+
+from pytikv.cluster import ClusterError, LocalCluster
+from pytikv.cluster.binaries import find_binaries
+from pytikv.testing.wiping import wipe
+
+__all__ = ["RealStores", "real_cluster"]
+
+_MAX_KEYSPACES: Final = 100
+"""Each keyspace adds regions, and PD needs longer for the next one."""
+_CREATE_S: Final = 60.0
+# With TiKV's interval, an ordered watch would wait up to a second for each change.
+_STORE_CONFIG: Final = {"cdc": {"min-ts-interval": "50ms"}}
+
+
+def real_cluster(binaries: str, api_version: str, stores: int) -> LocalCluster:
+    """Return a cluster with settings for tests. It is not started yet."""
+    return LocalCluster(stores, api_version, binaries, store_config=_STORE_CONFIG)
+
+
+@dataclasses.dataclass(slots=True, eq=False)
+class _Pooled:
+    cluster: LocalCluster
+    api_version: str
+    stores: int
+    users: int = 0
+    keyspaces: int = 0
+
+    def can_serve(self, api_version: str, stores: int) -> bool:
+        has_room = self.api_version == "2" or not self.users
+        return has_room and (self.api_version, self.stores) == (api_version, stores)
+
+
+class RealStores:
+    """Lends empty stores, and starts clusters for them as needed. Call `close` at the end.
+
+    Args:
+        binaries: Directory with pd-server and tikv-server. Raises ClusterError if they are missing.
+    """
+
+    def __init__(self, binaries: str) -> None:
+        find_binaries(binaries)
+        self.binaries = binaries
+        self._pool: list[_Pooled] = []
+
+    @contextlib.contextmanager
+    def empty(self, api_version: str = "2", *, stores: int = 1) -> Generator[str]:
+        """Yield the URL of an empty store with API version "1", "1ttl" or "2", on a cluster of `stores` stores."""
+        pooled = self._find(api_version, stores)
+        pooled.users += 1
+        try:
+            yield _new_keyspace(pooled) if api_version == "2" else pooled.cluster.url
+        finally:
+            pooled.users -= 1
+            if not pooled.users:
+                self._put_back(pooled)
+
+    def close(self) -> None:
+        """Stop all clusters and delete their data."""
+        with contextlib.ExitStack() as stack:
+            while self._pool:
+                stack.callback(self._pool.pop().cluster.close)
+
+    def _find(self, api_version: str, stores: int) -> _Pooled:
+        for pooled in self._pool:
+            if pooled.can_serve(api_version, stores):
+                return pooled
+        cluster = real_cluster(self.binaries, api_version, stores)
+        cluster.start()
+        self._pool.append(_Pooled(cluster, api_version, stores))
+        return self._pool[-1]
+
+    def _put_back(self, pooled: _Pooled) -> None:
+        """Keep a cluster for the next test, or stop it. Raises ClusterError if one of its servers has crashed."""
+        self._pool.remove(pooled)
+        with contextlib.ExitStack() as stack:
+            stack.callback(pooled.cluster.close)
+            if crashes := pooled.cluster.watch():
+                raise ClusterError(crashes[0])
+            if _is_worn(pooled):
+                return
+            if pooled.api_version != "2":
+                wipe(pooled.cluster.url, pooled.api_version)
+            self._pool.append(pooled)
+            stack.pop_all()
+
+
+def _new_keyspace(pooled: _Pooled) -> str:
+    """Create a keyspace and return its URL. PD responds once the keyspace has regions of its own."""
+    pooled.keyspaces += 1
+    name = f"test{pooled.keyspaces}"
+    cluster = pooled.cluster
+    request = cluster.pd.address, "/pd/api/v2/keyspaces", "POST", {"name": name}
+    status, response = cluster.launcher.pages.ask(*request, timeout=_CREATE_S)
+    if status != 200:
+        raise ClusterError(f"PD did not create the keyspace {name}: {response}")
+    return f"{cluster.url}/{name}"
+
+
+def _is_worn(pooled: _Pooled) -> bool:
+    """Return whether the next test could notice the earlier ones, even in a new keyspace or after a wipe."""
+    pd = pooled.cluster.launcher.pd
+    if _has_safe_points(pd("gc/safepoint")):
+        return True
+    if pooled.api_version == "2":
+        return pooled.keyspaces >= _MAX_KEYSPACES
+    return _was_split(pd("regions"))
+
+
+def _has_safe_points(shown: Any) -> bool:
+    services = shown.get("service_gc_safe_points") or ()
+    return bool(shown.get("gc_safe_point")) or any(service["safe_point"] for service in services)
+
+
+def _was_split(shown: Any) -> bool:
+    # PD splits every new cluster at the borders of the default keyspace.
+    borders = {"", *(f"{mode}00000{number}00000000FB" for mode in ("72", "78") for number in (0, 1))}
+    return any(region["start_key"] not in borders for region in shown["regions"])
