@@ -15,8 +15,11 @@ import pytest
 import typer.main
 from hypothesis import HealthCheck, settings
 
-from tests.support import long_runs, older_tikv, watch_witness
+from tests.support import older_tikv, selection, watch_witness
+from tests.support.places import db, new_module_place, new_place
 from tests.support.wire_guard import MARKS, WireGuard
+
+__all__ = ["db", "new_module_place", "new_place"]
 
 # If the environment disables .pyc files, every process that a test starts would have to compile everything again.
 sys.dont_write_bytecode = False
@@ -41,7 +44,7 @@ def nothing_is_left_behind(pytikv_leak_guard: None) -> None:
 
 def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
     """Register our plugins here, so that their options are known when the arguments are read."""
-    pluginmanager.register(long_runs)
+    pluginmanager.register(selection)
     pluginmanager.register(older_tikv)
 
 

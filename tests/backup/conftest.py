@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import contextlib
-import uuid
+import itertools
 
 import pytest
 
 import pytikv
 from pytikv.backup import parts, reader, writer
-from pytikv.testing import ServerProcess
 
 
 @pytest.fixture(autouse=True)
@@ -28,14 +26,13 @@ def small_parts(monkeypatch):
 class Data:
     """Fills stores and reads them with the plain clients."""
 
-    def __init__(self, stack):
-        self._stack = stack
+    def __init__(self, new_place):
+        self._new_place = new_place
 
     def new(self, query=""):
-        """Return the URL of a new store in memory."""
-        url = f"embedded://:memory:{uuid.uuid4().hex}{query}"
-        self._stack.enter_context(pytikv.RawClient.connect(url))
-        return url
+        """Return the URL of a new store in memory. `query` has the options of its URL."""
+        version = "1ttl" if "ttl=" in query else "1" if "api_version=1" in query else "2"
+        return self._new_place(f"embedded v{version}").url
 
     def filled(self, url=None, *, txn=200, raw=60):
         url = url or self.new()
@@ -73,9 +70,8 @@ class Data:
 
 
 @pytest.fixture
-def data():
-    with contextlib.ExitStack() as stack:
-        yield Data(stack)
+def data(new_place):
+    return Data(new_place)
 
 
 @pytest.fixture
@@ -83,9 +79,8 @@ def folder(tmp_path):
     return tmp_path / "backup"
 
 
-@pytest.fixture(scope="session")
-def keyspaces():
+@pytest.fixture
+def keyspaces(new_place):
     """Return a function that gives the URL of an unused keyspace of a server with API v2."""
-    names = [f"space{n}" for n in range(24)]
-    with ServerProcess(None, *(f"--keyspace={name}" for name in names), api_version="2") as server:
-        yield lambda: f"{server.url}/{names.pop()}"
+    place, numbers = new_place("served v2"), itertools.count()
+    return lambda: place.other_keyspace(f"space{next(numbers)}")

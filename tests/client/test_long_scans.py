@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import itertools
 import threading
 
@@ -12,7 +11,6 @@ import pytest
 import pytikv
 from pytikv.client.pages import Paging
 from pytikv.observe import telemetry
-from tests.support.serving import Serving
 
 PAIRS = {b"k%04d" % n: b"v" * (n % 40 if n > 2500 else 9) for n in range(3000)}
 EAGER = Paging(first=4, long_after=4, most=64)
@@ -24,10 +22,9 @@ def kind(request):
 
 
 @pytest.fixture
-def start():
+def start(new_place):
     """Return the URL of a new store: "embedded", or a server with an API version."""
-    with contextlib.ExitStack() as stack:
-        yield lambda place: "embedded://:memory:" if place == "embedded" else stack.enter_context(Serving(place)).url
+    return lambda place: new_place(place if place == "embedded" else f"served v{place}").url
 
 
 def connect(kind, url, pairs=PAIRS, **options):

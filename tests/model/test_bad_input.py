@@ -71,8 +71,8 @@ class Model(pydantic.BaseModel):
 
 
 @pytest.fixture
-def txn() -> Iterator[Any]:
-    with pytikv.TransactionClient.connect("embedded://:memory:") as db:
+def txn(new_place) -> Iterator[Any]:
+    with pytikv.TransactionClient.connect(new_place().url) as db:
         made = db.begin()
         yield made
         made.rollback()
@@ -271,9 +271,9 @@ def test_updates_of_every_class(txn: Any, kind: str) -> None:
 
 @pytest.mark.parametrize("pessimistic", [False, True])
 @pytest.mark.parametrize("groups", [False, True])
-def test_a_refused_record_leaves_the_transaction_as_it_was(pessimistic: bool, groups: bool) -> None:
+def test_a_refused_record_leaves_the_transaction_as_it_was(new_place, pessimistic: bool, groups: bool) -> None:
     table = make_table("dataclass", groups=groups, prefix=b"groups" if groups else b"")
-    with pytikv.TransactionClient.connect("embedded://:memory:") as db:
+    with pytikv.TransactionClient.connect(new_place().url) as db:
         with db.begin(pessimistic=pessimistic) as txn:
             table.put_many(txn, [DataUser(1, "a", 3, "x"), DataUser(2, "b")])
             before = dict(txn.scan())
@@ -295,9 +295,9 @@ def test_a_refused_record_leaves_the_transaction_as_it_was(pessimistic: bool, gr
             assert [row.id for row in table.query(txn)] == [1, 2]
 
 
-def test_a_too_large_row_leaves_nothing_written() -> None:
+def test_a_too_large_row_leaves_nothing_written(new_place) -> None:
     table = make_table("dataclass", groups=True, prefix=b"groups")
-    with pytikv.TransactionClient.connect("embedded://:memory:") as db:
+    with pytikv.TransactionClient.connect(new_place().url) as db:
         for options in ({"max_entry_bytes": 1000}, {"max_txn_bytes": 1000}):
             with db.begin(**options) as txn:
                 table.put(txn, DataUser(1, "a"))

@@ -23,12 +23,6 @@ def release(*fields, **options):
     return Table(options.pop("name", "person"), cls, **{"key": "id", **options})
 
 
-@pytest.fixture
-def db():
-    with pytikv.TransactionClient.connect("embedded://:memory:") as client:
-        yield client
-
-
 def fill(db, table, count=20, **values):
     with db.begin() as txn:
         table.put_many(txn, [table.cls(number, f"city {number % 5}", **values) for number in range(count)])
@@ -135,9 +129,9 @@ def test_the_sample_has_the_first_and_the_last_rows(db, odd, is_sampled, shards)
         assert step.reason.startswith("1 of 3,000 rows read")
 
 
-def test_asyncio():
+def test_asyncio(new_place):
     async def run():
-        async with pytikv.AsyncTransactionClient.connect("embedded://:memory:") as db:
+        async with pytikv.AsyncTransactionClient.connect(new_place().url) as db:
             old, new = release(), release(index=[Index("city", name="by_city")])
             await db.run(old.put, old.cls(1, "Oslo"))
             assert listed(await plan(db, [new])) == listed(await apply(db, [new])) == [("build", "by_city")]

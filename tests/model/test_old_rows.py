@@ -25,12 +25,6 @@ from tests.support.model_tables import make_table
 _prefixes = itertools.count()
 
 
-@pytest.fixture
-def db():
-    with pytikv.TransactionClient.connect("embedded://:memory:") as client:
-        yield client
-
-
 def record_class(*fields, **namespace):
     return dataclasses.make_dataclass("Row", [("id", int), *fields], namespace=namespace)
 

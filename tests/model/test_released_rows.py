@@ -11,8 +11,8 @@ from tests.support.released_rows import SAMPLES, tables
 
 
 @pytest.mark.parametrize("commit", ["e7ed9f8", "447a041"])
-def test_rows_of_a_release(commit):
-    with pytikv.TransactionClient.connect("embedded://:memory:") as db:
+def test_rows_of_a_release(new_place, commit):
+    with pytikv.TransactionClient.connect(new_place().url) as db:
         with db.begin() as txn:
             for key, value in json.loads(SAMPLES.read_text())[commit].items():
                 txn.put(bytes.fromhex(key), bytes.fromhex(value))

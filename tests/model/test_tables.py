@@ -204,9 +204,9 @@ def test_unknown_fields_of_messages_are_kept_once(driver: Any) -> None:
     assert newer.SerializeToString().count(b"new") == 1
 
 
-def test_threads_share_a_table() -> None:
+def test_threads_share_a_table(new_place) -> None:
     table = make_table("dataclass", prefix=b"threads")
-    with pytikv.TransactionClient.connect("embedded://:memory:") as db:
+    with pytikv.TransactionClient.connect(new_place().url) as db:
         won: list[int] = []
 
         def claim(number: int) -> None:
@@ -229,11 +229,11 @@ def test_threads_share_a_table() -> None:
             assert [row.id for row in table.query(txn)] == won
 
 
-def test_tasks_share_a_table() -> None:
+def test_tasks_share_a_table(new_place) -> None:
     table = make_table("dataclass", prefix=b"tasks")
 
     async def main() -> None:
-        async with await pytikv.AsyncTransactionClient.connect("embedded://:memory:") as db:
+        async with await pytikv.AsyncTransactionClient.connect(new_place().url) as db:
 
             async def claim(number: int) -> bool:
                 async def work(txn: Any) -> None:

@@ -1,7 +1,18 @@
-"""Runs the tests with an embedded store, and with servers on real sockets whose regions can be split."""
+"""The stores of tests. `conftest.py` makes these fixtures available everywhere.
+
+A test that takes its store from here also runs on real TiKV, in `make test-tikv`:
+
+| kind | in `make test` | on real TiKV |
+|---|---|---|
+| `embedded` | in memory, API v2 | a new keyspace on one store |
+| `served v2` | a server in a thread | a new keyspace on three stores |
+| `embedded v1`, `served v1` | the same with API v1 | a wiped cluster of one store |
+| `embedded v1ttl`, `served v1ttl` | the same with TTL | the same with TTL |
+"""
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import uuid
 from collections.abc import Callable, Iterator, Sequence
@@ -14,44 +25,98 @@ from pytikv.client.connections.rpcs import KV_PREWRITE
 from pytikv.client.txn.key_batches import for_each_batch
 from pytikv.client.txn.reads.visibility import Visibility
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+from pytikv.testing.real_stores import RealStores
 from tests.support.serving import Serving
+
+_EMBEDDED_QUERIES = {"1": "?api_version=1", "1ttl": "?api_version=1&ttl=on", "2": ""}
 
 
 @dataclasses.dataclass
 class Place:
-    """A store: its URL, and options for clients."""
+    """A store: its URL, and options for clients. `server` is None unless it runs in a thread of this process."""
 
-    kind: str
     url: str
     options: dict[str, Any]
+    server: Serving | None = None
+    neighbour: Callable[[], str] | None = None
 
     @property
     def has_regions(self) -> bool:
-        return self.kind != "embedded"
+        return not self.url.startswith("embedded:")
+
+    @property
+    def is_real(self) -> bool:
+        return self.has_regions and self.server is None
 
     def connect(self, **options: Any) -> pytikv.TransactionClient:
-        return pytikv.TransactionClient.connect(self.url, **self.options, **options)
+        return pytikv.TransactionClient.connect(self.url, **(self.options | options))
+
+    def connect_raw(self, **options: Any) -> pytikv.RawClient:
+        return pytikv.RawClient.connect(self.url, **(self.options | options))
+
+    def other_keyspace(self, name: str) -> str:
+        """Create another keyspace beside this one, and return its URL. On real TiKV the name differs."""
+        if self.neighbour is not None:
+            return self.neighbour()
+        if self.server is not None:
+            self.server.server.pd.create_keyspace(name)
+            return f"{self.url}/{name}"
+        return f"{self.url}?keyspace={name}"
+
+    def split(self, *keys: bytes) -> None:
+        """Split regions at transactional keys. The test's clients do not learn of it."""
+        with self.connect() as other:
+            other.split(keys)
 
 
-@pytest.fixture(params=["embedded", "served v1", "served v2"])
-def place(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[Place]:
-    """A store for one test. Garbage collection does not wait for other readers here; `test_gc` tests that."""
-    monkeypatch.setattr(Visibility, "notice_s", 0.0)
-    kind = request.param
-    if kind == "embedded":
-        url = f"embedded://:memory:{uuid.uuid4().hex}"
-        with pytikv.TransactionClient.connect(url):  # keeps the store alive
-            yield Place(kind, url, {})
-        return
-    version = int(kind[-1])
-    with Serving(str(version)) as server:
-        yield Place(kind, server.url, {"api_version": version})
+NewPlace = Callable[..., Place]
+
+
+@contextlib.contextmanager
+def _opened(real: RealStores | None, kind: str, server_options: dict[str, Any]) -> Iterator[Place]:
+    where, _, version = kind.partition(" v")
+    assert where in ("embedded", "served"), kind
+    mode = version or "2"
+    options = {"api_version": int(mode[0])}
+    if real is not None:
+        with contextlib.ExitStack() as stack:
+
+            def new_url() -> str:
+                return stack.enter_context(real.empty(mode, stores=3 if kind == "served v2" else 1))
+
+            yield Place(new_url(), options, neighbour=new_url)
+    elif where == "served":
+        with Serving(mode, **server_options) as server:
+            yield Place(server.url, options, server)
+    else:
+        url = f"embedded://:memory:{uuid.uuid4().hex}{_EMBEDDED_QUERIES[mode]}"
+        # A store in memory ends with its last client.
+        with pytikv.RawClient.connect(url):
+            yield Place(url, {})
+
+
+def _places(_real_stores: RealStores | None) -> Iterator[NewPlace]:
+    """`new_place(kind="embedded")` returns an empty store. Keywords are options of our own server's `ServeConfig`."""
+    with contextlib.ExitStack() as stack:
+        yield lambda kind="embedded", **options: stack.enter_context(_opened(_real_stores, kind, options))
+
+
+new_place = pytest.fixture(_places, name="new_place")
+new_module_place = pytest.fixture(_places, name="new_module_place", scope="module")
 
 
 @pytest.fixture
-def db(place: Place) -> Iterator[pytikv.TransactionClient]:
-    with place.connect() as client:
+def db(new_place: NewPlace) -> Iterator[pytikv.TransactionClient]:
+    """A blocking client of an empty store."""
+    with new_place().connect() as client:
         yield client
+
+
+@pytest.fixture(params=["embedded", "served v1", "served v2"])
+def place(request: pytest.FixtureRequest, new_place: NewPlace, monkeypatch: pytest.MonkeyPatch) -> Place:
+    """A store of each kind. Garbage collection does not wait for other readers here; `test_gc` tests that."""
+    monkeypatch.setattr(Visibility, "notice_s", 0.0)
+    return new_place(request.param)
 
 
 @pytest.fixture(scope="session")

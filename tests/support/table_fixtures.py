@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from pytikv.model.storage import registry
-from pytikv.testing.server import ServerProcess
 from tests.support.model_drivers import DRIVERS
+from tests.support.places import NewPlace, Place
 
 
 @pytest.fixture(autouse=True)
@@ -20,38 +20,27 @@ def tables_of_others_are_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture(params=DRIVERS)
-def driver(request: pytest.FixtureRequest) -> Iterator[Any]:
-    """A client of a fresh embedded store."""
-    made = DRIVERS[request.param]("embedded://:memory:")
+def driver(request: pytest.FixtureRequest, new_place: NewPlace) -> Iterator[Any]:
+    """A client of an empty embedded store."""
+    made = DRIVERS[request.param](new_place().url)
     yield made
     made.close()
 
 
-@pytest.fixture(scope="session", params=["1", "2"])
-def server(request: pytest.FixtureRequest) -> Iterator[tuple[str, dict[str, Any]]]:
-    """A development server's URL, and the options of its clients."""
-    with ServerProcess(api_version=request.param) as process:
-        yield process.url, {"api_version": int(request.param)}
+@pytest.fixture(params=["1", "2"])
+def server(request: pytest.FixtureRequest, new_place: NewPlace) -> Place:
+    """An empty store on a server."""
+    return new_place(f"served v{request.param}")
 
 
 @pytest.fixture(params=DRIVERS)
-def remote_driver(request: pytest.FixtureRequest, server: tuple[str, dict[str, Any]]) -> Iterator[Any]:
-    """A client of a development server."""
-    url, options = server
-    made = DRIVERS[request.param](url, **options)
+def remote_driver(request: pytest.FixtureRequest, server: Place) -> Iterator[Any]:
+    """A client of a server."""
+    made = DRIVERS[request.param](server.url, **server.options)
     yield made
     made.close()
 
 
 @pytest.fixture
-def db() -> Iterator[Any]:
-    """A blocking client of a fresh embedded store."""
-    made = DRIVERS["blocking"]("embedded://:memory:")
-    yield made.db
-    made.close()
-
-
-@pytest.fixture
-def server_url(tikv_server: ServerProcess) -> str:
-    tikv_server.clear()
-    return tikv_server.url
+def server_url(new_place: NewPlace) -> str:
+    return new_place("served v1").url

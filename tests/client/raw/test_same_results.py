@@ -10,19 +10,23 @@ import pytest
 import pytikv
 from pytikv import BatchError, InvalidArgument, Outcome, UnsupportedByServer
 
-BACKENDS = [(backend, mode) for mode in ("1", "1ttl", "2") for backend in ("memory", "disk", "served")]
+ON_DISK = pytest.mark.own_server("the embedded store on disk")
+BACKENDS = [
+    pytest.param((backend, mode), id=f"{backend}-{mode}", marks=[ON_DISK] if backend == "disk" else [])
+    for mode in ("1", "1ttl", "2")
+    for backend in ("memory", "disk", "served")
+]
 
 
-@pytest.fixture(params=BACKENDS, ids=lambda param: f"{param[0]}-{param[1]}")
-def kv(request, tmp_path, serving) -> Iterator[pytikv.RawClient]:
+@pytest.fixture(params=BACKENDS)
+def kv(request, tmp_path, new_place) -> Iterator[pytikv.RawClient]:
     backend, mode = request.param
-    if backend == "served":
-        with serving(mode) as server, server.connect() as client:
-            yield client
-        return
-    place = ":memory:" if backend == "memory" else f"{tmp_path}/db?sync=off"
-    ttl = True if mode == "1ttl" else None
-    with pytikv.RawClient.connect(f"embedded://{place}", api_version=int(mode[0]), ttl=ttl) as client:
+    if backend == "disk":
+        options = {"api_version": int(mode[0]), "ttl": True if mode == "1ttl" else None}
+        client = pytikv.RawClient.connect(f"embedded://{tmp_path}/db?sync=off", **options)
+    else:
+        client = new_place(f"{'served' if backend == 'served' else 'embedded'} v{mode}").connect_raw()
+    with client:
         yield client
 
 

@@ -20,8 +20,8 @@ LARGEST = 2**63 - 1
 
 
 @pytest.fixture
-def kv():
-    with pytikv.RawClient.connect("embedded://:memory:") as client:
+def kv(new_place):
+    with pytikv.RawClient.connect(new_place().url) as client:
         yield client
 
 
@@ -219,9 +219,9 @@ def test_a_key_that_expires_during_the_call_starts_again(before):
     simulate(scenario)
 
 
-def test_an_update_is_recorded_as_one_call():
+def test_an_update_is_recorded_as_one_call(new_place):
     stream = io.StringIO()
-    with pytikv.logging.json(stream, calls="all"), pytikv.RawClient.connect("embedded://:memory:", api_version=1) as kv:
+    with pytikv.logging.json(stream, calls="all"), pytikv.RawClient.connect(new_place().url, api_version=1) as kv:
         kv.increment(b"n")
         kv.increment(b"n")
         kv.expire(b"n", None)

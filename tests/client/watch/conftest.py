@@ -4,7 +4,6 @@ import asyncio
 import inspect
 import itertools
 import threading
-import uuid
 
 import pytest
 
@@ -18,8 +17,6 @@ from pytikv.server.feed.hub import FeedSettings
 from pytikv.testing.sim import World
 from pytikv.tools.simulation.disk import Disk
 from tests.client.watch.watched import Watched
-from tests.support.places import Place
-from tests.support.serving import Serving
 from tests.support.waiting import until_async
 
 QUICK = FeedSettings(min_ts_interval_s=0.01)
@@ -35,15 +32,8 @@ def quick(monkeypatch):
 
 
 @pytest.fixture(params=["embedded", "served"])
-def place(request, quick):
-    if request.param == "served":
-        with Serving("2", feed=QUICK) as server:
-            server.server.pd.create_keyspace("shop")
-            yield Place("served", server.url, {})
-        return
-    url = f"embedded://:memory:{uuid.uuid4().hex}"
-    with pytikv.TransactionClient.connect(url):
-        yield Place("embedded", url, {})
+def place(request, new_place, quick):
+    return new_place("served v2", feed=QUICK) if request.param == "served" else new_place()
 
 
 @pytest.fixture

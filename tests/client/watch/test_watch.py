@@ -90,7 +90,8 @@ def test_an_unordered_watch_does_not_wait_for_a_lock_and_lag_names_the_lock(db, 
 
 
 def test_each_keyspace_has_its_own_changes(place, db, connect):
-    with place.connect(keyspace="shop") as shop, connect(place.url, keyspace="shop") as client, client.watch() as watch:
+    url = place.other_keyspace("shop")
+    with pytikv.TransactionClient.connect(url) as shop, connect(url) as client, client.watch() as watch:
         write(db, {b"a": b"default"})
         last = write(shop, {b"": b"first", b"\xff\xff": b"last"})
         assert told(read_up_to(watch, last)) == [(b"", b"first", None), (b"\xff\xff", b"last", None)]

@@ -1,5 +1,5 @@
 """The fixtures that the tests in this folder use."""
 
-from tests.support.table_fixtures import db, server_url
+from tests.support.table_fixtures import server_url
 
-__all__ = ["db", "server_url"]
+__all__ = ["server_url"]

@@ -22,8 +22,8 @@ numbers = itertools.count()
 
 
 @pytest.fixture(scope="module")
-def shared_db():
-    with pytikv.TransactionClient.connect("embedded://:memory:") as client:
+def shared_db(new_module_place):
+    with pytikv.TransactionClient.connect(new_module_place().url) as client:
         yield client
 
 

@@ -6,7 +6,6 @@ import asyncio
 import dataclasses
 import threading
 from collections import deque
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
@@ -40,12 +39,6 @@ class Page:
 PAGES = Table("page", Page, key="id")
 
 
-@pytest.fixture
-def db() -> Iterator[pytikv.TransactionClient]:
-    with pytikv.TransactionClient.connect("embedded://:memory:") as client:
-        yield client
-
-
 def test_blocking(db: pytikv.TransactionClient) -> None:
     counter, sequence, lease = Counter("c", shards=4), Sequence("s", block=3), Lease("l")
     for amount in (3, -1, 10**30):
@@ -70,9 +63,9 @@ def test_blocking(db: pytikv.TransactionClient) -> None:
     assert page.version == 1
 
 
-def test_asyncio() -> None:
+def test_asyncio(new_place) -> None:
     async def run() -> None:
-        async with await pytikv.AsyncTransactionClient.connect("embedded://:memory:") as db:
+        async with await pytikv.AsyncTransactionClient.connect(new_place().url) as db:
             counter, sequence, lease = Counter("c"), Sequence("s", first=100), Lease("l", owner="me")
             await counter.add_now(db, 3)
             async with db.begin() as txn:
@@ -149,10 +142,10 @@ def test_concurrent_callers_share_a_block(store: Any, count: int) -> None:
     assert sorted(store.run(take_at_once(), node)) == list(range(1, 20 * count + 1))
 
 
-def test_ids_of_two_stores(db: pytikv.TransactionClient) -> None:
+def test_ids_of_two_stores(new_place, db: pytikv.TransactionClient) -> None:
     """A block that one store reserved is not used in another, where a second program would get the same ids."""
     ours, theirs = Sequence("s", block=5), Sequence("s", block=5)
-    with pytikv.TransactionClient.connect("embedded://:memory:") as other:
+    with pytikv.TransactionClient.connect(new_place().url) as other:
         assert [ours.next(db), ours.next(other), theirs.next(other), ours.next(other), ours.next(db)] == [1, 1, 6, 2, 2]
 
 

@@ -16,8 +16,8 @@ _prefixes = itertools.count()
 
 
 @pytest.fixture(scope="module")
-def db() -> Iterator[pytikv.TransactionClient]:
-    with pytikv.TransactionClient.connect("embedded://:memory:") as client:
+def db(new_module_place) -> Iterator[pytikv.TransactionClient]:
+    with pytikv.TransactionClient.connect(new_module_place().url) as client:
         yield client
 
 

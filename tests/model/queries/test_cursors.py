@@ -230,10 +230,10 @@ class User:
         ({"age": 1, "email": Prefix("")}, "RCRxwkhwOQo0JmJd_ngJE46JfmUeUYxgFQECNEB4ABUE", [7]),
     ],
 )
-def test_cursors_of_released_versions(query: dict[str, Any], cursor: str, following: list[int]) -> None:
+def test_cursors_of_released_versions(new_place, query: dict[str, Any], cursor: str, following: list[int]) -> None:
     """Browsers may hold them during an upgrade. Commit e7ed9f8 created the first three, 447a041 the others."""
     users = Table("users", User, key="id", unique=["email"], index=["age", ("age", "email")], secret=b"s")
-    with pytikv.TransactionClient.connect("embedded://:memory:") as db:
+    with pytikv.TransactionClient.connect(new_place().url) as db:
         with db.begin() as txn:
             users.put_many(txn, [User(n, f"{n}@x", n % 3) for n in range(9)])
         assert [row.id for row in users.page(db.snapshot(), limit=2, cursor=cursor, **query).rows] == following

@@ -51,8 +51,8 @@ def refuse(*_: object) -> None:
     raise AssertionError("fields were read one by one")
 
 
-def test_one_step_per_value_and_entries_by_the_page(monkeypatch: pytest.MonkeyPatch) -> None:
-    with pytikv.TransactionClient.connect("embedded://:memory:") as db:
+def test_one_step_per_value_and_entries_by_the_page(new_place, monkeypatch: pytest.MonkeyPatch) -> None:
+    with pytikv.TransactionClient.connect(new_place().url) as db:
         with db.begin() as txn:
             people.put_many(txn, [Person(number, f"n{number}", "Rome") for number in range(5)])
         decoded: list[bytes] = []
@@ -67,8 +67,8 @@ def test_one_step_per_value_and_entries_by_the_page(monkeypatch: pytest.MonkeyPa
             assert people.get(txn, 3, fields=FIELDS) == expected[3]
 
 
-def test_missing_fields_get_their_default() -> None:
-    with pytikv.TransactionClient.connect("embedded://:memory:") as db:
+def test_missing_fields_get_their_default(new_place) -> None:
+    with pytikv.TransactionClient.connect(new_place().url) as db:
         with db.begin() as txn:
             narrow.put(txn, Narrow(1, "Ada", "London"))
         with db.begin() as txn:

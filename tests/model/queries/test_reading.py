@@ -173,12 +173,12 @@ def test_explain() -> None:
     )
 
 
-def test_blocking_and_asyncio_read_alike(new_prefix: Callable[[], bytes]) -> None:
+def test_blocking_and_asyncio_read_alike(new_place, new_prefix: Callable[[], bytes]) -> None:
     table = table_of(new_prefix())
     some = ITEMS[:50]
 
     def blocking() -> list[Any]:
-        with pytikv.TransactionClient.connect("embedded://:memory:") as db:
+        with pytikv.TransactionClient.connect(new_place().url) as db:
             with db.begin() as txn:
                 table.put_many(txn, some)
                 inside = list(table.query(txn, kind="b", limit=3))
@@ -189,7 +189,7 @@ def test_blocking_and_asyncio_read_alike(new_prefix: Callable[[], bytes]) -> Non
             return [inside, list(table.query(snapshot, kind="a")), first, page, last, table.count(snapshot, kind="a")]
 
     async def running() -> list[Any]:
-        async with await pytikv.AsyncTransactionClient.connect("embedded://:memory:") as db:
+        async with await pytikv.AsyncTransactionClient.connect(new_place().url) as db:
             async with db.begin() as txn:
                 await table.put_many(txn, some)
                 inside = [one async for one in table.query(txn, kind="b", limit=3)]

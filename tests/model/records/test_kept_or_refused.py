@@ -20,19 +20,12 @@ from google.protobuf import descriptor_pb2, descriptor_pool, duration_pb2, messa
 from pydantic import BaseModel, ConfigDict, Field
 from typing_extensions import TypedDict
 
-import pytikv
 from pytikv.model import Index, RowError, Table
 from pytikv.model.bulk import load
 from pytikv.model.export import export
 
 PARIS = zoneinfo.ZoneInfo("Europe/Paris")
 every_codec = pytest.mark.parametrize("codec", ["json", "msgpack"])
-
-
-@pytest.fixture
-def db():
-    with pytikv.TransactionClient.connect("embedded://:memory:") as client:
-        yield client
 
 
 def data(hint, value):

@@ -18,8 +18,8 @@ numbers = itertools.count()
 
 
 @pytest.fixture(scope="module")
-def db():
-    with pytikv.TransactionClient.connect("embedded://:memory:") as client:
+def db(new_module_place):
+    with pytikv.TransactionClient.connect(new_module_place().url) as client:
         yield client
 
 

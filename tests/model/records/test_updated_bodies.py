@@ -10,7 +10,6 @@ import msgspec
 import pydantic
 import pytest
 
-import pytikv
 from pytikv.model import Index, Table
 
 KINDS = ("dataclass", "struct", "pydantic")
@@ -27,12 +26,6 @@ def make_class(kind, **fields):
     if kind == "struct":
         return msgspec.defstruct("Record", listed, omit_defaults=True)
     return dataclasses.make_dataclass("Record", listed)
-
-
-@pytest.fixture
-def db():
-    with pytikv.TransactionClient.connect("embedded://:memory:") as client:
-        yield client
 
 
 def update(db, table, **changes):

@@ -17,9 +17,6 @@ from pytikv.model.regions import regions, scan_part
 from pytikv.types import MAX_TIMESTAMP
 from tests.support.expiry import Clock, Login, logins, stored_ids
 from tests.support.model_tables import MessageUser
-from tests.support.table_fixtures import db
-
-__all__ = ["db"]
 
 LAYOUTS = pytest.mark.parametrize(
     "options", [{}, {"shards": 3}, {"keys": "text"}, {"groups": {"user": ["user"]}}], ids=str

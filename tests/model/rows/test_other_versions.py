@@ -6,7 +6,6 @@ import dataclasses
 
 import pytest
 
-import pytikv
 from pytikv.model import Table
 from pytikv.model.patterns import put_version
 
@@ -39,12 +38,6 @@ READS = {
     "update": lambda table, txn: table.update(txn, 1),
 }
 OPTIONS = {"plain": {}, "groups": {"groups": {"cold": ["note"]}, "codec": "msgpack", "compress": True}}
-
-
-@pytest.fixture
-def db():
-    with pytikv.TransactionClient.connect("embedded://:memory:") as client:
-        yield client
 
 
 def declared(db, cls, **options):

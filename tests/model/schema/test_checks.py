@@ -4,7 +4,6 @@ import dataclasses
 
 import pytest
 
-import pytikv
 from pytikv.model import Table
 from pytikv.model.schema import checks
 
@@ -15,13 +14,17 @@ class Person:
     age: int
 
 
-URL = "embedded://:memory:checks"
 PEOPLE = [Person(number, number % 7) for number in range(40)]
 
 
 @pytest.fixture
-def db():
-    with pytikv.TransactionClient.connect(URL) as client:
+def place(new_place):
+    return new_place()
+
+
+@pytest.fixture
+def db(place):
+    with place.connect() as client:
         yield client
 
 
@@ -70,7 +73,7 @@ def test_a_dangling_entry_is_found_although_the_number_of_entries_is_right(
     assert len(doubted) <= most_in_doubt
 
 
-def test_writes_during_a_check_are_no_problems_and_hide_none(db, people):
+def test_writes_during_a_check_are_no_problems_and_hide_none(place, db, people):
     dangling = entry_of(people, Person(99, 3))
     with db.begin() as txn:
         txn.put(dangling.key, dangling.value)
@@ -82,7 +85,7 @@ def test_writes_during_a_check_are_no_problems_and_hide_none(db, people):
             people.put(txn, Person(step, 10 + step))
             people.delete(txn, 20 + step)
 
-    with pytikv.TransactionClient.connect(URL) as other:
+    with place.connect() as other:
         report = people.check(other, batch=16, on_progress=write)
     assert [(one.kind, one.key) for one in report.problems] == [("dangling", dangling.key)]
 

@@ -46,8 +46,8 @@ PEOPLE = [Person(at, f"e{at}", at % 3, ["x", "y"][: at % 3]) for at in range(30)
 
 
 @pytest.fixture(scope="module")
-def db() -> Iterator[pytikv.TransactionClient]:
-    with pytikv.TransactionClient.connect("embedded://:memory:") as client:
+def db(new_module_place) -> Iterator[pytikv.TransactionClient]:
+    with pytikv.TransactionClient.connect(new_module_place().url) as client:
         yield client
 
 
@@ -550,9 +550,9 @@ def test_rows_of_a_query_are_deleted(
         table.delete_where(db)
 
 
-def test_asyncio(prefix: bytes) -> None:
+def test_asyncio(new_place, prefix: bytes) -> None:
     async def run() -> list[Any]:
-        async with await pytikv.AsyncTransactionClient.connect("embedded://:memory:") as db:
+        async with await pytikv.AsyncTransactionClient.connect(new_place().url) as db:
             plain = Table("person", Person, key="id", prefix=prefix)
             async with db.begin() as txn:
                 await plain.put_many(txn, PEOPLE)

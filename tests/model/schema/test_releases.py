@@ -120,11 +120,11 @@ class Release:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_releases(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_releases(new_place, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     rng = random.Random(seed)
     rows: dict[int, Row] = {}
     before: set[str | None] = set()
-    with pytikv.TransactionClient.connect("embedded://:memory:") as db:
+    with pytikv.TransactionClient.connect(new_place().url) as db:
         for age in sorted(rng.choices(AGES, k=6), key=AGES.index):
             monkeypatch.setattr(registry, "_registered", weakref.WeakValueDictionary())  # another program
             indexes = {one.name: one for one in [make() for make in rng.sample(INDEXES, 3)]}

@@ -72,11 +72,11 @@ JOBS = {
 
 
 @pytest.fixture
-def db(monkeypatch):
+def db(new_place, monkeypatch):
 
     monkeypatch.setattr(step_size, "STEP_BYTES", LIMIT)
     monkeypatch.setattr(walk, "_AIM_BYTES", LIMIT * 3 // 4)
-    with pytikv.TransactionClient.connect("embedded://:memory:") as client:
+    with pytikv.TransactionClient.connect(new_place().url) as client:
         yield client
 
 

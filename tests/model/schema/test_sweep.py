@@ -20,9 +20,6 @@ from pytikv.server.serve import Server
 from pytikv.testing.sim import World
 from pytikv.types import Timestamp
 from tests.support.expiry import Clock, Login, logins, stored_ids, sweep_keys
-from tests.support.table_fixtures import db
-
-__all__ = ["db"]
 
 HOUR = 3600
 LAYOUTS = pytest.mark.parametrize("options", [{}, {"shards": 3}, {"keys": "text"}], ids=str)

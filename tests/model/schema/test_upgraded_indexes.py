@@ -39,8 +39,8 @@ def upgraded(function, index=("city",)):
 
 
 @pytest.fixture
-def db():
-    with pytikv.TransactionClient.connect("embedded://:memory:") as client:
+def db(new_place):
+    with pytikv.TransactionClient.connect(new_place().url) as client:
         client.run(OLD.put_many, [Shop(key, "Rome") for key in range(300)])
         yield client
 

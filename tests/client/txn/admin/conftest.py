@@ -1,5 +1,13 @@
 """The fixtures that the tests in this folder use."""
 
-from tests.support.places import db, leave_locks, place
+import pytest
 
-__all__ = ["db", "leave_locks", "place"]
+from tests.support.places import leave_locks, place
+
+__all__ = ["leave_locks", "place"]
+
+
+@pytest.fixture
+def db(place):
+    with place.connect() as client:
+        yield client

@@ -24,7 +24,7 @@ from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.errors import InvalidArgument, KeyLocked, Outcome, ServerError, SnapshotTooOld, WriteConflict
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.types import MAX_TIMESTAMP, Timestamp
-from tests.support.serving import Serving
+from tests.support.places import NewPlace, Place
 
 MODES = ["1", "2"]
 
@@ -32,8 +32,8 @@ MODES = ["1", "2"]
 class Db:
     """A blocking client, and the requests of another client that crashes."""
 
-    def __init__(self, server: Any, client: pytikv.TransactionClient) -> None:
-        self.server = server
+    def __init__(self, place: Place, client: pytikv.TransactionClient) -> None:
+        self.place = place
         self.client = client
         self.backend: Any = client._core._backend
         self.run: Callable[[Any], Any] = client._rt.run
@@ -43,13 +43,7 @@ class Db:
         return wire
 
     def split(self, *keys: bytes) -> None:
-        for key in keys:
-            border = self.backend.codec.region_key(self.wire(key))
-            store = self.server.server.store
-            entries = store.regions.entries
-            region = next(e for e in entries if e.start_key <= border and not (e.end_key and border >= e.end_key))
-            if region.start_key != border:
-                store.split(region, [border])
+        self.place.split(*keys)
 
     def now(self, ago_ms: int = 0) -> int:
         now = self.client.current_timestamp()
@@ -158,13 +152,11 @@ class Db:
 
 
 @pytest.fixture(params=MODES)
-def db(request: Any) -> Iterator[Db]:
+def db(request: Any, new_place: NewPlace) -> Iterator[Db]:
     """A client with its own server."""
-    with (
-        Serving(request.param) as server,
-        pytikv.TransactionClient.connect(server.url, api_version=server.api_version) as client,
-    ):
-        yield Db(server, client)
+    place = new_place(f"served v{request.param}")
+    with place.connect() as client:
+        yield Db(place, client)
 
 
 def read(snapshot: Any, way: str, keys: Sequence[bytes]) -> dict[bytes, bytes]:
@@ -236,8 +228,7 @@ def test_asyncio_with_many_in_flight(db: Db) -> None:
     db.put({b"%03d" % n: b"v%d" % n for n in range(300)})
 
     async def body() -> None:
-        url, version = db.server.url, db.server.api_version
-        async with await pytikv.AsyncTransactionClient.connect(url, api_version=version) as client:
+        async with await pytikv.AsyncTransactionClient.connect(db.place.url, **db.place.options) as client:
             snapshot = client.snapshot()
             found = await asyncio.gather(*(snapshot.get(b"%03d" % n) for n in range(300)))
             assert found == [b"v%d" % n for n in range(300)]

@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-import uuid
 from collections.abc import Iterator
 from typing import Any
 
@@ -29,12 +28,9 @@ KINDS: dict[str, dict[str, Any]] = {
 
 
 @pytest.fixture(params=["memory", "server v1", "server v2"])
-def target(request: pytest.FixtureRequest, serving: Any) -> Iterator[tuple[str, dict[str, Any]]]:
-    if request.param == "memory":
-        yield f"embedded://:memory:{uuid.uuid4().hex}", {}
-        return
-    with serving(request.param[-1]) as server:
-        yield server.url, {"api_version": server.api_version}
+def target(request: pytest.FixtureRequest, new_place: Any) -> tuple[str, dict[str, Any]]:
+    place = new_place("embedded" if request.param == "memory" else f"served v{request.param[-1]}")
+    return place.url, place.options
 
 
 @pytest.fixture

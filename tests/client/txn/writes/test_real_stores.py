@@ -17,7 +17,9 @@ from typing import Any
 import pytest
 
 import pytikv
+from pytikv.client.connections.rpcs import KV_PESSIMISTIC_ROLLBACK
 from pytikv.client.txn.background import Background
+from pytikv.client.txn.key_batches import for_each_batch
 from pytikv.errors import (
     ClientClosed,
     CommitUndetermined,
@@ -32,8 +34,14 @@ from pytikv.errors import (
 )
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.types import MAX_TIMESTAMP
+from tests.support import places
 
-PLACES = ["memory", "disk", "server v1", "server v2"]
+PLACES = [
+    "memory",
+    pytest.param("disk", marks=pytest.mark.own_server("the embedded store on disk")),
+    "server v1",
+    "server v2",
+]
 TWO_PC = {"async_commit": False, "one_pc": False}
 KINDS: dict[str, dict[str, Any]] = {
     "2PC": TWO_PC,
@@ -50,17 +58,14 @@ KINDS: dict[str, dict[str, Any]] = {
 class Place:
     """A store and its clients."""
 
-    def __init__(self, url: str, options: dict[str, Any], split: Callable[[bytes], None]) -> None:
-        self.url = url
-        self.options = options
-        self.split = split
+    def __init__(self, store: places.Place) -> None:
+        self.store = store
+        self.url, self.options, self.server, self.split = store.url, store.options, store.server, store.split
         self.clients: list[pytikv.TransactionClient] = []
-        self.server: Any = None
 
     def client(self, **options: Any) -> pytikv.TransactionClient:
-        made = pytikv.TransactionClient.connect(self.url, **{**self.options, **options})
-        self.clients.append(made)
-        return made
+        self.clients.append(self.store.connect(**options))
+        return self.clients[-1]
 
     def close(self) -> None:
         for client in self.clients:
@@ -68,36 +73,21 @@ class Place:
 
 
 @pytest.fixture(params=PLACES)
-def place(request: pytest.FixtureRequest, serving: Any, tmp_path: Path) -> Iterator[Place]:
+def place(request: pytest.FixtureRequest, new_place: places.NewPlace, tmp_path: Path) -> Iterator[Place]:
     kind = request.param
-    if not kind.startswith("server"):
-        url = f"embedded://{tmp_path}/db" if kind == "disk" else f"embedded://:memory:{tmp_path.name}"
-        made = Place(url, {}, lambda key: None)
-        # This client keeps the store open.
-        made.client()
+    if kind == "disk":
+        store = places.Place(f"embedded://{tmp_path}/db", {})
+    else:
+        store = new_place("embedded" if kind == "memory" else f"served v{kind[-1]}")
+    with contextlib.closing(Place(store)) as made:
+        # This client keeps an embedded store open.
+        first = made.client()
         yield made
-        report = made.clients[0].check_consistency()
-        assert report.is_sound, str(report)
-        made.close()
-        return
-    with serving(kind[-1]) as server:
-
-        def split(key: bytes) -> None:
-            codec = made.client()._core._backend.codec
-            border = codec.region_key(codec.encode_key(key))
-            store = server.server.store
-            entries = store.regions.entries
-            region = next(e for e in entries if e.start_key <= border and not (e.end_key and border >= e.end_key))
-            if region.start_key != border:
-                store.split(region, [border])
-
-        made = Place(server.url, {"api_version": server.api_version}, split)
-        made.server = server
-        try:
-            yield made
-        finally:
-            made.close()
-        server.server.store.txn.check_consistency().raise_for_damage()
+        if not store.has_regions:
+            report = first.check_consistency()
+            assert report.is_sound, str(report)
+    if store.server is not None:
+        store.server.server.store.txn.check_consistency().raise_for_damage()
 
 
 class Dying:
@@ -205,13 +195,13 @@ def test_a_lost_lock_is_not_taken_again(place: Place, fair: bool, key: bytes) ->
     txn = db.begin(pessimistic=True, fair_locking=fair)
     txn.lock_keys([key])
     backend = db._core._backend
-    store = backend._store if place.server is None else place.server.server.store
-    store.txn.execute(
-        "KVPessimisticRollback",
-        kvrpcpb.PessimisticRollbackRequest(
-            start_version=txn.start_ts, for_update_ts=MAX_TIMESTAMP, keys=[backend.codec.encode_key(key)]
-        ),
-    )
+    wire = [backend.codec.encode_key(key)]
+
+    async def unlock(region: Any, keys: Any, call: Any) -> None:
+        request = kvrpcpb.PessimisticRollbackRequest(start_version=txn.start_ts, for_update_ts=MAX_TIMESTAMP, keys=keys)
+        await backend.send(KV_PESSIMISTIC_ROLLBACK, region, request, call)
+
+    db._rt.run(for_each_batch(backend, wire, backend.call(), unlock))
     write(other, {key: b"other"})
     assert txn.exists_for_update(key) is (key == b"there")
     if key == b"none":
