@@ -35,17 +35,19 @@ def test_progress_goes_to_logs_as_text_or_json(data, folder, monkeypatch):
     monkeypatch.setattr(commands, "_LOG_EVERY_S", 0)
     source = data.filled()
     done = run("backup", folder, "--url", source)
-    assert re.search(r"^backup: \d+ pairs, .*B, .*B/s, about 0:\d\d:\d\d left$", done.stderr, re.MULTILINE)
+    assert re.search(r"^backup: \d+ pairs, .*B, .*B/s$", done.stderr, re.MULTILINE)
+    done = run("verify", folder)
+    assert re.search(r"^verify: \d+ pairs, .*B, .*B/s, about 0:\d\d:\d\d left$", done.stderr, re.MULTILINE)
     for words in (["verify", folder], ["restore", folder, "--url", data.new()], ["copy", source, data.new()]):
         done = run(*words, "--json")
         report, progress = json.loads(done.stdout), json.loads(done.stderr.splitlines()[-1])["progress"]
         assert (report["pairs"], report["raw_pairs"], report["continued"]) == (262, 60, False)
         assert progress["rate"] > 0
-        assert progress["seconds_left"] is not None
 
 
 def test_progress_on_a_terminal(data, folder):
-    done = run("backup", folder, "--url", data.filled(), env={"TTY_COMPATIBLE": "1", "TERM": "xterm", "COLUMNS": "120"})
+    run("backup", folder, "--url", data.filled())
+    done = run("verify", folder, env={"TTY_COMPATIBLE": "1", "TERM": "xterm", "COLUMNS": "120"})
     assert re.search(r"262 pairs, .*/s, about .* left", done.stderr)
 
 

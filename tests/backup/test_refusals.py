@@ -84,8 +84,8 @@ def test_a_manifest_with_a_flipped_bit_or_cut_anywhere(saved):
 
 
 def test_a_newer_format(data, saved):
-    (saved / "manifest.json").write_text('{"format": 2, "anything": "else"}')
-    refused(data, saved, "has format 2, but this pytikv reads format 1: upgrade")
+    (saved / "manifest.json").write_text('{"format": 3, "anything": "else"}')
+    refused(data, saved, "has format 3, but this pytikv reads formats up to 2: upgrade")
 
 
 @pytest.mark.parametrize(

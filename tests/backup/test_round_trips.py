@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import functools
 import shutil
 import threading
 import time
@@ -274,10 +275,13 @@ def test_the_rate_is_kept_and_progress_tells_the_time_left(data, folder, monkeyp
     source = data.new()
     data.put(source, {bytes([n]): b"x" * 99 for n in range(200)})
     seen = []
-    report = backup(
-        source, folder, kind="txn", rate=1000, on_progress=lambda now: seen.append(dataclasses.replace(now))
-    )
-    assert (report.seconds, report.rate) == pytest.approx((20, 1000))
+    for run in (functools.partial(backup, source), verify):
+        assert all(each.seconds_left is None for each in seen)
+        seen.clear()
+        report = run(
+            folder, kind="txn", rate=1000, jobs=1, on_progress=lambda now: seen.append(dataclasses.replace(now))
+        )
+        assert (report.seconds, report.rate) == pytest.approx((20, 1000))
     half = next(each for each in seen if each.pairs >= 100)
     assert half.seconds_left == pytest.approx(10, rel=0.1)
 

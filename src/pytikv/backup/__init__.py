@@ -1,4 +1,4 @@
-"""Back up, verify, restore and copy everything in a store. Needs the extra `backup`, and `s3` for S3.
+"""Back up, verify, restore and copy everything in a store. Needs the extra `backup`, `s3` for S3, `age` to encrypt.
 
     report = backup("tikv://pd1:2379/shop", "s3://bucket/2026-12-25")
     verify("s3://bucket/2026-12-25")
@@ -14,6 +14,7 @@ from pytikv.errors import ConfigError
 try:
     from pytikv.backup.errors import BackupDamaged, BackupError, VerifyFailed
     from pytikv.backup.job import Report
+    from pytikv.backup.listing import BackupInfo, list_backups, prune_backups
     from pytikv.backup.markers import Unfinished, unfinished
     from pytikv.backup.restoring import copy, restore
     from pytikv.backup.saving import backup
@@ -26,11 +27,14 @@ except ModuleNotFoundError as error:
 __all__ = [
     "BackupDamaged",
     "BackupError",
+    "BackupInfo",
     "Report",
     "Unfinished",
     "VerifyFailed",
     "backup",
     "copy",
+    "list_backups",
+    "prune_backups",
     "restore",
     "unfinished",
     "verify",

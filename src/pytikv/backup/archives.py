@@ -2,50 +2,98 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+
+from msgspec.structs import replace
 
 from pytikv.backup import manifests
+from pytikv.backup.encryption import Identity
 from pytikv.backup.errors import BackupDamaged, BackupError
-from pytikv.backup.folders import Folder
-from pytikv.backup.manifests import MANIFEST, MAX_MANIFEST_BYTES, PLAN, Manifest
+from pytikv.backup.folders import Folder, Location
+from pytikv.backup.manifests import MANIFEST, PLAN, File, Manifest, Outline
+from pytikv.backup.markers import MARKER_PREFIX
 from pytikv.backup.parts import Block, Part, unpack
 from pytikv.backup.spans import Span
 
 
-class Archive:
-    """The manifest of a folder, and its parts. Raises BackupError if the folder holds no complete backup."""
+def find_manifest(folder: Folder, sizes: Mapping[str, int]) -> Manifest | Outline:
+    """Read the manifest of a folder that has the files `sizes`. Raises BackupError if there is none."""
+    if MANIFEST in sizes:
+        return manifests.read(folder)
+    if PLAN in sizes:
+        raise BackupError(f"the backup in {folder} is unfinished: it has no {MANIFEST}")
+    folder.check_name()
+    raise BackupError(f"there is no backup in {folder}")
 
-    def __init__(self, folder: Folder) -> None:
+
+def size_problem(folder: Folder, sizes: Mapping[str, int], part: Part | File) -> str | None:
+    """Return what the listing `sizes` shows to be wrong with a part, if anything."""
+    size = sizes.get(part.file)
+    if size == part.size:
+        return None
+    state = "missing" if size is None else f"damaged: it has {size:,} bytes instead of {part.size:,}"
+    return f"{folder.path(part.file)} is {state}"
+
+
+class Archive:
+    """The manifest of a folder, and its parts. `identity` is needed if they are encrypted.
+
+    Raises BackupError if the folder holds no complete backup, or if the identity does not open it.
+    """
+
+    def __init__(self, folder: Folder, identity: Location | None = None) -> None:
+        secret = None if identity is None else Identity(identity)
         self.folder = folder
         self._sizes = folder.files()
-        if MANIFEST not in self._sizes:
-            if PLAN in self._sizes:
-                raise BackupError(f"the backup in {folder} is unfinished: it has no {MANIFEST}")
-            raise BackupError(f"there is no backup in {folder}")
-        self.manifest = manifests.decode(folder.read(MANIFEST, MAX_MANIFEST_BYTES), Manifest, folder.path(MANIFEST))
+        found = find_manifest(folder, self._sizes)
+        self.manifest = self._unseal(found, secret) if isinstance(found, Outline) else found
+        self._decrypt = secret.decrypt if secret and isinstance(found, Outline) else None
         self.plan = self.manifest.plan
         self.parts = self.manifest.parts
+
+    def _unseal(self, outline: Outline, secret: Identity | None) -> Manifest:
+        recipients, where = outline.label.recipients, self.folder.path(MANIFEST)
+        advice = (
+            f"the backup in {self.folder} is encrypted to {' and '.join(recipients)}: "
+            "give the file with the matching secret key as --identity"
+        )
+        if secret is None:
+            raise BackupError(advice)
+        try:
+            plain = secret.decrypt(outline.sealed)
+        except ValueError:
+            raise BackupError(f"the identity does not fit; {advice}") from None
+        manifest = manifests.decode_manifest(plain, where)
+        if isinstance(manifest, Outline) or manifests.outline(manifest, recipients) != replace(outline, sealed=b""):
+            raise BackupDamaged(f"{where} is damaged: its readable half does not match its encrypted half")
+        return manifest
+
+    def damage(self, part: Part) -> str | None:
+        """Return what is wrong with a part, as far as that shows without reading it."""
+        return size_problem(self.folder, self._sizes, part)
 
     def require(self, parts: list[Part]) -> None:
         """Raise BackupDamaged for what shows without reading `parts`: gaps, missing files and wrong sizes."""
         for gap in self.manifest.gaps():
             raise BackupDamaged(f"{self.folder.path(MANIFEST)} is damaged: {gap}")
-        for part in parts:
-            size = self._sizes.get(part.file)
-            if size != part.size:
-                state = "missing" if size is None else f"damaged: it has {size:,} bytes instead of {part.size:,}"
-                raise BackupDamaged(f"{self.folder.path(part.file)} is {state}")
+        for problem in filter(None, map(self.damage, parts)):
+            raise BackupDamaged(problem)
 
     def has_data(self, span: Span) -> bool:
-        """Return whether there are pairs in `span`."""
+        """Return whether there are pairs in `span`. A damaged part counts as having some."""
         parts = [part for part in self.parts if part.pairs and part.span.overlaps(span)]
-        # Only the first and the last part can reach beyond the span.
-        return len(parts) > 2 or any(block.keys for part in parts for block in self.read(part, span))
+        try:
+            # Only the first and the last part can reach beyond the span.
+            return len(parts) > 2 or any(block.keys for part in parts for block in self.read(part, span))
+        except BackupDamaged:
+            return True
 
     def read(self, part: Part, span: Span) -> Iterator[Block]:
         """Check a whole part, then iterate over its blocks, cut to `span`. Raises BackupDamaged."""
         try:
-            found, blocks = unpack(part.file, self.folder.read(part.file, part.size), self.plan.id)
+            found, blocks = unpack(
+                part.file, self.folder.read(part.file, part.size), self.plan.id, MARKER_PREFIX, self._decrypt
+            )
             if found != part:
                 raise ValueError("it is not what the manifest describes")
         except (ValueError, RecursionError) as error:

@@ -6,25 +6,35 @@ Every failure becomes a BackupError whose text has no secret from the URL.
 from __future__ import annotations
 
 import contextlib
+import copy
+import datetime
+import errno
 import os
 import re
-import urllib.parse
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import fsspec  # type: ignore[import-untyped]  # it has no annotations
 from fsspec.implementations.local import LocalFileSystem  # type: ignore[import-untyped]
 
+from pytikv.backup import local_files
 from pytikv.backup.errors import BackupDamaged, BackupError
+from pytikv.backup.locations import path_mistake, url_mistake, without_secrets
 from pytikv.errors import ConfigError, InvalidArgument, WrongType
-from pytikv.transfer.dumper import replace_atomically
 
 Location = str | os.PathLike[str]
 
-_USER = re.compile(r"(?<=://)(.*)@", re.DOTALL)
 _LOST_SLASH = re.compile(r"[a-z][a-z0-9]+:/(?!/)")
 _STORE_SCHEMES = ("tikv://", "embedded://", "k8s://")
+
+
+class Entry(NamedTuple):
+    """A file or a folder in a listing. `changed` is a Unix time, or None if the file system does not tell."""
+
+    size: int
+    is_folder: bool
+    changed: float | None
 
 
 class Folder:
@@ -36,7 +46,7 @@ class Folder:
             raise WrongType(f"the folder of a backup must be a path or a URL, not {type(location).__name__}")
         text = os.fspath(location)
         is_url = "://" in text
-        self.name, self._secrets = _without_secrets(text) if is_url else (text, [])
+        self.name, self._secrets = without_secrets(text) if is_url else (text, [])
         if not text or text.lower().startswith(_STORE_SCHEMES):
             raise InvalidArgument(f"the folder of a backup is a path or a URL like s3://BUCKET/NAME, not {self.name!r}")
         # `Path("s3://bucket")` is "s3:/bucket". A backup would succeed, in a local folder that nobody keeps.
@@ -45,7 +55,13 @@ class Folder:
                 f"a URL needs two slashes, as in {lost[0]}/...; in Python, pass it as a str, not as a Path"
             )
         self._fs: Any
-        self._fs, self._root = self._connect(text, options) if is_url else (LocalFileSystem(), os.path.abspath(text))
+        if is_url:
+            self._fs, self._root = self._connect(text, options)
+            self._mistake = url_mistake(text, is_object_store=self._fs.async_impl)
+        else:
+            self._fs, self._root = LocalFileSystem(), os.path.abspath(os.path.expanduser(text))
+            self._mistake = path_mistake(text, fsspec.available_protocols())
+        self._is_local = isinstance(self._fs, LocalFileSystem)
 
     def __str__(self) -> str:
         return self.name
@@ -59,25 +75,40 @@ class Folder:
             raise BackupError(f"cannot open {self}: {self._reason(error)}") from None
         return fs, root.rstrip("/")
 
+    def check_name(self) -> None:
+        """Raise InvalidArgument if the name looks like a mistake. A backup that has such a name still opens."""
+        if self._mistake is not None:
+            raise InvalidArgument(self._mistake)
+
     def path(self, name: str) -> str:
         """Return a file's name for messages."""
         return f"{self.name.rstrip('/')}/{name}"
 
-    def files(self) -> dict[str, int]:
-        """Return the size of each entry by its name. A folder that does not exist has none."""
+    def child(self, name: str) -> Folder:
+        """Return a folder in this folder."""
+        child = copy.copy(self)
+        child.name, child._root = self.path(name), f"{self._root}/{name}"
+        return child
+
+    def entries(self) -> dict[str, Entry]:
+        """Return what the folder holds, by name. A folder that does not exist is empty."""
         with self._reporting("list", self.name):
             # fsspec shares file systems within a process, and their listings may be old.
             self._fs.invalidate_cache()
             try:
-                entries = self._fs.ls(self._root, detail=True)
+                listed = self._fs.ls(self._root, detail=True)
             except FileNotFoundError:
                 return {}
-            sizes = {entry["name"].rstrip("/"): entry for entry in entries}
+            found = {info["name"].rstrip("/"): info for info in listed}
             # Object stores may list the folder itself, as an empty object.
-            itself = sizes.pop(self._root, None)
+            itself = found.pop(self._root, None)
             if itself is not None and itself["type"] == "file" and not itself["name"].endswith("/"):
                 raise NotADirectoryError("it is a file, not a folder")
-            return {path.rpartition("/")[2]: entry.get("size") or 0 for path, entry in sizes.items()}
+            return {path.rpartition("/")[2]: _entry(info) for path, info in found.items()}
+
+    def files(self) -> dict[str, int]:
+        """Return the size of each entry by its name."""
+        return {name: entry.size for name, entry in self.entries().items()}
 
     def read(self, name: str, limit: int) -> bytes:
         """Return a file. Raises BackupDamaged if the file is missing or has more than `limit` bytes."""
@@ -94,25 +125,57 @@ class Folder:
                 raise BackupDamaged(f"{self.path(name)} is missing") from None
 
     def create(self) -> None:
-        """Create the folder if necessary."""
-        # Object stores, whose file systems are asynchronous, have no folders. They would create the bucket.
-        if not self._fs.async_impl:
-            with self._reporting("create", self.name):
+        """Create the folder if necessary. A new local folder is private to its owner."""
+        with self._reporting("create", self.name):
+            if self._is_local:
+                local_files.create_private(Path(self._root))
+            # Object stores, whose file systems are asynchronous, have no folders. They would create the bucket.
+            elif not self._fs.async_impl:
                 self._fs.makedirs(self._root, exist_ok=True)
 
     def write(self, name: str, data: bytes) -> None:
         """Write a file. A local one appears at once and is on disk when this returns."""
         with self._reporting("write", self.path(name)):
-            if isinstance(self._fs, LocalFileSystem):
-                with replace_atomically(Path(self._root, name)) as out:
-                    out.write(data)
-            else:
-                self._fs.pipe_file(f"{self._root}/{name}", data)
+            self._put(name, data, exclusive=False)
+
+    def write_new(self, name: str, data: bytes) -> bool:
+        """Write a file unless it exists. Return whether the file now holds `data`, which no other writer may have."""
+        try:
+            with self._reporting("write", self.path(name)):
+                self._put(name, data, exclusive=True)
+        except BackupError:
+            # Servers differ in the error for a file that exists, and a repeated request finds its own file.
+            with contextlib.suppress(BackupError):
+                if (size := self.files().get(name)) is not None:
+                    return size == len(data) and self.read(name, size) == data
+            raise
+        return True
+
+    def _put(self, name: str, data: bytes, *, exclusive: bool) -> None:
+        path = f"{self._root}/{name}"
+        if self._is_local:
+            return local_files.write(Path(path), data, exclusive=exclusive)
+        if exclusive:
+            try:
+                self._fs.pipe_file(path, data, mode="create")
+                return None
+            except OSError as error:
+                # Some servers with S3's API have no conditional writes.
+                if error.errno != errno.ENOSYS or name in self.files():
+                    raise
+        self._fs.pipe_file(path, data)
+        return None
 
     def remove(self, name: str) -> None:
-        """Delete a file."""
-        with self._reporting("delete", self.path(name)):
+        """Delete a file, if it exists."""
+        with self._reporting("delete", self.path(name)), contextlib.suppress(FileNotFoundError):
             self._fs.rm_file(f"{self._root}/{name}")
+
+    def remove_if_empty(self) -> None:
+        """Delete the folder itself, unless it holds something."""
+        if not self._fs.async_impl:
+            with contextlib.suppress(OSError):
+                self._fs.rmdir(self._root)
 
     @contextlib.contextmanager
     def _reporting(self, verb: str, what: str) -> Iterator[None]:
@@ -131,12 +194,9 @@ class Folder:
         return text
 
 
-def _without_secrets(url: str) -> tuple[str, list[str]]:
-    """Return a URL without user and query, and the texts that messages must not contain, longest first."""
-    user = _USER.search(url)
-    shown, _, query = _USER.sub("***@", url).partition("?")
-    found = [value.partition("=")[2] for value in query.split("&")]
-    if user is not None:
-        found += [user[1], *re.split(r"[:/?@]", user[1])]
-    secrets = {form for text in found for form in (text, urllib.parse.unquote(text), urllib.parse.quote(text))}
-    return shown, sorted((secret for secret in secrets if len(secret) > 3), key=len, reverse=True)
+def _entry(info: Mapping[str, Any]) -> Entry:
+    changed = info.get("mtime") or info.get("LastModified")
+    if isinstance(changed, datetime.datetime):
+        changed = changed.timestamp()
+    is_folder = info["type"] == "directory" and not info.get("islink")
+    return Entry(info.get("size") or 0, is_folder, changed if isinstance(changed, (int, float)) else None)

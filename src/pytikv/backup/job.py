@@ -7,11 +7,13 @@ import dataclasses
 import math
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
-from typing import Final, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
-from pytikv.backup.spans import Kind
+from pytikv._pickles import loads_older_pickles
+from pytikv.backup.parts import Part
+from pytikv.backup.spans import Kind, Span
 from pytikv.client.arguments import check_count
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.types import Timestamp
@@ -20,7 +22,12 @@ T = TypeVar("T")
 
 JOBS: Final = 4
 
+_ESTIMATE_FROM: Final = 0.01
+"""The share of the work that must be done before its speed says something about the rest."""
+_ESTIMATE_SPREAD: Final = 2.0
 
+
+@loads_older_pickles
 @dataclasses.dataclass(slots=True)
 class Report:
     """The progress and the result of `backup`, `verify`, `restore` and `copy`.
@@ -38,7 +45,9 @@ class Report:
         continued: Whether this run continued an interrupted run.
         seconds: Duration of this run.
         rate: Bytes of keys and values per second in this run.
-        seconds_left: Estimate of the remaining time, or None if there is none yet.
+        seconds_left: Estimate of the remaining time, or None if there is no reliable one. Stores do not tell the size
+            of a range, so `backup` and `copy` have none.
+        hashes_only: Whether `verify` checked only the hashes of an encrypted backup, because it had no identity.
     """
 
     ts: Timestamp | None = None
@@ -52,6 +61,7 @@ class Report:
     seconds: float = 0.0
     rate: float = 0.0
     seconds_left: float | None = None
+    hashes_only: bool = False
 
     @property
     def pairs(self) -> int:
@@ -68,6 +78,33 @@ class Report:
 
 
 OnProgress = Callable[[Report], None]
+
+
+class Amount(NamedTuple):
+    """So many pairs, with `size` bytes together."""
+
+    pairs: int = 0
+    size: int = 0
+
+
+def time_left(seconds: float, done: Amount, least: Amount, most: Amount) -> float | None:
+    """Estimate the remaining time of work that is between `least` and `most` in all, or return None.
+
+    Small pairs take time by their number and large ones by their size, so the truth lies between the two estimates.
+    If these are far apart, the remaining data is unlike the data so far, and nothing can be said.
+    """
+    if not all(done) or any(part < whole * _ESTIMATE_FROM for part, whole in zip(done, most, strict=True)):
+        return None
+    guesses = [
+        seconds * max(whole - part, 0) / part
+        for total in (least, most)
+        for part, whole in zip(done, total, strict=True)
+    ]
+    return sum(guesses) / len(guesses) if max(guesses) <= _ESTIMATE_SPREAD * min(guesses) else None
+
+
+def _amount(parts: Sequence[Part]) -> Amount:
+    return Amount(sum(part.pairs for part in parts), sum(part.payload for part in parts))
 
 
 class _Stopped(Exception):
@@ -88,23 +125,20 @@ class Job:
         self.rate = rate
         self.report = Report()
         self._on_progress = on_progress
-        self._expected: Callable[[], float] = float
+        self._expected: tuple[Amount, Amount] | None = None
         self._lock = threading.Lock()
         self._stop = threading.Event()
-        self._began = self._free_at = time.monotonic()
-        self._moved = 0
+        self._began = self._expected_at = self._free_at = time.monotonic()
+        self._moved = Amount()
 
-    @property
-    def is_watched(self) -> bool:
-        """Whether somebody sees the estimate of the remaining time."""
-        return self._on_progress is not None
+    def expect(self, tasks: Iterable[tuple[Part, Span]]) -> None:
+        """Say which spans of which parts are about to be worked on, so that reports can tell the time left."""
+        parts: dict[Part, bool] = {part: span == part.span and not part.expiring for part, span in tasks}
+        self._expected = _amount([part for part, is_whole in parts.items() if is_whole]), _amount(list(parts))
+        self._expected_at = time.monotonic()
 
-    def run(self, work: Callable[[T], None], tasks: Sequence[T], expected: Callable[[], float]) -> None:
-        """Call `work` with each task. The first error stops the others and is raised.
-
-        `expected` estimates the bytes of all tasks together.
-        """
-        self._expected = expected
+    def run(self, work: Callable[[T], None], tasks: Sequence[T], expected: object = None) -> None:
+        """Call `work` with each task. The first error stops the others and is raised."""
         waiting = iter(tasks)
 
         def work_on() -> None:
@@ -128,7 +162,7 @@ class Job:
         """Count work that a task has done, then wait as long as the rate requires."""
         with self._lock:
             self.report.add(kind, pairs, size)
-            self._moved += size
+            self._moved = Amount(self._moved.pairs + pairs, self._moved.size + size)
             now = self._measure()
             if self.rate is not None:
                 # After a pause, the tasks may catch up on one second at most.
@@ -142,8 +176,9 @@ class Job:
     def _measure(self) -> float:
         report, now = self.report, time.monotonic()
         report.seconds = now - self._began
-        report.rate = self._moved / max(report.seconds, 1e-6)
-        report.seconds_left = max(self._expected() - self._moved, 0) / report.rate if self._moved else None
+        report.rate = self._moved.size / max(report.seconds, 1e-6)
+        if self._expected is not None:
+            report.seconds_left = time_left(now - self._expected_at, self._moved, *self._expected)
         return now
 
     def finish(self) -> Report:

@@ -1,35 +1,45 @@
-"""The two JSON files of a backup: the plan, which is written first, and the manifest, which is written last."""
+"""The two JSON files of a backup: the plan, which is written first, and the manifest, which is written last.
+
+Both contain keys. So an encrypted backup has a `Label` in place of its plan, and an `Outline` around its manifest.
+"""
 
 from __future__ import annotations
 
+import functools
 import hashlib
 from typing import Annotated, Final, TypeVar
 
 import msgspec
 
 from pytikv.backup.errors import BackupDamaged, BackupError
-from pytikv.backup.parts import Part
-from pytikv.backup.spans import Span
+from pytikv.backup.folders import Folder
+from pytikv.backup.parts import Count, Part, PartName, PartSize
+from pytikv.backup.spans import Kind, Span
 
 FORMAT: Final = 1
+ENCRYPTED_FORMAT: Final = 2
+"""Only encrypted backups have it, so that all others stay readable for versions that know only format 1."""
 PLAN: Final = "backup-plan.json"
 MANIFEST: Final = "manifest.json"
 MAX_MANIFEST_BYTES: Final = 256 << 20
-"""Enough for about three terabytes."""
+"""Enough for about three terabytes, or one with encryption."""
+
+_Ts = Annotated[int, msgspec.Meta(ge=1, le=(1 << 63) - 1)]
 
 
-class Origin(msgspec.Struct, frozen=True):
-    """The store that was read. `url` has no options, and so no secrets."""
+class Origin(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The store that was read. `url` has no options, and so no secrets. `cf` is empty for the default family."""
 
     url: str
     cluster_id: int
     keyspace: str | None
     api_version: int
+    cf: str = ""
 
     @property
     def identity(self) -> str:
-        """The same for all URLs of one keyspace."""
-        return f"{self.cluster_id}/{self.keyspace or 'DEFAULT'}"
+        """The same for all URLs of one keyspace and column family."""
+        return f"{self.cluster_id}/{self.keyspace or 'DEFAULT'}" + (f"?cf={self.cf}" if self.cf else "")
 
 
 class Plan(msgspec.Struct, frozen=True):
@@ -39,16 +49,17 @@ class Plan(msgspec.Struct, frozen=True):
     pytikv: str
     started: str
     origin: Origin
-    ts: Annotated[int, msgspec.Meta(ge=1, le=(1 << 63) - 1)] | None
+    ts: _Ts | None
     spans: Annotated[list[Span], msgspec.Meta(min_length=1, max_length=2)]
     regions: list[Span]
 
 
 class Manifest(msgspec.Struct, frozen=True):
-    """A complete backup. The parts are in key order within each kind."""
+    """A complete backup. The parts are in key order within each kind. No two runs have the same `finished`."""
 
     plan: Plan
     parts: list[Part]
+    finished: str = ""
 
     def gaps(self) -> list[str]:
         """Describe each place where the parts do not cover the plan exactly once."""
@@ -65,6 +76,59 @@ class Manifest(msgspec.Struct, frozen=True):
         return found + [f"no part holds {span}" for span in rest.values() if span is not None]
 
 
+class Label(msgspec.Struct, frozen=True):
+    """What a plan says, without any key. `bounds` is empty for a whole keyspace, and otherwise a hash of the range."""
+
+    id: str
+    pytikv: str
+    started: str
+    origin: Origin
+    ts: _Ts | None
+    kinds: list[Kind]
+    bounds: str
+    recipients: list[str]
+
+
+class File(msgspec.Struct, frozen=True):
+    """What a manifest says about a part, without any key."""
+
+    file: PartName
+    size: PartSize
+    sha256: str
+    pairs: Count
+    payload: Count
+
+
+class Outline(msgspec.Struct, frozen=True):
+    """What a manifest says, without any key. In an encrypted backup, `sealed` is the manifest as an age file."""
+
+    label: Label
+    files: list[File]
+    finished: str
+    sealed: bytes = b""
+
+
+def label(plan: Plan, recipients: list[str]) -> Label:
+    """Return the label of a plan."""
+    first, kinds = plan.spans[0], [span.kind for span in plan.spans]
+    bounds = _hash_bounds(first.start, first.end, plan.origin.identity) if first.start or first.end else ""
+    return Label(plan.id, plan.pytikv, plan.started, plan.origin, plan.ts, kinds, bounds, recipients)
+
+
+@functools.lru_cache(64)
+def _hash_bounds(start: bytes, end: bytes, salt: str) -> str:
+    # A slow hash, because the bounds of a range are often short.
+    return hashlib.scrypt(msgspec.json.encode([start, end]), salt=salt.encode(), n=1 << 14, r=8, p=1, dklen=16).hex()
+
+
+def outline(manifest: Manifest | Outline, recipients: list[str] | None = None) -> Outline:
+    """Return the outline of a manifest."""
+    if isinstance(manifest, Outline):
+        return manifest
+    files = [File(part.file, part.size, part.sha256, part.pairs, part.payload) for part in manifest.parts]
+    return Outline(label(manifest.plan, recipients or []), files, manifest.finished)
+
+
 class _Version(msgspec.Struct):
     format: int
 
@@ -74,29 +138,49 @@ class _Envelope(_Version):
     content: msgspec.Raw
 
 
-DocumentT = TypeVar("DocumentT", Plan, Manifest)
-
-
-def encode(document: Plan | Manifest) -> bytes:
+def encode(document: Plan | Manifest | Label | Outline) -> bytes:
     """Return the contents of the file."""
+    version = FORMAT if isinstance(document, (Plan, Manifest)) else ENCRYPTED_FORMAT
     content = msgspec.json.encode(document)
-    data = msgspec.json.encode(_Envelope(FORMAT, hashlib.sha256(content).hexdigest(), msgspec.Raw(content)))
+    data = msgspec.json.encode(_Envelope(version, hashlib.sha256(content).hexdigest(), msgspec.Raw(content)))
     if len(data) >= MAX_MANIFEST_BYTES:
         raise BackupError("the backup has too many parts for one manifest: back up smaller ranges")
     return data + b"\n"
 
 
-def decode(data: bytes, kind: type[DocumentT], where: str) -> DocumentT:
+def read(folder: Folder) -> Manifest | Outline:
+    """Read the manifest of a folder. Raises like `decode_plan`."""
+    return decode_manifest(folder.read(MANIFEST, MAX_MANIFEST_BYTES), folder.path(MANIFEST))
+
+
+def decode_manifest(data: bytes, where: str) -> Manifest | Outline:
+    """Like `decode_plan`, for a manifest."""
+    return _decode(data, Manifest, Outline, where)
+
+
+def decode_plan(data: bytes, where: str) -> Plan | Label:
     """Read the contents of the file `where`. Raises BackupDamaged, and BackupError for a newer format."""
+    return _decode(data, Plan, Label, where)
+
+
+PlainT = TypeVar("PlainT")
+EncryptedT = TypeVar("EncryptedT")
+
+
+def _decode(data: bytes, plain: type[PlainT], encrypted: type[EncryptedT], where: str) -> PlainT | EncryptedT:
     try:
         version = msgspec.json.decode(data, type=_Version).format
-        if version > FORMAT:
-            raise BackupError(f"{where} has format {version}, but this pytikv reads format {FORMAT}: upgrade pytikv")
+        if version > ENCRYPTED_FORMAT:
+            raise BackupError(
+                f"{where} has format {version}, but this pytikv reads formats up to {ENCRYPTED_FORMAT}: upgrade pytikv"
+            )
         envelope = msgspec.json.decode(data, type=_Envelope)
-        if version != FORMAT:
+        if version < FORMAT:
             raise ValueError(f"there is no format {version}")
         if hashlib.sha256(envelope.content).hexdigest() != envelope.sha256:
             raise ValueError("its SHA-256 is wrong")
-        return msgspec.json.decode(envelope.content, type=kind)
+        if version == FORMAT:
+            return msgspec.json.decode(envelope.content, type=plain)
+        return msgspec.json.decode(envelope.content, type=encrypted)
     except (ValueError, RecursionError) as error:
         raise BackupDamaged(f"{where} is damaged: {error}") from None

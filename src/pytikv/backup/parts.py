@@ -10,25 +10,31 @@ import io
 import operator
 import re
 from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Annotated, Final
 
 import msgspec
 import zstandard
 from msgspec import Meta
 
+from pytikv.backup.errors import BackupError
 from pytikv.backup.spans import Span
+from pytikv.errors import format_key
 
 PART_BYTES: Final = 4 << 20
 """A part ends with the block that brings the part to this size, before compression."""
 MAX_PART_BYTES: Final = 64 << 20
 """Readers refuse a larger part, compressed or not. The last block may hold a value of 32 MiB."""
+MAX_PAIR_BYTES: Final = 32 << 20
 MAX_BLOCK_PAIRS: Final = 1 << 16
-PART_NAME: Final = re.compile(r"(txn|raw)-[0-9]{6,12}-[0-9]{6,12}-[0-9a-f]{16}\.zst\Z")
+PART_NAME: Final = re.compile(r"(txn|raw)-[0-9]{6,12}-[0-9]{6,12}-[0-9a-f]{16}\.zst(\.age)?\Z")
 
 _LEVEL: Final = 1
 _COLUMN: Final = Meta(max_length=MAX_BLOCK_PAIRS)
 Count = Annotated[int, Meta(ge=0)]
+PartName = Annotated[str, Meta(pattern="^" + PART_NAME.pattern)]
+PartSize = Annotated[int, Meta(ge=0, le=MAX_PART_BYTES)]
+Cipher = Callable[[bytes], bytes]
 
 
 class Block(msgspec.Struct, array_like=True):
@@ -68,9 +74,9 @@ class Block(msgspec.Struct, array_like=True):
 class Part(msgspec.Struct, frozen=True):
     """A part as the manifest describes it. `size` and `sha256` are those of the file, `payload` counts the pairs."""
 
-    file: Annotated[str, Meta(pattern="^" + PART_NAME.pattern)]
+    file: PartName
     span: Span
-    size: Annotated[int, Meta(ge=0, le=MAX_PART_BYTES)]
+    size: PartSize
     sha256: str
     pairs: Count
     payload: Count
@@ -99,23 +105,29 @@ class PartBuilder:
         return self._size >= PART_BYTES
 
     def add(self, block: Block) -> None:
-        """Append the next block."""
+        """Append the next block. Raises BackupError for a pair that no restore could write."""
+        size = block.size
+        if size > MAX_PAIR_BYTES:
+            key = format_key(block.keys[-1])
+            raise BackupError(f"the pair of {key} has more than {MAX_PAIR_BYTES >> 20} MiB, which no backup can hold")
         record = msgspec.msgpack.encode(block)
         self._records += (len(record).to_bytes(4), record)
         self._size += len(record)
         self._span = Span(self._span.kind, self._span.start, block.end)
         self._pairs += len(block.keys)
-        self._payload += block.size
+        self._payload += size
         self._expiring += block.expiring
 
-    def finish(self, stem: str) -> tuple[Part, bytes]:
+    def finish(self, stem: str, encrypt: Cipher | None = None) -> tuple[Part, bytes]:
         """Return the description and the contents of the file, whose name begins with `stem`."""
         head = msgspec.msgpack.encode(_Head(self._backup_id, self._span))
         data = _compress([len(head).to_bytes(4), head, *self._records])
         self._records.clear()
+        if encrypt is not None:
+            data = encrypt(data)
         sha256 = hashlib.sha256(data).hexdigest()
-        part = Part(_name(stem, sha256), self._span, len(data), sha256, self._pairs, self._payload, self._expiring)
-        return part, data
+        name = _name(stem, sha256, is_encrypted=encrypt is not None)
+        return Part(name, self._span, len(data), sha256, self._pairs, self._payload, self._expiring), data
 
 
 def _compress(pieces: list[bytes]) -> bytes:
@@ -128,9 +140,9 @@ def _compress(pieces: list[bytes]) -> bytes:
     return out.getvalue()
 
 
-def _name(stem: str, sha256: str) -> str:
+def _name(stem: str, sha256: str, *, is_encrypted: bool) -> str:
     # With the hash in the name, two runs that write to one folder never replace each other's parts.
-    return f"{stem}-{sha256[:16]}.zst"
+    return f"{stem}-{sha256[:16]}.zst{'.age' if is_encrypted else ''}"
 
 
 def stem_of(name: str) -> str:
@@ -138,12 +150,17 @@ def stem_of(name: str) -> str:
     return name.rpartition("-")[0]
 
 
-def unpack(name: str, data: bytes, backup_id: str) -> tuple[Part, Iterator[Block]]:
-    """Check a whole file. Return its description and its blocks. Raises ValueError with the reason."""
+def unpack(
+    name: str, data: bytes, backup_id: str, reserved: bytes, decrypt: Cipher | None = None
+) -> tuple[Part, Iterator[Block]]:
+    """Check a whole file. Return its description and its blocks. Raises ValueError with the reason.
+
+    No key may begin with `reserved`.
+    """
     sha256 = hashlib.sha256(data).hexdigest()
-    if name != _name(stem_of(name), sha256):
+    if name != _name(stem_of(name), sha256, is_encrypted=decrypt is not None):
         raise ValueError("its SHA-256 is wrong")
-    plain = _decompress(data)
+    plain = _decompress(data if decrypt is None else decrypt(data))
     records = _records(plain)
     head = msgspec.msgpack.decode(next(records, b""), type=_Head)
     if head.backup != backup_id:
@@ -152,6 +169,9 @@ def unpack(name: str, data: bytes, backup_id: str) -> tuple[Part, Iterator[Block
     rest: Span | None = head.span
     for block in _blocks(plain):
         rest = _follow(rest, block)
+        at = bisect_left(block.keys, reserved)
+        if at < len(block.keys) and block.keys[at].startswith(reserved):
+            raise ValueError(f"it holds the reserved key {format_key(block.keys[at])}")
         pairs += len(block.keys)
         payload += block.size
         expiring += block.expiring

@@ -11,10 +11,10 @@ from typing import Final
 
 from pytikv.backup.errors import BackupError
 from pytikv.backup.job import Job
-from pytikv.backup.markers import MARKER_PREFIX, Markers
+from pytikv.backup.markers import RESERVED, Markers
 from pytikv.backup.parts import Block
-from pytikv.backup.spans import Span, position
-from pytikv.backup.stores import Store, edge_key, patiently
+from pytikv.backup.spans import Span
+from pytikv.backup.stores import Store, patiently
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.pages import BatchSize, Paging, Pair
 from pytikv.client.raw.blocking import RawClient
@@ -38,17 +38,15 @@ class Reader:
         self._views = {span.kind: store.view(span.kind, ts) for span in spans}
         self._large = threading.Lock()
         self._ttls = store.raw.with_options(priority="low") if "raw" in self._views and store.has_ttl() else None
-        self._job = job
         # With a low rate, small blocks keep the load even.
         self._block_bytes = min(BLOCK_BYTES, int(job.rate / job.jobs / 4) + 1) if job.rate else BLOCK_BYTES
-        self._sizes: dict[Span, float] = {}
 
     def read(self, span: Span, pairs: int = 1) -> Iterator[Block]:
         """Iterate over the blocks of `span`. The last one ends where `span` does, and may be empty.
 
         `pairs` is the size of the first request.
         """
-        for block in map(_without_markers, self._blocks(span, pairs)):
+        for block in map(_without_reserved, self._blocks(span, pairs)):
             yield self._with_expiry(self._ttls, block) if span.kind == "raw" and self._ttls and block.keys else block
 
     def _blocks(self, span: Span, pairs: int) -> Iterator[Block]:
@@ -104,25 +102,11 @@ class Reader:
         times = [expires.get(key, 0) for key in values]
         return Block(block.end, list(values), list(values.values()), times if any(times) else [])
 
-    def read_measured(self, span: Span) -> Iterator[Block]:
-        """Like `read`, and keep `expected` up to date."""
-        done = 0
-        bounds: tuple[bytes, bytes] | None = None
-        for block in self.read(span):
-            if self._job.is_watched:
-                done += block.size
-                if block.end == span.end:
-                    self._sizes[span] = done
-                elif block.keys:
-                    bounds = bounds or (block.keys[0], edge_key(self._views[span.kind], span, last=True) or b"")
-                    if share := position(block.keys[-1], *bounds):
-                        self._sizes[span] = done / share
-            yield block
+    read_measured = read
 
     def expected(self, spans: int) -> float:
-        """Estimate the bytes of so many spans from those that were begun. Stores do not tell the size of a range."""
-        sizes = list(self._sizes.values())
-        return sum(sizes) * spans / len(sizes) if sizes else 0.0
+        """Stores do not tell the size of a range."""
+        return 0.0
 
 
 def _scan(
@@ -133,10 +117,10 @@ def _scan(
     return lambda: list(view._rt.run(pages.next_page()))
 
 
-def _without_markers(block: Block) -> Block:
-    if not block.keys or block.keys[-1] < MARKER_PREFIX:
+def _without_reserved(block: Block) -> Block:
+    if not block.keys or block.keys[-1] < min(span.start for span in RESERVED):
         return block
-    return block.select([at for at, key in enumerate(block.keys) if not key.startswith(MARKER_PREFIX)])
+    return block.select([at for at, key in enumerate(block.keys) if not any(span.contains(key) for span in RESERVED)])
 
 
 @contextlib.contextmanager
@@ -157,6 +141,8 @@ def copying(store: Store, spans: Sequence[Span], purpose: str, ts: int | None, j
     try:
         with reading(store, spans, purpose, ts, job) as reader:
             for marker in Markers(store, spans).find(reader.ts):
+                if ts is not None:
+                    raise BackupError(f"at that moment, {store} held {marker}: choose an earlier or a later moment")
                 raise BackupError(f"{store} holds {marker}: finish that first")
             job.report.ts = reader.ts
             yield reader

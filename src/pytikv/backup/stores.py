@@ -79,7 +79,8 @@ class Store:
             self._first = stack.enter_context(RawClient.connect(target, **options))
         self._clients["raw" if isinstance(self._first, RawClient) else "txn"] = self._first
         config = self._first.config
-        self.origin = Origin(self._first.url, self._first.cluster_id, config.keyspace, config.api_version or 1)
+        cf = "" if config.cf == "default" else config.cf
+        self.origin = Origin(self._first.url, self._first.cluster_id, config.keyspace, config.api_version or 1, cf)
         self.is_embedded = self.origin.url.startswith("embedded://")
         self.holds_both = self.origin.api_version == 2 and self.origin.url != _PRIVATE
 

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import itertools
 import threading
 import time
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
-from pytikv.backup.archives import Archive
+from pytikv.backup.archives import Archive, find_manifest
 from pytikv.backup.errors import BackupDamaged, VerifyFailed
 from pytikv.backup.folders import Folder, Location
 from pytikv.backup.job import JOBS, Job, OnProgress, Report
+from pytikv.backup.manifests import File, Outline
 from pytikv.backup.markers import Markers
 from pytikv.backup.parts import Block, Part
 from pytikv.backup.reader import BLOCK_PAIRS, Reader, reading
@@ -21,6 +23,7 @@ from pytikv.backup.spans import KIND_NAMES, Kind, Span, chosen_range
 from pytikv.backup.stores import open_store
 from pytikv.client.base import ConnectTarget
 from pytikv.errors import InvalidArgument, format_key
+from pytikv.types import EVERYTHING, Timestamp
 
 MAX_PROBLEMS: Final = 100
 EXPIRY_SLACK_S: Final = 30
@@ -40,6 +43,7 @@ def verify(
     jobs: int = JOBS,
     storage_options: Mapping[str, Any] | None = None,
     on_progress: OnProgress | None = None,
+    identity: Location | None = None,
 ) -> Report:
     """Read a whole backup and check its hashes, counts and ranges. Return only if all is well.
 
@@ -49,6 +53,8 @@ def verify(
         source: The folder of the backup: a path, or a URL of fsspec.
         against: A URL or an open client. Its present keys, values and expiry times must equal the backup's.
         same_ts: Compare transactional data as of the backup's timestamp. `against` must be the store that was saved.
+        identity: The file with the secret key of an encrypted backup. Without it, only the hashes of the whole backup
+            can be checked, and the report has `hashes_only`.
 
     Raises:
         VerifyFailed: Parts are missing or damaged, or the store differs. `problems` names the files and keys.
@@ -57,10 +63,15 @@ def verify(
     keys, job = chosen_range(prefix, start, end), Job(jobs, rate, on_progress)
     if same_ts and against is None:
         raise InvalidArgument("a comparison at the same timestamp needs a store to compare against")
-    archive = Archive(Folder(source, storage_options))
+    folder = Folder(source, storage_options)
+    if identity is None and against is None and kind is None and keys == EVERYTHING:
+        found = find_manifest(folder, folder.files())
+        if isinstance(found, Outline):
+            return _verify_hashes(folder, found, job)
+    archive = Archive(folder, identity)
     describe(job.report, archive)
     spans = selected(archive, keys, kind)
-    check = _Check(archive, job)
+    check = _Check(folder, job)
     check.note(archive.manifest.gaps())
     with contextlib.ExitStack() as stack:
         if against is not None:
@@ -77,8 +88,18 @@ def verify(
             for span in spans
             if span.kind == part.span.kind and (inside := part.span.within(span.start, span.end))
         ]
-        total = sum(part.payload for part, _ in tasks)
-        job.run(lambda task: check.examine(*task), tasks, lambda: total)
+        job.expect(tasks)
+        job.run(lambda task: check.examine(archive, *task), tasks)
+    check.conclude()
+    return job.finish()
+
+
+def _verify_hashes(folder: Folder, outline: Outline, job: Job) -> Report:
+    report, check = job.report, _Check(folder, job)
+    report.ts = None if outline.label.ts is None else Timestamp(outline.label.ts)
+    report.parts, report.stored_bytes = len(outline.files), sum(file.size for file in outline.files)
+    report.hashes_only = True
+    job.run(check.examine_hash, outline.files)
     check.conclude()
     return job.finish()
 
@@ -86,9 +107,9 @@ def verify(
 class _Check:
     """Collects the problems of all tasks."""
 
-    def __init__(self, archive: Archive, job: Job) -> None:
+    def __init__(self, folder: Folder, job: Job) -> None:
         self.readers: dict[Kind, Reader] = {}
-        self._archive = archive
+        self._folder = folder
         self._job = job
         self._lock = threading.Lock()
         self._problems: list[str] = []
@@ -101,10 +122,18 @@ class _Check:
                 if len(self._problems) < MAX_PROBLEMS:
                     self._problems.append(problem)
 
-    def examine(self, part: Part, span: Span) -> None:
+    def examine_hash(self, file: File) -> None:
+        try:
+            if hashlib.sha256(self._folder.read(file.file, file.size)).hexdigest() != file.sha256:
+                raise BackupDamaged(f"{self._folder.path(file.file)} is damaged: its SHA-256 is wrong")
+        except BackupDamaged as error:
+            self.note([str(error)])
+        self._job.advance("txn" if file.file.startswith("txn") else "raw", file.pairs, file.payload)
+
+    def examine(self, archive: Archive, part: Part, span: Span) -> None:
         start = span.start
         try:
-            for block in self._archive.read(part, span):
+            for block in archive.read(part, span):
                 if reader := self.readers.get(span.kind):
                     found = reader.read(Span(span.kind, start, block.end), min(len(block.keys) + 1, BLOCK_PAIRS + 1))
                     self.note(
@@ -119,7 +148,7 @@ class _Check:
     def conclude(self) -> None:
         if self._count:
             more = f", and {self._count - 1:,} more" if self._count > 1 else ""
-            message = f"verifying {self._archive.folder} failed: {self._problems[0]}{more}"
+            message = f"verifying {self._folder} failed: {self._problems[0]}{more}"
             raise VerifyFailed(message, problems=self._problems, count=self._count)
 
 

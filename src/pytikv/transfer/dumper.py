@@ -129,10 +129,10 @@ def replace_atomically(path: Path) -> Iterator[BinaryIO]:
         if isinstance(error, OSError) and error.filename == str(temporary):
             error.filename = str(path)
         raise
-    _sync_directory(path.parent)
+    sync_directory(path.parent)
 
 
-def _sync_directory(directory: Path) -> None:
+def sync_directory(directory: Path) -> None:
     """Make the rename durable. Not possible, and not needed, where directories cannot be opened."""
     with contextlib.suppress(OSError):
         handle = os.open(directory, os.O_RDONLY)

@@ -10,6 +10,7 @@ import typer
 from pytikv.tools.cli import output
 from pytikv.tools.cli.backup_runs import (
     EndOption,
+    IdentityOption,
     JobsOption,
     KindOption,
     PrefixOption,
@@ -17,6 +18,7 @@ from pytikv.tools.cli.backup_runs import (
     SourceArgument,
     StartOption,
     StartOverOption,
+    moment,
     running,
     summarize,
 )
@@ -35,6 +37,16 @@ def backup(
     rate: RateOption = None,
     jobs: JobsOption = 4,
     start_over: StartOverOption = False,
+    at: Annotated[
+        str | None,
+        typer.Option(
+            metavar="TIME", help="Save a past moment: a time with a zone, a timestamp, or 5m for five minutes ago."
+        ),
+    ] = None,
+    encrypt_to: Annotated[
+        list[str] | None,
+        typer.Option(metavar="RECIPIENT", help="Encrypt to this public key of age or SSH. May be repeated."),
+    ] = None,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
 ) -> None:
@@ -44,8 +56,11 @@ def backup(
     """
     import pytikv.backup
 
+    past = None if at is None else moment("--at", at)
     with running("backup", prefix, start, end, kind, rate, jobs, as_json=as_json) as options:
-        report = pytikv.backup.backup(url, destination, start_over=start_over, **options)
+        report = pytikv.backup.backup(
+            url, destination, start_over=start_over, at=past, encrypt_to=encrypt_to, **options
+        )
     summarize("saved", report, as_json=as_json)
 
 
@@ -55,6 +70,7 @@ def verify(
     same_ts: Annotated[
         bool, typer.Option("--same-ts", help="Compare with the saved store as of the backup's timestamp.")
     ] = False,
+    identity: IdentityOption = None,
     prefix: PrefixOption = None,
     start: StartOption = None,
     end: EndOption = None,
@@ -68,7 +84,7 @@ def verify(
 
     try:
         with running("verify", prefix, start, end, kind, rate, jobs, as_json=as_json) as options:
-            report = pytikv.backup.verify(source, against, same_ts=same_ts, **options)
+            report = pytikv.backup.verify(source, against, same_ts=same_ts, identity=identity, **options)
     except pytikv.backup.VerifyFailed as error:
         if as_json:
             output.print_json({"problem_count": error.count, "problems": error.problems})
@@ -82,7 +98,11 @@ def verify(
 
 def register(app: typer.Typer) -> None:
     examples: dict[Callable[..., None], list[str]] = {
-        backup: ["pytikv backup s3://backups/shop/2026-12-25 --rate 20MB", "pytikv backup /mnt/nightly --kind txn"],
+        backup: [
+            "pytikv backup s3://backups/shop/2026-12-25 --rate 20MB",
+            "pytikv backup /mnt/nightly --kind txn",
+            "pytikv backup before-the-delete --at 5m",
+        ],
         verify: ["pytikv verify /mnt/nightly", "pytikv verify /mnt/nightly --against embedded:///var/lib/drill"],
     }
     for command, lines in examples.items():

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import datetime
 import json
+import logging
 import re
 import sys
 import time
@@ -22,6 +24,8 @@ if TYPE_CHECKING:
     from pytikv.backup import Report
 
 _LOG_EVERY_S: Final = 10.0
+_UNITS_S: Final = {"s": 1, "m": 60, "h": 3600, "d": 86400}
+_DURATION: Final = re.compile(r"([0-9]{1,9}(?:\.[0-9]+)?)([smhd])")
 _RATE: Final = re.compile(r"(\d+(?:\.\d+)?) ?(?:([kmg])(i?))?b?(?:/s)?", re.IGNORECASE)
 
 SourceArgument = Annotated[str, typer.Argument(help="Folder of the backup: a path or a URL.", show_default=False)]
@@ -60,7 +64,7 @@ def running(
     keys = {"prefix": prefix, "start": start, "end": end}
     options: dict[str, Any] = {option: unescape(text) for option, text in keys.items() if text is not None}
     options |= {"kind": kind, "jobs": jobs, "rate": None if rate is None else _rate(rate)}
-    with output.progress(known=False) as bar:
+    with _showing_warnings(as_json=as_json), output.progress(known=False) as bar:
         task = bar.add_task(name, total=None, detail="")
 
         def draw(report: Report) -> None:
@@ -73,6 +77,45 @@ def running(
             if error.outcome is Outcome.UNDETERMINED and (notes := getattr(error, "__notes__", None)):
                 raise Failure(str(error), advice=notes[-1]) from error
             raise
+
+
+@contextlib.contextmanager
+def _showing_warnings(*, as_json: bool) -> Iterator[None]:
+    """Print the library's warnings on standard error during the block."""
+
+    class Printer(logging.Handler):
+        def emit(self, record: logging.LogRecord) -> None:
+            text = record.getMessage()
+            output.note(json.dumps({"warning": text}) if as_json else f"warning: {text}")
+
+    logger, printer = logging.getLogger("pytikv.backup"), Printer(logging.WARNING)
+    logger.addHandler(printer)
+    try:
+        yield
+    finally:
+        logger.removeHandler(printer)
+
+
+def duration(text: str) -> datetime.timedelta | None:
+    """Read a duration such as `26h` or `1h30m`. Return None for any other text."""
+    if not text or _DURATION.sub("", text):
+        return None
+    seconds = sum(float(number) * _UNITS_S[unit] for number, unit in _DURATION.findall(text))
+    return datetime.timedelta(seconds=min(seconds, 1e10))
+
+
+def moment(option: str, text: str) -> int | datetime.datetime:
+    """Read the value of an option: a timestamp, a time in ISO 8601, or a duration that has passed since."""
+    if re.fullmatch(r"[0-9]{1,20}", text):
+        return int(text)
+    if (ago := duration(text)) is not None:
+        return datetime.datetime.now(datetime.UTC) - ago
+    try:
+        # The commands print times with "UTC" after them.
+        return datetime.datetime.fromisoformat(re.sub(r" ?UTC$", "Z", text))
+    except ValueError:
+        forms = "a time such as 2026-12-25T14:30:00Z, a timestamp, or a duration before now such as 5m"
+        raise Failure(f"{option} must be {forms}, not {text!r}", code=USAGE) from None
 
 
 def _rate(text: str) -> float:
@@ -126,7 +169,10 @@ def summarize(verb: str, report: Report, *, as_json: bool) -> None:
         output.line(f"timestamp {report.ts} ({output.time_text(report.ts)} UTC)")
     if report.parts:
         output.line(f"the backup has {output.amount(report.parts, 'part')} with {size_text(report.stored_bytes)}")
-    if not report.pairs and not report.expired:
+    if report.hashes_only:
+        output.line("the backup is encrypted, so only its hashes were checked; --identity checks its contents too")
+    # An empty backup has its own warning.
+    if not report.pairs and not report.expired and verb != "saved":
         output.note("there was no data: check the URL, the keyspace and the range")
     if report.expired:
         output.line(f"left out {output.amount(report.expired, 'expired pair')}")

@@ -24,6 +24,7 @@ COMMANDS: Final = {
     "table": ["table"],
     "transfer": ["import", "export"],
     "backup": ["backup", "verify"],
+    "backups": ["backups"],
     "restore": ["restore", "copy"],
     "topology": ["regions", "stores"],
     "doctor": ["doctor"],

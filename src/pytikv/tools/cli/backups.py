@@ -1,0 +1,106 @@
+"""`backups`: list the backups below a folder, check the age of the newest, and delete old ones."""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import sys
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from pytikv.tools.cli import output
+from pytikv.tools.cli.backup_runs import duration, size_text
+from pytikv.tools.cli.failures import USAGE, Failure
+from pytikv.tools.cli.options import JsonOption, add_command
+
+if TYPE_CHECKING:
+    from pytikv.backup import BackupInfo
+
+
+def backups(
+    root: Annotated[str, typer.Argument(help="Folder that holds the backups: a path or a URL.", show_default=False)],
+    max_age: Annotated[
+        str | None, typer.Option(metavar="AGE", help="Fail unless a complete backup is younger than this, such as 26h.")
+    ] = None,
+    prune: Annotated[bool, typer.Option("--prune", help="Delete old backups. Needs --keep.")] = False,
+    keep: Annotated[
+        int | None, typer.Option(min=1, help="Number of complete backups to keep of each origin.", show_default=False)
+    ] = None,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what --prune would delete.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Delete without asking.")] = False,
+    as_json: JsonOption = False,
+) -> None:
+    """List the backups below a folder with their state, time, size and origin, oldest first.
+
+    The parts are not read; `pytikv verify` does that. --prune never deletes the newest complete backup of an origin, a
+    running backup, or a file of another program.
+    """
+    from pytikv.backup import list_backups, prune_backups
+
+    limit = None if max_age is None else duration(max_age)
+    if max_age is not None and limit is None:
+        raise Failure(f"--max-age must be a duration such as 90m, 26h or 8d, not {max_age!r}", code=USAGE)
+    if prune != (keep is not None) or (dry_run and not prune):
+        raise Failure("--prune and --keep need each other, and --dry-run needs both", code=USAGE)
+    pruned = [] if keep is None else prune_backups(root, keep=keep, dry_run=dry_run, confirm=None if yes else _ask)
+    kept = [info for info in list_backups(root) if info not in pruned]
+    action = "would be deleted" if dry_run else "deleted"
+    _show([*((info, action) for info in pruned), *((info, None) for info in kept)], as_json=as_json)
+    if limit is not None:
+        _check_age(kept, limit, f"--max-age {max_age}")
+
+
+def _ask(expired: list[BackupInfo]) -> bool:
+    if not sys.stdin.isatty():
+        raise Failure("deleting backups needs a confirmation", advice="add --yes", code=USAGE)
+    output.note("\n".join(f"{info.folder} ({_time(info)} UTC, {info.state})" for info in expired))
+    return typer.confirm(f"Delete {output.amount(len(expired), 'backup')}?", abort=True, err=True)
+
+
+def _show(found: list[tuple[BackupInfo, str | None]], *, as_json: bool) -> None:
+    if as_json:
+        for info, action in found:
+            output.print_json(_record(info) | {"action": action})
+    elif not found:
+        output.note("there are no backups")
+    else:
+        rows = [_row(info, action) for info, action in found]
+        output.table(["folder", "state", "time (UTC)", "origin", "holds", "size"], rows, right=5)
+        for info, action in found:
+            if info.problem and not action:
+                output.note(f"warning: {info.problem}")
+
+
+def _record(info: BackupInfo) -> dict[str, Any]:
+    return dataclasses.asdict(info) | {"time": info.time and info.time.isoformat(timespec="milliseconds")}
+
+
+def _row(info: BackupInfo, action: str | None) -> list[str]:
+    holds = [] if info.pairs is None else [output.amount(info.pairs, "pair")]
+    holds += [f"only {kind}" for kind in info.kinds if len(info.kinds) == 1]
+    holds += [name for name, applies in (("a range", info.partial), ("encrypted", info.encrypted)) if applies]
+    origin = info.origin or ""
+    if info.keyspace and not origin.endswith(f"/{info.keyspace}"):
+        origin += f" ({info.keyspace})"
+    return [info.folder, action or info.state, _time(info), origin, ", ".join(holds), size_text(info.stored_bytes)]
+
+
+def _time(info: BackupInfo) -> str:
+    return f"{info.time:%Y-%m-%d %H:%M:%S}" if info.time else ""
+
+
+def _check_age(found: list[BackupInfo], limit: datetime.timedelta, option: str) -> None:
+    newest = next((info for info in reversed(found) if info.state == "complete"), None)
+    if newest is None or newest.time is None:
+        raise Failure("there is no complete backup")
+    if datetime.datetime.now(datetime.UTC) - newest.time > limit:
+        raise Failure(f"the newest complete backup, {newest.folder} of {_time(newest)} UTC, is older than {option}")
+
+
+def register(app: typer.Typer) -> None:
+    examples = [
+        "pytikv backups s3://backups/shop --max-age 26h",
+        "pytikv backups /mnt/backups --prune --keep 7 --dry-run",
+    ]
+    add_command(app, backups, *examples, panel="Backup")
