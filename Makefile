@@ -6,6 +6,7 @@ VENV   := .venv
 BIN    := $(VENV)/bin
 STAMP  := $(VENV)/.locked
 ARGS   ?=
+BINARIES ?= $(TIKV_BINARIES)
 # Processes for `make test`: one more than there are cores, because some tests wait. With ARGS, it uses one.
 WORKERS ?= $(if $(strip $(ARGS)),0,$(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 1))))
 
@@ -14,7 +15,7 @@ CLIENT_TESTS := $(addprefix tests/,rt wire codec embedded settings/test_url.py m
                 $(wildcard tests/test_*.py) --ignore=tests/client/resilience
 
 .DEFAULT_GOAL := help
-.PHONY: help tools kube demo test test-long newest lint type sim bench interop docs check generate proto lock clean
+.PHONY: help tools kube demo test test-long test-tikv newest lint type sim bench interop docs check generate proto lock clean
 
 help: ## List the targets
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 12
@@ -51,6 +52,11 @@ test: $(STAMP) ## Run the quick tests on all cores (ARGS="-k raw" selects some a
 
 test-long: $(STAMP) ## Run the long tests: fault runs, simulations and large inputs
 	$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal --long -m long $(ARGS)
+
+test-tikv: $(STAMP) ## Run the tests on real PD and TiKV (BINARIES=~/.tiup, or a folder with pd-server and tikv-server)
+	@[ -n "$(BINARIES)" ] || { echo "make test-tikv needs real servers. Install them with \`tiup install pd:v8.5.7 tikv:v8.5.7\`" \
+	  "and pass BINARIES=~/.tiup, or pass a folder with pd-server and tikv-server." >&2; exit 2; }
+	$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal --long --pytikv-binaries="$(BINARIES)" $(ARGS)
 
 newest: ## Run the clients' tests on the newest supported Python, from PATH or conda-forge; without it, only name it
 	@python=$$(command -v python$(NEWEST)); \

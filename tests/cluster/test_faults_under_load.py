@@ -108,8 +108,8 @@ def under_load(**options):
 
 
 @pytest.mark.parametrize("fault", ["kill", "pause"])
-def test_each_role_fails(fault):
-    with under_load() as (cluster, load):
+def test_each_role_fails(real_binaries, fault):
+    with under_load(binaries=real_binaries) as (cluster, load):
         for leads in (True, False):
             leader = cluster.leader()
             getattr(next(store for store in cluster.stores if (store.name == leader.name) == leads), fault)()

@@ -10,6 +10,7 @@ from typing import Any
 
 from pytikv.codec.address import split_address
 from pytikv.proto import metapb_pb2 as metapb
+from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.proto import tikvpb_pb2 as tikvpb
 from pytikv.rt.aio import AioRuntime
 from pytikv.server.engine.interface import Engine
@@ -102,11 +103,11 @@ class InProcess:
 class OverTheWire:
     """A real server on real sockets. `batch` uses BatchCommands for all commands that it supports."""
 
-    def __init__(self, rt: ShiftedRuntime, pd: PdServer, addresses: tuple[str, str], *, batch: bool) -> None:
+    def __init__(self, rt: ShiftedRuntime, cluster_id: int, addresses: tuple[str, str], *, batch: bool) -> None:
         """`addresses`: those of PD and the store."""
         self._rt = rt
         self._addresses = addresses
-        self.cluster_id = pd.cluster_id
+        self.cluster_id = cluster_id
         self._batch = batch
         self._pd = ClientChannel(rt, address="pd")
         self._store = ClientChannel(rt, address="store")
@@ -150,7 +151,7 @@ class WithRaft(OverTheWire):
     """A cluster with one store, whose regions have Raft logs."""
 
     def __init__(self, rt: ShiftedRuntime, pd: PdServer, raft: RaftStore, addresses: tuple[str, str]) -> None:
-        super().__init__(rt, pd, addresses, batch=False)
+        super().__init__(rt, pd.cluster_id, addresses, batch=False)
         self._regions, self._peers = pd.regions, raft.peers
 
     async def ready(self) -> None:
@@ -168,6 +169,26 @@ class WithRaft(OverTheWire):
         if rpc == "SplitRegion":
             await self.ready()
         return answer
+
+
+class External(OverTheWire):
+    """Servers in other processes, whose clock cannot be moved."""
+
+    async def sleep(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
+
+
+@contextlib.asynccontextmanager
+async def external(rt: ShiftedRuntime, addresses: tuple[str, str], *, batch: bool) -> AsyncIterator[External]:
+    """Connect to a PD and a store that are running."""
+    cluster = External(rt, 0, addresses, batch=batch)
+    try:
+        await cluster.connect()
+        members = pdpb.GetMembersResponse.FromString(await cluster.pd("/pdpb.PD/GetMembers", b""))
+        cluster.cluster_id = members.header.cluster_id
+        yield cluster
+    finally:
+        await cluster.close()
 
 
 @contextlib.asynccontextmanager
@@ -203,7 +224,7 @@ async def served(rt: ShiftedRuntime, api_version: str, *, batch: bool) -> AsyncI
     await server.start()
     assert server.pd is not None
     addresses = f"127.0.0.1:{server.pd_port}", f"127.0.0.1:{server.port}"
-    cluster = OverTheWire(rt, server.pd, addresses, batch=batch)
+    cluster = OverTheWire(rt, server.pd.cluster_id, addresses, batch=batch)
     try:
         await cluster.connect()
         yield cluster

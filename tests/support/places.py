@@ -105,6 +105,12 @@ new_place = pytest.fixture(_places, name="new_place")
 new_module_place = pytest.fixture(_places, name="new_module_place", scope="module")
 
 
+@pytest.fixture(scope="session")
+def real_binaries(_real_stores: RealStores | None) -> str | None:
+    """The argument `binaries` for a test that starts its own `LocalCluster`."""
+    return None if _real_stores is None else _real_stores.binaries
+
+
 @pytest.fixture
 def db(new_place: NewPlace) -> Iterator[pytikv.TransactionClient]:
     """A blocking client of an empty store."""

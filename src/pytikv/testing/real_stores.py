@@ -88,12 +88,9 @@ class RealStores:
             stack.callback(pooled.cluster.close)
             if crashes := pooled.cluster.watch():
                 raise ClusterError(crashes[0])
-            if _is_worn(pooled):
-                return
-            if pooled.api_version != "2":
-                wipe(pooled.cluster.url, pooled.api_version)
-            self._pool.append(pooled)
-            stack.pop_all()
+            if _reset(pooled):
+                self._pool.append(pooled)
+                stack.pop_all()
 
 
 def _new_keyspace(pooled: _Pooled) -> str:
@@ -108,14 +105,18 @@ def _new_keyspace(pooled: _Pooled) -> str:
     return f"{cluster.url}/{name}"
 
 
-def _is_worn(pooled: _Pooled) -> bool:
-    """Return whether the next test could notice the earlier ones, even in a new keyspace or after a wipe."""
+def _reset(pooled: _Pooled) -> bool:
+    """Prepare a cluster for the next test. Return False if that test could notice the earlier ones."""
     pd = pooled.cluster.launcher.pd
     if _has_safe_points(pd("gc/safepoint")):
-        return True
+        return False
     if pooled.api_version == "2":
-        return pooled.keyspaces >= _MAX_KEYSPACES
-    return _was_split(pd("regions"))
+        return pooled.keyspaces < _MAX_KEYSPACES
+    if _was_split(pd("regions")):
+        return False
+    wipe(pooled.cluster.url, pooled.api_version)
+    # PD learns of a split a moment after the store has made it.
+    return not _was_split(pd("regions"))
 
 
 def _has_safe_points(shown: Any) -> bool:

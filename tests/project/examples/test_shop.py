@@ -81,9 +81,10 @@ def all_orders(shop):
         params["cursor"] = page["cursor"]
 
 
-def test_a_copy_passes_its_own_tests(tmp_path):
+def test_a_copy_passes_its_own_tests(real_binaries, tmp_path):
     shutil.copytree(ROOT / "examples" / "shop", tmp_path / "shop")
     command = [sys.executable, "-m", "pytest", "-q", "shop"]
+    command += [f"--pytikv-binaries={real_binaries}"] if real_binaries else []
     # A user who follows the guide has none of these plugins, and loading them is slow.
     command += [f"-pno:{name}" for name in ("hypothesispytest", "xdist", "xdist.looponfail", "timeout", "platformdirs")]
     done = subprocess.run(command, cwd=tmp_path, env=environment(), capture_output=True, text=True, check=False)
@@ -135,11 +136,11 @@ class Buyers:
             self.bought[id] = quantity
 
 
-def test_stock_and_orders_add_up_although_a_leader_is_killed_under_load(tmp_path, monkeypatch):
+def test_stock_and_orders_add_up_although_a_leader_is_killed_under_load(real_binaries, tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
     (metrics := tmp_path / "metrics").mkdir()
     with (
-        LocalCluster(api_version="2") as cluster,
+        LocalCluster(api_version="2", binaries=real_binaries) as cluster,
         serving(tmp_path, workers=2, PYTIKV_URL=cluster.url, PROMETHEUS_MULTIPROC_DIR=str(metrics)) as (shop, log),
     ):
         shop.post("/customers", json=ADA).raise_for_status()

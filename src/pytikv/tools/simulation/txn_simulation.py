@@ -151,13 +151,13 @@ def judge(run: TxnRun) -> TxnOutcome:
         store = tuple(settle(run.history, run.records()))
         missed = tuple(check_fresh_reads(run.history, run.fresh_reads))
         report = check_isolation(run.history)
-        bank = check_bank(_totals(run.history, run.workload.accounts()), run.workload.accounts())
+        bank = check_bank(account_totals(run.history, run.workload.accounts()), run.workload.accounts())
     world = run.world
     fields = run.seed, run.options, world.digest, world.now, run.nemesis.faults, error
     return TxnOutcome(*fields, run.history, statuses, store, report, bank, len(run.fresh_reads), missed)
 
 
-def _totals(history: TxnHistory, accounts: dict[bytes, int]) -> Iterator[tuple[str, dict[bytes, int]]]:
+def account_totals(history: TxnHistory, accounts: dict[bytes, int]) -> Iterator[tuple[str, dict[bytes, int]]]:
     """Yield the balances of every transaction that read all accounts in one snapshot."""
     for txn in history:
         seen = _balances(txn)

@@ -1,0 +1,69 @@
+"""The scenarios on real PD and TiKV, in `make test-tikv`. This shows that the recordings hold for that version."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+
+import pytest
+
+from pytikv.testing.real_stores import real_cluster
+from tests.conformance.conformance_clusters import ShiftedRuntime, external
+from tests.conformance.conformance_runner import Runner, load
+
+pytestmark = pytest.mark.real_server
+
+RECORDED = [scenario for area, scenario in load() if area != "from_source"]
+SINCE_9 = {}
+"""The scenarios that were recorded on 9.0 and have another result before, with the reason."""
+
+
+@pytest.fixture(autouse=True)
+def sound():
+    """Replace the check of our own stores' records."""
+
+
+@pytest.fixture(scope="module")
+def cluster_of(real_binaries):
+    """Return the running cluster of an API version. The scenarios share it, because each has its own keys."""
+    with contextlib.ExitStack() as stack:
+        clusters = {}
+
+        def of(api):
+            if api not in clusters:
+                clusters[api] = stack.enter_context(real_cluster(real_binaries, api.removeprefix("v"), 1))
+            return clusters[api]
+
+        yield of
+
+
+def is_before_9(cluster):
+    (store,) = cluster.launcher.pd("stores")["stores"]
+    return int(store["store"]["version"].partition(".")[0]) < 9
+
+
+@pytest.mark.parametrize("transport", ["unary", "batch"])
+@pytest.mark.parametrize("scenario", RECORDED, ids=[scenario["name"] for scenario in RECORDED])
+def test_on_real_tikv(cluster_of, scenario, transport):
+    cluster = cluster_of(scenario["api"])
+    addresses = cluster.pd.address, cluster.stores[0].address
+
+    async def main():
+        rt = ShiftedRuntime()
+        try:
+            async with external(rt, addresses, batch=transport == "batch") as wire:
+                runner = Runner(wire)
+                # A store may raise its largest served timestamp at any time, which spoils a scenario at the present.
+                for _ in range(3 if scenario.get("clock") == "now" else 1):
+                    if not (differences := await runner.play(scenario)):
+                        break
+                return differences
+        finally:
+            await rt.close()
+
+    differences = asyncio.run(asyncio.wait_for(main(), 60))
+    assert cluster.watch() == []
+    if scenario["name"] in SINCE_9 and is_before_9(cluster):
+        assert differences, "this version has the recorded result too"
+        pytest.xfail(SINCE_9[scenario["name"]])
+    assert differences == []
