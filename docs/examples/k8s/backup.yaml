@@ -1,3 +1,4 @@
+# Saves k8s://shop/orders every night, checks the backup, and keeps the newest 14.
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -9,27 +10,29 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 4
+      activeDeadlineSeconds: 72000      # a Job that hangs would block the following nights
       template:
         spec:
-          restartPolicy: OnFailure
-          # A step that fails is repeated alone, so a complete backup is not started again.
+          serviceAccountName: orders-app    # rbac.yaml
+          restartPolicy: Never          # each attempt gets a new pod, and so a new folder
           initContainers:
             - name: backup
               image: registry.example.com/orders-app:1
-              command: ["pytikv", "backup", "s3://backups/shop/$(JOB)", "--rate", "20MB"]
+              command: [pytikv, backup, "s3://backups/shop/$(POD)", --kind, auto, --rate, 20MB]
               env: &env
-                - name: PYTIKV_URL
-                  value: tikv://orders-pd:2379
-                - name: JOB
+                - {name: PYTIKV_URL, value: "k8s://shop/orders"}
+                - name: POD
                   valueFrom:
-                    fieldRef:
-                      fieldPath: metadata.labels['batch.kubernetes.io/job-name']
+                    fieldRef: {fieldPath: metadata.name}
               envFrom: &credentials
-                - secretRef:
-                    name: backup-s3
-          containers:
+                - secretRef: {name: backup-s3}
             - name: verify
               image: registry.example.com/orders-app:1
-              command: ["pytikv", "verify", "s3://backups/shop/$(JOB)"]
+              command: [pytikv, verify, "s3://backups/shop/$(POD)"]
               env: *env
+              envFrom: *credentials
+          containers:
+            - name: prune
+              image: registry.example.com/orders-app:1
+              command: [pytikv, backups, "s3://backups/shop", --max-age, 20h, --prune, --keep, "14", --yes]
               envFrom: *credentials

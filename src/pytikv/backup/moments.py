@@ -12,6 +12,7 @@ from pytikv.types import Timestamp
 
 Moment = int | datetime.datetime
 
+_EPOCH: Final = datetime.datetime.fromtimestamp(0, datetime.UTC)
 _EARLIEST: Final = Timestamp.compose(946_684_800_000)
 _LATEST: Final = Timestamp.compose(32_503_680_000_000)
 """The years 2000 and 3000. Unix times in seconds, milliseconds or microseconds, read as timestamps, lie before them."""
@@ -24,7 +25,7 @@ def to_timestamp(moment: Moment) -> Timestamp:
     if isinstance(moment, datetime.datetime):
         if moment.utcoffset() is None:
             raise InvalidArgument(f"the time {moment} needs a zone: add tzinfo=UTC or +00:00")
-        ts = Timestamp.compose(int(moment.timestamp() * 1000))
+        ts = Timestamp.compose((moment - _EPOCH) // datetime.timedelta(milliseconds=1))
     elif isinstance(moment, int) and not isinstance(moment, bool):
         ts = Timestamp(moment)
     else:

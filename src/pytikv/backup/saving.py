@@ -10,7 +10,7 @@ import datetime
 import logging
 import uuid
 from collections.abc import Iterable, Mapping
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from msgspec.structs import replace
 
@@ -42,7 +42,7 @@ def backup(
     prefix: bytes | None = None,
     start: bytes | None = None,
     end: bytes | None = None,
-    kind: Kind | None = None,
+    kind: Kind | Literal["auto"] | None = None,
     rate: float | None = None,
     jobs: int = JOBS,
     start_over: bool = False,
@@ -63,7 +63,8 @@ def backup(
         start: First key, instead of `prefix`.
         end: End of the range (exclusive).
         kind: "txn" or "raw". None: both. API v1 cannot tell them apart, so a URL needs the kind there, and an open
-            client stands for its own kind.
+            client stands for its own kind. "auto" is None, except that it takes "txn" there if transactions have
+            written to the store, and otherwise "raw".
         rate: Limit in bytes of keys and values per second.
         jobs: Number of regions that are read at once, 1 to 64.
         start_over: Discard an unfinished backup in the folder instead of continuing that backup.
@@ -96,7 +97,9 @@ def backup(
     return job.finish()
 
 
-def _spans(source: Store, keys: KeyRange, kind: Kind | None, at: Timestamp | None) -> list[Span]:
+def _spans(source: Store, keys: KeyRange, kind: Kind | Literal["auto"] | None, at: Timestamp | None) -> list[Span]:
+    if kind == "auto":
+        kind = source.apparent_kind()
     if at is None:
         return [Span(each, *keys) for each in source.kinds_to_read(kind)]
     if kind == "raw":

@@ -123,6 +123,13 @@ class Store:
             )
         return self._one_kind(kind)
 
+    def apparent_kind(self) -> Kind | None:
+        """Return the kind of data that a store with API v1 shows signs of. None if the kind need not be named."""
+        if self.holds_both or self._only is not None:
+            return None
+        may_have_txn = not self.raw.config.cf and not self.has_ttl()
+        return "txn" if may_have_txn and self._family_has("write", Span("raw", b"", b"")) else "raw"
+
     def spans_to_write(self, spans: Sequence[Span], has_data: Callable[[Span], bool]) -> list[Span]:
         """Return those of a source's spans that go into this store.
 

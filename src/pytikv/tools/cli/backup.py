@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Annotated
+from typing import Annotated, Literal
 
 import typer
 
@@ -33,7 +33,10 @@ def backup(
     prefix: PrefixOption = None,
     start: StartOption = None,
     end: EndOption = None,
-    kind: KindOption = None,
+    kind: Annotated[
+        Literal["txn", "raw", "auto"] | None,
+        typer.Option(help="Only transactional or only raw data. Needed with API v1; auto takes what is there."),
+    ] = None,
     rate: RateOption = None,
     jobs: JobsOption = 4,
     start_over: StartOverOption = False,

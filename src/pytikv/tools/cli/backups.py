@@ -51,8 +51,12 @@ def backups(
         _check_age(kept, limit, f"--max-age {max_age}")
 
 
+def _is_interactive() -> bool:
+    return sys.stdin.isatty()
+
+
 def _ask(expired: list[BackupInfo]) -> bool:
-    if not sys.stdin.isatty():
+    if not _is_interactive():
         raise Failure("deleting backups needs a confirmation", advice="add --yes", code=USAGE)
     output.note("\n".join(f"{info.folder} ({_time(info)} UTC, {info.state})" for info in expired))
     return typer.confirm(f"Delete {output.amount(len(expired), 'backup')}?", abort=True, err=True)

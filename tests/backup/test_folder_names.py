@@ -1,0 +1,94 @@
+"""A backup goes where its author meant it to go, or nowhere."""
+
+from __future__ import annotations
+
+import os
+import stat
+import traceback
+
+import pytest
+
+import pytikv
+from pytikv.backup import backup, list_backups, verify
+from pytikv.backup.locations import url_mistake, without_secrets
+
+
+@pytest.fixture(autouse=True)
+def here(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HOME", str(tmp_path / "home"))
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "s3:bucket/x",
+        "S3:bucket",
+        "s3//bucket/x",
+        "gs:bucket/x",
+        "user@host:/x",
+        "user@host:x",
+        "user:hunter2@host:/x",
+        "host.example:/x",
+        "host-1:~/x",
+        "~no-such-user/x",
+    ],
+)
+def test_a_path_that_was_meant_otherwise_is_refused_unless_it_begins_with_a_dot(data, tmp_path, name):
+    source = data.filled(txn=1, raw=0)
+    for use in (lambda: backup(source, name), lambda: verify(name), lambda: list_backups(name)):
+        with pytest.raises(pytikv.InvalidArgument, match=r"begin with \./ for a local folder") as caught:
+            use()
+        assert "hunter2" not in str(caught.value)
+    assert not list(tmp_path.iterdir())
+    backup(source, f"./{name}")
+    # Earlier versions wrote to such paths, and what they wrote still opens.
+    assert verify(name).pairs == verify(tmp_path / name).pairs == 3
+
+
+@pytest.mark.parametrize("name", ["2026-12-25T02:15:00", "nightly-02:15/x", "me@home", "a/b@c:d", "what?", "x~"])
+def test_ordinary_paths_are_not_refused(data, tmp_path, name):
+    backup(data.filled(txn=1, raw=0), name)
+    assert (tmp_path / name / "manifest.json").exists()
+
+
+@pytest.mark.parametrize("url", ["memory://place/x", "file://{here}/x"])
+@pytest.mark.parametrize("query", ["X-Amz-Signature=hunter2", "hunter2", "token=a@hunter2"])
+def test_a_query_is_refused_and_not_shown(data, tmp_path, url, query):
+    url = f"{url.format(here=tmp_path)}?{query}"
+    for use in (lambda: backup(data.new(), url), lambda: verify(url), lambda: list_backups(url)):
+        with pytest.raises(pytikv.InvalidArgument, match="cannot have a query") as caught:
+            use()
+        assert "hunter2" not in "".join(traceback.format_exception(caught.value))
+    assert "hunter2" not in without_secrets(url)[0]
+    assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize("path", ["bucket//x", "/x", "", "bucket/a//b", "bucket/a//", "bucket/../x", "bucket/./x"])
+def test_an_object_store_takes_no_empty_names(path):
+    assert "is a shell variable empty?" in url_mistake(f"s3://{path}", is_object_store=True)
+
+
+@pytest.mark.parametrize("url", ["s3://bucket", "s3://bucket/a/", "simplecache::s3://bucket/a.b/..c"])
+def test_ordinary_urls_are_not_refused(url):
+    assert url_mistake(url, is_object_store=True) is None
+
+
+def test_a_tilde_is_the_home_directory(data, tmp_path):
+    backup(data.filled(txn=1, raw=0), "~/backups/one")
+    assert [path.name for path in tmp_path.iterdir()] == ["home"]
+    assert verify("~/backups/one").pairs == list_backups("~")[0].pairs == 3
+
+
+@pytest.mark.parametrize("form", ["{}", "file://{}"])
+def test_new_folders_are_private_and_others_keep_their_mode(data, tmp_path, form):
+    shared = tmp_path / "shared"
+    shared.mkdir()
+    shared.chmod(0o775)
+    before = os.umask(0)
+    try:
+        backup(data.new(), form.format(shared / "shop" / "night"))
+    finally:
+        os.umask(before)
+    modes = [stat.S_IMODE(path.stat().st_mode) for path in (shared, shared / "shop", shared / "shop" / "night")]
+    assert modes == [0o775, 0o700, 0o700]
