@@ -140,7 +140,7 @@ class _MapBody(Body[R]):
 
         def whole(body: bytes) -> Any:
             found = form.revived(decode(body), is_json) if is_misread else decode(body)
-            return cls.model_validate(found, strict=False, by_name=True, by_alias=False)
+            return form.validate(found, strict=False, by_name=True, by_alias=False)
 
         self._encoded_fields = form.encoded
         self._read_column = functools.partial(form.read_column, is_json=is_json)

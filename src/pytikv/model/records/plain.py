@@ -47,6 +47,8 @@ def to_plain(value: Any) -> Any:
         return list(value)
     if hasattr(value, "get_secret_value"):
         return value.get_secret_value()  # pydantic's serializer writes stars
+    if isinstance(value, str):
+        return str.__str__(value)  # a subclass, whose own `__str__` may return another text
     if "pydantic_core" in sys.modules and not isinstance(value, Iterator):
         try:
             return sys.modules["pydantic_core"].to_jsonable_python(value)
@@ -94,7 +96,9 @@ class Plain:
         cls = class_of(hint)
         if cls is not None and issubclass(cls, _TEXTS) and isinstance(found, str):
             return cls(found)
-        return self._pydantic_reader(hint)(found) if hasattr(cls, "__get_pydantic_core_schema__") else found
+        if hasattr(cls, "__get_pydantic_core_schema__"):
+            return self._pydantic_reader(hint)(found)
+        return cls(found) if cls is not None and issubclass(cls, str) and isinstance(found, str) else found
 
     def convert(self, found: Any, hint: Any, *, strict: bool = True) -> Any:
         """Convert a value that is decoded, or partly so, to a type."""
@@ -161,7 +165,7 @@ def _foreign(owner: Any, name: str, hint: Any, seen: set[Any]) -> str:
         models = [cls for arm in reachable(hint) if is_model(cls := class_of(arm))]
     else:
         custom = list(_custom_classes(msgspec.inspect.type_info(hint), set()))
-        unknown = (cls for cls in custom if not issubclass(cls, _TEXTS) and cls is not object)
+        unknown = (cls for cls in custom if not issubclass(cls, (*_TEXTS, str)) and cls is not object)
         found = next((cls.__name__ for cls in unknown if not hasattr(cls, "__get_pydantic_core_schema__")), "")
         models = list(filter(is_model, custom))
     for model in models:

@@ -1,8 +1,8 @@
 """Prepare decoded values that pydantic would misread. No I/O.
 
 pydantic takes base64 for the bytes themselves, and does not find enum members in a `Literal` by their values. Neither
-does it find numbered members and literals by their text, as JSON has them in the keys of maps. A *reviver* converts
-these parts of a value, and leaves everything else to pydantic.
+does it find numbered members and literals by their text, as JSON has them in the keys of maps, or make a subclass of
+str. A *reviver* converts these parts of a value, and leaves everything else to pydantic.
 """
 
 from __future__ import annotations
@@ -47,6 +47,19 @@ def _is_a(arm: Any, base: type) -> bool:
     return issubclass(class_of(arm) or object, base)
 
 
+def _is_own_text(arm: Any) -> bool:
+    """Tell whether this is a subclass of str that pydantic accepts only as instances."""
+    is_known = arm is str or _is_a(arm, enum.Enum) or hasattr(arm, "__get_pydantic_core_schema__")
+    return _is_a(arm, str) and not is_known
+
+
+def _as_own_text(cls: Any, found: Any) -> Any:
+    try:
+        return cls(found) if type(found) is str else found
+    except TypeError:
+        return found  # the class takes other arguments, so the field's validator must make it
+
+
 def _choices(arm: Any) -> Collection[Any]:
     """Return the values of a literal or an enum."""
     if typing.get_origin(arm) is typing.Literal:
@@ -63,7 +76,7 @@ def _is_misread(arm: Any, is_json: bool) -> bool:
         return any(choice != _stored(choice) for choice in typing.get_args(arm))
     if is_json and _is_a(arm, Mapping) and typing.get_args(arm):
         return bool(_numbered_keys(typing.get_args(arm)[0]))
-    return is_json and _is_bytes(arm)
+    return (is_json and _is_bytes(arm)) or _is_own_text(arm)
 
 
 def _numbered_keys(hint: Any) -> dict[str, Any]:
@@ -76,6 +89,8 @@ def _arm_reviver(arm: Any, is_json: bool, of_model: OfModel) -> Convert:
         return lambda found: next((one for one in args if _stored(one) == found), found)
     if _is_bytes(arm) and is_json:
         return _from_base64
+    if _is_own_text(arm):
+        return functools.partial(_as_own_text, cls)
     if is_model(cls):
         return of_model(cls, is_json)
 
@@ -132,7 +147,7 @@ def _likeness(arm: Any, found: Any) -> float:
     if _choices(arm):
         return 3 if found in map(_stored, _choices(arm)) else 0
     if isinstance(found, str):
-        return 2 if class_of(arm) in (str, None) else _is_bytes(arm) and len(found) % 4 == 0
+        return 2 if class_of(arm) in (str, None) or _is_own_text(arm) else _is_bytes(arm) and len(found) % 4 == 0
     if isinstance(found, (list, tuple)):
         return _is_a(arm, Collection) and not _is_a(arm, Mapping) and not _is_a(arm, str) and not _is_bytes(arm)
     if not isinstance(found, dict):

@@ -65,9 +65,15 @@ def traits_of(schema: Schema) -> Traits:
     own = [one for one in serializers if one["type"] in ("to-string", "format") or _is_own(one.get("function"))]
     has_serializer = any("function" in one and not one.get("when_used", "").startswith("json") for one in own)
     is_base64 = any(getattr(one.get("function"), "__qualname__", "").startswith("Encoded") for one in serializers)
-    foreign = [_INSTANCES[node["type"]] or node["cls"].__name__ for node in nodes if node["type"] in _INSTANCES]
+    instances = [node for node in nodes if node["type"] in _INSTANCES and not _is_text(node)]
+    foreign = [_INSTANCES[node["type"]] or node["cls"].__name__ for node in instances]
     is_encoded = is_json or is_base64 or has_serializer or (has_validator and bool(own))
     return Traits(is_json, has_validator, has_serializer, is_encoded, foreign[0] if foreign else "")
+
+
+def _is_text(node: Schema) -> bool:
+    """Tell whether a schema asks for an instance of a subclass of str, which `pydantic_revivers` makes."""
+    return node["type"] == "is-instance" and isinstance(node["cls"], type) and issubclass(node["cls"], str)
 
 
 def _is_own(function: Any) -> bool:

@@ -16,7 +16,9 @@ from __future__ import annotations
 
 import contextlib
 import functools
-from collections.abc import Iterable, Mapping
+import inspect
+import types
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
 import msgspec
@@ -39,6 +41,8 @@ class ModelForm:
         if not cls.__pydantic_complete__:
             cls.model_rebuild(raise_errors=False)  # it names a class that was defined after it
         self._cls = cls
+        self.validate = _validator_of(cls)
+        """`model_validate`, with the options `strict`, `by_name` and `by_alias`."""
         self._is_nested = is_nested
         self._hints = member_hints(cls)
         self._schemas = field_schemas(cls)
@@ -81,7 +85,7 @@ class ModelForm:
             if form.keys() <= self._hints.keys() or form.keys() >= self._hints.keys():
                 return None
             found = self.revived(msgspec.to_builtins(form, enc_hook=to_plain), True)
-            return form if is_kept(record, self._cls.model_validate(found, **BY_NAME)) else None
+            return form if is_kept(record, self.validate(found, **BY_NAME)) else None
         except Exception:  # the program's serializer and validators may raise anything
             return None
 
@@ -90,8 +94,9 @@ class ModelForm:
         held = record.__dict__
         try:
             values = {name: held[name] for name in names}
-        except KeyError as error:
-            raise AttributeError(error.args[0]) from None
+        except KeyError:
+            # Raises AttributeError, unless the field is loaded on demand, as by SQLAlchemy.
+            values = {name: getattr(record, name) for name in names}
         if self.encoded:
             for name in self.encoded & values.keys():
                 values[name] = self._chosen(record, name, to_plain)
@@ -131,7 +136,7 @@ class ModelForm:
             forms.update((one, form) for form in self._serialized(model, one, "python"))
         try:
             found = self.revived(msgspec.to_builtins(forms, enc_hook=to_plain), True)
-            back = self._cls.model_validate(found, **BY_NAME)
+            back = self.validate(found, **BY_NAME)
             return is_kept(model.__dict__[name], back.__dict__[name], self._hints[name])
         except Exception:  # as above
             return False
@@ -216,6 +221,28 @@ class ModelForm:
 
 
 model_form: Final = per_class(ModelForm)
+
+
+def _validator_of(cls: Any) -> Callable[..., Any]:
+    """Return `cls.model_validate`. If the class overrides it without `by_name`, as SQLModel does, return an adapter."""
+    validate: Callable[..., Any] = cls.model_validate
+    parameters = inspect.signature(validate).parameters
+    if "by_name" in parameters or any(one.kind is one.VAR_KEYWORD for one in parameters.values()):
+        return validate
+    aliases = {name: alias for alias, name in aliases_of(cls).items()}
+    if cls.model_config.get("validate_by_alias") is False:
+        aliases = {}
+    # SQLModel looks for relationships in the attributes of its input, and would find the `items` of a dict.
+    needs_object = any(hasattr(dict, name) for name in getattr(cls, "__sqlmodel_relationships__", ()))
+
+    def adapted(found: Any, *, strict: bool | None, **_: bool) -> Any:
+        if isinstance(found, dict) and aliases:
+            found = {aliases.get(name, name): value for name, value in found.items()}
+        if isinstance(found, dict) and needs_object:
+            found = types.SimpleNamespace(**found)
+        return validate(found, strict=strict) if "strict" in parameters else validate(found)
+
+    return adapted
 
 
 def _of_model(cls: Any, is_json: bool) -> Convert:
