@@ -102,7 +102,7 @@ TWINS = (
         "client/txn/record_batches.py",
         "BatchWriter",
         "client/txn/record_batches.py:AsyncBatchWriter",
-        hidden=("add", "add_delete", "is_full"),
+        hidden=("add", "add_delete", "add_with_id", "is_full"),
     ),
     Twin("client/txn/admin/blocking.py", "Administration", "client/txn/admin/facade.py:AsyncAdministration"),
     Twin("client/txn/blocking.py", "TransactionClient", "client/txn/client.py:AsyncTransactionClient"),

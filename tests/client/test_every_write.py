@@ -276,6 +276,8 @@ WRITES: dict[str, list[Write]] = {
     "Counter.add_now": [Write(lambda db: Counter("visits", shards=1).add_now(db, 1))],
     "Sequence.next": [Write(lambda db: Sequence("ids").next(db))],
     "Sequence.next_many": [Write(lambda db: Sequence("ids").next_many(db, 3))],
+    "Sequence.advance": [Write(lambda db: Sequence("ids").advance(db, 500))],
+    "Table.update": [Write(lambda db: ROWS.update(db, 1, age=99), rows_of(ROWS))],
     "Lease.acquire": [Write(lambda db: Lease("leader").acquire(db))],
     "Lease.renew": [leased("renew")],
     "Lease.release": [leased("release")],
@@ -336,13 +338,13 @@ WRITES_NOTHING = {
     "RawClient": f"{OF_CLIENTS} batch_get batch_get_ttl batch_scan checksum exists get get_ttl scan scan_prefix",
     "TransactionClient": f"{OF_CLIENTS} begin check_consistency current_timestamp gc_state list_locks mvcc "
     "mvcc_by_start_ts snapshot watch",
-    "Transaction": "assert_exists assert_not_exists batch_get batch_get_for_update commit_ts delete exists_for_update "
-    "get get_for_update insert is_open is_pessimistic is_pipelined lock_keys outcome put rollback savepoint scan "
-    "scan_prefix start_ts",
+    "Transaction": "assert_exists assert_not_exists batch_delete batch_get batch_get_for_update batch_put commit_ts "
+    "delete exists_for_update get get_for_update insert is_open is_pessimistic is_pipelined lock_keys outcome put "
+    "rollback savepoint scan scan_prefix start_ts",
     "Table": "arrow by count delete delete_many exists explain first get get_for_update get_many get_many_for_update "
     "index_report index_states insert insert_many name needs_migration page put put_many query update watch",
     "Counter": "add value",
-    "Sequence": "take_from_block",
+    "Sequence": "",
     "Lease": "guard",
     "Adaptive": "is_pessimistic",
     "model": "plan",

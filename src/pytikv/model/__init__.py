@@ -12,7 +12,7 @@ import importlib
 from typing import TYPE_CHECKING, Any
 
 from pytikv.model.catalog.duties import IndexStatus
-from pytikv.model.errors import CursorError, RowError, RowExists, SchemaError, UniqueViolation
+from pytikv.model.errors import CursorError, RowError, RowExists, SchemaError, StaleRow, UniqueViolation
 from pytikv.model.queries.conditions import Not, Prefix
 from pytikv.model.queries.explaining import Explanation
 from pytikv.model.storage.table_schema import Index
@@ -24,6 +24,7 @@ from pytikv.model.table import Page, Table
 if TYPE_CHECKING:
     from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows
     from pytikv.model.deployment import Step, apply, plan
+    from pytikv.model.patterns.sequence import Sequence
     from pytikv.model.schema.checks import CheckReport, Problem
     from pytikv.model.sweeper import Sweeper
     from pytikv.model.watch.changes import RecordChange
@@ -46,6 +47,8 @@ __all__ = [
     "RowError",
     "RowExists",
     "SchemaError",
+    "Sequence",
+    "StaleRow",
     "Step",
     "Sweeper",
     "Table",
@@ -61,6 +64,7 @@ _LAZY = {
     "CheckReport": "pytikv.model.schema.checks",
     "Problem": "pytikv.model.schema.checks",
     "RecordChange": "pytikv.model.watch.changes",
+    "Sequence": "pytikv.model.patterns.sequence",
     "Step": "pytikv.model.deployment",
     "Sweeper": "pytikv.model.sweeper",
     "apply": "pytikv.model.deployment",

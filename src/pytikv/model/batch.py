@@ -20,7 +20,7 @@ from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.record_batches import AsyncBatchWriter, BatchWriter, Item
 from pytikv.errors import WrongType
-from pytikv.model.dispatch import AsyncReadable, AsyncReader, Readable, in_transaction, recorded
+from pytikv.model.dispatch import AsyncReadable, AsyncReader, Readable, in_transaction, listed, recorded
 from pytikv.model.table import Table
 
 __all__ = ["AsyncBatchWriter", "BatchWriter", "Item", "batch", "multi_get"]
@@ -85,7 +85,9 @@ def multi_get(
     `fields` limits some tables to the named fields, whose rows are returned as dicts. All keys are read together, in
     parallel by region. Return a coroutine if the transaction is asynchronous.
     """
-    return in_transaction(txn, _multi_get, wanted, fields or {})
+    keys = {table: listed("keys", of_table) for table, of_table in wanted.items()}
+    names = {table: listed("fields", of_table) for table, of_table in (fields or {}).items()}
+    return in_transaction(txn, _multi_get, keys, names)
 
 
 async def _multi_get(
@@ -93,7 +95,7 @@ async def _multi_get(
 ) -> dict[Table[Any], list[Any]]:
     rt = backend_of(txn).rt
     jobs = [
-        recorded(table.schema, "multi_get", txn, table.rows.get_fields, list(keys), tuple(fields[table]))
+        recorded(table.schema, "multi_get", txn, table.rows.get_fields, keys, fields[table])
         if table in fields
         else recorded(table.schema, "multi_get", txn, table.rows.get_many, keys)
         for table, keys in wanted.items()

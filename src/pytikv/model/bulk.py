@@ -18,6 +18,9 @@ their number, from 1, for an iterable) and skipped, up to `max_errors`. One more
 the store. These errors are in the report and are not raised: check `is_complete`. Ctrl-C is raised as usual; the
 checkpoint then holds the last complete wave.
 
+*Ids and revisions.* A row replaces the stored one whatever its revision is, and gets a higher revision than that. If
+the table has `ids`, its sequence is moved past the ids of each wave, or gives the rows their ids if they have none.
+
 *Pre-split.* `split=n` first reads the whole source to take a sample. It then splits the regions of the table, rows and
 each index, into n parts of about equal size, so that all stores have work from the first wave on. An embedded store has
 no regions to split.
@@ -44,6 +47,7 @@ from pytikv.errors import InvalidArgument, KeyExists, Outcome, TikvError, WrongT
 from pytikv.model.batch import AsyncBatchWriter
 from pytikv.model.dispatch import recorded_in_client
 from pytikv.model.files.row_source import Numbered, OpenedRows, Reading, RowStream, row_source
+from pytikv.model.rows.ids import LoadIds
 from pytikv.model.table import Table
 from pytikv.transfer.checkpoint import Checkpoint
 from pytikv.transfer.duplicates import Duplicates
@@ -260,7 +264,12 @@ class _Loader:
     _unreadable: InvalidArgument | None = None
     """Why the rest of the source could not be read."""
 
+    _held: list[Numbered] = dataclasses.field(default_factory=list)
+    """The row at which a wave ended, because it needs an id."""
+
     def __post_init__(self) -> None:
+        ids = self._table.rows.ids
+        self._ids = None if ids is None else LoadIds(ids, can_repeat=self._state is not None)
         self._began_s = backend_of(self._db).rt.now()
 
     def run_blocking(self, db: TransactionClient) -> LoadReport:
@@ -318,11 +327,15 @@ class _Loader:
     def _fill(self, opened: OpenedRows) -> object:
         """Add rows until the wave is full. Return _MORE, or _ALL at the end of the source, or _STOP to end the load."""
         add, table, lines, writer = self._writer.add, self._table, self._lines, self._writer
+        ids, held, self._held = self._ids, self._held, []
         try:
-            for row in opened.rows:
+            for row in itertools.chain(held, opened.rows):
                 if not isinstance(row, BadRow):
                     try:
-                        lines[add(table, row[1])] = row[0]
+                        if ids is not None and ids.must_reserve(row[1]):
+                            self._held.append(row)
+                            return _MORE
+                        lines[add(table, row[1], None if ids is None else ids.next())] = row[0]
                         self._added += 1
                     except InvalidArgument as error:
                         row = BadRow(row[0], str(error))
@@ -350,7 +363,15 @@ class _Loader:
 
     async def _write(self, opened: OpenedRows) -> bool:
         """Write the wave. Return False if the load must stop."""
-        report, result = self.report, await self._writer.flush()
+        report = self.report
+        if self._ids is not None:
+            try:
+                await self._ids.before_wave(backend_of(self._db), map(_key_of_item, self._lines))
+            except TikvError as failure:
+                settle(failure, report.rows)
+                report.error, self._has_failed = failure, True
+                return False
+        result = await self._writer.flush()
         report.rows, report.seconds = result.written, backend_of(self._db).rt.now() - self._began_s
         report.done_bytes = opened.position()
         goes_on = True

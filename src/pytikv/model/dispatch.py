@@ -12,7 +12,7 @@ The functions that take a table and the name of an operation also record it for 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Final, TypeVar
 
 from pytikv.calls.outcome import counted
@@ -22,6 +22,7 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
+from pytikv.model.errors import shown
 from pytikv.model.storage.table_schema import TableSchema
 from pytikv.observe.tables import METHOD_PREFIX
 
@@ -34,6 +35,7 @@ __all__ = [
     "Writable",
     "in_client",
     "in_transaction",
+    "listed",
     "locking",
     "no_transaction",
     "on_whole_table",
@@ -82,6 +84,14 @@ def refuse_client(operation: str, txn: object) -> None:
     """Raise WrongType if an operation that locks was given a client."""
     if isinstance(txn, _CLIENTS):
         raise WrongType(f"{operation} needs a transaction, because its locks end with it: use db.begin() or db.run")
+
+
+def listed(name: str, values: Iterable[T]) -> tuple[T, ...]:
+    """Return an argument that holds several values. Raises WrongType for a text, which would give its characters."""
+    # Tuples and lists come first, because the check for an abstract class is slow.
+    if isinstance(values, (str, bytes, bytearray)) or not isinstance(values, (tuple, list, Iterable)):
+        raise WrongType(f"{name} must be a list, not {shown(values)}: put a single one in brackets")
+    return tuple(values)
 
 
 def in_transaction(txn: object, work: Work[T], *args: object) -> Any:

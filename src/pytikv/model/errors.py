@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from pytikv.errors import ConfigError, InvalidArgument, KeyExists, format_key
 
-__all__ = ["CursorError", "RowError", "RowExists", "SchemaError", "UniqueViolation", "explained", "shown"]
+__all__ = ["CursorError", "RowError", "RowExists", "SchemaError", "StaleRow", "UniqueViolation", "explained", "shown"]
 
 _SHOWN: Final = 60
 _EXPLAINED: Final = 300
@@ -52,6 +52,16 @@ class RowError(InvalidArgument):
         self.table = table
         self.field = field
         self.key = key
+
+
+class StaleRow(RowError):
+    """The row was changed or deleted since it was read. `stored` is its current revision, or None if it is gone."""
+
+    def __init__(
+        self, message: str = "", *, table: str = "", field: str = "", stored: Any = None, key: Any = None
+    ) -> None:
+        super().__init__(message, table=table, field=field, key=key)
+        self.stored = stored
 
 
 class CursorError(InvalidArgument):

@@ -17,14 +17,19 @@
 A table is only a declaration, without data or a connection: create it once, next to its class. Every method takes the
 transaction or snapshot as its first argument. With a blocking one it returns the result, with an asynchronous one a
 coroutine or an asynchronous iterator; type checkers know both. Changes are written when the transaction commits.
+
+A client can take their place. `users.get(db, 1001)` reads the newest data, and `users.put(db, user)` runs a transaction
+of its own, with retries.
 """
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Coroutine, Iterable, Mapping, Sequence
-from typing import Any, Final, TypeVar, overload
+import inspect
+from collections.abc import Collection, Coroutine, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 
+from pytikv.client.txn.access import TakesFields
 from pytikv.client.txn.blocking import Transaction
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
@@ -35,6 +40,7 @@ from pytikv.model.dispatch import (
     BlockingReader,
     Readable,
     Writable,
+    listed,
     locking,
     reading,
     writing,
@@ -45,6 +51,8 @@ from pytikv.model.records.hints import class_of, reachable
 from pytikv.model.records.kinds import records_of
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiring import ExpiringRows
+from pytikv.model.rows.ids import Ids
+from pytikv.model.rows.revisions import Revisions
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.registry import register
 from pytikv.model.storage.table_schema import Index, KeySpec, TableSchema, index_list, table_schema
@@ -53,15 +61,26 @@ from pytikv.model.storage.upgrades import UpgradeFunction, Upgrades
 from pytikv.model.table_queries import Page, TableQueries
 from pytikv.model.whole_table import TableUpkeep
 
+if TYPE_CHECKING:
+    from pytikv.model.patterns.sequence import Sequence as IdSequence
+
 __all__ = ["AsyncReader", "BlockingReader", "Page", "Table"]
 
 R = TypeVar("R")
+F = TypeVar("F")
 
 _DERIVED: Final = ("schema", "upgrades", "rows", "_planner", "_secret", "_cursors", "_registration")
 """The attributes that an unpickled table makes anew from its declaration."""
 
 
-class Table(TableQueries[R], TableUpkeep[R]):
+def _also_by_name(update: F) -> F:
+    """Show the arguments of `update` to `help` and `inspect` as they can be given: by position or by name."""
+    shown = inspect.signature(lambda self, txn, key, **changes: None)
+    setattr(update, "__signature__", shown)  # noqa: B010 (type checkers do not know this attribute)
+    return update
+
+
+class Table(TableQueries[R], TableUpkeep[R], TakesFields):
     """A table of records of one class. It is immutable, and any number of threads and tasks may share it.
 
     A table can be pickled for other processes if its class and functions can. The pickle contains `secret`.
@@ -89,6 +108,8 @@ class Table(TableQueries[R], TableUpkeep[R]):
         compress: Whether values are compressed with zstd.
         prefix: Bytes before all keys of the table, to separate programs that share a key space.
         secret: Signs the cursors of pages. Without it, only accidental changes are detected; see `cursors`.
+        ids: A `Sequence` that fills the last field of the key, an int, if it is None in a record that is written.
+        revision: An int field that every write of a row raises. `put` then refuses a record that is out of date.
 
     Raises:
         SchemaError: The declaration contradicts itself or another table of this name.
@@ -114,6 +135,8 @@ class Table(TableQueries[R], TableUpkeep[R]):
         compress: bool = False,
         prefix: bytes = b"",
         secret: bytes = b"",
+        ids: IdSequence | None = None,
+        revision: str | None = None,
     ) -> None:
         if not isinstance(secret, (bytes, bytearray, memoryview)):
             raise WrongType(f"the secret of a table must be bytes, not {type(secret).__name__}")
@@ -143,6 +166,10 @@ class Table(TableQueries[R], TableUpkeep[R]):
         self.upgrades = Upgrades(upgrade, self.schema, records, row_codec) if upgrade else None
         rows = Rows if expires is None else ExpiringRows
         self.rows = rows(self.schema, records, row_codec, layout(self.schema, records, row_codec), self.upgrades)
+        if ids is not None:
+            self.rows.ids = Ids(ids, self.schema, records)
+        if revision is not None:
+            self.rows.revisions = Revisions.declared(revision, self.schema, records)
         self.version = version
         self._planner = Planner(self.rows.layout, records)
         self._secret = bytes(secret)
@@ -150,6 +177,7 @@ class Table(TableQueries[R], TableUpkeep[R]):
         self._options: dict[str, Any] = {"name": name, "key": key, "unique": unique, "index": index, "codec": codec}
         self._options.update(groups=self.schema.groups, shards=shards, keys=keys, expires=expires, compress=compress)
         self._options.update(renamed=row_codec.renamed, upgrade=dict(upgrade or {}), prefix=prefix, secret=secret)
+        self._options.update(ids=ids, revision=revision)
 
     def __getstate__(self) -> dict[str, Any]:
         # cloudpickle copies the classes of a script, and fails on msgspec's cache. Decoders do not need it any more.
@@ -167,6 +195,9 @@ class Table(TableQueries[R], TableUpkeep[R]):
     def name(self) -> str:
         """The table's name."""
         return self.schema.name
+
+    def _field_names(self) -> Collection[str]:
+        return self.rows.records.fields
 
     def __repr__(self) -> str:
         return f"Table({self.name!r}, {self.cls.__name__}, key={self.schema.key_fields!r})"
@@ -191,7 +222,7 @@ class Table(TableQueries[R], TableUpkeep[R]):
         """
         if fields is None:
             return reading(self.schema, "get", txn, self.rows.get, key)
-        return reading(self.schema, "get", txn, self._get_fields, key, tuple(fields))
+        return reading(self.schema, "get", txn, self._get_fields, key, listed("fields", fields))
 
     async def _get_fields(self, txn: AsyncReader, key: Any, fields: Sequence[str]) -> dict[str, Any] | None:
         return (await self.rows.get_fields(txn, [key], fields))[0]
@@ -212,34 +243,43 @@ class Table(TableQueries[R], TableUpkeep[R]):
         All rows are read in parallel. `fields` works as in `get`.
         """
         if fields is None:
-            return reading(self.schema, "get_many", txn, self.rows.get_many, list(keys))
-        return reading(self.schema, "get_many", txn, self.rows.get_fields, list(keys), tuple(fields))
+            return reading(self.schema, "get_many", txn, self.rows.get_many, listed("keys", keys))
+        return reading(
+            self.schema, "get_many", txn, self.rows.get_fields, listed("keys", keys), listed("fields", fields)
+        )
 
     @overload  # generated
-    def get_for_update(self, txn: Transaction, key: Any) -> R | None: ...
+    def get_for_update(self, txn: Transaction, key: Any, *, wait: float | None = None) -> R | None: ...
     @overload
-    def get_for_update(self, txn: AsyncTransaction, key: Any) -> Coroutine[Any, Any, R | None]: ...
-    def get_for_update(self, txn: Any, key: Any) -> Any:
+    def get_for_update(
+        self, txn: AsyncTransaction, key: Any, *, wait: float | None = None
+    ) -> Coroutine[Any, Any, R | None]: ...
+    def get_for_update(self, txn: Any, key: Any, *, wait: float | None = None) -> Any:
         """Return a row that this transaction will change, or None.
 
         A pessimistic transaction locks the row and reads its newest version. `get` would read an older one, and writing
         that back could undo another transaction. An optimistic transaction fails to commit (WriteConflict) if
         somebody else changes the row meanwhile, even if it does not write the row itself.
-        """
-        return locking(self.schema, "get_for_update", txn, self._get_for_update, key)
 
-    async def _get_for_update(self, txn: AsyncTransaction, key: Any) -> R | None:
-        return (await self.rows.get_for_update(txn, (key,)))[0]
+        `wait` limits the seconds to wait for another transaction's lock. Then LockTimeout is raised, and with 0
+        KeyLocked at once. The transaction stays usable.
+        """
+        return locking(self.schema, "get_for_update", txn, self._get_for_update, key, wait)
+
+    async def _get_for_update(self, txn: AsyncTransaction, key: Any, wait: float | None) -> R | None:
+        return (await self.rows.get_for_update(txn, (key,), wait))[0]
 
     @overload  # generated
-    def get_many_for_update(self, txn: Transaction, keys: Iterable[Any]) -> list[R | None]: ...
+    def get_many_for_update(
+        self, txn: Transaction, keys: Iterable[Any], *, wait: float | None = None
+    ) -> list[R | None]: ...
     @overload
     def get_many_for_update(
-        self, txn: AsyncTransaction, keys: Iterable[Any]
+        self, txn: AsyncTransaction, keys: Iterable[Any], *, wait: float | None = None
     ) -> Coroutine[Any, Any, list[R | None]]: ...
-    def get_many_for_update(self, txn: Any, keys: Iterable[Any]) -> Any:
+    def get_many_for_update(self, txn: Any, keys: Iterable[Any], *, wait: float | None = None) -> Any:
         """Return rows like `get_for_update`, in the order of their keys. All are read and locked together."""
-        return locking(self.schema, "get_many_for_update", txn, self.rows.get_for_update, list(keys))
+        return locking(self.schema, "get_many_for_update", txn, self.rows.get_for_update, listed("keys", keys), wait)
 
     @overload  # generated
     def exists(self, txn: Readable, key: Any) -> bool: ...
@@ -252,56 +292,70 @@ class Table(TableQueries[R], TableUpkeep[R]):
     # --- writing ------------------------------------------------------------------------------------------------------
 
     @overload  # generated
-    def put(self, txn: Writable, record: R) -> None: ...
+    def put(self, txn: Writable, record: R) -> R: ...
     @overload
-    def put(self, txn: AsyncWritable, record: R) -> Coroutine[Any, Any, None]: ...
+    def put(self, txn: AsyncWritable, record: R) -> Coroutine[Any, Any, R]: ...
     def put(self, txn: Any, record: R) -> Any:
         """Write a row and its index entries. It replaces the row with the same key.
 
+        Return the record as it is stored, with its id and revision. The given record is not changed.
+
         Raises UniqueViolation if another row has the same value in a unique index, and RowError if the record does not
-        fit. Nothing is written then, and the transaction stays usable.
+        fit. If the table has a `revision`, raises StaleRow if the row was changed or deleted since the record was read.
+        Nothing is written then, and the transaction stays usable.
         """
-        return writing(self.schema, "put", txn, self.rows.put, (record,), False)
+        return writing(self.schema, "put", txn, self.rows.put_one, record, False)
 
     @overload  # generated
-    def put_many(self, txn: Writable, records: Iterable[R]) -> None: ...
+    def put_many(self, txn: Writable, records: Iterable[R]) -> list[R]: ...
     @overload
-    def put_many(self, txn: AsyncWritable, records: Iterable[R]) -> Coroutine[Any, Any, None]: ...
+    def put_many(self, txn: AsyncWritable, records: Iterable[R]) -> Coroutine[Any, Any, list[R]]: ...
     def put_many(self, txn: Any, records: Iterable[R]) -> Any:
         """Write rows like `put`, with all reads in parallel. If one is refused, none of them is written.
 
         The rows can exchange their unique values.
         """
-        return writing(self.schema, "put_many", txn, self.rows.put, tuple(records), False)
+        return writing(self.schema, "put_many", txn, self.rows.put, listed("records", records), False)
 
     @overload  # generated
-    def insert(self, txn: Writable, record: R) -> None: ...
+    def insert(self, txn: Writable, record: R) -> R: ...
     @overload
-    def insert(self, txn: AsyncWritable, record: R) -> Coroutine[Any, Any, None]: ...
+    def insert(self, txn: AsyncWritable, record: R) -> Coroutine[Any, Any, R]: ...
     def insert(self, txn: Any, record: R) -> Any:
-        """Write a new row. Raises RowExists if there is a row with its key, and otherwise the errors of `put`."""
-        return writing(self.schema, "insert", txn, self.rows.put, (record,), True)
+        """Write a new row and return it like `put`. Raises RowExists if its key exists, and the errors of `put`."""
+        return writing(self.schema, "insert", txn, self.rows.put_one, record, True)
 
     @overload  # generated
-    def insert_many(self, txn: Writable, records: Iterable[R]) -> None: ...
+    def insert_many(self, txn: Writable, records: Iterable[R]) -> list[R]: ...
     @overload
-    def insert_many(self, txn: AsyncWritable, records: Iterable[R]) -> Coroutine[Any, Any, None]: ...
+    def insert_many(self, txn: AsyncWritable, records: Iterable[R]) -> Coroutine[Any, Any, list[R]]: ...
     def insert_many(self, txn: Any, records: Iterable[R]) -> Any:
         """Write new rows like `insert`, with all reads in parallel."""
-        return writing(self.schema, "insert_many", txn, self.rows.put, tuple(records), True)
+        return writing(self.schema, "insert_many", txn, self.rows.put, listed("records", records), True)
 
+    @overload  # generated
+    def update(self, txn: Writable, key: Any, /, **changes: Any) -> R | None: ...
+    @overload
+    def update(self, txn: AsyncWritable, key: Any, /, **changes: Any) -> Coroutine[Any, Any, R | None]: ...
     @overload  # generated
     def update(self, txn: Writable, key: Any, **changes: Any) -> R | None: ...
     @overload
     def update(self, txn: AsyncWritable, key: Any, **changes: Any) -> Coroutine[Any, Any, R | None]: ...
-    def update(self, txn: Any, key: Any, **changes: Any) -> Any:
+    # mypy does not see that arguments by name arrive in `changes`.
+    @_also_by_name  # type: ignore[misc]
+    def update(self, txn: Any = ..., key: Any = ..., /, **changes: Any) -> Any:
         """Change fields of a row and return the new row, or None if there is none.
 
         Stored fields that the class does not have stay as they are. A program of another release may need them. `put`
         removes them.
 
-        Raises RowError for an unknown field, a wrong value or a change of the key, and UniqueViolation.
+        Raises RowError for an unknown field, a wrong value or a change of the key or the revision, and UniqueViolation.
         """
+        # Fields may be called `txn` and `key`. These names mean the arguments only if those are not given by position.
+        txn = changes.pop("txn", None) if txn is ... else txn
+        key = changes.pop("key", ...) if key is ... else key
+        if key is ...:
+            raise WrongType("update needs the key of a row: update(txn, key, field=value)")
         return writing(self.schema, "update", txn, self.rows.update, key, changes)
 
     @overload  # generated
@@ -321,4 +375,4 @@ class Table(TableQueries[R], TableUpkeep[R]):
     def delete_many(self, txn: AsyncWritable, keys: Iterable[Any]) -> Coroutine[Any, Any, int]: ...
     def delete_many(self, txn: Any, keys: Iterable[Any]) -> Any:
         """Delete rows. Return how many existed."""
-        return writing(self.schema, "delete_many", txn, self.rows.delete, tuple(keys))
+        return writing(self.schema, "delete_many", txn, self.rows.delete, listed("keys", keys))

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from pytikv.client.txn.access import snapshot_at
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import TikvError
 from pytikv.model import Table
@@ -22,6 +23,7 @@ from pytikv.model.patterns import (
     pessimistic,
     put_version,
 )
+from pytikv.model.rows.id_blocks import IdBlocks
 from pytikv.model.storage.tuples import decode, encode
 from pytikv.testing.sim import SimRuntime
 from tests.support.model_simulation import Tally, Work, run
@@ -274,15 +276,15 @@ def counter_that_reads_its_snapshot(patch: pytest.MonkeyPatch) -> None:
 
 def block_taken_again(patch: pytest.MonkeyPatch) -> None:
     """A commit whose response was lost is treated as failed, and its block of ids as unused."""
-    honest = Sequence._fetch
+    honest = IdBlocks._reserve
 
-    async def fetch(self: Sequence, db: AsyncTransactionClient, size: int) -> tuple[int, int]:
-        stored = await db.snapshot().get(self._key)
-        begin = decode(stored)[0] if stored else self._first
-        await honest(self, db, size)
+    async def fetch(self: IdBlocks, backend: Any, lowest: int, size: int) -> tuple[int, int]:
+        stored = await snapshot_at(backend, None).get(self._key)
+        begin = decode(stored)[0] if stored else lowest
+        await honest(self, backend, lowest, size)
         return begin, begin + size
 
-    patch.setattr(Sequence, "_fetch", fetch)
+    patch.setattr(IdBlocks, "_reserve", fetch)
 
 
 @pytest.mark.parametrize(

@@ -11,9 +11,6 @@ import pytikv
 from pytikv.model import RowExists, Table, UniqueViolation
 from pytikv.model.batch import multi_get
 from pytikv.model.patterns import Counter, Lease
-from tests.support.table_fixtures import db
-
-__all__ = ["db"]
 
 
 @dataclasses.dataclass

@@ -6,15 +6,17 @@ so the type checkers see every use. A blocking object wraps an asyncio object, i
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Coroutine, Mapping
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from collections.abc import Awaitable, Callable, Container, Coroutine, Mapping
+from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 
 from pytikv.calls.current import end_of_call
 from pytikv.client.pages import BatchSize, Pages
+from pytikv.client.txn.attempts import Attempts, TakesFields, refuse_fields_as_options
 from pytikv.client.txn.backend import TxnBackend, shared_service
 from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.conditions import OWN_STORE, Condition
+from pytikv.client.txn.factories import PLAIN, run_retried
 from pytikv.client.txn.options import ReadOptions, TxnOptions
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -30,6 +32,7 @@ if TYPE_CHECKING:
 
 __all__ = [
     "Reader",
+    "TakesFields",
     "backend_of",
     "conditions_of",
     "core_of",
@@ -41,6 +44,8 @@ __all__ = [
     "read_ts",
     "reads_newest",
     "record_call",
+    "refuse_fields_as_options",
+    "run_alone",
     "run_with_options",
     "runtime_of",
     "scan_pages",
@@ -49,6 +54,7 @@ __all__ = [
     "telemetry_of",
     "unwrap",
     "watch_parts",
+    "write_all",
     "write_at_once",
 ]
 
@@ -57,7 +63,8 @@ T = TypeVar("T")
 Reader = AsyncTransaction | AsyncSnapshot
 """What keys can be read from."""
 
-_READ_OPTIONS = ReadOptions()
+_READ_OPTIONS: Final = ReadOptions()
+_PESSIMISTIC: Final = TxnOptions(pessimistic=True)
 
 # --- blocking objects -------------------------------------------------------------------------------------------------
 
@@ -110,6 +117,18 @@ def snapshot_at(backend: TxnBackend, ts: int | None) -> AsyncSnapshot:
     return AsyncSnapshot(backend, ts, _READ_OPTIONS)
 
 
+async def run_alone(backend: TxnBackend, work: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
+    """Like `db.run`, for code that has no client. The transaction is independent of the caller's."""
+    factories = PLAIN
+    if Telemetry in backend.shared:
+        # The import is here because most programs never record their calls.
+        from pytikv.client.txn.observed import OBSERVED
+
+        factories = OBSERVED
+    tries = Attempts(backend.rt, None, backend.config, is_pessimistic=False)
+    return await run_retried(factories, backend, work, (), tries, TxnOptions)
+
+
 def run_with_options(
     db: TransactionClient | AsyncTransactionClient,
     fn: Callable[..., Any],
@@ -118,7 +137,7 @@ def run_with_options(
     options: Callable[[], TxnOptions],
 ) -> Any:
     """Like `db.run`, but `options` returns the options of each attempt."""
-    return db._run(fn, args, core_of(db)._attempts(attempts, TxnOptions(pessimistic=True)), options)
+    return db._run(fn, args, core_of(db)._attempts(attempts, _PESSIMISTIC), options)
 
 
 def watch_parts(watch: AsyncWatch[Any]) -> tuple[Connection, Plan, Callable[[], Coroutine[Any, Any, Feed]]]:
@@ -172,6 +191,11 @@ def write_at_once(txn: AsyncTransaction, writes: Mapping[bytes, bytes | None], n
     If that needs a request, as in a pessimistic or pipelined transaction, write nothing and return False.
     """
     return txn._write_at_once(writes, new)
+
+
+def write_all(txn: AsyncTransaction, writes: Mapping[bytes, bytes | None]) -> Coroutine[Any, Any, None]:
+    """Like `txn.batch_put`, for pairs that are known to be bytes. None deletes a key."""
+    return txn._write_all(writes)
 
 
 def conditions_of(txn: AsyncTransaction) -> dict[object, Condition]:

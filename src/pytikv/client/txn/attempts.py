@@ -19,12 +19,22 @@ byte code. Unless the next iteration follows directly, the error is raised, with
 from __future__ import annotations
 
 import dis
-from types import CodeType, FrameType
+from collections.abc import Collection, Iterable
+from inspect import CO_VARKEYWORDS
+from types import CodeType, FrameType, MethodType
 from typing import Final
 
 from pytikv.calls.current import Timed, current_deadline, end_of_call
 from pytikv.client.arguments import check_count
-from pytikv.errors import DeadlineExceeded, InvalidArgument, Outcome, TikvError, TransactionError, WriteConflict
+from pytikv.errors import (
+    DeadlineExceeded,
+    InvalidArgument,
+    Outcome,
+    TikvError,
+    TransactionError,
+    WriteConflict,
+    WrongType,
+)
 from pytikv.observe.telemetry import gave_up
 from pytikv.rt.interface import Runtime
 
@@ -38,6 +48,30 @@ _LEFT: Final = (
     "block: put everything inside the block, or use `run`"
 )
 _UNUSED: Final = "a transaction from `attempts` was not used: the body of the loop must be only `with txn:`"
+
+
+class TakesFields:
+    """A table: its methods with `**keywords` take the names of its fields."""
+
+    def _field_names(self) -> Collection[str]:
+        raise NotImplementedError
+
+
+def refuse_fields_as_options(fn: object, options: Iterable[str], **named: object) -> None:
+    """Raise WrongType if a keyword of `run` may be meant for a table's method, as in `run(jobs.update, 1, attempts=3)`.
+
+    `run` would take it as its own option, and the call would change nothing. None in `named` means: not given.
+    """
+    if not isinstance(fn, MethodType) or not isinstance(table := fn.__self__, TakesFields):
+        return
+    if not fn.__code__.co_flags & CO_VARKEYWORDS:
+        return
+    for name in [*options, *(name for name, value in named.items() if value is not None)]:
+        if name in table._field_names():
+            raise WrongType(
+                f"{name!r} is a field of the table, but run passes no keywords to the function. For the field, call "
+                f"table.{fn.__name__}(db, ..., {name}=...). For an option of run, wrap the method in a lambda"
+            )
 
 
 def may_retry(error: BaseException, outcome: Outcome | None) -> bool:

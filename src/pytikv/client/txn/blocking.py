@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple
 
 from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.txn.admin.blocking import Administration
-from pytikv.client.txn.attempts import Attempts
+from pytikv.client.txn.attempts import Attempts, refuse_fields_as_options
 from pytikv.client.txn.blocking_snapshot import Snapshot
 from pytikv.client.txn.blocking_transaction import Transaction
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -122,6 +122,8 @@ class TransactionClient(Administration[AsyncTransactionClient]):
         """
         if not callable(fn):
             raise WrongType(f"run needs a function, fn(txn, *args), not {type(fn).__name__}")
+        if options or pessimistic or attempts is not None:
+            refuse_fields_as_options(fn, options, attempts=attempts, pessimistic=pessimistic or None)
         wanted = txn_options({"pessimistic": pessimistic, **options})
         return self._run(fn, args, self._core._attempts(attempts, wanted), lambda: wanted)
 

@@ -4,7 +4,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from types import TracebackType
 from typing import TypeVar
 
@@ -108,6 +108,18 @@ class Transaction(Scans[AsyncTransaction]):
     def delete(self, key: bytes) -> None:
         """Delete a key. The key need not exist. A pessimistic transaction locks the key, as in `put`."""
         self._rt.run(self._core.delete(key))
+
+    def batch_put(self, pairs: Mapping[bytes, bytes] | Iterable[tuple[bytes, bytes]]) -> None:
+        """Write pairs like `put`, given as a mapping or an iterable of (key, value). The last pair of a key counts.
+
+        If one pair is refused, none is written, unless the transaction is pipelined. A pessimistic transaction locks
+        all keys together.
+        """
+        self._rt.run(self._core.batch_put(pairs))
+
+    def batch_delete(self, keys: Iterable[bytes]) -> None:
+        """Delete keys. They need not exist. Otherwise like `batch_put`."""
+        self._rt.run(self._core.batch_delete(keys))
 
     def savepoint(self) -> Savepoint:
         """Return a block, for `with` or `async with`, whose writes are undone if an exception leaves the block.

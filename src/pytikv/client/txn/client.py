@@ -9,7 +9,7 @@ be used any more, and their locks expire.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple
 
 from pytikv.client.arguments import check_count
@@ -17,9 +17,9 @@ from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.observed import recorded
 from pytikv.client.txn import engine
 from pytikv.client.txn.admin.facade import AsyncAdministration
-from pytikv.client.txn.attempts import Attempts
+from pytikv.client.txn.attempts import Attempts, refuse_fields_as_options
 from pytikv.client.txn.backend import WATCHES, TxnBackend, open_txn_backend
-from pytikv.client.txn.factories import PLAIN, Factories
+from pytikv.client.txn.factories import PLAIN, Factories, run_retried
 from pytikv.client.txn.options import TxnOptions, read_options, txn_options
 from pytikv.client.txn.record_batches import AsyncBatchWriter
 from pytikv.client.txn.snapshot import AsyncSnapshot
@@ -133,6 +133,8 @@ class AsyncTransactionClient(AsyncAdministration):
         """
         if not callable(fn):
             raise WrongType(f"run needs an async function, fn(txn, *args), not {type(fn).__name__}")
+        if options or pessimistic or attempts is not None:
+            refuse_fields_as_options(fn, options, attempts=attempts, pessimistic=pessimistic or None)
         wanted = _options(pessimistic, options)
         return await self._run(fn, args, self._attempts(attempts, wanted), lambda: wanted)
 
@@ -140,24 +142,11 @@ class AsyncTransactionClient(AsyncAdministration):
         backend = self._backend
         return Attempts(backend.rt, limit, backend.config, is_pessimistic=options.pessimistic)
 
-    async def _run(
+    def _run(
         self, fn: Callable[..., Awaitable[T]], args: tuple[Any, ...], tries: Attempts, options: Callable[[], TxnOptions]
-    ) -> T:
+    ) -> Coroutine[Any, Any, T]:
         """Like `run`, with options that are made for each attempt."""
-        backend = self._backend
-        while True:
-            tries.begin()
-            txn = self._factories.retried(backend, options())
-            try:
-                async with txn:
-                    result = fn(txn, *args)
-                    if not isinstance(result, Awaitable):
-                        raise WrongType("run needs an async function here: async def fn(txn, ...)")
-                    return await result
-            except Exception as error:
-                if not tries.failed(error, txn.outcome):
-                    raise
-            await backend.rt.sleep(tries.wait_s)
+        return run_retried(self._factories, self._backend, fn, args, tries, options)
 
     def attempts(
         self, attempts: int | None = None, *, pessimistic: bool = False, **options: Unpack[TransactionOptions]

@@ -6,14 +6,18 @@ While calls are observed, the client uses the classes of `client.txn.observed` i
 from __future__ import annotations
 
 import sys
+from collections.abc import Awaitable, Callable
 from types import TracebackType
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeVar
 
 from pytikv.client.txn.attempts import Attempts
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import WrongType
+
+T = TypeVar("T")
 
 
 class AsyncAttempt(AsyncTransaction):
@@ -51,3 +55,27 @@ class Factories(NamedTuple):
 
 
 PLAIN: Final = Factories(AsyncTransaction, AsyncAttempt, AsyncSnapshot, AsyncTransaction)
+
+
+async def run_retried(
+    factories: Factories,
+    backend: TxnBackend,
+    fn: Callable[..., Awaitable[T]],
+    args: tuple[Any, ...],
+    tries: Attempts,
+    options: Callable[[], TxnOptions],
+) -> T:
+    """Await `fn(txn, *args)` in new transactions until one commits, or `tries` gives up."""
+    while True:
+        tries.begin()
+        txn = factories.retried(backend, options())
+        try:
+            async with txn:
+                result = fn(txn, *args)
+                if not isinstance(result, Awaitable):
+                    raise WrongType("run needs an async function here: async def fn(txn, ...)")
+                return await result
+        except Exception as error:
+            if not tries.failed(error, txn.outcome):
+                raise
+        await backend.rt.sleep(tries.wait_s)

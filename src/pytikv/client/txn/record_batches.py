@@ -46,6 +46,7 @@ from typing import Any, Final, Protocol, TypeVar
 from pytikv.client.arguments import check_count
 from pytikv.client.batch_result import BatchResult, unanswered
 from pytikv.client.txn import engine
+from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.step_size import check_step
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, InvalidArgument, KeyExists, TikvError, TransactionTooLarge
@@ -91,8 +92,16 @@ class RowWriter(Protocol):
         """Identifies the table."""
         ...
 
-    def put_operation(self, record: Any) -> Operation:
-        """Check and encode a record."""
+    def needs_id(self, record: Any) -> bool:
+        """Tell whether the table's sequence fills the key of a record."""
+        ...
+
+    async def next_id(self, backend: TxnBackend) -> int:
+        """Return an id of the table's sequence."""
+        ...
+
+    def put_operation(self, record: Any, id: int | None = None, replaces: bool = False) -> Operation:
+        """Check and encode a record. `id` fills its key. `replaces`: the revision of the stored row does not matter."""
         ...
 
     def delete_operation(self, key: Any) -> Operation:
@@ -185,15 +194,23 @@ class AsyncBatchWriter:
         """Add a record, which replaces the row with the same key. If the batch is full, write it.
 
         Returns the table's name and the key, as in `result`. Raises RowError if the record does not fit the table.
+        If the table has a `revision`, a stale record is not written, and the result lists its StaleRow.
         """
-        item = self.add(table, record)
+        item = await self.add_with_id(table, record) if table.rows.needs_id(record) else self.add(table, record)
         if self.is_full:
             await self.flush()
         return item
 
-    def add(self, table: TableLike[R], record: R) -> Item:
-        """Add a record, but write nothing."""
-        return self._add(table.rows.put_operation(record))
+    def add(self, table: TableLike[R], record: R, id: int | None = None) -> Item:
+        """Add a record, but write nothing. `id` fills its key."""
+        return self._add(table.rows.put_operation(record, id, self._is_load))
+
+    async def add_with_id(self, table: TableLike[R], record: R) -> Item:
+        """Like `add`, with an id of the table's sequence that no waiting record has."""
+        while True:
+            operation = table.rows.put_operation(record, await table.rows.next_id(self._db._backend))
+            if operation.place not in self._waiting:
+                return self._add(operation)
 
     async def delete(self, table: TableLike[Any], key: Any) -> Item:
         """Delete a row. If the batch is full, write it. Returns the table's name and the key, as in `result`."""
@@ -385,8 +402,11 @@ class BatchWriter:
         """Add a record, which replaces the row with the same key. If the batch is full, write it.
 
         Returns the table's name and the key, as in `result`. Raises RowError if the record does not fit the table.
+        If the table has a `revision`, a stale record is not written, and the result lists its StaleRow.
         """
-        # By hand: only a full batch needs the runtime.
+        # By hand: only a new id and a full batch need the runtime.
+        if table.rows.needs_id(record):
+            return self._rt.run(self._core.put(table, record))
         item = self._core.add(table, record)
         if self._core.is_full:
             self.flush()

@@ -32,6 +32,7 @@ from pytikv.calls.outcome import count_writes
 from pytikv.client.arguments import (
     check_key,
     check_keys,
+    check_pairs,
     check_seconds,
     check_value,
 )
@@ -291,6 +292,33 @@ class AsyncTransaction(AsyncScans):
         check_key(key)
         with self._life:
             await self._write(key, None)
+
+    async def batch_put(self, pairs: Mapping[bytes, bytes] | Iterable[tuple[bytes, bytes]]) -> None:
+        """Write pairs like `put`, given as a mapping or an iterable of (key, value). The last pair of a key counts.
+
+        If one pair is refused, none is written, unless the transaction is pipelined. A pessimistic transaction locks
+        all keys together.
+        """
+        checked = check_pairs(pairs, None)
+        if any(ttl for _, _, ttl in checked):
+            raise InvalidArgument("the pairs of a transaction have no ttl: pass (key, value)")
+        await self._write_all({key: value for key, value, _ in checked})
+
+    async def batch_delete(self, keys: Iterable[bytes]) -> None:
+        """Delete keys. They need not exist. Otherwise like `batch_put`."""
+        await self._write_all(dict.fromkeys(check_keys(keys)))
+
+    async def _write_all(self, writes: Mapping[bytes, bytes | None]) -> None:
+        """Write all pairs, or none if one is refused (too large, or locked by another transaction). None deletes."""
+        if self._write_at_once(writes):
+            return
+        with self._life:
+            if self._locks is not None and len(writes) > 1:
+                await self._lock(list(writes), engine.LockWish())  # one request for all that are not locked yet
+            can_undo = self._pipeline is None and len(writes) > 1
+            with Savepoint(self._buffer) if can_undo else contextlib.nullcontext():
+                for key, value in writes.items():
+                    await self._write(key, value)
 
     def _put_at_once(self, key: bytes, value: bytes) -> bool:
         """Like `put`, if no lock or flush can be needed; otherwise only check the arguments and return False."""

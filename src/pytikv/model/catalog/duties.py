@@ -74,15 +74,15 @@ class Declaration:
     def __init__(self, layout: Layout, records: Records[Any], codec: RowCodec[Any], upgrades_to: int) -> None:
         self.layout = layout
         self.schema = schema = layout.schema
-        self.version = codec._version
+        self.version = codec.version
         self.upgrades_to = upgrades_to
         """The version that upgrades lead to, or 0 if there are none."""
         self.rows = row_form(schema, records)
         self.forms: dict[str, Form] = {
-            name: index_form(schema, one, records, codec._renamed) for name, one in schema.indexes.items()
+            name: index_form(schema, one, records, codec.renamed) for name, one in schema.indexes.items()
         }
         self.stored_names = {records.wire_names.get(name, name) for name in records.fields}
-        self.renamed = {old: records.wire_names.get(new, new) for old, new in codec._renamed.items()}
+        self.renamed = {old: records.wire_names.get(new, new) for old, new in codec.renamed.items()}
         self._records = records
         self._codec = codec
 
@@ -161,7 +161,7 @@ class Declaration:
 
     def _described(self, name: str, form: Form | None) -> IndexSchema | str:
         """Return the index of a stored form, or the reason why this class cannot maintain it."""
-        found = described_index(name, form, self.schema, self._records, self._codec._renamed)
+        found = described_index(name, form, self.schema, self._records, self._codec.renamed)
         if self.schema.is_text and not isinstance(found, str):
             try:
                 check_text(dataclasses.replace(self.schema, indexes={name: found}), self._records)

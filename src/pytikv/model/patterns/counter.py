@@ -5,7 +5,7 @@ An addition counts exactly once if its transaction commits, and not at all other
 additions that committed before it. Additions to the same part conflict and are retried like any transaction; with s
 parts and n concurrent writers, about n/s of them meet.
 
-Reading costs `shards` keys in one request. The number of parts can be raised later, but not lowered.
+Reading scans all stored parts, so programs that declare different numbers of parts see the same value.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class Counter:
     def __init__(self, name: str, *, shards: int = 16, prefix: bytes = b"") -> None:
         check_count("shards", shards, low=1, high=_MAX_SHARDS)
         self._head = name_key("counter", name, prefix)
-        self._keys = [self._head + encode((shard,)) for shard in range(shards)]
+        self._keys = [self._key_of(shard) for shard in range(shards)]
         self.name = name
 
     @overload  # generated
@@ -84,5 +84,11 @@ class Counter:
         await db.run(self._add, amount)
 
     async def _value(self, txn: Reader) -> int:
-        found = await txn.batch_get(self._keys)
-        return sum(decode(value)[0] for value in found.values())
+        if isinstance(txn, AsyncTransaction) and txn.is_pipelined:  # it cannot scan once it has sent writes
+            found = await txn.batch_get(map(self._key_of, range(_MAX_SHARDS)))
+            return sum(decode(value)[0] for value in found.values())
+        parts = txn.scan(self._key_of(0), self._key_of(_MAX_SHARDS), batch_size=_MAX_SHARDS)
+        return sum([decode(value)[0] async for _, value in parts])
+
+    def _key_of(self, shard: int) -> bytes:
+        return self._head + encode((shard,))

@@ -12,6 +12,7 @@ is written. Protobuf messages check themselves.
 
 from __future__ import annotations
 
+import copy
 import datetime
 import enum
 import operator
@@ -162,6 +163,8 @@ class Records(ABC, Generic[R]):
         """Check a value that a caller searches for, and return it as `key_part` does. Raises RowError."""
         classes = self.classes_of(name)
         if classes is not None and type(value) not in classes and not fits(value, classes):
+            if type(value) is str and any(issubclass(one, str) and not issubclass(one, enum.Enum) for one in classes):
+                return value  # keys store a subclass of str as its text
             for one in classes:  # enum members can also be found by value, since keys return them that way
                 if issubclass(one, enum.Enum) and value in [member.value for member in one]:
                     return value
@@ -183,6 +186,12 @@ class Records(ABC, Generic[R]):
     @abstractmethod
     def replace(self, record: R, changes: Mapping[str, Any]) -> R:
         """Return a copy with some fields changed. Raises RowError if a name or value does not fit."""
+
+    def with_field(self, record: R, name: str, value: object) -> R:
+        """Return a shallow copy in which one field is set. Unlike `replace`, this runs none of the class's code."""
+        changed = copy.copy(record)
+        object.__setattr__(changed, name, value)
+        return changed
 
     def _plain_values(self, record: Any, names: Iterable[str]) -> dict[str, Any]:
         """Return fields as they will be read back: an int in a float field becomes a float."""

@@ -51,30 +51,26 @@ class RowCodec(Framing[R]):
         plain: bool = False,
     ) -> None:
         super().__init__(records, codec, version, compress=compress, plain=plain)
-        self._renamed = _checked_renames(records, renamed or {})
-        self.head = b"" if plain else self._head
+        self.renamed = _checked_renames(records, renamed or {})
+        """The new names of fields by their old ones."""
+        self.head = b"" if plain else self.frame_head
         """How an uncompressed value of this version begins."""
-        self._body = body_of(records, codec)
-        self._whole = self._body.typed if not self._renamed and not plain else None
+        self.body = body_of(records, codec)
+        self._whole = self.body.typed if not self.renamed and not plain else None
         self._is_bare = not (plain or compress or renamed)
         """Whether a value is only the head and the body."""
-        self._encode_whole = self._body.encode_whole if self._is_bare else None
-        self._is_deep = records.is_deep
+        self._encode_whole = self.body.encode_whole if self._is_bare else None
+        self.is_deep = records.is_deep
         self._covered_head = bytes((CODECS[codec], 0))
         self._comparer: Comparer | None = None if codec == "protobuf" else comparer_of(records.cls)
         floats = [name for name, field in records.fields.items() if float in (field.classes or ())]
         self._json_floats = floats if codec == "json" else []
         self._warn_of_unusable_fields()
 
-    @property
-    def renamed(self) -> Mapping[str, str]:
-        """The new names of fields by their old ones."""
-        return self._renamed
-
     def _warn_of_unusable_fields(self) -> None:
         for field in self._records.fields.values():
-            if what := self._body.never_stored(field):
-                text = f"cannot hold {what} with the codec {self._codec}: a record that has one will be refused"
+            if what := self.body.never_stored(field):
+                text = f"cannot hold {what} with the codec {self.name}: a record that has one will be refused"
                 warnings.warn(str(self._records.error(text, field.name)), stacklevel=4)
 
     def settled(self, record: R) -> tuple[R, bytes | None]:
@@ -82,7 +78,7 @@ class RowCodec(Framing[R]):
 
         The second result is the encoded record if the check has produced it, and otherwise None.
         """
-        if (self._records.check(record) and not self._is_deep) or self._comparer is None:
+        if (self._records.check(record) and not self.is_deep) or self._comparer is None:
             for name in self._json_floats:
                 value = getattr(record, name)
                 if type(value) is float and value - value:  # NaN for NaN and infinite numbers, otherwise 0
@@ -90,7 +86,7 @@ class RowCodec(Framing[R]):
             return record, None
         back, body = self._read_back(record)
         if self._comparer.is_equal(record, back):
-            return back, self._head + body if self._is_bare else None
+            return back, self.frame_head + body if self._is_bare else None
         change = self._comparer.change(record, back)
         if change is None:
             return back, None
@@ -121,13 +117,13 @@ class RowCodec(Framing[R]):
                 pass  # the steps below raise an error that names the field
         body = self._encoded(record, None, False)
         try:
-            return self._body.decode([body], self._renamed if self._records.has_extras else {}), body
+            return self.body.decode([body], self.renamed if self._records.has_extras else {}), body
         except (*REFUSALS, LookupError, AttributeError) as error:  # validators may raise the last two
             name = self._records.field_of(error)
             if not name and not hasattr(error, "errors"):  # an error of pydantic would have named the field
-                name = self._body.unreadable_field(body)
+                name = self.body.unreadable_field(body)
             value = getattr(record, name, None)
-            if self._body.loses_nan(value):
+            if self.body.loses_nan(value):
                 raise self._changed(Change(name, value, None)) from error
             held = f": {shown(value)}" if name else ""
             raise self._records.error(f"does not match the declared type{held} ({explained(error)})", name) from error
@@ -136,7 +132,7 @@ class RowCodec(Framing[R]):
         name, given, back = change
         if name.startswith("_") and name not in self._records.fields:
             text = f"is a private attribute, so {shown(given)} would be lost: make it a field, or reset it"
-        elif self._body.loses_nan(given):
+        elif self.body.loses_nan(given):
             text = f"cannot store {shown(given)}: JSON cannot store NaN and infinite numbers: use the codec msgpack"
         else:
             text = (
@@ -152,13 +148,13 @@ class RowCodec(Framing[R]):
         """
         if names is None and self._encode_whole is not None and type(record) is self._records.cls:
             try:
-                return self._head + self._encode_whole(record)
+                return self.frame_head + self._encode_whole(record)
             except Exception:  # msgspec.EncodeError, or an error of a property
                 pass  # `_encoded` raises an error that names the field
-        return self._closed(self._with_old_names(self._encoded(record, names, is_group)), self._version)
+        return self.closed(self._with_old_names(self._encoded(record, names, is_group)), self.version)
 
     def _with_old_names(self, body: bytes) -> bytes:
-        return self._body.with_old_names(body, self._renamed) if self._renamed else body
+        return self.body.with_old_names(body, self.renamed) if self.renamed else body
 
     def updated(
         self, stored: Sequence[bytes | None], old: R, new: R, parts: Sequence[Sequence[str]], version: int | None = None
@@ -173,27 +169,27 @@ class RowCodec(Framing[R]):
             version: The version to write. None: the declared or the stored one, whichever is higher.
         """
         if version is None:
-            version = max(self._version, self.version_of(stored[0] or b""))
-        bodies = [None if value is None else self._open(value) for value in stored]
+            version = max(self.version, self.version_of(stored[0] or b""))
+        bodies = [None if value is None else self.opened(value) for value in stored]
         before, after = (
             [self._encoded(record, names, at > 0) for at, names in enumerate(parts)] for record in (old, new)
         )
-        merged = self._body.updated(bodies, before, after, self._renamed)
-        if self._is_deep and merged != after:
+        merged = self.body.updated(bodies, before, after, self.renamed)
+        if self.is_deep and merged != after:
             self._refuse_lost_changes(old, new, merged)
-        return [self._closed(body, version) for body in merged]
+        return [self.closed(body, version) for body in merged]
 
     def mirrored(self, stored: bytes, written: bytes, renamed: Mapping[str, str]) -> bytes:
         """Return an updated value in which each changed field also has its new value under its old names.
 
         `renamed` has the renames that only other releases declare. These releases read the old name first.
         """
-        body = self._body.mirrored(self._open(stored), self._open(written), renamed)
-        return written if body is None else self._closed(body, self.version_of(written))
+        body = self.body.mirrored(self.opened(stored), self.opened(written), renamed)
+        return written if body is None else self.closed(body, self.version_of(written))
 
     def _refuse_lost_changes(self, old: R, new: R, bodies: list[bytes]) -> None:
         """Raise RowError if a change has no effect, because a validator prefers a stored member of an older form."""
-        back = self.decode([self._closed(body, 0) for body in bodies])
+        back = self.decode([self.closed(body, 0) for body in bodies])
         if self._comparer is None or self._comparer.change(new, back) is None:
             return
         for name in self._records.fields:
@@ -210,39 +206,39 @@ class RowCodec(Framing[R]):
 
     def _encoded(self, record: Any, names: Iterable[str] | None, is_group: bool) -> bytes:
         try:
-            return self._body.encode(record, names, is_group)
+            return self.body.encode(record, names, is_group)
         except REFUSALS as error:
             name, value = self._culprit(record, names)
             held = shown(value) if name else "a record"
-            text = f"cannot store {held} with the codec {self._codec}: {explained(error)}"
+            text = f"cannot store {held} with the codec {self.name}: {explained(error)}"
             raise self._records.error(text, name) from error
 
     def _culprit(self, record: Any, names: Iterable[str] | None) -> tuple[str, Any]:
         """Return the first field that cannot be encoded, and its value. The name is empty if there is none."""
         for name in self._records.fields if names is None else names:
             try:
-                self._body.encode(record, (name,), True)
+                self.body.encode(record, (name,), True)
             except REFUSALS:
                 return name, getattr(record, name, None)
         for name, value in self._records.extras(record).items():
             try:
-                self._body.encode(record.model_construct(**{name: value}), (), False)
+                self.body.encode(record.model_construct(**{name: value}), (), False)
             except REFUSALS:
                 return name, value
         return "", None
 
     def decode_one(self, value: bytes) -> R:
         """Decode a record that has a single value. Raises RowError."""
-        if self._whole is not None and value.startswith(self._head):
+        if self._whole is not None and value.startswith(self.frame_head):
             try:
-                return self._whole(value[len(self._head) :])
+                return self._whole(value[len(self.frame_head) :])
             except REFUSALS:
                 pass  # `decode` handles old fields, or raises a RowError that names the field
         return self.decode((value,))
 
     def decode_page(self, values: Sequence[bytes]) -> list[R] | None:
         """Decode records that each have a single value. None if one of them needs `decode`, which also names errors."""
-        typed, bodies = self._body.typed, self.bodies(values)
+        typed, bodies = self.body.typed, self.bodies(values)
         try:
             return None if typed is None or bodies is None else list(map(typed, bodies))
         except REFUSALS:
@@ -257,13 +253,13 @@ class RowCodec(Framing[R]):
         """
         bodies = self.bodies(values, None if covered is None else self._covered_head)
         try:
-            return None if bodies is None else self._body.decode_parts(bodies, names, covered or names)
+            return None if bodies is None else self.body.decode_parts(bodies, names, covered or names)
         except REFUSALS:
             return None
 
     def bodies(self, values: Sequence[bytes], head: bytes | None = None) -> list[bytes] | None:
         """Return the bodies of values if all are uncompressed, of this version, and without renamed fields."""
-        if self._renamed:
+        if self.renamed:
             return None
         head = self.head if head is None else head
         bodies = list(map(bytes.removeprefix, values, itertools.repeat(head)))
@@ -271,9 +267,9 @@ class RowCodec(Framing[R]):
 
     def decode(self, values: Iterable[bytes]) -> R:
         """Decode a record from its values, in any order. Raises RowError."""
-        bodies = [self._open(value) for value in values]
+        bodies = [self.opened(value) for value in values]
         try:
-            return self._body.decode(bodies, self._renamed)
+            return self.body.decode(bodies, self.renamed)
         except REFUSALS as error:
             text = f"has a stored row that cannot be read as {self._records.cls.__name__}: {explained(error)}"
             raise self._records.error(text, self._records.field_of(error)) from error
@@ -284,9 +280,9 @@ class RowCodec(Framing[R]):
 
     def stored_fields(self, values: Iterable[bytes], names: Collection[str]) -> dict[str, Any]:
         """Decode those of the named fields that some values of a row hold. Raises RowError."""
-        bodies = [self._open(value) for value in values]
+        bodies = [self.opened(value) for value in values]
         try:
-            return self._body.decode_fields(bodies, self._renamed, names)
+            return self.body.decode_fields(bodies, self.renamed, names)
         except RowError:
             raise
         except REFUSALS as error:

@@ -49,16 +49,16 @@ class Framing(Generic[R]):
             raise SchemaError(f"table {records.table!r}: version must be 0 to {_MAX_VERSION}, not {version!r}")
         self._records = records
         self._compress = _zstd().compress if compress else None
-        self._plain = plain
-        self._codec = codec
-        self._version = version
-        self._head = bytes((CODECS[codec],)) + varint(version)
+        self.is_plain = plain
+        self.name = codec
+        self.version = version
+        self.frame_head = bytes((CODECS[codec],)) + varint(version)
 
-    def _closed(self, body: bytes, version: int) -> bytes:
+    def closed(self, body: bytes, version: int) -> bytes:
         """Return a body in its frame."""
-        if self._plain:
+        if self.is_plain:
             return body
-        number, tail = CODECS[self._codec], varint(version)
+        number, tail = CODECS[self.name], varint(version)
         if self._compress is not None and len(body) >= _WORTH_COMPRESSING:
             packed: bytes = self._compress(body)
             if len(packed) < len(body):
@@ -67,26 +67,26 @@ class Framing(Generic[R]):
 
     def version_of(self, value: bytes) -> int:
         """Return the schema version of a value, 0 if it is plain. Raises RowError."""
-        if self._plain:
+        if self.is_plain:
             return 0
         try:
             return _read_varint(value, 1)[0]
         except (IndexError, ValueError):
             raise self._truncated() from None
 
-    def _open(self, value: bytes) -> bytes:
+    def opened(self, value: bytes) -> bytes:
         """Return the body of a value, decompressed."""
-        if self._plain or value.startswith(self._head):
-            return value[0 if self._plain else len(self._head) :]
+        if self.is_plain or value.startswith(self.frame_head):
+            return value[0 if self.is_plain else len(self.frame_head) :]
         try:
             number = value[0] & ~_COMPRESSED
             _, at = _read_varint(value, 1)
         except (IndexError, ValueError):
             raise self._truncated() from None
-        if _NAMES.get(number) != self._codec:
+        if _NAMES.get(number) != self.name:
             raise self._records.error(
                 f"has a stored row of the codec {_NAMES.get(number, f'number {number}')!r}, but declares the codec "
-                f"{self._codec!r}"
+                f"{self.name!r}"
             )
         body = value[at:]
         return _decompress(body, self._records) if value[0] & _COMPRESSED else body

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import functools
 import typing
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -55,6 +56,13 @@ class _Struct(Records[R]):
     def values(self, record: Any, names: Iterable[str]) -> dict[str, Any]:
         return self._plain_values(record, names)
 
+    def with_field(self, record: R, name: str, value: object) -> R:
+        import msgspec
+
+        changed = copy.copy(record)
+        msgspec.structs.force_setattr(typing.cast("msgspec.Struct", changed), name, value)
+        return changed
+
     def replace(self, record: R, changes: Mapping[str, Any]) -> R:
         import msgspec
 
@@ -76,8 +84,7 @@ class _Pydantic(Records[R]):
         self._exact, self._moments = [], []  # pydantic's own types need not be the classes of their values
         self._form = model_form(cls, False)
         self._to_plain = to_plain
-        validate = typing.cast("Any", cls).model_validate
-        self._validate = functools.partial(validate, by_name=True, by_alias=accepts_aliases(cls))
+        self._validate = functools.partial(self._form.validate, by_name=True, by_alias=accepts_aliases(cls))
         self.has_extras = typing.cast("Any", cls).model_config.get("extra") == "allow"
 
     @property
@@ -92,6 +99,13 @@ class _Pydantic(Records[R]):
 
     def create(self, values: dict[str, Any]) -> R:
         return typing.cast("R", self._validate(values, strict=False))
+
+    def with_field(self, record: R, name: str, value: object) -> R:
+        # SQLAlchemy loads expired attributes when they are read, and cannot do that for a copy.
+        held = {one: getattr(record, one) for one in self.fields if one != name and hasattr(record, one)}
+        changed = copy.copy(record)
+        vars(changed).update(held, **{name: value})
+        return changed
 
     def refuse_unknown(self, changes: Mapping[str, Any]) -> None:
         if not self.has_extras:
@@ -136,6 +150,9 @@ class _Protobuf(Records[R]):
 
     def create(self, values: dict[str, Any]) -> R:
         return self.cls(**{name: value for name, value in values.items() if value is not None})
+
+    def with_field(self, record: R, name: str, value: object) -> R:
+        return self.replace(record, {name: value})
 
     def replace(self, record: R, changes: Mapping[str, Any]) -> R:
         self.refuse_unknown(changes)

@@ -10,17 +10,22 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Collection, Mapping, Sequence
+from functools import partial
 from typing import Any, TypeVar
 
-from pytikv.client.txn.access import write_at_once
+from pytikv.client.txn.access import backend_of, write_all, write_at_once
+from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.record_batches import Operation
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import KeyExists
 from pytikv.model.catalog.duties import Duty
-from pytikv.model.errors import RowError
+from pytikv.model.errors import RowError, RowExists, shown
 from pytikv.model.rows.changes import NewRow
+from pytikv.model.rows.ids import Ids
 from pytikv.model.rows.new_rows import NewRows
 from pytikv.model.rows.reads import Reader
-from pytikv.model.rows.writes import Write, read_to_write, write_all
+from pytikv.model.rows.revisions import Revisions
+from pytikv.model.rows.writes import Write, read_to_write
 from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.stored_rows import StoredRow
 
@@ -34,14 +39,90 @@ class Rows(NewRows[R]):
 
     _write: type[Write] = Write
 
-    async def put(self, txn: AsyncTransaction, records: Sequence[R], must_be_new: bool = False) -> None:
+    async def put_one(self, txn: AsyncTransaction, record: R, must_be_new: bool = False) -> R:
+        """Like `put`, for one record."""
+        if self.ids is not None or self.revisions is not None:
+            return (await self.put(txn, (record,), must_be_new))[0]
+        row = self.given_row(record)
+        await self._put_rows(txn, (row,), must_be_new)
+        return row.record
+
+    async def put(self, txn: AsyncTransaction, records: Sequence[R], must_be_new: bool = False) -> list[R]:
         """Write rows and replace those with the same keys. If one is refused, none is written.
 
-        Raises UniqueViolation, RowError, and RowExists if `must_be_new`.
+        Return the records as they are stored. Raises UniqueViolation, RowError, StaleRow, and RowExists if
+        `must_be_new`.
         """
-        await self.put_rows(txn, [self.new_row(record) for record in records], must_be_new=must_be_new)
+        if self.ids is None:
+            rows = [self.given_row(record) for record in records]
+        else:
+            rows = await self._with_free_ids(txn, self.ids, records)
+        if self.revisions is not None:
+            rows = await self._revised(txn, self.revisions, rows, must_be_new)
+        await self._put_rows(txn, rows, must_be_new)
+        return [row.record for row in rows]
 
-    async def put_rows(self, txn: AsyncTransaction, rows: Sequence[NewRow[R]], *, must_be_new: bool = False) -> bool:
+    async def replace(self, txn: AsyncTransaction, records: Sequence[R], *, are_changed: bool) -> None:
+        """Write the records of stored rows again. Only if they `are_changed`, this raises their revisions."""
+        rows = [self.new_row(record) for record in records]
+        if self.revisions is not None and are_changed:
+            rows = await self._revised(txn, self.revisions, rows, False)
+        await self._put_rows(txn, rows, False)
+
+    async def _with_free_ids(self, txn: AsyncTransaction, ids: Ids[R], records: Sequence[R]) -> list[NewRow[R]]:
+        """Prepare rows. Records without an id get one that no stored row and no other record has."""
+        rows = {at: self.given_row(record) for at, record in enumerate(records) if not ids.is_missing(record)}
+        given = {row.row_key for row in rows.values()}
+        backend, stride = backend_of(txn), 0
+        while waiting := [at for at in range(len(records)) if at not in rows]:
+            numbers = await ids.blocks.take(backend, len(waiting))
+            tried = {at: self.given_row(ids.filled(records[at], id)) for at, id in zip(waiting, numbers, strict=True)}
+            # The write reads these keys anyway, and the transaction remembers them.
+            stored = await read_to_write(txn, [row.row_key for row in tried.values()])
+            rows |= {at: row for at, row in tried.items() if row.row_key not in stored and row.row_key not in given}
+            if len(rows) < len(records):
+                # Rows were stored with their own ids. Growing strides get past any number of them in a few steps.
+                await ids.blocks.skip(backend, numbers[-1] + stride)
+                stride = 2 * stride + 1
+        return [rows[at] for at in range(len(records))]
+
+    async def _revised(
+        self, txn: AsyncTransaction, revisions: Revisions[R], rows: Sequence[NewRow[R]], must_be_new: bool
+    ) -> list[NewRow[R]]:
+        """Compare rows with the stored ones, and return them with revisions above those. Raises StaleRow."""
+        seen = await read_to_write(txn, [row.row_key for row in rows])
+        expired = await self.expired_to_write(txn, seen)
+        revised = []
+        for row in rows:
+            value = seen.get(row.row_key)
+            stored = 0 if value is None else await self._stored_revision(txn, revisions.field, row.row_key, value)
+            exists = value is not None and row.row_key not in expired
+            if row.revision is not None and not must_be_new:
+                revisions.refuse_stale(row.key, row.revision, stored if exists else None)
+                if value is not None and exists:  # the revisions match, so the record was made from this row
+                    self.other_versions.note(txn, row.row_key, value)
+            is_behind = revisions.of(row.record) <= stored
+            revised.append(self.new_row(revisions.changed(row.record, stored + 1)) if is_behind else row)
+        return revised
+
+    async def _stored_revision(self, txn: AsyncTransaction, field: str, row_key: bytes, value: bytes) -> int:
+        """Return the revision of a stored row, even if its other fields do not fit the class."""
+        try:
+            values: Sequence[bytes] = (value,)
+            found = {} if self.stored.is_old(value) else self.codec.stored_fields(values, (field,))
+            if not found:  # the field may come from an upgrade, or have belonged to a group
+                (whole,) = await self.stored.whole(partial(read_to_write, txn), [self.stored.at(row_key, value)])
+                found = self.codec.stored_fields(self.stored.upgraded(whole.values), (field,))
+        except RowError as error:
+            raise self.stored.named(error, row_key) from error.__cause__
+        default = self.records.fields[field].default
+        return int(found[field] if found else 0 if default is None else default() or 0)
+
+    async def expired_to_write(self, txn: AsyncTransaction, seen: Mapping[bytes, bytes]) -> set[bytes]:
+        """Return the stored keys of the expired rows among main values that were read to write. See `expiring`."""
+        return set()
+
+    async def _put_rows(self, txn: AsyncTransaction, rows: Sequence[NewRow[R]], must_be_new: bool) -> bool:
         """Write prepared rows like `put`. Return whether that removed index entries of older rows.
 
         Only the result counts for unique indexes, so rows can exchange their values. Of several rows with one key, the
@@ -93,11 +174,19 @@ class Rows(NewRows[R]):
 
         Raises the errors of `put`, and RowError for a change of the key.
         """
-        self.records.refuse_unknown(changes)
+        self.check_changes(changes)
         encoded = self.layout.encoded(key)
         places = self.stored.places(encoded)
-        found = await self._update_seen(txn, [encoded], [places], await read_to_write(txn, places), changes, 0)
+        seen = await read_to_write(txn, places)
+        found = await self._update_seen(txn, [encoded], [places], seen, changes, 0, counts=True)
         return found[0].record if found else None
+
+    def check_changes(self, changes: Mapping[str, Any]) -> None:
+        """Raise RowError if an update names an unknown field, or the revision."""
+        self.records.refuse_unknown(changes)
+        if self.revisions is not None and self.revisions.field in changes:
+            text = "is the revision, which every write raises: leave it out. To save only an unchanged row, use put"
+            raise self.records.error(text, self.revisions.field)
 
     async def update_rows(
         self, txn: AsyncTransaction, encoded_keys: Sequence[bytes], changes: Mapping[str, Any], version: int = 0
@@ -106,11 +195,11 @@ class Rows(NewRows[R]):
 
         Even without changes, this stores upgrades and the defaults of missing fields. Everything else keeps its bytes,
         since programs of several releases may run at once. A row also keeps its version, so that `migrate` finds it,
-        unless `version` is higher.
+        unless `version` is higher. Without changes it keeps its revision too.
         """
         places = [self.stored.places(encoded) for encoded in encoded_keys]
         seen = await read_to_write(txn, [place for one in places for place in one])
-        return await self._update_seen(txn, encoded_keys, places, seen, changes, version)
+        return await self._update_seen(txn, encoded_keys, places, seen, changes, version, counts=bool(changes))
 
     async def _update_seen(
         self,
@@ -120,11 +209,14 @@ class Rows(NewRows[R]):
         seen: dict[bytes, bytes],
         changes: Mapping[str, Any],
         version: int,
+        *,
+        counts: bool,
     ) -> Sequence[NewRow[R]]:
         old, rows = [], []
         for encoded, one in zip(encoded_keys, places, strict=True):
             if one[0] in seen:
-                row, record = self._changed(encoded, one, [seen.get(place) for place in one], changes, version)
+                values = [seen.get(place) for place in one]
+                row, record = self._changed(encoded, one, values, changes, version, counts)
                 old.append(StoredRow(row.key, encoded, one[0], [seen[place] for place in one if place in seen], record))
                 rows.append(row)
                 if not seen[one[0]].startswith(self._head):
@@ -162,9 +254,22 @@ class Rows(NewRows[R]):
         """Identifies the stored table, whichever object declares it."""
         return self.schema.prefix, self.schema.name
 
-    def put_operation(self, record: R) -> Operation:
-        """Check and encode a record. Raises RowError."""
-        row = self.new_row(record)
+    def needs_id(self, record: R) -> bool:
+        """Tell whether the table's sequence fills the key of a record."""
+        return self.ids is not None and self.ids.is_missing(record)
+
+    async def next_id(self, backend: TxnBackend) -> int:
+        """Return an id of the table's sequence."""
+        assert self.ids is not None
+        return (await self.ids.blocks.take(backend, 1))[0]
+
+    def put_operation(self, record: R, id: int | None = None, replaces: bool = False) -> Operation:
+        """Check and encode a record, with a new `id` if it needs one. See `given_row`. Raises RowError."""
+        if id is None or self.ids is None:
+            row = self.given_row(record, replaces=replaces)
+        else:
+            row = self.given_row(self.ids.filled(record, id), replaces=replaces)
+            row.has_new_id = True
         place = self.layout.unsharded_key(row.encoded_key)
         return Operation(self, place, (self.schema.name, given_key(row.key)), row.size, row)
 
@@ -173,10 +278,31 @@ class Rows(NewRows[R]):
         encoded = self.layout.encoded(key)
         return Operation(self, self.layout.unsharded_key(encoded), (self.schema.name, key), len(encoded))
 
+    async def put_rows(self, txn: AsyncTransaction, rows: Sequence[NewRow[R]]) -> bool:
+        """Write the rows of `put_operation` like `put`. Return whether that removed index entries of older rows."""
+        rows = self._as_encoded(await self.catalog.duty(txn), rows)
+        if new := {row.row_key: row for row in rows if row.has_new_id}:
+            for row_key in await read_to_write(txn, list(new)):
+                raise self._id_is_taken(new[row_key])
+        if self.revisions is not None:
+            rows = await self._revised(txn, self.revisions, rows, False)
+        return await self._put_rows(txn, rows, False)
+
+    def _id_is_taken(self, row: NewRow[R]) -> RowExists:
+        return RowExists(
+            f"table {self.schema.name!r} already has a row with the new id {shown(row.key[-1])}: move its sequence "
+            "past the stored ids with sequence.advance(db, highest_id)",
+            table=self.schema.name,
+            key=row.row_key,
+        )
+
     async def insertions(
         self, txn: AsyncTransaction, rows: Sequence[NewRow[R]]
     ) -> tuple[list[dict[bytes, bytes]], list[bytes]]:
         """Return the pairs that store each of some new rows, and those of their keys that must not exist yet."""
-        rows = self._for_duty(txn, await self.catalog.duty(txn), rows)
+        if self.revisions is not None and any(row.revision for row in rows):
+            raise KeyExists("a record of the batch has been stored before")
+        duty = await self.catalog.duty(txn)
+        rows = self._for_duty(txn, duty, self._as_encoded(duty, rows))
         unique = [entry.key for row in rows for entry in row.entries if entry.is_exclusive]
         return [row.puts for row in rows], [row.row_key for row in rows] + unique

@@ -32,6 +32,10 @@ class NewRow(Generic[R]):
     entries: list[Entry]
     size: int
     """The bytes of its values and declared entries, with their keys."""
+    has_new_id: bool = False
+    """Whether its id comes from the table's sequence. Such a row never replaces another."""
+    revision: int | None = None
+    """The revision that the stored row must have (see `revisions`). None: any."""
 
 
 @dataclasses.dataclass(slots=True)

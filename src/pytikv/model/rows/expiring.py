@@ -50,7 +50,7 @@ class _ExpiringWrite(Write):
         if must_be_new:
             # An expired row is replaced like any other row.
             stored = {row.row_key: self._seen[row.row_key] for row in rows if row.row_key in self._seen}
-            self._refuse_existing(rows, stored.keys() - await self._rows._expired_to_write(self._txn, stored))
+            self._refuse_existing(rows, stored.keys() - await self._rows.expired_to_write(self._txn, stored))
         return await super().put(rows, must_be_new=False)
 
     async def update(self, old: Sequence[StoredRow], rows: Sequence[NewRow[Any]]) -> None:
@@ -68,7 +68,7 @@ class _ExpiringWrite(Write):
 
     async def _give_way(self, planned: Sequence[Changes]) -> Sequence[Changes]:
         """Delete the rows that are written with a past time, if another row has or gets one of their unique values."""
-        field, now = self._rows._field, await time_of(self._txn)
+        field, now = self._rows.field, await time_of(self._txn)
         expired = {key for key, row in self._new.items() if is_expired(getattr(row.record, field), now)}
         if not expired:
             return planned
@@ -110,7 +110,8 @@ class ExpiringRows(Rows[R]):
     _write = _ExpiringWrite
 
     @functools.cached_property
-    def _field(self) -> str:
+    def field(self) -> str:
+        """The field with the time."""
         assert self.schema.expires is not None
         return self.schema.expires
 
@@ -122,7 +123,7 @@ class ExpiringRows(Rows[R]):
             partial = [row for row in rows if len(row.values) == 1 and self._needs_groups(row.values[0])]
             whole = {row.row_key: row for row in await self.stored.whole(read, partial)}
             rows = [whole.get(row.row_key, row) for row in rows]
-        field = self._field
+        field = self.field
         return {
             row_key
             for _, _, row_key, values, record in rows
@@ -132,7 +133,7 @@ class ExpiringRows(Rows[R]):
     def _needs_groups(self, value: bytes) -> bool:
         """Tell whether a main value is not enough: it needs an upgrade, or the field once belonged to a group."""
         try:
-            return self.stored.is_old(value) or not self.codec.stored_fields((value,), (self._field,))
+            return self.stored.is_old(value) or not self.codec.stored_fields((value,), (self.field,))
         except RowError:
             return False
 
@@ -140,11 +141,11 @@ class ExpiringRows(Rows[R]):
         """Return the time of a stored row, even if its other fields do not fit the class. None if it is unreadable."""
         try:
             if len(values) > len(self.schema.groups):
-                return getattr(self.stored.record(row_key, values), self._field)
+                return getattr(self.stored.record(row_key, values), self.field)
         except RowError:
             pass
         try:
-            return self.codec.decode_fields(self.stored.upgraded(values), (self._field,))[self._field]
+            return self.codec.decode_fields(self.stored.upgraded(values), (self.field,))[self.field]
         except RowError:
             return None
 
@@ -168,11 +169,14 @@ class ExpiringRows(Rows[R]):
         """Return the rows of encoded keys, None if missing."""
         return await self._alive(txn, txn.batch_get, encoded_keys)
 
-    async def get_for_update(self, txn: AsyncTransaction, keys: Sequence[Any]) -> list[R | None]:
+    async def get_for_update(
+        self, txn: AsyncTransaction, keys: Sequence[Any], wait: float | None = None
+    ) -> list[R | None]:
         """See `RowReads.get_for_update`."""
         if not txn.is_pessimistic:
-            return await super().get_for_update(txn, keys)
-        return await self._alive(txn, txn.batch_get_for_update, [self.layout.encoded(key) for key in keys])
+            return await super().get_for_update(txn, keys, wait)
+        lock = functools.partial(txn.batch_get_for_update, wait=wait)
+        return await self._alive(txn, lock, [self.layout.encoded(key) for key in keys])
 
     async def _alive(self, txn: Reader, read: Read, encoded_keys: Sequence[bytes]) -> list[R | None]:
         places = [self.stored.places(key) for key in encoded_keys]
@@ -194,15 +198,15 @@ class ExpiringRows(Rows[R]):
             if is_expired(self._until(row_key, values), now):
                 return None
             raise
-        return None if is_expired(getattr(record, self._field), now) else record
+        return None if is_expired(getattr(record, self.field), now) else record
 
     async def load_fields(
         self, txn: Reader, encoded: Sequence[bytes], fields: Sequence[str]
     ) -> list[dict[str, Any] | None]:
         """Like `get_fields`, by encoded keys. The main value is always read, because it has the time."""
-        if self._field in fields:
+        if self.field in fields:
             return await super().load_fields(txn, encoded, fields)
-        return self._without_time(await super().load_fields(txn, encoded, (*fields, self._field)))
+        return self._without_time(await super().load_fields(txn, encoded, (*fields, self.field)))
 
     async def fields_of(
         self,
@@ -214,7 +218,7 @@ class ExpiringRows(Rows[R]):
         has_main: bool,
     ) -> list[dict[str, Any] | None]:
         """See `RowReads.fields_of`. An expired row counts as missing."""
-        field, now = self._field, await time_of(txn)
+        field, now = self.field, await time_of(txn)
         wanted = fields if field in fields else (*fields, field)
         try:
             rows = await super().fields_of(txn, encoded_key, values, wanted, has_main=has_main)
@@ -229,7 +233,7 @@ class ExpiringRows(Rows[R]):
 
     def _without_time(self, rows: list[dict[str, Any] | None]) -> list[dict[str, Any] | None]:
         for row in filter(None, rows):
-            del row[self._field]
+            del row[self.field]
         return rows
 
     async def exists(self, txn: Reader, key: Any) -> bool:
@@ -240,7 +244,8 @@ class ExpiringRows(Rows[R]):
 
     # --- writing ------------------------------------------------------------------------------------------------------
 
-    async def _expired_to_write(self, txn: AsyncTransaction, seen: Mapping[bytes, bytes]) -> set[bytes]:
+    async def expired_to_write(self, txn: AsyncTransaction, seen: Mapping[bytes, bytes]) -> set[bytes]:
+        """See `Rows.expired_to_write`."""
         return await self._expired_at(txn, functools.partial(read_to_write, txn), seen)
 
     async def _with_kept_versions(
@@ -252,20 +257,20 @@ class ExpiringRows(Rows[R]):
 
     async def update(self, txn: AsyncTransaction, key: Any, changes: Mapping[str, Any]) -> R | None:
         """See `Rows.update`. An expired row stays as it is, even if the change would extend its time."""
-        self.records.refuse_unknown(changes)
+        self.check_changes(changes)
         encoded = self.layout.encoded(key)
         places = self.stored.places(encoded)
         seen = await read_to_write(txn, places)
         values = [seen[place] for place in places if place in seen]
         if places[0] not in seen or is_expired(self._until(places[0], values), await time_of(txn)):
             return None
-        return (await self._update_seen(txn, [encoded], [places], seen, changes, 0))[0].record
+        return (await self._update_seen(txn, [encoded], [places], seen, changes, 0, counts=True))[0].record
 
     async def delete(self, txn: AsyncTransaction, keys: Sequence[Any]) -> int:
         """Delete rows with their entries. Return how many existed and were not expired."""
         row_keys = [self.layout.row_key(self.layout.encoded(key)) for key in keys]
         seen = await read_to_write(txn, row_keys) if row_keys else {}
-        expired = await self._expired_to_write(txn, seen)
+        expired = await self.expired_to_write(txn, seen)
         return await self._delete_seen(txn, seen) - len(expired)
 
     async def delete_expired(self, txn: AsyncTransaction, row_keys: Collection[bytes]) -> set[bytes]:

@@ -12,7 +12,9 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError, shown
 from pytikv.model.rows.changes import NewRow
+from pytikv.model.rows.ids import Ids, refuse_unset_key
 from pytikv.model.rows.reads import RowReads
+from pytikv.model.rows.revisions import Revisions
 from pytikv.model.storage.layout import Entry, Layout, given_key
 
 __all__ = ["NewRows"]
@@ -25,6 +27,34 @@ _MAX_KEY: Final = MAX_KEY_BYTES - 256
 
 class NewRows(RowReads[R]):
     """The part of `Rows` that prepares writes."""
+
+    ids: Ids[R] | None = None
+    revisions: Revisions[R] | None = None
+
+    def given_row(self, record: R, *, replaces: bool = False) -> NewRow[R]:
+        """Like `new_row`, for a record that the program writes. It gets its next revision.
+
+        `replaces`: the record replaces the stored row, whatever the revision of that is.
+        """
+        if self.revisions is None:
+            row = self.new_row(record)
+        else:
+            revision = self.revisions.of(record)
+            row = self.new_row(self.revisions.changed(record, max(revision, 1) if replaces else revision + 1))
+            row.revision = None if replaces else revision
+        if row.key[0] is None and all(part is None for part in row.key):
+            refuse_unset_key(self.schema, self.records)
+        return row
+
+    def _as_encoded(self, duty: Duty, rows: Sequence[NewRow[R]]) -> Sequence[NewRow[R]]:
+        """Decode the records of a batch from its values, since the program may have changed them after `put`."""
+        is_needed = duty.layout is not self.layout or self.revisions is not None or self.schema.expires is not None
+        if not is_needed or self.codec.is_deep:  # `settled` has decoded deep records
+            return rows
+        decode, places = self.codec.decode, self.stored.places
+        for row in rows:
+            row.record = decode([row.puts[place] for place in places(row.encoded_key)])
+        return rows
 
     def new_row(self, record: R) -> NewRow[R]:
         """Check a record and encode it with the entries of the declared indexes. Raises RowError."""
@@ -66,7 +96,7 @@ class NewRows(RowReads[R]):
             self._check_lengths(row.key, row.row_key, entries)
             puts = {place: row.puts[place] for place in self.stored.places(row.encoded_key)}
             puts.update((entry.key, entry.value) for entry in entries)
-            changed.append(NewRow(row.record, row.key, row.encoded_key, row.row_key, puts, entries, row.size))
+            changed.append(dataclasses.replace(row, puts=puts, entries=entries))
         return changed
 
     def _check_lengths(self, key: tuple[Any, ...], row_key: bytes, entries: Sequence[Entry]) -> None:
@@ -91,16 +121,21 @@ class NewRows(RowReads[R]):
         stored: list[bytes | None],
         changes: Mapping[str, Any],
         version: int,
+        counts: bool,
     ) -> tuple[NewRow[R], R | None]:
         """Return a row after a change, and its old record if that is the stored one.
 
-        `stored` has the values at the row's `places`, with None for a group that it lacks.
+        `stored` has the values at the row's `places`, with None for a group that it lacks. `counts`: the change raises
+        the revision.
         """
         try:
             old, values = self._readable(stored, changes)
         except RowError as error:
             raise self.stored.named(error, places[0]) from error.__cause__
-        row = self.new_row(self.records.replace(old, changes))
+        new = self.records.replace(old, changes)
+        if counts and self.revisions is not None:
+            new = self.revisions.changed(new, self.revisions.of(old) + 1)
+        row = self.new_row(new)
         if row.encoded_key != encoded:
             raise self.records.error(self._no_key_change(old, row.record), self._changed_key_field(changes))
         # If this class would have stored the same bytes, the row has nothing else to keep.

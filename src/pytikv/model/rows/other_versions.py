@@ -40,23 +40,23 @@ class OtherVersions:
         try:
             return max(self._codec.version_of(value), self._upgrades_to)
         except RowError:
-            return self._codec._version  # decoding the value reports the damage
+            return self._codec.version  # decoding the value reports the damage
 
     def is_other(self, value: bytes) -> bool:
         """Tell whether the record of a main value has another version than the class."""
         codec = self._codec
-        return not value.startswith(codec._head) and not codec._plain and self._version(value) != codec._version
+        return not value.startswith(codec.frame_head) and not codec.is_plain and self._version(value) != codec.version
 
     def note(self, txn: object, row_key: bytes, value: bytes) -> None:
         """Note that a transaction or snapshot has read the row with this main value."""
         if not self.is_other(value):
             return
-        if not self._has_warned and self._version(value) > self._codec._version:
+        if not self._has_warned and self._version(value) > self._codec.version:
             self._has_warned = True
             logger.warning(
                 "table %r has rows of version %d, and this program has version %d. If it reads such a row and puts it "
                 "in another transaction or a batch, the row is converted again: use one transaction, or update",
-                *(self._table, self._version(value), self._codec._version),
+                *(self._table, self._version(value), self._codec.version),
             )
         if isinstance(txn, AsyncTransaction):
             self.is_used = True

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import datetime
+import functools
 import itertools
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Generic, TypeVar, cast
@@ -111,7 +112,9 @@ class RowReads(Generic[R]):
         found = await txn.batch_get([place for row in places for place in row])
         return [[found[place] for place in row if place in found] if row[0] in found else [] for row in places]
 
-    async def get_for_update(self, txn: AsyncTransaction, keys: Sequence[Any]) -> list[R | None]:
+    async def get_for_update(
+        self, txn: AsyncTransaction, keys: Sequence[Any], wait: float | None = None
+    ) -> list[R | None]:
         """Return rows that the transaction will change, None if missing.
 
         A pessimistic transaction locks them and reads their newest version. An optimistic one fails to commit if one of
@@ -120,9 +123,9 @@ class RowReads(Generic[R]):
         encoded = [self.layout.encoded(key) for key in keys]
         if not txn.is_pessimistic:
             rows = await self.load(txn, encoded)
-            await txn.lock_keys([self.layout.row_key(key) for key in encoded])
+            await txn.lock_keys([self.layout.row_key(key) for key in encoded], wait=wait)
             return rows
-        return await self._load(txn, txn.batch_get_for_update, encoded)
+        return await self._load(txn, functools.partial(txn.batch_get_for_update, wait=wait), encoded)
 
     async def get_fields(self, txn: Reader, keys: Sequence[Any], fields: Sequence[str]) -> list[dict[str, Any] | None]:
         """Return some fields of rows, and read only the values that contain them."""

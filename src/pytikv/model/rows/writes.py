@@ -16,11 +16,10 @@ other rows do not touch it.
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any
 
-from pytikv.client.txn.access import backend_of, snapshot_at, write_at_once
+from pytikv.client.txn.access import backend_of, snapshot_at, write_all, write_at_once
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError, RowExists, UniqueViolation, shown
@@ -29,26 +28,12 @@ from pytikv.model.rows.reads import RowReads
 from pytikv.model.storage.layout import Entry, given_key
 from pytikv.model.storage.stored_rows import StoredRow
 
-__all__ = ["Write", "read_to_write", "violation", "write_all"]
+__all__ = ["Write", "read_to_write", "violation"]
 
 
 async def read_to_write(txn: AsyncTransaction, keys: Sequence[bytes]) -> dict[bytes, bytes]:
     """Read keys that a change depends on. A pessimistic transaction locks them."""
     return dict(await (txn.batch_get_for_update(keys) if txn.is_pessimistic else txn.batch_get(keys)))
-
-
-async def write_all(txn: AsyncTransaction, writes: Mapping[bytes, bytes | None]) -> None:
-    """Write all pairs, or none if one is refused (too large, or locked by another transaction). None deletes."""
-    if write_at_once(txn, writes):
-        return
-    if txn.is_pessimistic and len(writes) > 1:
-        await txn.lock_keys(list(writes))  # one request for all that are not locked yet
-    with contextlib.nullcontext() if txn.is_pipelined or len(writes) == 1 else txn.savepoint():
-        for key, value in writes.items():
-            if value is None:
-                await txn.delete(key)
-            else:
-                await txn.put(key, value)
 
 
 def violation(table: str, entry: Entry) -> UniqueViolation:

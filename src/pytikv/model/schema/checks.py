@@ -17,13 +17,14 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from pytikv._pickles import loads_older_pickles
+from pytikv.client.txn.access import backend_of, write_all
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.row import READY
 from pytikv.model.errors import RowError
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.rows.expiry import late_notes
-from pytikv.model.rows.writes import read_to_write, write_all
+from pytikv.model.rows.writes import read_to_write
 from pytikv.model.storage.layout import Entry
 from pytikv.model.storage.stored_rows import Held, Read, StoredRow
 from pytikv.model.storage.walk import Found, OnProgress, Progress, batches, repeatable
@@ -157,7 +158,7 @@ class Check:
         """Check all rows, then all entries."""
         rows, report = self._rows, self._report
         indexes = rows.schema.indexes
-        catalog = (await rows.catalog.load(db._backend)).row if indexes else None
+        catalog = (await rows.catalog.load(backend_of(db))).row if indexes else None
         names = [name for name in indexes if catalog and rows.catalog.declaration.state(catalog, name) == READY]
         report.skipped = [name for name in indexes if name not in names]
         async for snapshot, found in batches(db, rows.layout.ranges(None), self._batch):

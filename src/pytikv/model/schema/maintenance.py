@@ -283,7 +283,7 @@ class Maintenance(Generic[R]):
         if keeps_unknown:
             await self._rows.update_rows(txn, [row.encoded_key for row in old], {}, self._declaration.version)
         else:
-            await self._rows.put(txn, records)
+            await self._rows.replace(txn, records, are_changed=convert is not None)
         return changed
 
     async def _forget_work(self, txn: AsyncTransaction, work: str) -> None:

@@ -25,13 +25,14 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, NamedTuple
 
 from pytikv.client.arguments import check_count
+from pytikv.client.txn.access import backend_of, write_all
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument
 from pytikv.model.catalog.row import READY
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import LATE_S, late_notes, noted_entries, time_at
-from pytikv.model.rows.writes import read_to_write, write_all
+from pytikv.model.rows.writes import read_to_write
 from pytikv.model.schema.checks import Claims
 from pytikv.model.storage.layout import Span
 from pytikv.model.storage.walk import BATCH, OnProgress, Progress, Steps, batches, repeatable
@@ -99,7 +100,7 @@ class Sweep:
     async def run(self, db: AsyncTransactionClient, full: bool = False) -> Progress:
         """Delete the rows that are expired now. Raises SchemaError if the index is not built."""
         catalog, key = self._rows.catalog, self._layout.sweep_key(self._name)
-        built = (await catalog.load(db._backend)).row.since.get(self._name, 0)
+        built = (await catalog.load(backend_of(db))).row.since.get(self._name, 0)
         now = int(await db.current_timestamp())
         snapshot = db.snapshot(now)
         await catalog.require(snapshot, self._name)

@@ -49,7 +49,7 @@ _END: Final = b"\xff"  # sorts after all UTF-8
 
 def _datetime(value: datetime.datetime) -> str:
     if value.tzinfo is None:
-        raise ValueError("the datetime has no time zone")
+        raise ValueError("the datetime has no time zone: add one, such as tzinfo=UTC")
     return value.astimezone(datetime.UTC).replace(tzinfo=None).isoformat(timespec="microseconds") + "Z"
 
 

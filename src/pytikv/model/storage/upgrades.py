@@ -51,7 +51,7 @@ class Upgrades:
     def __init__(
         self, functions: Mapping[int, UpgradeFunction], schema: TableSchema, records: Records[Any], codec: RowCodec[Any]
     ) -> None:
-        place, version = f"table {schema.name!r}", codec._version
+        place, version = f"table {schema.name!r}", codec.version
         if not isinstance(functions, Mapping) or not all(map(callable, functions.values())):
             raise SchemaError(f"{place}: upgrade must map versions to functions, such as {{1: to_version_2}}")
         for old in functions:
@@ -67,7 +67,7 @@ class Upgrades:
         """The version of an upgraded row. Later versions need no function."""
 
     def _field(self, stored_name: str) -> str:
-        return self._codec._renamed.get(stored_name) or self._codec._body.present_name(stored_name)
+        return self._codec.renamed.get(stored_name) or self._codec.body.present_name(stored_name)
 
     def may_change(self, index: IndexSchema) -> bool:
         """Tell whether the entries of an index may change, as far as the upgrades declare their changes."""
@@ -109,13 +109,13 @@ class Upgrades:
             if isinstance(function, Upgrade) and (name := self._undeclared_change(function, before, row)):
                 text = f"has a stored row in which upgrade[{version}] changed {name!r}: add the field to its changes"
                 raise self._records.error(text)
-        if codec._renamed:
+        if codec.renamed:
             self._drop_old_names(row, plain_fields(codec, self._records, values))
         try:
             body = row.SerializeToString() if is_message else _library(codec).encode(row, enc_hook=to_plain)
         except REFUSALS as error:
             raise self._records.error(f"cannot store the result of an upgrade: {explained(error)}") from error
-        return codec._closed(body, self.version)
+        return codec.closed(body, self.version)
 
     def _undeclared_change(self, upgrade: Upgrade, before: Any, after: Any) -> str:
         """Return a field that an upgrade has changed without declaring it, or an empty text."""
@@ -131,7 +131,7 @@ class Upgrades:
 
     def _drop_old_names(self, row: dict[str, Any], stored: Mapping[str, Any]) -> None:
         """Remove the old name of a field that an upgrade has set, because readers would prefer the old name."""
-        for old, new in self._codec._renamed.items():
+        for old, new in self._codec.renamed.items():
             if new in row and (new not in stored or row[new] != stored[new]):
                 row.pop(old, None)
 
@@ -148,18 +148,18 @@ def plain_fields(
     """
     fields: dict[str, Any] = {}
     for value in () if records.kind == "protobuf" else values:
-        body = codec._open(value)
+        body = codec.opened(value)
         try:
             fields.update(_library(codec).decode(body, type=dict[str, Any]))
         except REFUSALS as error:
             raise records.error(f"has a stored row that cannot be read: {explained(error)}") from error
     if not by_field:
         return fields
-    renamed = {new: fields[old] for old, new in codec._renamed.items() if old in fields}
-    return {codec._body.present_name(name): one for name, one in fields.items()} | renamed
+    renamed = {new: fields[old] for old, new in codec.renamed.items() if old in fields}
+    return {codec.body.present_name(name): one for name, one in fields.items()} | renamed
 
 
 def _library(codec: RowCodec[Any]) -> Any:
     import msgspec
 
-    return msgspec.json if codec._codec == "json" else msgspec.msgpack
+    return msgspec.json if codec.name == "json" else msgspec.msgpack

@@ -1,0 +1,113 @@
+"""The ids of a `Sequence`: reserve blocks in the store, and hand their ids out. See `patterns.sequence`."""
+
+from __future__ import annotations
+
+import weakref
+from typing import Any, Final
+
+from pytikv.calls.current import end_of_call
+from pytikv.client.connections.shared_loads import SharedLoads
+from pytikv.client.txn.access import run_alone, shared_service
+from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import CommitUndetermined, StorageError
+from pytikv.model.storage.tuples import decode, encode
+from pytikv.rt.interface import Runtime
+from pytikv.rt.locks import mutex
+
+__all__ = ["IdBlocks"]
+
+_LOST_COMMITS: Final = 20
+
+
+class _Block:
+    """The reserved ids that were not returned yet."""
+
+    __slots__ = ("end", "floor", "next", "reservations")
+
+    def __init__(self, rt: Runtime) -> None:
+        self.next = self.end = 0
+        self.floor = 0
+        """Lower ids are skipped, also those of a reservation that is still on its way."""
+        self.reservations = SharedLoads(rt)
+
+    def take(self, most: int) -> range:
+        begin = max(self.next, self.floor)
+        self.next = max(begin, min(begin + most, self.end))
+        return range(begin, self.next)
+
+
+class _Blocks(weakref.WeakKeyDictionary["IdBlocks", _Block]):
+    """The blocks of one connection. Connections do not share blocks, because they may use different stores."""
+
+
+class IdBlocks:
+    """The ids under one stored key, whose value is the lowest id that nobody has reserved. Thread-safe."""
+
+    def __init__(self, name: str, key: bytes, first: int, size: int) -> None:
+        self.name = name
+        self._key = key
+        self._first = first
+        self._size = size
+        self._lock = mutex()
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return IdBlocks, (self.name, self._key, self._first, self._size)
+
+    def _block_of(self, backend: TxnBackend) -> _Block:
+        blocks = shared_service(backend, _Blocks, lambda _: _Blocks())
+        with self._lock:
+            return blocks.get(self) or blocks.setdefault(self, _Block(backend.rt))
+
+    async def take(self, backend: TxnBackend, count: int) -> list[int]:
+        """Return `count` new ids, ascending."""
+        block = self._block_of(backend)
+        ids: list[int] = []
+
+        async def reserve() -> None:
+            with self._lock:
+                # Another thread's reservation may have ended since this one found the block empty.
+                if block.next < block.end:
+                    return
+            begin, end = await self._reserve(backend, self._first, max(self._size, count - len(ids)))
+            with self._lock:
+                block.next, block.end = begin, end
+                ids.extend(block.take(count - len(ids)))
+
+        while True:
+            with self._lock:
+                ids.extend(block.take(count - len(ids)))
+            if len(ids) == count:
+                return ids
+            now, config = backend.rt.now(), backend.config
+            # A reservation normally ends by itself, with a better error: its last attempt may begin at the end of the
+            # time for a call, and then take as long again.
+            more_s = 2 * (end_of_call(now, config) - now)
+            await block.reservations.run(self._key, reserve, end_of_call(now, config, more_s))
+
+    async def skip(self, backend: TxnBackend, past: int) -> None:
+        """Let all blocks that are reserved from now on, and the block of this connection, begin above `past`."""
+        await self._reserve(backend, max(self._first, past + 1), 0)
+        block = self._block_of(backend)
+        with self._lock:
+            block.floor = max(block.floor, past + 1)
+
+    async def _reserve(self, backend: TxnBackend, lowest: int, size: int) -> tuple[int, int]:
+        """Take `size` ids from the store, none of them below `lowest`. Return their range."""
+
+        async def take(txn: AsyncTransaction) -> tuple[int, int]:
+            value = await txn.get(self._key)
+            stored = 0 if value is None else decode(value)[0]
+            if not isinstance(stored, int):
+                raise StorageError(f"sequence {self.name!r} holds something other than a number")
+            begin = max(stored, lowest)
+            if begin + size != stored:
+                await txn.put(self._key, encode((begin + size,)))
+            return begin, begin + size
+
+        for _ in range(_LOST_COMMITS):
+            try:
+                return await run_alone(backend, take)
+            except CommitUndetermined:
+                continue  # the block may have been reserved, so it is skipped
+        return await run_alone(backend, take)

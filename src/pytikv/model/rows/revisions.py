@@ -1,0 +1,71 @@
+"""The field that `revision=` names. It counts the writes of a row, so that a stale record is noticed. No I/O.
+
+A record that was never stored has revision 0, and the first write stores 1. What a write asks of the stored row:
+
+    put, also in a batch    the stored row has the record's revision; with revision 0, there may also be no row
+    insert                  there is no row
+    update                  nothing: it changes the stored row itself
+    load, convert           nothing: the record replaces the row, and gets a revision above the row's
+
+An expired row counts as deleted. A row that takes its place still gets a higher revision.
+"""
+
+from __future__ import annotations
+
+from typing import Generic, TypeVar
+
+from pytikv.model.errors import SchemaError, StaleRow, shown
+from pytikv.model.records.classes import Records
+from pytikv.model.storage.layout import given_key
+from pytikv.model.storage.table_schema import TableSchema
+
+__all__ = ["Revisions"]
+
+R = TypeVar("R")
+
+
+class Revisions(Generic[R]):
+    """Reads and raises the revisions of records."""
+
+    def __init__(self, field: str, records: Records[R]) -> None:
+        self.field = field
+        self._records = records
+
+    @classmethod
+    def declared(cls, field: object, schema: TableSchema, records: Records[R]) -> Revisions[R]:
+        """Check the argument `revision` of a table. Raises SchemaError."""
+        place = f"table {schema.name!r}: revision={shown(field)}"
+        if not isinstance(field, str) or field not in records.fields:
+            raise SchemaError(f"{place} must be one of the fields {', '.join(records.fields)}")
+        if records.classes_of(field) != (int,):
+            raise SchemaError(f"{place} needs a field of the type int, such as `{field}: int = 0`")
+        if field in schema.key_fields or field not in schema.main_fields:
+            raise SchemaError(f"{place} cannot be part of the key or of a group")
+        return cls(field, records)
+
+    def of(self, record: R) -> int:
+        """Return the revision of a record. Raises RowError."""
+        self._records.check(record)
+        revision = self._records.get(record, self.field)
+        if isinstance(revision, bool) or not isinstance(revision, int):
+            raise self._records.error(f"must be an int, since it counts versions, not {shown(revision)}", self.field)
+        return revision
+
+    def changed(self, record: R, revision: int) -> R:
+        """Return a copy of a record with another revision."""
+        return self._records.with_field(record, self.field, revision)
+
+    def refuse_stale(self, key: tuple[object, ...], given: int, stored: int | None) -> None:
+        """Raise StaleRow unless a record with the revision `given` may replace the stored row (None: there is none)."""
+        if given == (stored or 0):
+            return
+        table, row = self._records.table, given_key(key)
+        what = "was deleted" if stored is None else f"has version {shown(stored)} now"
+        raise StaleRow(
+            f"row {shown(row)} of table {table!r} {what}, but the record has version {shown(given)}: "
+            "read the row again",
+            table=table,
+            field=self.field,
+            stored=stored,
+            key=row,
+        )

@@ -1,0 +1,138 @@
+"""`ids=`: a sequence fills the key, and a record with a new id never replaces a row."""
+
+from __future__ import annotations
+
+import dataclasses
+import pickle
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import pytikv
+from pytikv.model import RowError, RowExists, SchemaError, Sequence, Table, bulk
+
+
+@dataclasses.dataclass
+class Order:
+    id: int | None = None
+    source: str = "shop"
+
+
+@pytest.fixture
+def orders():
+    return Table("order", Order, key="id", ids=Sequence("order", block=10))
+
+
+@pytest.fixture
+def without_ids():
+    return Table("order", Order, key="id")
+
+
+def stored(db, table):
+    return list(table.query(db.snapshot()))
+
+
+def test_every_write_fills_the_key(remote_driver, orders):
+    db, do, given = remote_driver.db, remote_driver.do, Order()
+    do(orders.truncate(db))
+    made = [do(orders.put(db, given)), do(orders.insert(db, given))]
+    made += do(orders.put_many(db, [given, given])) + do(orders.insert_many(db, [given]))
+    batch = db.batch()
+    _, id = do(batch.put(orders, given))
+    do(batch.flush())
+    made.append(Order(id))
+    assert given.id is None
+    assert [order.id - made[0].id for order in made] == [0, 1, 2, 3, 4, 5]
+    assert remote_driver.rows(orders.query(db.snapshot())) == made
+
+
+def test_threads_and_copies_of_a_table_get_different_ids(db, orders):
+    tables = [orders, pickle.loads(pickle.dumps(orders))]
+    with ThreadPoolExecutor(4) as pool:
+        made = list(pool.map(lambda at: tables[at % 2].insert(db, Order()).id, range(60)))
+    assert sorted(made) == [order.id for order in stored(db, orders)]
+    assert len(made) == 60
+
+
+@pytest.mark.parametrize("options", [{}, {"pessimistic": True}, {"pipelined": True}], ids=str)
+def test_ids_that_another_release_has_used_are_skipped(db, orders, without_ids, options):
+    orders.put(db, Order())
+    without_ids.put_many(db, [Order(id, "old") for id in range(2, 1000)])
+    made = db.run(orders.put_many, [Order(), Order()], **options)
+    assert 1000 <= made[0].id < made[1].id < 4000
+    assert len(stored(db, orders)) == 1001
+
+
+def test_a_new_id_differs_from_the_given_ones_of_the_same_call(db, orders):
+    assert [order.id for order in orders.put_many(db, [Order(), Order(1, "given")])] == [2, 1]
+    with db.batch() as batch:
+        batch.put(orders, Order(3, "given"))
+        assert batch.put(orders, Order()) == ("order", 4)
+
+
+def test_a_batch_reports_an_id_that_is_taken(db, orders):
+    orders.put(db, Order(1, "given"))
+    with db.batch() as batch:
+        batch.put(orders, Order())
+        batch.put(orders, Order())
+    (error,) = batch.result.errors.values()
+    assert isinstance(error, RowExists)
+    assert "sequence.advance" in str(error)
+    assert stored(db, orders) == [Order(1, "given"), Order(2)]
+
+
+def test_a_load_moves_the_sequence_or_takes_ids_from_it(db, orders):
+    orders.put(db, Order())
+    assert bulk.load(db, orders, [Order(500, "old"), Order(5, "old")]).is_complete
+    assert orders.put(db, Order()).id == 501
+    report = bulk.load(db, orders, (Order(source=str(at)) for at in range(300)))
+    assert (report.is_complete, report.rows, report.acknowledged, report.duplicates) == (True, 300, 300, 0)
+    assert [order.source for order in stored(db, orders)[4:]] == [str(at) for at in range(300)]
+
+
+def test_a_load_refuses_rows_that_it_could_lose_or_double(db, orders, tmp_path):
+    (error,) = bulk.load(db, orders, [Order(), Order(1, "given")]).errors
+    assert error.line == 2
+    assert "is None in only some rows" in error.reason
+    (error,) = bulk.load(db, orders, [Order()], checkpoint=tmp_path / "state").errors
+    assert "may write a row twice" in error.reason
+
+
+def test_the_last_field_of_a_longer_key(db):
+    table = Table("order", Order, key=("source", "id"), ids=Sequence("order"))
+    assert bulk.load(db, table, [Order(7, "a")]).is_complete
+    assert table.put(db, Order()) == table.get(db, ("shop", 8)) == Order(8)
+
+
+def test_a_key_that_nobody_has_set_is_refused(db, without_ids):
+    for write in (without_ids.put, without_ids.insert, lambda db, one: db.batch().put(without_ids, one)):
+        with pytest.raises(RowError, match=r"still has its default None.*ids=Sequence\('order'\)"):
+            write(db, Order())
+    assert not bulk.load(db, without_ids, [Order()]).is_complete
+
+
+def test_none_stays_a_valid_key(db, without_ids):
+    chosen = Table("order", dataclasses.make_dataclass("Chosen", [("id", int | None)]), key="id")
+    chosen.put(db, chosen.cls(None))
+    assert without_ids.update(db, None, source="kept") == Order(None, "kept")
+    assert Table("order", Order, key="id", version=1).migrate(db, convert=lambda row: row).changed == 1
+    assert Table("pair", Order, key=("source", "id")).put(db, Order()) == Order()
+
+
+def test_a_sequence_moves_only_forward(driver):
+    db, do, ids = driver.db, driver.do, Sequence("s", block=10)
+    assert do(ids.next(db)) == 1
+    do(ids.advance(db, 4))
+    assert do(ids.next(db)) == 5
+    do(ids.advance(db, 100))
+    do(ids.advance(db, 7))
+    assert do(ids.next_many(db, 2)) == [101, 102]
+    assert do(Sequence("s", first=5001).next(db)) == 5001
+    assert do(Sequence("s").next(db)) == 5101
+
+
+def test_bad_declarations():
+    with pytest.raises(pytikv.WrongType, match=r"ids must be a pytikv\.model\.Sequence, not str"):
+        Table("order", Order, key="id", ids="order")
+    with pytest.raises(SchemaError, match="for the key field 'source'"):
+        Table("order", Order, key="source", ids=Sequence("order"))
