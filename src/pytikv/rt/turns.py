@@ -46,6 +46,20 @@ class Turns:
                 turn.come = SharedFuture()
         return turn
 
+    def running_before(self, turn: Turn) -> set[Turn]:
+        """Return the turns at the heads of the queues that a turn waits in, directly or through other waiting turns.
+
+        While the result keeps changing, the queues move.
+        """
+        heads: set[Turn] = set()
+        waiting = [turn]
+        with self._mutex:
+            while waiting:
+                found = {self._queues[key][0] for key in waiting.pop().keys} - heads
+                heads |= found
+                waiting += found
+        return heads
+
     def leave(self, turn: Turn) -> int:
         """End a turn, even one that has not come. Return how many calls wait for one of its keys."""
         waiting = 0

@@ -24,18 +24,21 @@ from __future__ import annotations
 import contextlib
 import zlib
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
-from typing import Any, Final, Self, TypeVar, overload
+from typing import Any, Final, Self, TypeVar, cast, overload
 
 from pytikv.calls.current import end_of_call
 from pytikv.client.arguments import check_count
+from pytikv.client.txn.access import backend_of, core_of, refuse_fields_as_options, run_with_options, runtime_of
+from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.options import TxnOptions
 from pytikv.errors import WrongType
 from pytikv.model.patterns.estimate import Range
+from pytikv.rt.interface import Runtime
 from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
-from pytikv.rt.turns import Turns
+from pytikv.rt.turns import Turn, Turns
 
 __all__ = ["Adaptive", "optimistic", "pessimistic"]
 
@@ -44,7 +47,7 @@ T = TypeVar("T")
 OPTIMISTIC: Final = 10
 """Optimistic attempts of `Adaptive` before it locks, if `attempts` is not given."""
 _RANGES_KEPT: Final = 4096
-_MAX_WAIT_S: Final = 1.0  # as long as TiKV lets a transaction wait for a lock
+_MAX_STALL_S: Final = 1.0  # as long as TiKV lets a transaction wait for a lock
 _OPTIONS: Final = (TxnOptions(), TxnOptions(pessimistic=True))
 
 
@@ -76,9 +79,10 @@ def pessimistic(db: Any, fn: Callable[..., Any], *args: Any, attempts: int | Non
 class Adaptive:
     """Runs transactions that name the same keys one after another, or with locks where that is faster.
 
-    Use one object for all threads and tasks of a program: it only knows its own transactions. One waits for up to a
-    second for the others, then it begins anyway. Without `keys` there are no turns, only optimistic transactions, and
-    pessimistic ones after many conflicts.
+    Use one object for all threads and tasks of a program: it only knows its own transactions. One waits for its turn
+    while the queue moves. It begins anyway if no transaction before it has ended for a second, or if the time for a
+    call is over. Without `keys` there are no turns, only optimistic transactions, and pessimistic ones after many
+    conflicts.
 
     Args:
         db: The client.
@@ -92,12 +96,11 @@ class Adaptive:
     ) -> None:
         if not isinstance(db, (TransactionClient, AsyncTransactionClient)):
             raise WrongType(f"Adaptive needs a transaction client, not {type(db).__name__}")
-        self._db: Any = db
+        self._db = db
         self._attempts = None if attempts is None else check_count("attempts", attempts, low=1, high=1000)
         self._near = check_count("near", near, low=0)
-        self._ranges: dict[int, Range] = {}  # those where transactions met; at most _RANGES_KEPT + 1
-        self._lock = mutex()
-        self._core: AsyncTransactionClient = db if isinstance(db, AsyncTransactionClient) else db._core
+        self._backend = backend_of(core_of(db))
+        self._ranges = _Ranges(self._backend.rt)
         self._turns = Turns()
 
     def run(self, fn: Callable[..., T], *args: Any, keys: Sequence[bytes] = ()) -> T:
@@ -109,39 +112,27 @@ class Adaptive:
         `keys`: the keys that it will write and that others may write at the same time. Leave out those that it only
         reads. Any bytes will do if all transactions use the same for a row.
         """
+        refuse_fields_as_options(fn, (), keys=keys or None)
         if isinstance(self._db, AsyncTransactionClient):
-            running: Any = self._run_async(self._db, fn, args, keys)
-            return running  # type: ignore[no-any-return]
-        db: TransactionClient = self._db
-        with _Work(self, keys) as work:
+            return cast("T", self._run_async(fn, args, keys))
+        with self._work(keys) as work:
             if work.come is not None:
-                db._rt.run(work.wait(work.come))
-            return db._run(fn, args, db._core._attempts(self._attempts, _OPTIONS[True]), work.options)
+                runtime_of(self._db).run(work.wait(work.come, self._backend))
+            return cast("T", run_with_options(self._db, fn, args, self._attempts, work.options))
 
-    async def _run_async(
-        self, db: AsyncTransactionClient, fn: Callable[..., Any], args: tuple[Any, ...], keys: Sequence[bytes]
-    ) -> Any:
-        with _Work(self, keys) as work:
+    async def _run_async(self, fn: Callable[..., Any], args: tuple[Any, ...], keys: Sequence[bytes]) -> Any:
+        with self._work(keys) as work:
             if work.come is not None:
-                await work.wait(work.come)
-            return await db._run(fn, args, db._attempts(self._attempts, _OPTIONS[True]), work.options)
+                await work.wait(work.come, self._backend)
+            return await run_with_options(self._db, fn, args, self._attempts, work.options)
+
+    def _work(self, keys: Sequence[bytes]) -> _Work:
+        return _Work(self._ranges, self._range_of(keys), self._turns, keys, self._attempts)
 
     def is_pessimistic(self, keys: Sequence[bytes] = ()) -> bool | None:
         """Return whether transactions with these keys are currently pessimistic, or None if nothing is known."""
         key_range = self._ranges.get(self._range_of(keys))
         return None if key_range is None else key_range.is_pessimistic
-
-    def _begin(self, number: int) -> tuple[Range | None, bool]:
-        """Return the range, if transactions met there, and whether this one is pessimistic."""
-        key_range = self._ranges.get(number)
-        if key_range is None:
-            return None, False
-        with self._lock:
-            return key_range, key_range.begin(self._core._backend.rt.now())
-
-    def _end(self, key_range: Range, is_pessimistic: bool, retries: int, waiting: int) -> None:
-        with self._lock:
-            key_range.end(self._core._backend.rt.now(), is_pessimistic, retries, waiting)
 
     def _range_of(self, keys: Sequence[bytes]) -> int:
         if not keys:
@@ -153,28 +144,53 @@ class Adaptive:
         return zlib.crc32(key[: max(0, len(key) - self._near)] if self._near else key) % _RANGES_KEPT
 
 
+class _Ranges(dict[int, Range]):
+    """The ranges where transactions met, by their numbers. There are at most `_RANGES_KEPT` + 1."""
+
+    def __init__(self, rt: Runtime) -> None:
+        super().__init__()
+        self._rt = rt
+        self._lock = mutex()
+
+    def begin(self, number: int) -> tuple[Range | None, bool]:
+        """Return the range, if transactions met there, and whether this one is pessimistic."""
+        key_range = self.get(number)
+        if key_range is None:
+            return None, False
+        with self._lock:
+            return key_range, key_range.begin(self._rt.now())
+
+    def end(self, key_range: Range, is_pessimistic: bool, retries: int, waiting: int) -> None:
+        with self._lock:
+            key_range.end(self._rt.now(), is_pessimistic, retries, waiting)
+
+
 class _Work:
     """One transaction with all its attempts."""
 
-    __slots__ = ("_adaptive", "_is_pessimistic", "_made", "_number", "_optimistic", "_range", "_turn", "come")
+    __slots__ = ("_is_pessimistic", "_made", "_number", "_optimistic", "_range", "_ranges", "_turn", "_turns", "come")
 
-    def __init__(self, adaptive: Adaptive, keys: Sequence[bytes]) -> None:
-        self._adaptive = adaptive
-        limit = adaptive._attempts
+    def __init__(self, ranges: _Ranges, number: int, turns: Turns, keys: Sequence[bytes], limit: int | None) -> None:
+        self._ranges = ranges
+        self._number = number
+        self._turns = turns
         self._optimistic = OPTIMISTIC if limit is None else max(1, limit // 2)
         self._made = 0
-        self._number = adaptive._range_of(keys)
-        self._range, self._is_pessimistic = adaptive._begin(self._number)
-        self._turn = adaptive._turns.join(() if self._is_pessimistic else keys)
+        self._range, self._is_pessimistic = ranges.begin(number)
+        self._turn = turns.join(() if self._is_pessimistic else keys)
         self.come = self._turn.come
 
-    async def wait(self, come: SharedFuture[None]) -> None:
-        """Wait for the transaction's turn, up to a second or half of the time for a call."""
-        backend = self._adaptive._core._backend
-        now_s = backend.rt.now()
-        wait_s = min(_MAX_WAIT_S, (end_of_call(now_s, backend.config) - now_s) / 2)
-        with contextlib.suppress(TimeoutError):
-            await backend.rt.wait(come, now_s + wait_s)
+    async def wait(self, come: SharedFuture[None], backend: TxnBackend) -> None:
+        """Wait for the transaction's turn as long as the queue moves, up to the time for a call."""
+        rt = backend.rt
+        end_s = end_of_call(rt.now(), backend.config)
+        # Behind a transaction that is stuck, half of the time must remain for the own work.
+        patience_s = min(_MAX_STALL_S, (end_s - rt.now()) / 2)
+        before: set[Turn] = set()
+        while (running := self._turns.running_before(self._turn)) != before and rt.now() < end_s:
+            before = running
+            with contextlib.suppress(TimeoutError):
+                return await rt.wait(come, min(rt.now() + patience_s, end_s))
 
     def options(self) -> TxnOptions:
         """Return the options of the next attempt."""
@@ -186,8 +202,8 @@ class _Work:
         return self
 
     def __exit__(self, *_: object) -> None:
-        waiting = self._adaptive._turns.leave(self._turn)
+        waiting = self._turns.leave(self._turn)
         if self._range is not None:
-            self._adaptive._end(self._range, self._is_pessimistic, max(0, self._made - 1), waiting)
+            self._ranges.end(self._range, self._is_pessimistic, max(0, self._made - 1), waiting)
         elif waiting or self._made > 1:
-            self._adaptive._ranges.setdefault(self._number, Range())
+            self._ranges.setdefault(self._number, Range())
