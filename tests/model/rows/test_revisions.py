@@ -79,7 +79,7 @@ def test_every_write_makes_older_records_stale(db, change, options):
     assert (form.rev, stored.rev) == (1, 2)
     for save in SAVES.values():
         for stale in (form, Page(1, "never stored")):
-            with pytest.raises(StaleRow, match="row 1 of table 'page' has version 2 now") as caught:
+            with pytest.raises(StaleRow, match="key 1: the row of table 'page' has version 2 now") as caught:
                 save(db, pages, stale)
             assert (caught.value.stored, caught.value.key, caught.value.field) == (2, 1, "rev")
     assert pages.get(db, 1) == stored

@@ -62,7 +62,7 @@ class Revisions(Generic[R]):
         table, row = self._records.table, given_key(key)
         what = "was deleted" if stored is None else f"has version {shown(stored)} now"
         raise StaleRow(
-            f"row {shown(row)} of table {table!r} {what}, but the record has version {shown(given)}: "
+            f"key {shown(row)}: the row of table {table!r} {what}, but the record has version {shown(given)}: "
             "read the row again",
             table=table,
             field=self.field,
