@@ -1,10 +1,12 @@
 """Counts the instructions for each row of a batch and of a check, beside those of the commit `BEFORE`.
 
-python benchmarks/table_instructions.py       print the table
+python benchmarks/table_instructions.py           print the table
+python benchmarks/table_instructions.py COMMIT    compare `get` and `put` on an embedded store with that commit
 """
 
 from __future__ import annotations
 
+import sys
 from typing import Final
 
 import harness
@@ -41,5 +43,24 @@ def measure() -> list[Line]:
     ]
 
 
+def compare_calls(commit: str) -> list[Line]:
+    """Return one line for each kind of call: its instructions on an embedded store, as a multiple of a commit's."""
+    sizes = dict.fromkeys(("get", "put", "put_indexed", "put_uncommitted", "batch_put"), 200)
+    with instructions.source_at(commit) as before:
+        then, now = (
+            instructions.of_cases(source, "table_rows.py", "embedded://:memory:", sizes)
+            for source in (before, harness.ROOT / "src")
+        )
+    return [
+        Line(
+            f"{case}, times the instructions before",
+            unit="x",
+            value=round(now[case].instructions / then[case].instructions, 3),
+            detail=f"{now[case].instructions:,.0f} against {then[case].instructions:,.0f} at {commit}",
+        )
+        for case in sizes
+    ]
+
+
 if __name__ == "__main__":
-    report.show(measure())
+    report.show(compare_calls(sys.argv[1]) if len(sys.argv) > 1 else measure())

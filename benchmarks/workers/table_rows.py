@@ -39,8 +39,34 @@ def cases(url: str) -> dict[str, loop.Case]:
         report = filled[n].check(db)
         assert (report.rows, report.entries, report.found) == (n, 2 * n, 0)
 
-    written = table("written")
-    return {"batch_put": batch_put, "check": check}
+    def get(n: int) -> None:
+        if n not in filled:
+            filled[n] = table(f"read{n}")
+            fill(filled[n], _people(n))
+        rows, snapshot = filled[n], db.snapshot()
+        for record in _people(n):
+            rows.get(snapshot, record.id)
+
+    def put(rows: Table[Person], n: int) -> None:
+        for record in _people(n):
+            with db.begin() as txn:
+                rows.put(txn, record)
+
+    def put_uncommitted(n: int) -> None:
+        txn = db.begin()
+        for record in _people(n):
+            plain.put(txn, record)
+        txn.rollback()
+
+    written, plain = table("written"), Table(f"plain_{suffix}", Person, key="id")
+    return {
+        "batch_put": batch_put,
+        "check": check,
+        "get": get,
+        "put": functools.partial(put, plain),
+        "put_indexed": functools.partial(put, table("replaced")),
+        "put_uncommitted": put_uncommitted,
+    }
 
 
 @functools.cache
