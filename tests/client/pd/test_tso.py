@@ -24,7 +24,7 @@ def test_ascending(fakes, with_pd) -> None:
         assert stamps == sorted(set(stamps))
         assert all(isinstance(stamp, Timestamp) for stamp in stamps)
         assert stamps[0].physical_ms == cluster.tso.physical
-        assert cluster.tso.requests == [1] * 20
+        assert cluster.tso.requests == [2] * 20
 
     with_pd(cluster.endpoints, main)
 
@@ -35,9 +35,9 @@ def test_a_batch_ends_with_the_returned_timestamp(fakes, with_pd) -> None:
     async def main(pd, rt):
         cluster.tso.logical = 100
         many = await rt.gather(*(pd.tso.get(rt.now() + 5) for _ in range(5)))
-        assert sorted(stamp.logical for stamp in many) == [101, 102, 103, 104, 105]
-        assert cluster.tso.requests == [1, 4]
-        assert (await pd.tso.get(rt.now() + 5)).logical == 106
+        assert sorted(stamp.logical for stamp in many) == [102, 104, 106, 108, 110]
+        assert cluster.tso.requests == [2, 8]
+        assert (await pd.tso.get(rt.now() + 5)).logical == 112
 
     with_pd(cluster.endpoints, main)
 
@@ -48,19 +48,19 @@ def test_concurrent_callers_share_requests(fakes, with_pd) -> None:
     async def main(pd, rt):
         stamps = await rt.gather(*(pd.tso.get(rt.now() + 5) for _ in range(500)))
         assert len(set(stamps)) == 500
-        assert sum(cluster.tso.requests) == 500
+        assert sum(cluster.tso.requests) == 1000
         assert len(cluster.tso.requests) < 10
 
     with_pd(cluster.endpoints, main)
 
 
-def test_at_most_ten_thousand_a_request(fakes, with_pd) -> None:
+def test_at_most_ten_thousand_callers_a_request(fakes, with_pd) -> None:
     cluster = fakes.cluster()
 
     async def main(pd, rt):
         stamps = await rt.gather(*(pd.tso.get(rt.now() + 60) for _ in range(MAX_BATCH + 3)))
         assert len(set(stamps)) == MAX_BATCH + 3
-        assert cluster.tso.requests == [1, MAX_BATCH, 2]
+        assert cluster.tso.requests == [2, 2 * MAX_BATCH, 4]
 
     with_pd(cluster.endpoints, main)
 
@@ -119,9 +119,9 @@ def test_the_same_timestamp_is_refused(fakes, with_pd) -> None:
     refused(fakes, with_pd, lambda c, r: c.tso.block(r.count, 7, logical=c.tso.logical), "went back")
 
 
-@pytest.mark.parametrize("count", [0, 2, 500])
+@pytest.mark.parametrize("count", [0, 1, 500])
 def test_a_wrong_count_is_refused(fakes, with_pd, count) -> None:
-    refused(fakes, with_pd, lambda c, r: c.tso.block(count, 7, logical=c.tso.logical + 500), "instead of 1")
+    refused(fakes, with_pd, lambda c, r: c.tso.block(count, 7, logical=c.tso.logical + 500), "instead of 2")
 
 
 @pytest.mark.parametrize(("physical", "logical"), [(0, 5), (-1, 5), (2_000_000_000_000, -1)])

@@ -251,7 +251,7 @@ def test_pd(running):
         page = await server.pd()
         await db.close()
         assert (
-            page.value("pd_server_handle_tso_batch_size_sum") - before.value("pd_server_handle_tso_batch_size_sum") == 3
+            page.value("pd_server_handle_tso_batch_size_sum") - before.value("pd_server_handle_tso_batch_size_sum") == 6
         )
         assert page.value("pd_server_handle_tso_duration_seconds_count") == page.value(
             "pd_server_handle_tso_batch_size_count"

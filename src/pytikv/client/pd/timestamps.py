@@ -1,8 +1,13 @@
 """Timestamps from PD, over one stream, with one request at a time for all waiting callers.
 
 The first caller requests timestamps for all that arrived meanwhile; the others wait for theirs (`rt.shared.Combiner`).
-So 64 threads or tasks cost only a few requests. A request asks for at most 10,000 timestamps. PD returns the *last* one
-of the block: the i-th of `count` (from 0) has the logical part `last - count + 1 + i`, in steps of `1 << suffix_bits`.
+So 64 threads or tasks cost only a few requests. A request serves at most 10,000 callers. PD returns the *last*
+timestamp of the block: the i-th of `count` (from 0) has the logical part `last - count + 1 + i`, in steps of
+`1 << suffix_bits`.
+
+The client asks for two timestamps for each caller and uses the second. Async commit and 1PC commit at a timestamp that
+somebody used, plus one. So no transaction of this client begins at such a commit timestamp, where a rollback would have
+no record and stop TiKV's change feed (`watch.stalls`).
 
 Every timestamp is larger than all earlier timestamps of this client, across streams and leaders. If PD's response is
 not larger (its clock or storage was set back), or has a wrong count or a negative start, the call raises ServerError
@@ -165,13 +170,13 @@ class TsoClient:
 
     async def _flush(self, deadlines: list[float]) -> list[Timestamp]:
         """Request a timestamp for each waiting caller. The first deadline is that of the caller that runs this."""
-        now, count, cluster_id = self._rt.now(), len(deadlines), self._source.header.cluster_id
+        now, count, cluster_id = self._rt.now(), 2 * len(deadlines), self._source.header.cluster_id
         until = now + self._timeout_s
         if until > deadlines[0] - _MARGIN_S:
             # End a little before that deadline, so that the error has the reason and is not only a timeout.
             until = min(until, deadlines[0] - min(_MARGIN_S, (deadlines[0] - now) / 10))
         exchange = self._stream.exchange(_request(cluster_id, count), until)
-        data = await as_step(self._rt.now, "tso", "request", exchange, detail=count)
+        data = await as_step(self._rt.now, "tso", "request", exchange, detail=len(deadlines))
         try:
             response = pdpb.TsoResponse.FromString(data)
         except DecodeError:
@@ -184,7 +189,7 @@ class TsoClient:
         return self._read_block(response, count)
 
     def _read_block(self, response: pdpb.TsoResponse, count: int) -> list[Timestamp]:
-        """Return the timestamps of a response. Raises ServerError if their number is wrong or they go back."""
+        """Return every second timestamp of a response. Raises ServerError if their number is wrong or they go back."""
         if response.count != count:
             raise ServerError(f"PD returned {response.count} timestamps instead of {count}")
         stamp = response.timestamp
@@ -200,4 +205,5 @@ class TsoClient:
             )
         self._last = last
         self._low = (last, self._rt.now())
-        return [last] if count == 1 else list(map(Timestamp, range(first, last + 1, 1 << stamp.suffix_bits)))
+        step = 1 << stamp.suffix_bits
+        return [last] if count == 2 else list(map(Timestamp, range(first + step, last + 1, 2 * step)))

@@ -1,9 +1,9 @@
 """A simulated client that causes a rare case: a rollback at the commit_ts of another transaction.
 
 It commits two keys and immediately begins the next transaction. The commit_ts of an async commit directly follows PD's
-last timestamp, and so does the next start_ts, as long as PD's clock has not advanced. The second transaction writes the
-same keys, with delayed prewrites and locks that expire immediately. Readers therefore often roll that transaction back
-before all its keys are locked.
+last timestamp, and so does the next start_ts of a client such as client-go, as long as PD's clock has not advanced. The
+second transaction writes the same keys, with delayed prewrites and locks that expire immediately. Readers therefore
+often roll that transaction back before all its keys are locked.
 
 The rollback must stop the delayed prewrite. On a key that was committed at the same timestamp there is no separate
 rollback record. The rollback is stored in the commit record.
@@ -59,7 +59,7 @@ class CollidingProcess(TxnProcess):
         # The next timestamp must be taken before any other client takes it.
         self._late.share = self._late.prewrite_share = 0.0
         await self._write_and_commit(await self._begin(_ASYNC_COMMIT), keys)
-        younger = await self._begin(_ASYNC_COMMIT | {"lock_ttl_ms": 1})
+        younger = await self._begin(_ASYNC_COMMIT | {"lock_ttl_ms": 1}, skips=False)
         self._late.prewrite_share = 1.0
         task = self._rt.spawn(self._try(self._write_and_commit(younger, keys)), name="younger")
         while not task.done():

@@ -268,11 +268,14 @@ class TxnProcess:
             options |= {"pipelined": True, "flush_keys": 1, "flush_bytes": 1}
         return options
 
-    async def _begin(self, options: dict[str, Any]) -> Running:
+    async def _begin(self, options: dict[str, Any], *, skips: bool = True) -> Running:
+        """Begin a transaction. Without `skips` it uses PD's next timestamp, which our client leaves out."""
         note = " ".join(name for name, on in options.items() if on is True and name != "pessimistic")
         record = self._history.begin(
             self._number, pessimistic=options["pessimistic"], causal=options["causal"], note=note
         )
+        if not skips:
+            options = options | {"start_ts": await self._client.current_timestamp() - 1}
         txn = await self._client.begin(**options)
         record.start_ts = int(txn.start_ts)
         return Running(txn, record, "pipelined" in options)
