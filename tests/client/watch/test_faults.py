@@ -6,14 +6,12 @@ import pytest
 
 import pytikv
 from pytikv.client.regions.features import safe_for_watch_instead
+from pytikv.client.txn import watching
 from pytikv.client.watch import remote
 from pytikv.client.watch.frontier import Frontier
-from pytikv.codec import memcomparable
-from pytikv.proto import cdcpb_pb2 as cdcpb
 from pytikv.proto.kvrpcpb_pb2 import PrewriteRequest
 from pytikv.server import serve
 from pytikv.server.feed import errors
-from pytikv.server.feed.rows import RangeRows
 from pytikv.server.feed.stream import FeedStream
 from pytikv.wire.errors import MessageTooLarge, Status
 from tests.client.watch.conftest import told
@@ -158,32 +156,56 @@ def test_a_region_that_is_reported_together_with_a_locked_one_is_not_taken_for_s
 
 
 @pytest.mark.parametrize("saw_the_lock", [True, False])
-def test_a_lock_that_the_store_counts_after_its_removal_does_not_stop_the_watch(play, monkeypatch, saw_the_lock):
-    of_write = RangeRows.of_write
-
-    def like_tikv(rows, modifies, reader):
-        # TiKV forgets a lock only when it sees a record for the key.
-        before = dict(rows._locks)
-        for data in of_write(rows, modifies, reader):
-            row = data and cdcpb.Event.Entries.FromString(data).entries[0]
-            if row is not None and row.type != cdcpb.Event.PREWRITE:
-                before.pop(memcomparable.encode(row.key), None)
-                rows._locks.pop(memcomparable.encode(row.key), None)
-            yield None if row is not None and not saw_the_lock and row.value == b"lost" else data
-        rows._locks.update(before)
+def test_a_lock_that_the_store_counts_after_its_removal_does_not_stop_the_watch(play, saw_the_lock):
+    def lose_a_lock(scene):
+        commit_ts = scene.set(b"b")
+        scene.prewrite([(PREFIX + b"a", b"lost"), (PREFIX + b"b", b"lost")], commit_ts)
+        scene.rollback([PREFIX + b"a", PREFIX + b"b"], commit_ts)
 
     async def test(scene):
-        async with scene.db.watch() as watch:
+        async with scene.db.watch(b"other"):
+            await scene.rt.sleep(1)
+            if not saw_the_lock:
+                lose_a_lock(scene)
+            async with scene.db.watch() as watch:
+                await scene.rt.sleep(1)
+                if saw_the_lock:
+                    lose_a_lock(scene)
+                last, subscribed = scene.set(b"c"), list(scene.hub.queues)
+                await scene.until(lambda: watch.lag.detail.endswith("a lock that is gone"))
+                assert len(await scene.up_to(watch, last)) == 1 + saw_the_lock
+                assert (list(scene.hub.queues) == subscribed) is saw_the_lock
+                await scene.up_to(watch, scene.set(b"d"))
+                # The store has forgotten the lock.
+                subscribed = list(scene.hub.queues)
+                assert await watch.poll(20) is None
+                assert (list(scene.hub.queues), watch.lag.reason) == (subscribed, "none")
+
+    play(test)
+
+
+def test_a_watch_advances_and_tells_the_reason_while_no_remedy_reaches_the_lock(play, monkeypatch):
+    async def in_vain(backend, locks):
+        pass
+
+    async def test(scene):
+        async with scene.db.watch(b"other"):
             await scene.rt.sleep(1)
             commit_ts = scene.set(b"b")
             scene.prewrite([(PREFIX + b"a", b"lost"), (PREFIX + b"b", b"lost")], commit_ts)
             scene.rollback([PREFIX + b"a", PREFIX + b"b"], commit_ts)
-            last, subscribed = scene.set(b"c"), list(scene.hub.queues)
-            await scene.until(lambda: watch.lag.detail.endswith("a lock that is gone"))
-            assert len(await scene.up_to(watch, last)) == 2
-            assert (list(scene.hub.queues) == subscribed) is saw_the_lock
+            async with scene.db.watch() as watch:
+                for number in range(5):
+                    # This transaction is open during several searches for locks, and the watch must not pass it.
+                    running, put = scene.ts(), [mutation(PREFIX + b"slow", b"%d" % number)]
+                    lock = {"primary_lock": put[0].key, "start_version": running, "lock_ttl": 60_000}
+                    scene.execute("KvPrewrite", PrewriteRequest(mutations=put, **lock))
+                    scene.set(b"quick")
+                    assert await watch.poll(3 + 2 * number) is None
+                    assert watch.lag.reason == "lock"
+                    assert len(await scene.up_to(watch, scene.commit([PREFIX + b"slow"], running), 7)) == 2
 
-    monkeypatch.setattr(RangeRows, "of_write", like_tikv)
+    monkeypatch.setattr(watching, "record_rollbacks", in_vain)
     play(test)
 
 

@@ -31,7 +31,7 @@ class Store:
     """Transactions on a few keys. Like TiKV before 7.0, it sends the rows of all keys to each subscription."""
 
     def __init__(self, rng):
-        self.rng, self.ts = rng, 10
+        self.rng, self.ts, self.most_keys = rng, 10, 3
         self.versions, self.values, self.locks, self.decided = {}, {}, {}, {}
         self.scans, self.live = {}, {}
 
@@ -52,7 +52,7 @@ class Store:
         if start_ts in self.decided:
             return
         self.decided[start_ts] = None
-        keys = [key for key in self.rng.sample(KEYS, self.rng.randint(1, 3)) if key not in self.locks]
+        keys = [key for key in self.rng.sample(KEYS, self.rng.randint(1, self.most_keys)) if key not in self.locks]
         commit_ts = self.tick() if self.rng.random() < 0.4 else 0
         for key in keys:
             value = self.value()
@@ -178,6 +178,18 @@ class Run:
         # A portion from the spill ends with a whole commit.
         assert self.frontier.held + self.inbox.unread <= self.limit * (2 if self.has_spilled else 1)
 
+    def play(self, seed):
+        for _ in range(200):
+            self.step(is_calm=False)
+        for _ in range(5000):
+            self.step(is_calm=True)
+            if not self.store.locks and self.delivery.position >= max(ts for _, ts in self.store.versions):
+                break
+        else:
+            pytest.fail(f"seed {seed} makes no progress")
+        assert not list(differences(self.delivery, self.store.versions)), seed
+        self.frontier.spill.clear()
+
 
 @pytest.mark.parametrize("ordered", [True, False])
 @pytest.mark.parametrize(("limit", "buffers_in_file"), [(1 << 20, 256), (4096, 0), (4096, 2), (4096, 256)])
@@ -186,18 +198,20 @@ def test_every_version_is_delivered_once_within_the_buffer(seeds, monkeypatch, o
     sheds = spills = 0
     for seed in seeds(20, least=8, seconds=1):
         run = Run(seed, ordered, limit)
-        for _ in range(200):
-            run.step(is_calm=False)
-        for _ in range(5000):
-            run.step(is_calm=True)
-            if not run.store.locks and run.delivery.position >= max(ts for _, ts in run.store.versions):
-                break
-        else:
-            pytest.fail(f"seed {seed} makes no progress")
-        assert not list(differences(run.delivery, run.store.versions)), seed
-        run.frontier.spill.clear()
+        run.play(seed)
         sheds, spills = sheds + run.sheds, spills + run.has_spilled
     assert (bool(sheds), bool(spills)) == (limit == 4096, limit == 4096 and buffers_in_file > 0)
+
+
+@pytest.mark.parametrize("limit", [1024, 2048])
+def test_an_unordered_watch_delivers_commits_over_the_buffer_once(seeds, limit):
+    portions = 0
+    for seed in seeds(20, least=8, seconds=1):
+        run = Run(seed, False, limit)
+        run.store.most_keys = len(KEYS)
+        run.play(seed)
+        portions += run.frontier._portions_end > (0,)
+    assert portions
 
 
 def test_parked_parts_continue_together_when_the_reader_has_caught_up():
@@ -235,6 +249,15 @@ def test_a_commit_without_its_prewrite_needs_a_new_scan_unless_it_is_older_than_
     assert initialized().take([row(Event.COMMIT, b"a", 5, 10, b"v")]) == []
     with pytest.raises(Rescan):
         initialized().take([row(Event.COMMIT, b"a", 5, 11, b"v")])
+
+
+def test_a_prewrite_without_an_end_is_dropped_when_its_key_is_locked_again():
+    matcher = initialized()
+    for start_ts in range(11, 1000):
+        matcher.take([row(Event.PREWRITE, b"a", start_ts, value=b"v")])
+    assert matcher.locked_keys(2000) == [(999, b"a")]
+    assert len(matcher.take([row(Event.COMMIT, b"a", 999, 1000, b"v")])) == 1
+    assert matcher.size == 0
 
 
 def test_a_change_below_a_resolved_timestamp_is_never_skipped():

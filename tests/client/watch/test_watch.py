@@ -123,6 +123,25 @@ def test_a_transaction_over_the_buffer_ends_the_watch_after_all_earlier_changes(
         assert len(read_up_to(changes, large)) == 20
 
 
+@pytest.mark.parametrize("one_pc", [True, False])
+def test_an_unordered_watch_needs_no_whole_transactions(db, watcher, one_pc):
+    keys = [b"%02d" % number for number in range(40)]
+    with watcher.watch(buffer_bytes=4096, ordered=False) as changes:
+        write(db, dict.fromkeys(keys, LONG), one_pc=one_pc)
+        last = write(db, dict.fromkeys(keys), one_pc=one_pc)
+        with watcher.watch(start_ts=changes.start_ts, buffer_bytes=4096, ordered=False) as later:
+            for watch in (changes, later):
+                found = sorted(told(read_up_to(watch, last)), key=lambda change: change[0])
+                assert found == [change for key in keys for change in ((key, LONG, None), (key, None, LONG))]
+
+
+@pytest.mark.parametrize("per_second", [1, 10**3, 10**6, 10**9])
+def test_a_unix_time_is_refused_as_the_start(db, per_second):
+    now_s = db.current_timestamp().physical_ms // 1000
+    with pytest.raises(pytikv.InvalidArgument, match=f"Unix time in .* {int(pytikv.Timestamp.compose(now_s * 1000))}"):
+        db.watch(start_ts=now_s * per_second)
+
+
 def collect(db):
     """Collect as much garbage as the barriers allow, and return the safe point."""
     then = db.current_timestamp().physical_ms

@@ -107,3 +107,11 @@ def test_each_change_is_flushed_and_the_end_leaves_the_position(end, code):
                 child.kill()
     assert times[0] <= int(position.removeprefix("continue with --from ")) < unprinted
     assert rest == (["interrupted"] if end == "SIGINT" else [])
+
+
+def test_the_advice_for_a_large_transaction_names_options_that_help(run, url):
+    committed(url, {b"%d" % number: b"v" * 500 for number in range(10)})
+    words = ["watch", "--from", "0", "--limit", "10", "--buffer-bytes"]
+    assert run(*words, "4096").err.endswith("Raise --buffer-bytes, or add --unordered\n")
+    assert len(run(*words, "4096", "--unordered").out.splitlines()) == 10
+    assert len(run(*words, "65536").out.splitlines()) == 10

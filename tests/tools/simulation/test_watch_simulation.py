@@ -6,6 +6,7 @@ from pytikv.client.txn import watching
 from pytikv.client.watch import feed, watch
 from pytikv.client.watch.frontier import Frontier
 from pytikv.client.watch.stalls import Stalls
+from pytikv.server.feed.lost_locks import LostLocks
 from pytikv.server.feed.rows import RangeRows
 from pytikv.tools.simulation import watch_simulation
 from pytikv.tools.simulation.txn_simulation import _TxnNemesis
@@ -41,6 +42,14 @@ def test_watches_deliver_the_committed_versions_of_a_cluster():
     assert outcome.ok, outcome.describe()
     assert outcome.counts()["changes"] > 0
     assert "leader moved" in outcome.faults
+
+
+def test_watches_deliver_the_same_if_no_resolved_timestamp_ever_advances(monkeypatch, seeds):
+    monkeypatch.setattr(LostLocks, "oldest", lambda locks, bounds: 1)
+    for seed in seeds(20, least=1, seconds=1):
+        outcome = short_run(seed)
+        assert outcome.ok, outcome.describe()
+        assert outcome.counts()["changes"] > 0
 
 
 def test_a_seed_replays_exactly():

@@ -212,14 +212,14 @@ class AsyncTransactionClient(AsyncAdministration):
             start: the first key.
             end: the end of the range, which is excluded.
             start_ts: deliver the changes after this timestamp, such as a snapshot's `ts` or a stored `resume_ts`. None:
-                after the beginning of the watch.
+                after the beginning of the watch. A Unix time is refused.
             ordered: with False, each change comes as soon as it is committed, and only each key is in order.
             keep: the name of a GC barrier that keeps the changes until they are confirmed with `done`. Each reader in
                 the cluster needs its own name. The barrier is no stored position: pass `start_ts` to continue.
             keep_ttl: how many seconds the barrier stays after the watch has ended.
             progress: `transactions` returns a progress mark after so many seconds without a change.
             buffer_bytes: the memory for changes that were not read yet. A larger backlog stays in the stores, and is
-                sorted in a temporary file when it is fetched. The changes of one transaction must fit.
+                sorted in a temporary file when it is fetched. If `ordered`, each transaction must fit.
             skip_source: leave out the transactions that have this `txn_source`, from 1 to 255.
             api_v1: allow a store with API v1. There, a raw put into a watched region can crash TiKV.
             any_version: allow the versions of TiKV that a watch can crash, for builds that have the fix.

@@ -6,14 +6,13 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any, Final
 
-from pytikv.client.connections.rpcs import KV_CHECK_SECONDARY_LOCKS
 from pytikv.client.lifetime import Connection
 from pytikv.client.requests.call import RegionStale
 from pytikv.client.txn.admin.locks import scan_page
 from pytikv.client.txn.backend import WATCHES, TxnBackend
-from pytikv.client.txn.key_batches import send_to_key
 from pytikv.client.txn.key_errors import user_key
 from pytikv.client.txn.locks.resolver import LockResolver
+from pytikv.client.txn.writes.cleanup import record_rollbacks
 from pytikv.client.watch.changes import Change
 from pytikv.client.watch.feed import start_feed
 from pytikv.client.watch.options import Plan, check_flag, watched_range
@@ -26,7 +25,6 @@ __all__ = ["new_watch"]
 
 _WRITES: Final = (kvrpcpb.Put, kvrpcpb.Del)
 """Other kinds of locks do not hold a resolved timestamp back."""
-_MAX_CONFIRMED: Final = 64
 
 
 def new_watch(
@@ -67,20 +65,21 @@ class _History:
     async def set_barrier(self, name: str, ts: int, ttl_s: int) -> None:
         await self._backend.set_gc_barrier(name, ts, ttl_s, self._deadline())
 
-    async def resolve_expired(self, start_key: bytes, end_key: bytes, ts: int) -> Holder | bool:
-        now, had_locks = await self.now(), False
+    async def resolve_expired(self, start_key: bytes, end_key: bytes, ts: int) -> Holder | int:
+        now = await self.now()
+        clear_ts = int(now)
         # A region may reach into other keyspaces.
         low, high = self._backend.codec.encode_range(b"", b"")
         position: bytes | None = max(start_key, low)
         while position is not None:
             locks, position = await self._page(position, min(end_key or high, high or end_key), now)
             old = [lock for lock in locks if lock.lock_version <= ts]
-            had_locks |= bool(old)
+            clear_ts = min([clear_ts, *(lock.lock_version for lock in locks)])
             if (holder := await self._resolve(old)) is not None:
                 return holder
             # A dead client may have left many transactions, which would otherwise stop the watch one after another.
             await self._resolve([lock for lock in locks if lock.lock_version > ts])
-        return had_locks
+        return clear_ts
 
     async def _page(self, start_key: bytes, end_key: bytes, now: int) -> tuple[list[kvrpcpb.LockInfo], bytes | None]:
         """Return the first locks of a range that will write, and the key to continue at (None: done)."""
@@ -107,8 +106,5 @@ class _History:
         oldest = min(running, key=lambda lock: lock.lock_version)
         return Holder(oldest.lock_version, user_key(oldest.key, self._backend.codec), wait_ms / 1000)
 
-    async def confirm_ended(self, locks: Sequence[tuple[int, bytes]]) -> None:
-        # This command leaves a lock or a commit as it is. Otherwise it writes a protected rollback, which has a record.
-        for start_ts, key in locks[:_MAX_CONFIRMED]:
-            request = kvrpcpb.CheckSecondaryLocksRequest(keys=[key], start_version=start_ts)
-            await send_to_key(self._backend, KV_CHECK_SECONDARY_LOCKS, key, request, self._backend.call())
+    async def record_rollbacks(self, locks: Sequence[tuple[int, bytes]]) -> None:
+        await record_rollbacks(self._backend, locks)

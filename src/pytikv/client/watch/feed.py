@@ -56,6 +56,7 @@ async def start_feed(rt: Runtime, plan: Plan, stores: Stores, history: History, 
     while True:
         now = await history.now()
         start_ts = now if plan.start_ts is None else plan.start_ts
+        decisions.refuse_unix_time(start_ts, now)
         if start_ts > now:
             raise InvalidArgument(f"start_ts {start_ts} is in the future: PD's time is {int(now)}")
         try:
@@ -273,12 +274,12 @@ class Feed:
             return "lock", "the uncommitted writes of running transactions fill the buffer"
         if part.trouble and not part.is_verified:
             return "unavailable", part.trouble
+        if subscription is not None and part.is_verified and (holder := subscription.blocker()) is not None:
+            return "lock", f"the transaction {holder.start_ts} has locked {format_key(holder.key)}"
+        if part.lost_ts:
+            return "lock", f"a store stands still at {part.lost_ts} and waits for a lock that is gone"
         if subscription is None or not part.is_verified:
             return "scan", "" if subscription is None else f"region {subscription.place.region_id}"
-        if (holder := subscription.blocker()) is not None:
-            return "lock", f"the transaction {holder.start_ts} has locked {format_key(holder.key)}"
-        if subscription.empty_looks:
-            return "lock", f"region {subscription.place.region_id} waits for a lock that is gone"
         if self._rt.now() - subscription.advanced_at > _STILL_S:
             place = subscription.place
             return "unavailable", f"store {place.store_id} does not advance region {place.region_id}"

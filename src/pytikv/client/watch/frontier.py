@@ -11,6 +11,8 @@ quarter of the buffer, the watch waits for the frontier too.
 If a scan overflows the buffer, the versions move to the `Spill`. Otherwise the newest versions are dropped (`shed`).
 Their parts get a *ceiling*, collect only what lies below it, and are then *parked*: they have no subscription until the
 reader has taken everything before them.
+
+A commit that is larger than the buffer ends an ordered watch. An unordered one takes it from the spill in portions.
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ from operator import attrgetter
 from typing import Final
 
 from pytikv.client.watch.matcher import Matcher, Version, size_of
-from pytikv.client.watch.spill import Spill, too_large
+from pytikv.client.watch.spill import Position, Spill, too_large
 from pytikv.proto import cdcpb_pb2 as cdcpb
 from pytikv.types import MAX_TIMESTAMP
 
@@ -59,6 +61,12 @@ class Part:
     """How many of those were given up because nothing came."""
     trouble: str = ""
     """Why the last subscription failed, until a store responds."""
+    lost_ts: int = 0
+    """Where the store's resolved timestamp stands still without a lock, until it passes `resolved` again."""
+    searched_ts: int = 0
+    """The last `lost_ts` whose keys a scan has listed."""
+    clear_ts: int = 0
+    """The stores had made all commits up to here when the last subscription ended. So the next scan has them."""
 
     @property
     def is_spent(self) -> bool:
@@ -86,6 +94,8 @@ class Frontier:
         self._idle = dict.fromkeys(self.parts)
         self._delivered: dict[bytes, int] | None = None if ordered else {}
         self._delivered_bytes = 0
+        self._portions_end: Position = (0,)
+        """The versions below this position were delivered in portions of an oversized commit."""
 
     # --- subscriptions ------------------------------------------------------------------------------------------------
 
@@ -117,7 +127,10 @@ class Frontier:
         slowest = min(old, key=_resolved)
         part = Part(start_key, end_key, slowest.resolved)
         part.failures, part.silences, part.trouble = slowest.failures, slowest.silences, slowest.trouble
-        part.matcher = Matcher(start_key, end_key, part.resolved)
+        part.lost_ts, part.searched_ts = slowest.lost_ts, slowest.searched_ts
+        part.clear_ts = min(one.clear_ts for one in old)
+        search_ts = 0 if part.lost_ts == part.searched_ts else part.lost_ts
+        part.matcher = Matcher(start_key, end_key, part.resolved, part.clear_ts, search_ts)
         new = [part]
         if old[0].start_key < start_key:
             new.insert(0, dataclasses.replace(old[0], end_key=start_key, versions=[]))
@@ -159,8 +172,10 @@ class Frontier:
         matcher = part.matcher
         if matcher is not None and matcher.is_initialized:
             matcher.reported = max(matcher.reported, ts)
+            if ts > max(part.lost_ts, part.resolved):
+                part.lost_ts = 0
             if part.is_verified:
-                part.resolved = max(part.resolved, min(matcher.reported, matcher.ceiling))
+                part.resolved = max(part.resolved, min(max(matcher.reported, matcher.clear_ts), matcher.ceiling))
 
     def verify(self, part: Part) -> None:
         """Note that the safe point was not above the part's checkpoint after its scan."""
@@ -177,7 +192,10 @@ class Frontier:
         ts = min(map(_resolved, self.parts))
         spilled: list[Version] = []
         if ts > self.ts and self.spill.last_ts:
-            ts, spilled = self.spill.take(self.ts, ts, max((self._limit - self.held) // 4, 1) - unread)
+            room = max((self._limit - self.held) // 4, 1) - unread
+            ts, spilled = self.spill.take(ts, room)
+            if ts <= self.ts and self.spill.oversized_ts == self.ts + 1:
+                return self._release_portion(room)
         if ts <= self.ts:
             return []
         self.ts = ts
@@ -191,12 +209,29 @@ class Frontier:
         passed.sort()
         if self._delivered is None:
             return passed
-        passed = self._new_ones(passed, self._delivered)
+        passed = self._new_ones(passed[bisect_left(passed, self._portions_end) :], self._delivered)
         self._delivered = {key: last for key, last in self._delivered.items() if last > ts}
         self._delivered_bytes = sum(map(len, self._delivered)) + _NOTE_BYTES * len(self._delivered)
         for part in self.parts:
             passed += self.release_early(part)
         return passed
+
+    def _release_portion(self, room: int) -> list[Version]:
+        """Return the next versions of the oversized commit after the frontier. Raises WatchBroken if ordered."""
+        if self._delivered is None:
+            raise too_large(self.ts + 1, self._limit, is_ordered=True)
+        if room <= 0:
+            return []
+        end, versions = self.spill.take_portion(room)
+        for part in self.parts:
+            below = [version for version in part.versions if version < end]
+            part.versions = [version for version in part.versions if version >= end]
+            self.held -= size_of(below)
+            versions += below
+        start, self._portions_end = self._portions_end, max(end, self._portions_end)
+        # The position takes the place of notes, which would grow with the commit.
+        new = {one[2]: one for one in versions if one >= start and one[0] > self._delivered.get(one[2], 0)}
+        return sorted(new.values())
 
     def release_early(self, part: Part) -> list[Version]:
         """Return the versions of a part that an unordered watch delivers before the frontier has passed them."""
@@ -231,7 +266,9 @@ class Frontier:
         """
         if self.held + unread <= self._limit:
             return []
-        self._spill_up_to(MAX_TIMESTAMP if self._is_catching_up(unread) else self.spill.last_ts)
+        # An unordered watch always spills its next commit, which may be larger than the buffer.
+        spilled_ts = self.spill.last_ts if self.is_ordered else max(self.spill.last_ts, self.ts + 1)
+        self._spill_up_to(MAX_TIMESTAMP if self._is_catching_up(unread) else spilled_ts)
         ceiling = self._ceiling(unread)
         losers = [part for part in self.parts if any(ts > ceiling for ts, _ in self._rows(part))]
         for part in losers:
@@ -288,7 +325,7 @@ class Frontier:
         """Raise WatchBroken if the versions at `ts` are the next to deliver, and overflow the buffer."""
         versions = {version[2]: version for part in self.parts for version in part.versions if version[0] == ts}
         if ts == self.ts + 1 and size_of(versions.values()) > self._limit:
-            raise too_large(ts, self._limit)
+            raise too_large(ts, self._limit, is_ordered=self.is_ordered)
 
     def _rows(self, part: Part) -> Iterator[tuple[int, int]]:
         """Yield the earliest possible commit timestamp and the size of each row that waits in a part."""

@@ -13,6 +13,7 @@ Sources: TiKV components/cdc/src/delegate.rs and initializer.rs; TiCDC cdc/kv/ma
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from itertools import chain
 from operator import itemgetter
 from typing import Final
 
@@ -25,13 +26,14 @@ Version = tuple[int, int, bytes, bytes | None, bytes, int, int]
 """commit_ts, start_ts, wire key, value (None: deleted), old value, txn_source, and the bytes that it takes in memory.
 Plain tuples sort into commit order."""
 
-_Prewrite = tuple[bytes | None, bytes, bool, int]
-"""Value, old value, whether the value is in doubt, and bytes in memory."""
+_Prewrite = tuple[bytes | None, bytes, bool, int, int]
+"""Value, old value, whether the value is in doubt, bytes in memory, and start_ts."""
 
 ROW_BYTES: Final = 300
 """What Python needs for a row beside its key and values."""
 _SHORT_VALUE_BYTES: Final = 255
 """Longer values are not stored in the lock, so the row of a rewritten lock lacks them."""
+_MAX_SUSPECTS: Final = 4096
 
 _PREWRITE: Final = cdcpb.Event.PREWRITE
 _COMMIT: Final = cdcpb.Event.COMMIT
@@ -59,10 +61,17 @@ class LateRow(Exception):
 class Matcher:
     """The state of one subscription to the wire keys `[start_key, end_key)`, for commits above `checkpoint`."""
 
-    def __init__(self, start_key: bytes, end_key: bytes, checkpoint: int) -> None:
+    def __init__(self, start_key: bytes, end_key: bytes, checkpoint: int, clear_ts: int = 0, lost_ts: int = 0) -> None:
+        """`clear_ts`: all commits up to there were made before the subscription. `lost_ts`: see `suspects`."""
         self._start_key = start_key
         self._end_key = end_key
         self.checkpoint = checkpoint
+        self.clear_ts = clear_ts
+        self._known_ts = checkpoint
+        """Commits up to this timestamp are not needed, or came with the scan."""
+        self.lost_ts = lost_ts
+        self.suspects: list[bytes] = []
+        """Keys with a commit at `lost_ts`. The store may count a lock on one of them that is gone (`stalls`)."""
         self.is_initialized = False
         self.reported = 0
         """The highest resolved timestamp that the store has sent."""
@@ -70,14 +79,22 @@ class Matcher:
         """Commits above this timestamp are dropped; see `lower_ceiling`."""
         self.size = 0
         """The bytes of the rows that wait here."""
-        self._prewrites: dict[tuple[int, bytes], _Prewrite] = {}
+        self._prewrites: dict[bytes, _Prewrite] = {}
+        """A key has one lock at a time, so a live prewrite replaces the one before, whose rollback may have no row."""
+        self._displaced: dict[tuple[int, bytes], _Prewrite] = {}
+        """Prewrites that were replaced during the scan, when the later row may be the older one."""
         self._early: list[Version] = []
         """COMMIT rows from before INITIALIZED, and ROLLBACK rows with commit_ts 0."""
+
+    @property
+    def scan_ts(self) -> int:
+        """The timestamp above which the store must send the history."""
+        return min(self.checkpoint, self.lost_ts - 1) if self.lost_ts else self.checkpoint
 
     def take(self, rows: Iterable[cdcpb.Event.Row]) -> list[Version]:
         """Return the versions that these rows complete. The scan may repeat a live row. Raises Rescan, LateRow."""
         found: list[Version] = []
-        start_key, end_key = self._start_key, self._end_key
+        start_key, end_key, lost_ts = self._start_key, self._end_key, self.lost_ts
         for row in rows:
             kind, key = row.type, row.key
             if kind == _INITIALIZED:
@@ -95,30 +112,48 @@ class Matcher:
                     self._prewrite(row.start_ts, key, new, old, size)
                 elif kind == _COMMIT:
                     self._end((row.commit_ts, row.start_ts, key, new, old, row.txn_source, size), found)
-                elif kind == _COMMITTED and self._is_wanted(commit_ts := row.commit_ts):
-                    found.append((commit_ts, row.start_ts, key, new, old, row.txn_source, size))
+                elif kind == _COMMITTED:
+                    if self._is_wanted(commit_ts := row.commit_ts):
+                        found.append((commit_ts, row.start_ts, key, new, old, row.txn_source, size))
+                    if commit_ts == lost_ts and len(self.suspects) < _MAX_SUSPECTS:
+                        self.suspects.append(key)
         return found
 
     def _is_wanted(self, commit_ts: int) -> bool:
-        if self.checkpoint < commit_ts <= self.reported:
+        if self._known_ts < commit_ts <= self.reported:
             raise LateRow(f"a change at {commit_ts} came after the resolved timestamp {self.reported}")
-        return self.checkpoint < commit_ts <= self.ceiling
+        return self._known_ts < commit_ts <= self.ceiling
 
     def _prewrite(self, start_ts: int, key: bytes, value: bytes | None, old: bytes, size: int) -> None:
         if start_ts >= self.ceiling:
             return
-        earlier = self._prewrites.get((start_ts, key))
+        earlier = self._pop(start_ts, key)
         is_in_doubt = False
         if earlier is not None:
-            self.size -= earlier[3]
             if not self.is_initialized:
                 # Either row may come from the scan, which shows an older state of the lock.
                 is_in_doubt = earlier[2] or value != earlier[0]
             elif value == b"":
                 # Older stores report a heartbeat like this. But a pipelined transaction may have emptied the value.
                 is_in_doubt = earlier[2] or len(earlier[0] or b"") > _SHORT_VALUE_BYTES
-        self._prewrites[start_ts, key] = (value, old, is_in_doubt, size)
+        if (other := self._prewrites.get(key)) is not None:
+            if self.is_initialized:
+                self.size -= other[3]
+            else:
+                self._displaced[other[4], key] = other
+        self._prewrites[key] = (value, old, is_in_doubt, size, start_ts)
         self.size += size
+
+    def _pop(self, start_ts: int, key: bytes) -> _Prewrite | None:
+        """Remove and return a transaction's prewrite of a key."""
+        prewrite = self._prewrites.get(key)
+        if prewrite is not None and prewrite[4] == start_ts:
+            del self._prewrites[key]
+        else:
+            prewrite = self._displaced.pop((start_ts, key), None) if self._displaced else None
+        if prewrite is not None:
+            self.size -= prewrite[3]
+        return prewrite
 
     def _end(self, row: Version, found: list[Version]) -> None:
         """Process a COMMIT or a ROLLBACK."""
@@ -132,11 +167,10 @@ class Matcher:
     def _match(self, row: Version, found: list[Version]) -> bool:
         """End the prewrite that belongs to `row`. Return False if there is none."""
         commit_ts, start_ts, key, value, _, source, _ = row
-        prewrite = self._prewrites.pop((start_ts, key), None)
+        prewrite = self._pop(start_ts, key)
         if prewrite is None:
             return False
-        written, old, is_in_doubt, size = prewrite
-        self.size -= size
+        written, old, is_in_doubt, size, _ = prewrite
         if self._is_wanted(commit_ts):
             # A COMMIT row has only short values.
             if value == b"":
@@ -153,21 +187,24 @@ class Matcher:
             self.size -= row[6]
             # If a commit has no prewrite, the scan has sent it as COMMITTED.
             self._match(row, found)
+        self._known_ts = max(self._known_ts, self.clear_ts)
 
     def waiting(self) -> Iterator[tuple[int, int]]:
         """Yield the start_ts and the size of each row that waits here."""
-        for (start_ts, _), prewrite in self._prewrites.items():
-            yield start_ts, prewrite[3]
+        for prewrite in chain(self._prewrites.values(), self._displaced.values()):
+            yield prewrite[4], prewrite[3]
         for row in self._early:
             yield row[1], row[6]
 
-    def locked_keys(self, max_ts: int) -> list[tuple[int, bytes]]:
-        """Return the start_ts and key of each open prewrite that began at `max_ts` or before."""
-        return [lock for lock in self._prewrites if lock[0] <= max_ts]
+    def locked_keys(self, before_ts: int) -> list[tuple[int, bytes]]:
+        """Return the start_ts and key of each open prewrite that began before `before_ts`, oldest first."""
+        locks = chain(((row[4], key) for key, row in self._prewrites.items()), self._displaced)
+        return sorted(lock for lock in locks if lock[0] < before_ts)
 
     def lower_ceiling(self, ceiling: int) -> None:
         """Drop the rows of transactions that can only commit above `ceiling`, now and later."""
         self.ceiling = ceiling = min(ceiling, self.ceiling)
-        self._prewrites = {lock: row for lock, row in self._prewrites.items() if lock[0] < ceiling}
+        self._prewrites = {key: row for key, row in self._prewrites.items() if row[4] < ceiling}
+        self._displaced = {lock: row for lock, row in self._displaced.items() if row[4] < ceiling}
         self._early = [row for row in self._early if row[1] < ceiling]
         self.size = sum(size for _, size in self.waiting())

@@ -1,7 +1,7 @@
 """Sorts a backlog that is larger than the buffer, in a temporary file.
 
 A scan sends its versions in key order, so any of them may be the next in commit order. Each full buffer is sorted and
-written in small *blocks*. The blocks are read back in the order of their first commit timestamps.
+written in small *blocks*. The blocks are read back in the order of their first versions.
 
 A committed version stays true when its subscription fails, so nothing is ever removed early. The next scan may repeat
 it, and repeated versions are dropped when they are delivered.
@@ -20,7 +20,10 @@ from typing import Final, NamedTuple
 from pytikv.client.watch.matcher import Version, size_of
 from pytikv.errors import WatchBroken
 
-__all__ = ["Spill", "too_large"]
+__all__ = ["Position", "Spill", "too_large"]
+
+Position = tuple[int] | tuple[int, int, bytes]
+"""The first fields of a version. It sorts before that version."""
 
 BUFFERS_IN_FILE: Final = 256
 _BLOCKS_IN_BUFFER: Final = 1024
@@ -29,16 +32,19 @@ _BLOCKS_IN_BUFFER: Final = 1024
 logger: Final = logging.getLogger("pytikv")
 
 
-def too_large(commit_ts: int, limit: int) -> WatchBroken:
+def too_large(commit_ts: int, limit: int, *, is_ordered: bool) -> WatchBroken:
     """Return the error for a commit timestamp whose changes do not fit into the buffer."""
+    advice = ", or pass ordered=False" if is_ordered else ", or make room for a temporary file"
     return WatchBroken(
         f"a transaction is too large for the watch: the changes that were committed at {commit_ts} take more than "
-        f"{limit} bytes. Raise buffer_bytes"
+        f"{limit} bytes. Raise buffer_bytes{advice}"
     )
 
 
 class _Block(NamedTuple):
     first_ts: int
+    first_start_ts: int
+    first_key: bytes
     offset: int
     length: int
 
@@ -59,6 +65,8 @@ class Spill:
     def __init__(self, limit: int) -> None:
         self.last_ts = 0
         """The highest commit timestamp that waits here, or 0 if nothing does."""
+        self.oversized_ts = 0
+        """The next commit timestamp, if its versions were found not to fit into the buffer."""
         self._limit = limit
         self._room = limit * BUFFERS_IN_FILE
         self._file: io.FileIO | None = None
@@ -90,18 +98,17 @@ class Spill:
         offset = self._file.seek(0, io.SEEK_END)
         if self._file.write(data) != len(data):
             raise OSError("the disk is full")
-        return _Block(versions[0][0], offset, len(data))
+        return _Block(*versions[0][:3], offset, len(data))
 
-    def take(self, frontier: int, ts: int, room: int) -> tuple[int, list[Version]]:
-        """Return a timestamp from `frontier` to `ts`, and all versions up to there. They take about `room` bytes.
+    def take(self, ts: int, room: int) -> tuple[int, list[Version]]:
+        """Return a timestamp up to `ts`, and all versions up to there. They take about `room` bytes.
 
-        Raises WatchBroken if the first commit after `frontier` does not fit into the buffer.
+        This stops before an oversized commit.
         """
         blocks = self._blocks
-        while room > 0 and blocks and (first_ts := blocks[0].first_ts) <= ts:
+        while room > 0 and blocks and (first_ts := blocks[0].first_ts) <= ts and first_ts != self.oversized_ts:
             if (versions := self._read_commit(first_ts)) is None:
-                if first_ts == frontier + 1:
-                    raise too_large(first_ts, self._limit)
+                self.oversized_ts = first_ts
                 break
             self._loaded += versions
             room -= size_of(versions)
@@ -112,6 +119,18 @@ class Spill:
         if ts >= self.last_ts:
             self.clear()
         return ts, passed
+
+    def take_portion(self, room: int) -> tuple[Position, list[Version]]:
+        """Return a position in the oversized commit, and all versions below it. They take about `room` bytes."""
+        blocks, ts = self._blocks, self.oversized_ts
+        while room > 0 and blocks and blocks[0].first_ts == ts:
+            versions = self._read(heapq.heappop(blocks))
+            self._loaded += versions
+            room -= size_of(versions)
+        end: Position = blocks[0][:3] if blocks and blocks[0].first_ts == ts else (ts + 1,)
+        passed = [version for version in self._loaded if version < end]
+        self._loaded = [version for version in self._loaded if version >= end]
+        return end, passed
 
     def _read_commit(self, ts: int) -> list[Version] | None:
         """Remove and read all blocks that begin at `ts`. Leave them and return None if that commit is too large."""
@@ -147,6 +166,6 @@ class Spill:
         """Forget all versions and delete the file."""
         file, self._file = self._file, None
         self._blocks, self._loaded = [], []
-        self.last_ts, self._room = 0, self._limit * BUFFERS_IN_FILE
+        self.last_ts, self.oversized_ts, self._room = 0, 0, self._limit * BUFFERS_IN_FILE
         if file is not None:
             file.close()

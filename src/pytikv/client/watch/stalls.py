@@ -3,9 +3,15 @@
 A lock holds the timestamp back until its transaction ends, and nobody else may ever meet the lock of a dead client. So
 the watch resolves expired locks, as a writer would. Running transactions are left alone.
 
-TiKV can also count a lock that is gone: if a secondary key is rolled back at the commit timestamp of an older version,
-no record is written, and the change feed does not notice. If the watch saw that lock, it makes the store write the
-record. Otherwise it subscribes again, which helps if the region has no other watcher.
+TiKV can also count a lock that is gone (a *lost* lock): if a secondary key is rolled back at the commit timestamp of an
+older version, no record is written, and the change feed does not notice. There are three remedies:
+
+1. If the watch saw the prewrite, it makes the store write the record.
+2. Otherwise it subscribes again. A new subscription stands still at exactly the lock's start_ts, so the key has a
+   version at that timestamp. The scan reaches back to list these keys, and they get the record.
+3. Meanwhile, and if no key is found, the watch advances without the store's resolved timestamp. A search for locks
+   raises the store's max_ts like a read. So if it finds none, all commits up to its timestamp have been made, and the
+   scan of the next subscription has them.
 """
 
 from __future__ import annotations
@@ -28,7 +34,6 @@ STALL_S: Final = 2.0
 """A region is searched for locks when its resolved timestamp has stood still for so long."""
 _MAX_WAIT_FACTOR: Final = 5
 _CONCURRENCY: Final = 4
-_LOOKS_BEFORE_RESTART: Final = 3
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -70,7 +75,6 @@ class Stalls:
     async def _unblock(self, subscription: Subscription) -> None:
         part, place, matcher = subscription.part, subscription.place, subscription.matcher
         stuck_at = matcher.reported
-        locked = matcher.locked_keys(stuck_at)
         # Before TiKV 8.5, locks outside the watched range count too.
         found = await self._history.resolve_expired(place.start_key, place.end_key, stuck_at)
         if matcher.reported != stuck_at or part.matcher is not matcher:
@@ -80,14 +84,35 @@ class Stalls:
             wait_s = min(max(found.expires_in_s, STALL_S / 2), STALL_S * _MAX_WAIT_FACTOR)
             self._next_look[part] = self._rt.now() + wait_s
         # A store that reports nothing at all is silent, not stuck.
-        if found is not False or subscription.blocker() or subscription.heard_at <= subscription.advanced_at:
+        is_silent = subscription.heard_at <= subscription.advanced_at
+        if isinstance(found, Holder) or found <= stuck_at or subscription.blocker() or is_silent:
             subscription.empty_looks = 0
-            return
-        subscription.empty_looks += 1
-        if subscription.empty_looks < _LOOKS_BEFORE_RESTART:
-            await self._history.confirm_ended(locked)
         else:
-            # The pause gives the store time to forget the region's locks.
-            self._subscriptions.end(subscription, STALL_S / 4)
-            part.trouble = f"region {place.region_id}: the resolved timestamp stands still without a lock"
-            logger.warning("a watch subscribes again: %s", part.trouble)
+            await self._pass_lost_lock(subscription, found)
+
+    async def _pass_lost_lock(self, subscription: Subscription, clear_ts: int) -> None:
+        """Apply the next remedy to a subscription whose region has no lock from before `clear_ts`."""
+        part, matcher = subscription.part, subscription.matcher
+        was_stuck, part.lost_ts = bool(part.lost_ts), matcher.reported
+        subscription.empty_looks += 1
+        locks = matcher.locked_keys(clear_ts)
+        if matcher.lost_ts == part.lost_ts:
+            locks += [(part.lost_ts, key) for key in matcher.suspects]
+        # The first look only waits if it knows no key: the lock may be in another region of the store's group.
+        waits = subscription.empty_looks == 1 and (bool(locks) or not was_stuck)
+        if waits:
+            await self._history.record_rollbacks(locks)
+            self._next_look[part] = self._rt.now() + STALL_S
+        if matcher.lost_ts and (waits or not locks):
+            part.searched_ts = matcher.lost_ts
+        if not waits:
+            self._subscribe_again(subscription, clear_ts)
+
+    def _subscribe_again(self, subscription: Subscription, clear_ts: int) -> None:
+        part = subscription.part
+        level = logging.DEBUG if part.searched_ts == part.lost_ts else logging.WARNING
+        region_id = subscription.place.region_id
+        logger.log(level, "a watch subscribes again, because region %d stands still without a lock", region_id)
+        # The pause lets the store forget the region's locks, if it has no other watcher.
+        self._subscriptions.end(subscription, STALL_S / 4)
+        part.clear_ts = clear_ts

@@ -85,14 +85,15 @@ class History(Protocol):
     async def set_barrier(self, name: str, ts: int, ttl_s: int) -> None:
         """Hold garbage collection at `ts`. Raises InvalidArgument if the safe point is already later."""
 
-    async def resolve_expired(self, start_key: bytes, end_key: bytes, ts: int) -> Holder | bool:
+    async def resolve_expired(self, start_key: bytes, end_key: bytes, ts: int) -> Holder | int:
         """Resolve the expired locks in a range of wire keys.
 
-        Return a running transaction that began at `ts` or before, otherwise whether such a transaction had locks.
+        Return a running transaction that began at `ts` or before. Otherwise return a timestamp up to which the range
+        has all its commits: the start_ts of the oldest lock that was found, or the time of the call.
         """
         ...
 
-    async def confirm_ended(self, locks: Sequence[tuple[int, bytes]]) -> None:
+    async def record_rollbacks(self, locks: Sequence[tuple[int, bytes]]) -> None:
         """Make the store record the rollback of locks (start_ts, wire key) that were removed without a record."""
 
 

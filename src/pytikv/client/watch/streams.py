@@ -85,7 +85,7 @@ class Stream:
         request = cdcpb.ChangeDataRequest(
             region_id=place.region_id,
             request_id=subscription.request_id,
-            checkpoint_ts=subscription.matcher.checkpoint,
+            checkpoint_ts=subscription.matcher.scan_ts,
             # With an empty border, TiKV would ignore the other border too. A reversed range would crash the store.
             start_key=memcomparable.encode(part.start_key),
             end_key=memcomparable.encode(part.end_key or max(ABOVE_ALL, part.start_key + b"\0")),

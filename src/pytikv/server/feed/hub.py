@@ -18,6 +18,7 @@ from pytikv.proto import cdcpb_pb2 as cdcpb
 from pytikv.rt.locks import mutex
 from pytikv.server.engine.interface import DELETE_RANGE, Modify
 from pytikv.server.feed import errors
+from pytikv.server.feed.lost_locks import LostLocks
 from pytikv.types import EVERYTHING
 
 __all__ = ["FeedHub", "FeedSettings", "Queue", "Tap", "Tapped", "Written"]
@@ -86,7 +87,7 @@ class Queue:
         self._items: deque[Written | int] = deque()
         self._taps: list[Tap] = []
         self.region_id = region_id
-        self.bounds = EVERYTHING
+        self.bounds = self.region_bounds = EVERYTHING
         self.size_bytes = 0
         self.error: cdcpb.Error | None = None
         """Why the subscription has ended."""
@@ -114,9 +115,17 @@ class Queue:
         """
         with self._hub.mutex:
             if self.error is None:
+                if isinstance(item, int):
+                    item = min([item, *(tap.lost_locks.oldest(self.bounds) for tap in self._taps)])
                 self._items.append(item)
                 self._count(item, 1)
                 self._wake()
+
+    def note_lock(self, key: bytes, data: bytes) -> None:
+        """Report a lock that the region had when the subscription began."""
+        with self._hub.mutex:
+            for tap in self._taps:
+                tap.lost_locks.note_lock(key, data)
 
     def pop(self) -> Written | int | None:
         """Remove and return the oldest item, or None."""
@@ -162,10 +171,16 @@ class Tap:
         self._hub = hub
         self._place = place
         self.queues: dict[Queue, None] = {}
+        self.lost_locks = LostLocks()
+
+    def _is_watched(self, key: bytes) -> bool:
+        regions = (queue.region_bounds for queue in self.queues)
+        return any(start <= key and (not end or key < end) for start, end in regions)
 
     def remove(self, queue: Queue) -> None:
         """Forget a subscription. The last one takes the tap away. Call this with the hub's mutex held."""
         del self.queues[queue]
+        self.lost_locks.keep(self._is_watched)
         if not self.queues:
             self._place.tap = None
 
@@ -178,6 +193,7 @@ class Tap:
         size_bytes = sum(map(len, keys)) + sum(map(len, values)) + _MODIFY_BYTES * len(keys)
         written = Written(ticket, modifies, size_bytes)
         with self._hub.mutex:
+            self.lost_locks.note_write(modifies, self._is_watched)
             for queue in list(self.queues):
                 start, end = queue.bounds
                 if has_range or (start <= highest and (not end or lowest < end)):

@@ -23,13 +23,13 @@ from pytikv.server.mvcc.records import Lock, LockType, Write, WriteType, decode_
 from pytikv.server.mvcc.varints import Parser
 from pytikv.types import KeyRange
 
-__all__ = ["RangeRows", "Rows", "plain_key"]
+__all__ = ["CHANGING_LOCKS", "RangeRows", "Rows", "plain_key"]
 
 Rows = Iterator[bytes | None]
 _Waiting = tuple[bytes, bytes, bytes | None]
 """The head, the key and the value of a row whose old value is not known yet."""
 
-_CHANGING_LOCKS: Final = (bytes([LockType.PUT]), bytes([LockType.DELETE]))
+CHANGING_LOCKS: Final = (bytes([LockType.PUT]), bytes([LockType.DELETE]))
 _OP_OF_LOCK: Final = {LockType.PUT: cdcpb.Event.Row.PUT, LockType.DELETE: cdcpb.Event.Row.DELETE}
 _OP_OF_WRITE: Final = {WriteType.PUT: cdcpb.Event.Row.PUT, WriteType.DELETE: cdcpb.Event.Row.DELETE}
 _PREWRITE: Final = cdcpb.Event.PREWRITE
@@ -142,7 +142,7 @@ class RangeRows:
     def read_locks(self, snapshot: Reader) -> Iterator[None]:
         """Note the locks of the snapshot. This must have ended before the first write is given."""
         for key, data in snapshot.scan(CF_LOCK, self._start, self._end):
-            if data[:1] in _CHANGING_LOCKS and (plain := plain_key(key)) is not None:
+            if data[:1] in CHANGING_LOCKS and (plain := plain_key(key)) is not None:
                 self._locks[key] = decode_lock(data).start_ts, plain
             yield None
 
@@ -162,7 +162,7 @@ class RangeRows:
                 yield None
             elif cf != CF_LOCK:
                 yield self._of_record(key, data, context) if cf == CF_WRITE and kind == PUT else None
-            elif kind == DELETE or data[:1] not in _CHANGING_LOCKS:
+            elif kind == DELETE or data[:1] not in CHANGING_LOCKS:
                 context.released[key] = locks.pop(key, _NO_LOCK)
                 yield None
             else:
@@ -260,7 +260,7 @@ class RangeRows:
         yield None if waiting is None else encode_row(*waiting)
 
     def _scanned_lock(self, reader: MvccReader, key: bytes, plain: bytes, data: bytes) -> _Waiting | None:
-        if data[:1] not in _CHANGING_LOCKS:
+        if data[:1] not in CHANGING_LOCKS:
             return None
         lock = decode_lock(data)
         if lock.txn_source >= self._hidden_from:

@@ -4,7 +4,8 @@ It begins to listen and then takes a snapshot, so each write is in the snapshot 
 tells whether the snapshot has it too. The scan of the snapshot and the queued writes advance side by side, in steps.
 
 The *resolved timestamp* is the lower of the last timestamp from the queue and the oldest lock in the range. The locks
-are those of the rows that were made, not those of the engine, which may be ahead.
+are those of the rows that were made, not those of the engine, which may be ahead. As in TiKV, some locks also count
+after their removal (`lost_locks`).
 
 Sources: TiKV components/cdc/src/{delegate,initializer}.rs.
 """
@@ -17,7 +18,7 @@ from typing import Final
 
 from pytikv.proto import cdcpb_pb2 as cdcpb
 from pytikv.proto import metapb_pb2 as metapb
-from pytikv.server.engine.interface import CF_WRITE, Engine, Snapshot
+from pytikv.server.engine.interface import CF_LOCK, CF_WRITE, Engine, Snapshot
 from pytikv.server.feed import errors
 from pytikv.server.feed.encoding import INITIALIZED
 from pytikv.server.feed.hub import FeedHub, Queue, Tapped
@@ -90,6 +91,7 @@ class Subscription:
         if self.queue.error is not None:
             return
         self.queue.bounds = _bounds(request, region)
+        self.queue.region_bounds = KeyRange(region.start_key, region.end_key)
         for place in places:
             self.queue.listen(place)
         with engine.exclusive():
@@ -100,6 +102,9 @@ class Subscription:
 
     def _scan_rows(self, engine: Engine, snapshot: Snapshot, ticket: int) -> Rows:
         rows = self._rows = RangeRows(self.queue.bounds, filter_loop=self._request.filter_loop)
+        for key, data in snapshot.scan(CF_LOCK, *self.queue.region_bounds):
+            self.queue.note_lock(key, data)
+            yield None
         yield from rows.read_locks(snapshot)
         self._queued_rows = lambda: self._live_rows(engine, rows, ticket)
         yield from rows.scan(snapshot, self._request.checkpoint_ts)

@@ -54,6 +54,9 @@ def watch(
         bool, typer.Option("--unordered", help="Print each change at once. Only each key is in order.")
     ] = False,
     limit: Annotated[int | None, typer.Option(min=1, help="End after so many changes.", show_default=False)] = None,
+    buffer_bytes: Annotated[
+        int, typer.Option(min=4096, help="Memory for changes. Without --unordered, each transaction must fit.")
+    ] = 64 << 20,
     api_v1: Annotated[
         bool, typer.Option("--api-v1", help="Allow API v1, where a raw put into a watched region can crash TiKV.")
     ] = False,
@@ -77,6 +80,7 @@ def watch(
     options: WatchOptions = {
         "start_ts": start_ts,
         "ordered": not unordered,
+        "buffer_bytes": buffer_bytes,
         "api_v1": api_v1,
         "any_version": any_version,
     }

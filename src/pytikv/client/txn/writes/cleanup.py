@@ -4,6 +4,7 @@ Each step is idempotent and may be left undone, because readers resolve remainin
 
 * `roll_back_keys`: after a commit that failed for certain. Never use it after a commit that may have succeeded: another
   client may have found all locks of an async commit and be committing them.
+* `record_rollbacks`: writes the records that a rollback has left out, which change feeds need.
 * `release_locks`: pessimistic locks up to a for_update_ts; the transaction may continue.
 * `end_transaction`: after a commit with an unknown outcome. Makes the outcome final, as other clients would when the
   locks have expired, and returns the outcome. A request that arrives later has no effect.
@@ -16,13 +17,19 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Sequence
+from functools import partial
 from typing import Any, Final
 
-from pytikv.client.connections.rpcs import KV_BATCH_ROLLBACK, KV_PESSIMISTIC_ROLLBACK, KV_RESOLVE_LOCK
-from pytikv.client.requests.by_region import Piece, run_by_region
+from pytikv.client.connections.rpcs import (
+    KV_BATCH_ROLLBACK,
+    KV_CHECK_SECONDARY_LOCKS,
+    KV_PESSIMISTIC_ROLLBACK,
+    KV_RESOLVE_LOCK,
+)
+from pytikv.client.requests.by_region import Piece, run_bounded, run_by_region
 from pytikv.client.requests.call import Call, RegionStale
 from pytikv.client.txn.backend import RequestContext, TxnBackend
-from pytikv.client.txn.key_batches import for_each_batch
+from pytikv.client.txn.key_batches import for_each_batch, send_to_key
 from pytikv.client.txn.key_errors import key_error
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
@@ -43,6 +50,21 @@ async def roll_back_keys(backend: TxnBackend, keys: Sequence[bytes], start_ts: i
             raise key_error(response.error, backend.codec, start_ts)
 
     await for_each_batch(backend, keys, backend.call(backend.rt.now() + _CLEANUP_S), send)
+
+
+async def record_rollbacks(backend: TxnBackend, locks: Sequence[tuple[int, bytes]]) -> None:
+    """Give each removed lock (start_ts, wire key) a record. A lock or a commit stays. Raises the first failure.
+
+    A rollback has no record if another transaction committed the key at this start_ts. TiKV's change feed then counts
+    the lock for ever (`watch.stalls`). CheckSecondaryLocks writes a protected rollback, but only for one key at a time.
+    """
+
+    async def send(start_ts: int, key: bytes) -> None:
+        request = kvrpcpb.CheckSecondaryLocksRequest(keys=[key], start_version=start_ts)
+        await send_to_key(backend, KV_CHECK_SECONDARY_LOCKS, key, request, backend.call())
+
+    if locks:
+        await run_bounded(backend.rt, [partial(send, *lock) for lock in locks], _RESOLVE_CONCURRENCY)
 
 
 async def release_locks(

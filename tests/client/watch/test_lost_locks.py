@@ -1,0 +1,105 @@
+"""A watch goes on after a rollback without a record, whose lock TiKV's change feed keeps counting."""
+
+import pytest
+
+import pytikv
+from pytikv.client.txn.writes import committer
+from pytikv.client.watch import stalls
+from tests.client.watch.conftest import QUICK, read_up_to, write
+from tests.support.waiting import until
+
+TAKEN = b"z_taken"
+
+
+@pytest.fixture
+def db(new_place, quick):
+    """A client of a store with two regions. Another watch keeps the first region's count of locks alive."""
+    with new_place("served v2", feed=QUICK).connect() as client:
+        client.split([b"z"])
+        write(client, {TAKEN: b"1"})
+        with client.watch(b"user_") as other:
+            read_up_to(other, client.current_timestamp())
+            yield client
+
+
+@pytest.fixture
+def other_client(monkeypatch):
+    """Transactions roll back like those of client-go and of earlier releases."""
+    monkeypatch.setattr(committer, "_RECORDED_KEYS", 0)
+
+
+def fail_at(db, start_ts, key):
+    """Lock a key as a secondary of a transaction that fails."""
+    txn = db.begin(start_ts=start_ts)
+    txn.put(b"account", b"1")
+    txn.put(key, b"paid")
+    txn.insert(TAKEN, b"2")
+    with pytest.raises(pytikv.KeyExists):
+        txn.commit()
+    until(lambda: not db.list_locks())
+
+
+def after_put(db, key):
+    return write(db, {key: b"placed"})
+
+
+def after_delete(db, key):
+    return write(db, {key: None})
+
+
+def after_lock(db, key):
+    """No scan shows this version."""
+    with db.begin() as txn:
+        txn.put(b"account", b"0")
+        txn.lock_keys([key])
+    return txn.commit_ts
+
+
+def keys_up_to(watch, ts):
+    return [change.key for change in read_up_to(watch, ts)]
+
+
+@pytest.mark.parametrize("commit", [after_put, after_delete, after_lock])
+@pytest.mark.parametrize("ordered", [True, False])
+def test_a_watch_that_begins_later_goes_on(db, other_client, commit, ordered):
+    fail_at(db, commit(db, b"order_1"), b"order_1")
+    with db.watch(b"order_", ordered=ordered) as watch:
+        for key in (b"order_2", b"order_3"):
+            assert keys_up_to(watch, write(db, {key: b"placed"})) == [key]
+
+
+def test_an_open_watch_goes_on_after_many_retries_and_many_lost_locks(db, other_client):
+    with db.watch(b"order_") as watch:
+        for number in range(20):
+            fail_at(db, after_put(db, b"order_retried"), b"order_retried")
+            fail_at(db, after_put(db, b"order_%d" % number), b"order_%d" % number)
+        assert len(read_up_to(watch, write(db, {b"order_last": b"placed"}))) == 41
+
+
+def test_the_store_counts_the_lock_for_a_later_subscription(new_place, quick, other_client, monkeypatch):
+    monkeypatch.setattr(stalls, "STALL_S", 3600)
+    with new_place("served v2", feed=QUICK).connect() as db:
+        db.split([b"z"])
+        write(db, {TAKEN: b"1"})
+        with db.watch(b"user_") as other:
+            read_up_to(other, db.current_timestamp())
+            before, lost_ts = db.current_timestamp(), after_put(db, b"order_1")
+            fail_at(db, lost_ts, b"order_1")
+            with db.watch(b"order_", start_ts=before) as watch:
+                read_up_to(watch, lost_ts)
+                for _ in range(2):
+                    read_up_to(other, db.current_timestamp())
+                assert (watch.poll(), watch.resume_ts) == (None, lost_ts)
+
+
+def test_a_given_start_ts_leaves_no_lost_lock(db, monkeypatch):
+    monkeypatch.setattr(stalls, "STALL_S", 3600)
+    with db.watch(b"order_") as watch:
+        fail_at(db, after_put(db, b"order_1"), b"order_1")
+        assert keys_up_to(watch, write(db, {b"order_2": b"placed"})) == [b"order_1", b"order_2"]
+
+
+@pytest.mark.parametrize("options", [{}, {"causal": True}, {"one_pc": False}, {"pessimistic": True}])
+def test_no_transaction_begins_at_the_commit_timestamp_before_it(db, options):
+    for _ in range(20):
+        assert write(db, {b"order_1": b"placed"}, **options) < db.current_timestamp()
