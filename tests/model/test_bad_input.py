@@ -221,7 +221,7 @@ def test_keys_of_another_type(txn: Any) -> None:
             call(txn, "1")
     with pytest.raises(RowError, match="cannot be bool True"):
         table.get_many(txn, [1, True])
-    with pytest.raises(RowError, match=r"field 'name'.*is str, so it cannot be int 5"):
+    with pytest.raises(RowError, match=r"field 'name'.*contains str, so it cannot be 5"):
         table.by(txn, name=5)
     with pytest.raises(RowError, match="no unique index over color; its unique indexes are: name"):
         table.by(txn, color=Color.RED)

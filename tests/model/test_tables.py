@@ -168,7 +168,7 @@ def test_indexes_over_properties(driver: Any, kind: str, groups: bool) -> None:
     assert driver.do(table.by(txn, login="new")).id == 1
     driver.do(txn.commit())
     assert driver.do(table.check(driver.db)).problems == []
-    with pytest.raises(RowError, match="field 'login' of table 'person' is str or None, so it cannot be int 5"):
+    with pytest.raises(RowError, match="field 'login' of table 'person' contains str or None, so it cannot be 5"):
         driver.do(table.by(driver.db.snapshot(), login=5))
 
 

@@ -13,8 +13,11 @@ from typing import TYPE_CHECKING, Any
 
 from pytikv.model.catalog.duties import IndexStatus
 from pytikv.model.errors import CursorError, RowError, RowExists, SchemaError, StaleRow, UniqueViolation
-from pytikv.model.queries.conditions import Not, Prefix
+from pytikv.model.queries.columns import Column, Columns
+from pytikv.model.queries.conditions import Condition
 from pytikv.model.queries.explaining import Explanation
+from pytikv.model.queries.keywords import Not, Prefix
+from pytikv.model.queries.query import QueryWarning
 from pytikv.model.storage.table_schema import Index
 from pytikv.model.storage.tuples import Desc
 from pytikv.model.storage.upgrades import Upgrade
@@ -33,6 +36,9 @@ __all__ = [
     "ArrowRows",
     "AsyncArrowRows",
     "CheckReport",
+    "Column",
+    "Columns",
+    "Condition",
     "CursorError",
     "Desc",
     "Explanation",
@@ -43,6 +49,7 @@ __all__ = [
     "Prefix",
     "Problem",
     "Progress",
+    "QueryWarning",
     "RecordChange",
     "RowError",
     "RowExists",

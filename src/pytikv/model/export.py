@@ -42,7 +42,7 @@ from pytikv.model.errors import RowError
 from pytikv.model.files.arrow_input import require_pyarrow
 from pytikv.model.files.lines import Lines
 from pytikv.model.queries.pages import RowPages
-from pytikv.model.queries.planner import Plan
+from pytikv.model.queries.plans import Plan
 from pytikv.model.regions import TablePart, part_pages, part_plan, table_parts
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.table import Table

@@ -25,8 +25,9 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import InvalidArgument
 from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows, arrow_rows
 from pytikv.model.dispatch import in_client
-from pytikv.model.queries.pages import RowPages, Wish, iterate_rows
-from pytikv.model.queries.planner import Plan
+from pytikv.model.queries.pages import RowPages, iterate_rows
+from pytikv.model.queries.plans import Plan
+from pytikv.model.queries.query import Query
 from pytikv.model.storage.layout import Span
 from pytikv.model.table import Table
 
@@ -66,7 +67,7 @@ async def table_parts(db: AsyncTransactionClient, table: Table[Any], ts: int | N
         ts = await backend.timestamp(call.backoffer.deadline)
     codec = backend.codec
     found = []
-    for span in itertools.chain(*table._plan({}).spans):
+    for span in itertools.chain(*table.queries.planner.plan(Query()).spans):
         low, high = span.head + span.start, span.head + span.end
         pieces = await backend.pieces(codec.encode_key(low), codec.encode_key(high), call)
         for piece in pieces:
@@ -132,14 +133,15 @@ def arrow_part(
     where: Callable[[R], bool] | None = None,
 ) -> Any:
     """Return the rows of a part as an Arrow stream, as `Table.arrow` does. Raises what `scan_part` raises."""
-    return arrow_rows(db.snapshot(part.ts), table.rows, part_plan(table, part), Wish(where=where, fields=fields), types)
+    query = table.queries.parser.of_all_rows(where, fields)
+    return arrow_rows(db.snapshot(part.ts), table.rows, part_plan(table, part), query, types)
 
 
 def part_pages(
     db: AsyncTransactionClient, table: Table[R], part: TablePart, where: Callable[[R], bool] | None = None
 ) -> RowPages[R]:
     """Return the pages of a part's rows. Raises InvalidArgument."""
-    return RowPages(db.snapshot(part.ts), table.rows, part_plan(table, part), Wish(where=where))
+    return RowPages(db.snapshot(part.ts), table.rows, part_plan(table, part), table.queries.parser.of_all_rows(where))
 
 
 def part_plan(table: Table[Any], part: TablePart) -> Plan:
@@ -148,4 +150,4 @@ def part_plan(table: Table[Any], part: TablePart) -> Plan:
         raise InvalidArgument(
             f"the part belongs to table {part.table!r}, which is not declared like table {table.name!r} here"
         )
-    return dataclasses.replace(table._plan({}), spans=[[Span(part.head, part.start, part.end)]])
+    return dataclasses.replace(table.queries.planner.plan(Query()), spans=[[Span(part.head, part.start, part.end)]])

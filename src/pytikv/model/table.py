@@ -45,7 +45,7 @@ from pytikv.model.dispatch import (
     reading,
     writing,
 )
-from pytikv.model.queries.planner import Planner
+from pytikv.model.queries.per_table import Queries
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.hints import class_of, reachable
 from pytikv.model.records.kinds import records_of
@@ -69,7 +69,7 @@ __all__ = ["AsyncReader", "BlockingReader", "Page", "Table"]
 R = TypeVar("R")
 F = TypeVar("F")
 
-_DERIVED: Final = ("schema", "upgrades", "rows", "_planner", "_secret", "_cursors", "_registration")
+_DERIVED: Final = ("schema", "upgrades", "rows", "queries", "_registration")
 """The attributes that an unpickled table makes anew from its declaration."""
 
 
@@ -171,8 +171,7 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
         if revision is not None:
             self.rows.revisions = Revisions.declared(revision, self.schema, records)
         self.version = version
-        self._planner = Planner(self.rows.layout, records)
-        self._secret = bytes(secret)
+        self.queries = Queries(self.rows, bytes(secret))
         self._registration = register(self.schema)
         self._options: dict[str, Any] = {"name": name, "key": key, "unique": unique, "index": index, "codec": codec}
         self._options.update(groups=self.schema.groups, shards=shards, keys=keys, expires=expires, compress=compress)

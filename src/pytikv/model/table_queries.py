@@ -6,343 +6,371 @@ The package `queries` does the work.
 
 from __future__ import annotations
 
-import functools
+import inspect
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
 
 from pytikv.client.arguments import check_count
+from pytikv.client.txn.access import core_of, runtime_of
 from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
-from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.errors import InvalidArgument, WrongType
-from pytikv.model.dispatch import AsyncReader, BlockingReader, no_transaction, on_whole_table, reading
+from pytikv.errors import WrongType
+from pytikv.model.dispatch import AsyncReadable, BlockingReader, Readable, on_whole_table, reader_of, reading
+from pytikv.model.queries.columns import Columns
+from pytikv.model.queries.conditions import Condition
 from pytikv.model.queries.explaining import Explanation, explain_plan, explain_run
-from pytikv.model.queries.observing import noted, page_runner
-from pytikv.model.queries.pages import RowPages, Wish, settled
-from pytikv.model.queries.planner import Plan, Planner
+from pytikv.model.queries.observing import page_source
+from pytikv.model.queries.pages import RowPages
+from pytikv.model.queries.per_table import Page, Queries
+from pytikv.model.queries.query import Query
+from pytikv.model.queries.unique import row_by
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.storage.table_schema import Part
-from pytikv.model.storage.tuples import Desc
 from pytikv.model.storage.walk import BATCH, OnProgress, Progress
-from pytikv.model.whole_table import maintenance
 
 if TYPE_CHECKING:
     from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows
-    from pytikv.model.queries.cursors import Cursors
 
 __all__ = ["Page", "TableQueries"]
 
 R = TypeVar("R")
+F = TypeVar("F", bound=Callable[..., object])
+
+
+def _options(**defaults: object) -> Callable[[F], F]:
+    """Show options in the signature of a method that takes them from its `**keywords`.
+
+    As parameters they would not tell a default from the same value in a call, which may be meant for a field.
+    """
+
+    def declare(method: F) -> F:
+        signature = inspect.signature(method)
+        *named, keywords = signature.parameters.values()
+        options = [
+            inspect.Parameter(name, inspect.Parameter.KEYWORD_ONLY, default=one) for name, one in defaults.items()
+        ]
+        vars(method)["__signature__"] = signature.replace(parameters=[*named, *options, keywords])
+        return method
+
+    return declare
 
 
 class TableQueries(Generic[R]):
     """The part of `Table` that finds rows by conditions."""
 
     rows: Rows[R]
-    _planner: Planner
-    _secret: bytes
+    queries: Queries[R]
 
-    @functools.cached_property
-    def _cursors(self) -> Cursors:
-        # The import is here because it loads OpenSSL, and most programs ask for no pages.
-        from pytikv.model.queries.cursors import Cursors
-
-        return Cursors(self.rows.schema, self._secret)
+    @property
+    def c(self) -> Columns:
+        """The fields and properties, for conditions: `users.c.age >= 18` or `users.c["age"] >= 18`."""
+        return self.queries.columns
 
     @overload  # generated
-    def query(self, txn: BlockingReader, *, fields: Sequence[str], **query: Any) -> Iterator[dict[str, Any]]: ...
+    def query(
+        self, txn: Readable, *conditions: Condition, fields: Sequence[str], **keywords: object
+    ) -> Iterator[dict[str, Any]]: ...
     @overload
-    def query(self, txn: AsyncReader, *, fields: Sequence[str], **query: Any) -> AsyncIterator[dict[str, Any]]: ...
+    def query(
+        self, txn: AsyncReadable, *conditions: Condition, fields: Sequence[str], **keywords: object
+    ) -> AsyncIterator[dict[str, Any]]: ...
     @overload  # generated
     def query(
         self,
-        txn: BlockingReader,
-        *,
-        order_by: Any = ...,
+        txn: Readable,
+        *conditions: Condition,
+        order_by: object = ...,
         index: str | None = None,
         reverse: bool = False,
         limit: int | None = None,
-        where: Callable[[R], bool] | Mapping[str, Any] | None = None,
+        where: Callable[[R], bool] | Mapping[str, object] | None = None,
         scan: bool = False,
-        **conditions: Any,
+        **keywords: object,
     ) -> Iterator[R]: ...
     @overload
     def query(
         self,
-        txn: AsyncReader,
-        *,
-        order_by: Any = ...,
+        txn: AsyncReadable,
+        *conditions: Condition,
+        order_by: object = ...,
         index: str | None = None,
         reverse: bool = False,
         limit: int | None = None,
-        where: Callable[[R], bool] | Mapping[str, Any] | None = None,
+        where: Callable[[R], bool] | Mapping[str, object] | None = None,
         scan: bool = False,
-        **conditions: Any,
+        **keywords: object,
     ) -> AsyncIterator[R]: ...
-    def query(
-        self,
-        txn: Any,
-        *,
-        order_by: Any = ...,
-        index: str | None = None,
-        reverse: bool = False,
-        limit: int | None = None,
-        where: Callable[[R], bool] | Mapping[str, Any] | None = None,
-        scan: bool = False,
-        fields: Sequence[str] | None = None,
-        **conditions: Any,
-    ) -> Any:
-        """Iterate over the rows that meet all conditions, in the order `order_by` or that of the index that is used.
+    @_options(order_by=..., index=None, reverse=False, limit=None, where=None, scan=False, fields=None)
+    def query(self, txn: object, *conditions: Condition, **keywords: object) -> object:
+        """Iterate over the rows that meet all conditions: `users.query(db, users.c.age >= 18, city="Oslo")`.
 
-        A condition names a field: `age=30`, `age=(18, 30)` (half-open, None: no limit), `city=["Rome", "Oslo"]`,
-        `email=Prefix("a")`, `city=Not("Rome")`. Without conditions, all rows are returned. They are fetched in pages.
+        Without conditions, all rows are returned. They are fetched in pages, and come in the order `order_by` or that
+        of the index that is used. Writes during the loop do not add rows to it.
 
         Args:
-            txn: A transaction or snapshot.
+            txn: A transaction, a snapshot, or a client for the newest data.
+            conditions: Expressions on the fields of `c`.
             order_by: A field, `Desc(field)` or a tuple of these. The key or an index must give this order. None sorts
-                before all values. If the class has a field `order_by`, this is a condition unless it contains `Desc`.
+                before all values. If the class has a field `order_by`, this is a condition unless it contains `Desc`
+                or a field of `c`.
             index: The index to use. Required for a partial one.
             reverse: Whether to start at the other end.
             limit: Number of rows. None: all.
-            where: Function of a row, as a further condition. Or a dict of conditions, for fields that are called like
-                an argument: `where={"limit": 5}`.
+            where: Function of a row, as a further condition. Or a dict of keyword conditions.
             scan: Whether to read the whole table if no key or index begins with a field of the conditions.
-            fields: Return dicts of these fields instead of records. If the index contains them, no rows are read.
-            conditions: Fields and their values.
+            fields: Return dicts of these fields instead of records. If the index contains them and the class has no
+                validators, no rows are read.
+            keywords: Fields and the values that they must have. A list is a choice of values and a pair a half-open
+                range; see also `Prefix` and `Not`. A keyword that is both a field and an option gives a `QueryWarning`.
 
         Raises:
             RowError: The query would read the whole table, and `scan` is not set. Or no index gives the order:
                 the message names the index to declare.
             SchemaError: The index is not built, and the query cannot use another one.
         """
-        query = dict(conditions, index=index, reverse=reverse, limit=limit, where=where, scan=scan, fields=fields)
-        if order_by is not ...:
-            query["order_by"] = order_by
-        return _iterate(txn, self.rows, *self._planned(query))
+        query = self.queries.parser.parse("query", conditions, keywords)
+        plan, reader = self.queries.planner.plan(query), reader_of(txn)
+        if isinstance(reader, (Transaction, Snapshot)):
+            return _iterate_blocking(reader, RowPages(core_of(reader), self.rows, plan, query))
+        return _iterate_async(RowPages(reader, self.rows, plan, query))
 
     @overload
-    def explain(self, *, fields: Sequence[str] | None = None, **query: Any) -> Explanation: ...
+    def explain(self, *conditions: Condition, **keywords: object) -> Explanation: ...
     @overload  # generated
-    def explain(self, txn: BlockingReader, /, *, fields: Sequence[str] | None = None, **query: Any) -> Explanation: ...
+    def explain(self, txn: Readable, /, *conditions: Condition, **keywords: object) -> Explanation: ...
     @overload
     def explain(
-        self, txn: AsyncReader, /, *, fields: Sequence[str] | None = None, **query: Any
+        self, txn: AsyncReadable, /, *conditions: Condition, **keywords: object
     ) -> Coroutine[Any, Any, Explanation]: ...
-    # mypy does not see that a condition on a field called txn goes to `query`.
-    def explain(self, txn: Any = None, /, *, fields: Sequence[str] | None = None, **query: Any) -> Any:  # type: ignore[misc]
+    @_options(fields=None)
+    def explain(self, *arguments: object, **keywords: object) -> object:
         """Describe how a query is run, such as "1 range of index 'age', filtered by city". Takes its arguments.
 
-        Without a transaction it reads nothing, so it assumes that all indexes are built. With a transaction or snapshot
-        it runs the query, and also tells how many rows were read and how many of them were returned.
+        Without a transaction it reads nothing, so it assumes that all indexes are built. With a transaction, snapshot
+        or client it runs the query, and also tells how many rows were read and how many of them were returned.
         """
-        plan, wish = self._planned(query | {"fields": fields})
+        has_txn = bool(arguments) and not isinstance(arguments[0], Condition)
+        txn, conditions = (arguments[0], arguments[1:]) if has_txn else (None, arguments)
+        query = self.queries.parser.parse("explain", conditions, keywords)
+        plan = self.queries.planner.plan(query)
         if txn is None:
-            return explain_plan(self.rows, plan, wish)
-        return reading(self.rows.schema, "explain", txn, explain_run, self.rows, plan, wish)
+            return explain_plan(self.rows, plan, query)
+        return reading(self.rows.schema, "explain", txn, explain_run, self.rows, plan, query)
 
     @overload  # generated
-    def first(self, txn: BlockingReader, *, fields: Sequence[str], **query: Any) -> dict[str, Any] | None: ...
+    def first(
+        self, txn: Readable, *conditions: Condition, fields: Sequence[str], **keywords: object
+    ) -> dict[str, Any] | None: ...
     @overload
     def first(
-        self, txn: AsyncReader, *, fields: Sequence[str], **query: Any
+        self, txn: AsyncReadable, *conditions: Condition, fields: Sequence[str], **keywords: object
     ) -> Coroutine[Any, Any, dict[str, Any] | None]: ...
     @overload  # generated
-    def first(self, txn: BlockingReader, **query: Any) -> R | None: ...
+    def first(self, txn: Readable, *conditions: Condition, **keywords: object) -> R | None: ...
     @overload
-    def first(self, txn: AsyncReader, **query: Any) -> Coroutine[Any, Any, R | None]: ...
-    def first(self, txn: Any, **query: Any) -> Any:
+    def first(
+        self, txn: AsyncReadable, *conditions: Condition, **keywords: object
+    ) -> Coroutine[Any, Any, R | None]: ...
+    def first(self, txn: object, *conditions: Condition, **keywords: object) -> object:
         """Return the first row of a query, or None. Takes the arguments of `query` except `limit`."""
-        return reading(self.rows.schema, "first", txn, self._first, query)
-
-    async def _first(self, txn: AsyncReader, query: dict[str, Any]) -> Any:
-        wish = Wish(limit=1, where=_function_in(query), fields=query.pop("fields", None))
-        pages = RowPages(txn, self.rows, self._plan(query), wish)
-        found = await noted(pages, pages.next_page())
-        return found[0] if found else None
-
-    def _planned(self, query: dict[str, Any]) -> tuple[Plan, Wish]:
-        """Check and plan the keyword arguments of `query`. The dict is used up."""
-        limit, where, fields = _limit_in(query), _function_in(query), query.pop("fields", None)
-        return self._plan(query), Wish(limit, None, where, fields)
-
-    def _plan(self, query: dict[str, Any]) -> Plan:
-        """Plan the conditions, the order and the options of a query that choose its ranges."""
-        index, reverse, scan = query.pop("index", None), query.pop("reverse", False), query.pop("scan", False)
-        order = self._order_in(query)
-        if more := query.pop("where", None):
-            if twice := more.keys() & query.keys():
-                text = "has two conditions in this query: one in where=, one as an argument"
-                raise self.rows.records.error(text, min(twice))
-            query = {**query, **more}
-        return self._planner.plan(query, order=order, index=index, reverse=bool(reverse), scan=bool(scan))
-
-    def _order_in(self, query: dict[str, Any]) -> tuple[Part, ...]:
-        """Take the argument `order_by` out of a query, unless it is a condition on a field of this name."""
-        if "order_by" not in query:
-            return ()
-        if self.rows.records.part("order_by") is not None:
-            given = query["order_by"]
-            if not any(isinstance(one, Desc) for one in (given if isinstance(given, tuple) else (given,))):
-                return ()
-        return self._planner.order_of(query.pop("order_by"))
-
-    def _drop_order(self, query: dict[str, Any]) -> None:
-        """Drop the order of a query whose rows are only counted or deleted, so that the order needs no index.
-
-        With text keys the order stays, since it rules out the indexes that lack rows.
-        """
-        if not self.rows.schema.is_text:
-            self._order_in(query)
+        query = self.queries.parser.parse("first", conditions, keywords)
+        return reading(self.rows.schema, "first", txn, self.queries.first, query)
 
     @overload  # generated
-    def count(self, txn: BlockingReader, **query: Any) -> int: ...
+    def count(self, txn: Readable, *conditions: Condition, **keywords: object) -> int: ...
     @overload
-    def count(self, txn: AsyncReader, **query: Any) -> Coroutine[Any, Any, int]: ...
-    def count(self, txn: Any, **query: Any) -> Any:
+    def count(self, txn: AsyncReadable, *conditions: Condition, **keywords: object) -> Coroutine[Any, Any, int]: ...
+    def count(self, txn: object, *conditions: Condition, **keywords: object) -> object:
         """Return the number of rows of a query. Takes the arguments of `query` except `fields`.
 
-        It reads the rows themselves only if a filter needs them.
+        It reads the rows themselves only if a filter needs them, or if a validator may change the indexed values.
         """
-        return reading(self.rows.schema, "count", txn, self._count, query)
-
-    async def _count(self, txn: AsyncReader, query: dict[str, Any]) -> int:
-        self._drop_order(query)
-        wish = Wish(limit=_limit_in(query), where=_function_in(query), fields=(), count_only=True)
-        pages = RowPages(txn, self.rows, self._plan(query), wish)
-        return await noted(pages, pages.count())
+        query = self.queries.parser.parse("count", conditions, keywords)
+        return reading(self.rows.schema, "count", txn, self.queries.count, query)
 
     @overload  # generated
     def page(
-        self, txn: BlockingReader, *, limit: int, cursor: str | None = None, fields: Sequence[str], **query: Any
+        self,
+        txn: Readable,
+        *conditions: Condition,
+        limit: int,
+        cursor: str | None = None,
+        fields: Sequence[str],
+        **keywords: object,
     ) -> Page[dict[str, Any]]: ...
     @overload
     def page(
-        self, txn: AsyncReader, *, limit: int, cursor: str | None = None, fields: Sequence[str], **query: Any
+        self,
+        txn: AsyncReadable,
+        *conditions: Condition,
+        limit: int,
+        cursor: str | None = None,
+        fields: Sequence[str],
+        **keywords: object,
     ) -> Coroutine[Any, Any, Page[dict[str, Any]]]: ...
     @overload  # generated
-    def page(self, txn: BlockingReader, *, limit: int, cursor: str | None = None, **query: Any) -> Page[R]: ...
+    def page(
+        self, txn: Readable, *conditions: Condition, limit: int, cursor: str | None = None, **keywords: object
+    ) -> Page[R]: ...
     @overload
     def page(
-        self, txn: AsyncReader, *, limit: int, cursor: str | None = None, **query: Any
+        self, txn: AsyncReadable, *conditions: Condition, limit: int, cursor: str | None = None, **keywords: object
     ) -> Coroutine[Any, Any, Page[R]]: ...
-    def page(self, txn: Any, *, limit: int, cursor: str | None = None, **query: Any) -> Any:
+    @_options(cursor=None)
+    def page(self, txn: object, *conditions: Condition, limit: int, **keywords: object) -> object:
         """Return up to `limit` rows of a query and a cursor for the next page, or None as the cursor of the last one.
 
-        Pass the `cursor` of the previous page with the same query; `limit`, `fields` and `where` may differ. A cursor
-        is text that can be sent to a browser. If it was changed or belongs to another query, it raises CursorError.
-        Each page may be read in another transaction or process. Rows that are written meanwhile may or may not appear.
+        Pass the `cursor` of the previous page with the same query; `limit`, `fields` and a function in `where` may
+        differ. None and an empty text ask for the first page. A cursor is text that can be sent to a browser. If it was
+        changed or belongs to another query, it raises CursorError. Each page may be read in another transaction or
+        process. Rows that are written meanwhile may or may not appear.
         """
         check_count("limit", limit, low=1)
-        return reading(self.rows.schema, "page", txn, self._page, limit, cursor, query)
-
-    async def _page(self, txn: AsyncReader, limit: int, cursor: str | None, query: dict[str, Any]) -> Page[Any]:
-        where, fields = _function_in(query), query.pop("fields", None)
-        best = await settled(txn, self.rows, self._plan(query))
-        plan, after = (best, None) if cursor is None else self._cursors.open(best, cursor)
-        pages = RowPages(txn, self.rows, plan, Wish(None, after, where, fields), is_settled=plan is best)
-        rows, position = await noted(pages, pages.take(limit))
-        return Page(rows, None if position is None else self._cursors.seal(plan, position))
+        query = self.queries.parser.parse("page", conditions, keywords)
+        return reading(self.rows.schema, "page", txn, self.queries.page, query, limit, keywords.get("cursor"))
 
     @overload  # generated
-    def by(self, txn: BlockingReader, **fields: Any) -> R | None: ...
+    def by(self, txn: Readable, **fields: object) -> R | None: ...
     @overload
-    def by(self, txn: AsyncReader, **fields: Any) -> Coroutine[Any, Any, R | None]: ...
-    def by(self, txn: Any, **fields: Any) -> Any:
+    def by(self, txn: AsyncReadable, **fields: object) -> Coroutine[Any, Any, R | None]: ...
+    def by(self, txn: object, **fields: object) -> object:
         """Return the row with these values in a unique index, or None: `users.by(txn, email="a@b")`.
 
-        The fields of the key work too. Raises RowError if no unique index has exactly these fields.
+        The fields of the key work too. For an index over elements, pass one element. Raises RowError if no unique
+        index has exactly these fields.
         """
-        return reading(self.schema, "by", txn, self.rows.by, fields)
+        return reading(self.rows.schema, "by", txn, row_by, self.rows, self.queries.types, fields)
 
     @overload  # generated
-    def arrow(self, snapshot: Snapshot, *, types: Mapping[str, Any] | None = None, **query: Any) -> ArrowRows: ...
+    def arrow(
+        self,
+        snapshot: Snapshot | TransactionClient,
+        *conditions: Condition,
+        types: Mapping[str, object] | None = None,
+        **keywords: object,
+    ) -> ArrowRows: ...
     @overload
     def arrow(
-        self, snapshot: AsyncSnapshot, *, types: Mapping[str, Any] | None = None, **query: Any
+        self,
+        snapshot: AsyncSnapshot | AsyncTransactionClient,
+        *conditions: Condition,
+        types: Mapping[str, object] | None = None,
+        **keywords: object,
     ) -> AsyncArrowRows: ...
-    def arrow(self, snapshot: Any, *, types: Mapping[str, Any] | None = None, **query: Any) -> Any:
+    @_options(types=None)
+    def arrow(self, snapshot: object, *conditions: Condition, **keywords: object) -> object:
         """Return the rows of a query as an Arrow stream, for pandas, Polars or DuckDB. Needs the extra `arrow`.
 
         Nothing is read before the first batch is requested. The types of the columns follow from the class. A value
         that does not fit its column raises RowError when it is read.
 
         Args:
-            snapshot: A snapshot. A transaction is refused, because it may change between two readings.
+            snapshot: A snapshot, or a client for a new one. A transaction is refused, because it may change between
+                two readings.
+            conditions: As in `query`.
             types: Other Arrow types for some fields, or their names: `{"price": "decimal(12, 2)"}`. "string" holds
                 any value. "datetime" and "Decimal" stand for all values of that class, so
                 `{"datetime": "timestamp[us]"}` is for a class whose times have no zone.
-            query: The conditions and options of `query`, such as `fields`, `order_by` and `limit`.
+            keywords: The keywords and options of `query`, such as `fields`, `order_by` and `limit`.
         """
         from pytikv.model.arrow.rows import arrow_rows
 
-        return arrow_rows(snapshot, self.rows, *self._planned(query), types)
+        query = self.queries.parser.parse("arrow", conditions, keywords)
+        types = cast("Mapping[str, object] | None", keywords.get("types"))
+        return arrow_rows(snapshot, self.rows, self.queries.planner.plan(query), query, types)
+
+    # --- changing many rows -------------------------------------------------------------------------------------------
+
+    @overload  # generated
+    def update_where(
+        self,
+        db: TransactionClient,
+        changes: Mapping[str, object],
+        /,
+        *conditions: Condition,
+        batch: int = BATCH,
+        on_progress: OnProgress | None = None,
+        **keywords: object,
+    ) -> Progress: ...
+    @overload
+    def update_where(
+        self,
+        db: AsyncTransactionClient,
+        changes: Mapping[str, object],
+        /,
+        *conditions: Condition,
+        batch: int = BATCH,
+        on_progress: OnProgress | None = None,
+        **keywords: object,
+    ) -> Coroutine[Any, Any, Progress]: ...
+    @_options(batch=BATCH, on_progress=None)
+    def update_where(
+        self, db: object, changes: Mapping[str, object], /, *conditions: Condition, **keywords: object
+    ) -> object:
+        """Change fields of all rows of a query: `users.update_where(db, {"city": "Mumbai"}, c.city == "Bombay")`.
+
+        It works like `delete_where`, and changes each row as `update` does. If a row is refused (UniqueViolation,
+        RowError), the transactions before its own stay committed.
+        """
+        if not isinstance(changes, Mapping):
+            raise WrongType(f"update_where takes a dict of changes before its conditions, not {type(changes).__name__}")
+        if not changes:
+            raise self.rows.records.error("needs at least one change for update_where")
+        self.rows.check_changes(changes)
+        query = self.queries.parser.parse("update_where", conditions, keywords)
+        return self._change("update_where", db, query, dict(changes), keywords)
 
     @overload  # generated
     def delete_where(
-        self, db: TransactionClient, *, batch: int = BATCH, on_progress: OnProgress | None = None, **query: Any
+        self,
+        db: TransactionClient,
+        *conditions: Condition,
+        batch: int = BATCH,
+        on_progress: OnProgress | None = None,
+        **keywords: object,
     ) -> Progress: ...
     @overload
     def delete_where(
-        self, db: AsyncTransactionClient, *, batch: int = BATCH, on_progress: OnProgress | None = None, **query: Any
+        self,
+        db: AsyncTransactionClient,
+        *conditions: Condition,
+        batch: int = BATCH,
+        on_progress: OnProgress | None = None,
+        **keywords: object,
     ) -> Coroutine[Any, Any, Progress]: ...
-    def delete_where(self, db: Any, *, batch: int = BATCH, on_progress: OnProgress | None = None, **query: Any) -> Any:
-        """Delete all rows of a query, in transactions of `batch` rows: `users.delete_where(db, age=(None, 18))`.
+    @_options(batch=BATCH, on_progress=None)
+    def delete_where(self, db: object, *conditions: Condition, **keywords: object) -> object:
+        """Delete all rows of a query, in transactions of up to `batch` rows: `users.delete_where(db, c.age < 18)`.
 
-        Takes the arguments of `query` except `limit` and `fields`. Rows that are written meanwhile may remain. After an
-        interruption, call it again. To delete all rows, use `truncate`.
+        Takes the arguments of `query` except `limit` and `fields`. Each row is judged in the transaction that deletes
+        it. Rows that are written meanwhile may remain. After an interruption, call it again.
+
+        Raises RowError if there is no condition (to delete all rows, use `truncate`), or a keyword for which `query`
+        would give a `QueryWarning`.
         """
-        conditions = dict(query)
-        self._order_in(conditions)
-        if not conditions:
-            raise self.rows.records.error("needs conditions for delete_where: to delete all rows, use truncate")
-        self._drop_order(query)
-        function = _function_in(query)
-        plan = self._plan(query)
-        work = maintenance(self.rows).delete_found
-        return on_whole_table(
-            self.rows.schema, "delete_where", db, work, plan, function, batch=batch, on_progress=on_progress
-        )
+        query = self.queries.parser.parse("delete_where", conditions, keywords)
+        return self._change("delete_where", db, query, None, keywords)
+
+    def _change(
+        self, name: str, db: object, query: Query, changes: Mapping[str, object] | None, keywords: Mapping[str, object]
+    ) -> object:
+        from pytikv.model.queries.changing import BulkChange
+
+        change = BulkChange(self.rows, self.queries.planner.plan(query), query, changes)
+        batch, on_progress = keywords.get("batch", BATCH), keywords.get("on_progress")
+        if on_progress is not None and not callable(on_progress):
+            raise WrongType(f"on_progress must be a function, not {type(on_progress).__name__}")
+        return on_whole_table(self.rows.schema, name, db, change.run, batch, on_progress)
 
 
-class Page(NamedTuple, Generic[R]):
-    """The rows of one page, and the cursor for the next one (None after the last page)."""
-
-    rows: list[R]
-    cursor: str | None
-
-
-def _function_in(query: dict[str, Any]) -> Any:
-    """Take the argument `where` out of a query, unless it is a dict of conditions."""
-    return None if isinstance(query.get("where"), Mapping) else query.pop("where", None)
-
-
-def _limit_in(query: dict[str, Any]) -> int | None:
-    """Take the argument `limit` out of a query. Raises WrongType, InvalidArgument."""
-    limit = query.pop("limit", None)
-    if limit is not None and (isinstance(limit, bool) or not isinstance(limit, int)):
-        raise WrongType(f"limit must be an int or None, not {type(limit).__name__}")
-    if limit is not None and limit < 0:
-        raise InvalidArgument(f"limit must be at least 0, not {limit}")
-    return limit
-
-
-def _iterate(txn: Any, rows: Rows[Any], plan: Plan, wish: Wish) -> Any:
-    if isinstance(txn, (Transaction, Snapshot)):
-        return _iterate_blocking(txn, RowPages(txn._core, rows, plan, wish))
-    if isinstance(txn, (AsyncTransaction, AsyncSnapshot)):
-        return _iterate_async(RowPages(txn, rows, plan, wish))
-    raise no_transaction(txn)
-
-
-def _iterate_blocking(txn: BlockingReader, pages: RowPages[Any]) -> Iterator[Any]:
-    run = page_runner(pages, "query")
-    while page := txn._rt.run(run(pages.next_page)):
+def _iterate_blocking(txn: BlockingReader, pages: RowPages[R]) -> Iterator[object]:
+    run, next_page = runtime_of(txn).run, page_source(pages, "query", pages.next_page)
+    while page := run(next_page()):
         yield from page
 
 
-async def _iterate_async(pages: RowPages[Any]) -> AsyncIterator[Any]:
-    run = page_runner(pages, "query")
-    while page := await run(pages.next_page):
+async def _iterate_async(pages: RowPages[R]) -> AsyncIterator[object]:
+    next_page = page_source(pages, "query", pages.next_page)
+    while page := await next_page():
         for row in page:
             yield row

@@ -229,7 +229,7 @@ def check_query(
 ) -> None:
     where = (lambda one: one.id % 2 == 0) if filters else None
     query: dict[str, Any] = {"reverse": reverse, "scan": True, "index": name, **conditions}
-    way = table._plan({**conditions, "index": name, "scan": True}).index
+    way = table.schema.indexes.get(table.explain(index=name, scan=True, **conditions).index_name)
     wanted = expected(table, people, conditions, way, reverse)
     wanted = [one for one in wanted if where is None or where(one)]
     assert list(table.query(txn, limit=limit, where=where, **query)) == wanted[:limit]

@@ -155,7 +155,7 @@ def test_changed_cursors_are_refused(db: pytikv.TransactionClient, books: Table[
         changed = base64.urlsafe_b64encode(bytes(raw)).decode().rstrip("=")
         cut = cursor[: data.draw(st.integers(0, len(cursor) - 1))]
         for bad in (changed, cut, data.draw(st.text(max_size=80)), cursor + "A", cursor + cursor):
-            if bad != cursor:
+            if bad not in (cursor, ""):
                 with pytest.raises(CursorError, match="cursor"):
                     books.page(txn, limit=3, cursor=bad)
 
@@ -168,7 +168,8 @@ def test_cursors_round_trip(key: bytes, query: str, position: bytes) -> None:
 def test_the_identity_of_a_query_does_not_depend_on_earlier_queries_of_other_tables() -> None:
     """Their declarations may be equal and yet print differently, and another process may ask in another order."""
     for year in ("year", enum.StrEnum("Field", ["year"])["year"]):
-        plan = Table("book", Book, key="id", index=[year])._planner.plan({"year": 1990})
+        queries = Table("book", Book, key="id", index=[year]).queries
+        plan = queries.planner.plan(queries.parser.parse("query", (), {"year": 1990}))
         assert f"(field={year!r}," in plan.identity()
 
 
@@ -195,7 +196,9 @@ def test_a_cursor_stays_valid_in_other_processes_and_without_its_row(
     program = (
         "import dataclasses\nfrom pytikv.model import Table\n"
         "B = dataclasses.make_dataclass('B', [('id', int), ('title', str)])\n"
-        "print(Table('b', B, key='id')._plan({'title': {'a', 'b', 'c', 'd'}, 'scan': True}).identity())"
+        "q, titles = Table('b', B, key='id').queries, {'a', 'b', 'c', 'd'}\n"
+        "query = q.parser.parse('query', [~q.columns.title.in_(titles)], {'title': titles, 'scan': True})\n"
+        "print(q.planner.plan(query).identity())"
     )
     told = {
         subprocess.run(
@@ -273,7 +276,7 @@ def test_fields_that_are_called_like_an_argument(db: pytikv.TransactionClient, n
         ({"year": ["x"]}, "contains int, so it cannot be 'x'", "year"),
         ({"year": (1, 2, 3)}, r"needs a range as \(low, high\), not \(1, 2, 3\)", "year"),
         ({"year": Prefix("19")}, "contains int, so it cannot be '19'", "year"),
-        ({"words": (1, "x")}, r"bounds of different types: \(1, 'x'\)", "words"),
+        ({"words": (1, "x")}, "contains str, so it cannot be 1", "words"),
         ({"printed": NOON}, "contains date, so it cannot be datetime.datetime", "printed"),
         ({"printed": (NOON, None)}, "contains date, so it cannot be datetime.datetime", "printed"),
         ({"id": list(range(2000))}, "more than 1024 ranges", ""),
@@ -311,8 +314,8 @@ def test_bad_options(db: pytikv.TransactionClient, books: Table[Book]) -> None:
             books.query(txn, limit=-1)
         with pytest.raises(WrongType, match="Prefix takes a str or bytes"):
             Prefix(3)  # type: ignore[arg-type]
-    with pytest.raises(WrongType, match="must be a transaction or a snapshot, not TransactionClient"):
-        untyped.query(db)
+    with pytest.raises(WrongType, match="must be a transaction or a snapshot, not str"):
+        untyped.query("db")
 
 
 def make_without_indexes(books: Table[Book]) -> Table[Book]:

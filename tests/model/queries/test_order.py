@@ -186,7 +186,7 @@ def test_the_index_for_an_order(query, plan):
         ({"order_by": "colour"}, "has no field 'colour'"),
         ({"order_by": ("id", Desc("id"))}, "is in order_by twice"),
         ({"order_by": 5}, "order_by must be a field, Desc(field) or a tuple of these, not 5"),
-        ({"shop": Not("a")}, "applies Not as a filter: add another condition, or pass scan=True"),
+        ({"shop": Not("a")}, "an index over elements): add another condition, or pass scan=True"),
         ({"shop": Not(5)}, "cannot be 5"),
         ({"shop": [Not("a")]}, "needs Not around the whole condition"),
     ],
@@ -226,6 +226,7 @@ def test_count_and_delete_where_ignore_the_order(db, new_prefix):
     assert table.delete_where(db, shop="a", day=Not(None), order_by="day").rows == 1
 
 
+@pytest.mark.filterwarnings("ignore::pytikv.model.QueryWarning")
 def test_a_field_called_order_by_stays_a_condition(db, new_prefix):
     view = dataclasses.make_dataclass("View", [("id", int), ("order_by", str | None)])
     rows = [view(1, "id"), view(2, None), view(3, "id"), view(4, "name")]
@@ -254,7 +255,7 @@ def test_a_table_remembers_a_bounded_number_of_shapes():
     for fields in itertools.permutations(SORTABLE):
         for value in (None, [], (None, None)):
             table.explain(scan=True, **dict.fromkeys(fields, value))
-    assert 0 < len(table._planner._paths) <= MAX_SHAPES
+    assert 0 < len(table.queries.planner._paths) <= MAX_SHAPES
 
 
 def test_with_text_keys_an_order_loses_no_row_that_has_none(db, new_prefix):

@@ -61,6 +61,7 @@ def delete_in_batch(db, table):
 JOBS = {
     "truncate": (pictures, lambda db, table: table.truncate(db)),
     "delete_where": (pictures, lambda db, table: table.delete_where(db, id=(0, None))),
+    "update_where": (pictures, lambda db, table: table.update_where(db, {"album": 2}, table.c.id >= 0)),
     "migrate": (pictures, lambda db, _: pictures(version=1).migrate(db)),
     "build_index": (plain, lambda db, _: covering().build_index(db, "album")),
     "drop_index": (covering, lambda db, _: plain().drop_index(db, "album")),

@@ -139,6 +139,11 @@ def ids(done: Any) -> list[int]:
         (["age="], [9]),
         (["level=low", "--scan", "--limit", "1"], [0]),
         (["age=20..", "--index", "age", "--reverse", "--limit", "1"], [8]),
+        (["age>21", "age <= 24", "age!=23"], [2, 4]),
+        (["age<21", "or", "age>=28"], [0, 8]),
+        (["age=20..22", "age=23"], [0, 1, 3]),
+        (["id<4", "not", "email~=2@"], [0, 1, 3]),
+        (["id=1", "or", "age=23", "--scan"], [1, 3]),
     ],
 )
 def test_query(loaded: Run, words: list[str], found: list[int]) -> None:
@@ -153,7 +158,6 @@ def test_query_with_an_order_and_an_exclusion(loaded: Run) -> None:
     assert found("age=23", "age=21", "--order-by", "id") == [1, 3]
     assert found("id=1..4", "--order-by", "id", "--reverse") == [3, 2, 1]
     assert "order 'level': declare Index(" in loaded("table", "query", "user", "--order-by", "level").err
-    assert loaded("table", "query", "user", "age=1", "age!=2").code == 2
     assert loaded("table", "query", "user", "id=1..6", "age!=22", "--analyze").out.endswith("read: 5, returned: 4\n")
 
 
@@ -161,11 +165,14 @@ def test_query_in_other_forms(loaded: Run) -> None:
     assert loaded("table", "query", "user", "age=20..25", "--count").out == "5\n"
     assert loaded("table", "query", "user", "id=1", "--field", "email").out == "u1@x\n"
     assert "index 'age'" in loaded("table", "query", "user", "age=1", "--explain").out
+    planned = loaded("table", "query", "user", "age>=27", "--explain", "--json").json()
+    assert (planned["index"], planned["rows_read"]) == ("age", None)
+    assert loaded("table", "query", "user", "age>=27", "--analyze", "--json").json()["rows_read"] == 2
     assert loaded("table", "query", "user", "birth_year=2001..2002", "--scan", "--count").out == "10\n"
     done = loaded("table", "query", "user", "level=low")
     assert done.code == 2
     assert "scan" in done.err
-    for words in (["age"], ["name=x"], ["age=x"], ["age=1..2", "age=3"]):
+    for words in (["age"], ["name=x"], ["age=x"], ["age>"], ["age=1", "or"], ["not"]):
         assert loaded("table", "query", "user", *words).code == 2
 
 

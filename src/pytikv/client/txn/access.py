@@ -14,12 +14,14 @@ from pytikv.client.pages import BatchSize, Pages
 from pytikv.client.txn.attempts import Attempts, TakesFields, refuse_fields_as_options
 from pytikv.client.txn.backend import TxnBackend, shared_service
 from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
+from pytikv.client.txn.buffer import FrozenWrites
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.conditions import OWN_STORE, Condition
 from pytikv.client.txn.factories import PLAIN, run_retried
 from pytikv.client.txn.options import ReadOptions, TxnOptions
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.client.txn.transaction_scan import TransactionScan
 from pytikv.observe.telemetry import Telemetry
 from pytikv.rt.caller import CallerRuntime
 from pytikv.types import MAX_TIMESTAMP
@@ -50,12 +52,14 @@ __all__ = [
     "runtime_of",
     "scan_pages",
     "shared_service",
+    "show_unchanged",
     "snapshot_at",
     "telemetry_of",
     "unwrap",
     "watch_parts",
     "write_all",
     "write_at_once",
+    "writes_so_far",
 ]
 
 T = TypeVar("T")
@@ -172,8 +176,24 @@ async def read_ts(txn: Reader) -> int:
     return int(reader.start_ts)
 
 
-def scan_pages(txn: Reader, start: bytes, end: bytes, *, reverse: bool, keys_only: bool, paging: BatchSize) -> Pages:
-    """Like `txn.scan`, but return the source of its pages."""
+def writes_so_far(txn: Reader) -> FrozenWrites | None:
+    """Return the writes of a transaction as they are now, for `scan_pages`. None for a snapshot."""
+    return FrozenWrites(txn._buffer) if isinstance(txn, AsyncTransaction) else None
+
+
+def scan_pages(
+    txn: Reader,
+    start: bytes,
+    end: bytes,
+    *,
+    reverse: bool,
+    keys_only: bool,
+    paging: BatchSize,
+    own: FrozenWrites | None = None,
+) -> Pages:
+    """Like `txn.scan`, but return the source of its pages. With `own`, it sees no later writes."""
+    if own is not None and isinstance(txn, AsyncTransaction):
+        return TransactionScan(txn._life, own, txn._scan_reader, start, end, None, reverse, keys_only, paging)
     return txn._scan(start, end, None, reverse, keys_only, paging)
 
 
@@ -196,6 +216,11 @@ def write_at_once(txn: AsyncTransaction, writes: Mapping[bytes, bytes | None], n
 def write_all(txn: AsyncTransaction, writes: Mapping[bytes, bytes | None]) -> Coroutine[Any, Any, None]:
     """Like `txn.batch_put`, for pairs that are known to be bytes. None deletes a key."""
     return txn._write_all(writes)
+
+
+def show_unchanged(txn: AsyncTransaction, key: bytes, value: bytes) -> None:
+    """Let a transaction read a pair that the store got after its start. A lock must keep others from changing it."""
+    txn._buffer.show(key, value)
 
 
 def conditions_of(txn: AsyncTransaction) -> dict[object, Condition]:

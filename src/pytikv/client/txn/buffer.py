@@ -8,7 +8,8 @@ Keys are users' keys.
 `MUST_NOT_EXIST`: the first write was an insert. The flag stays if the key is written again or deleted, because the
 store must still check this. `LOCKED`, `LOCKED_SHARED`, `LOCKED_EXISTS`, `LOCKED_ABSENT`: what is known about the key's
 lock. These four survive an undo, because the lock does. `ASSERT_EXIST`, `ASSERT_NOT_EXIST`: what the store checks at
-prewrite.
+prewrite. `UNCHANGED`: the store has this value, but perhaps not at the transaction's start. Reads see it like a put,
+and the commit leaves it out.
 
 *Stages* implement savepoints. `release` keeps the writes since `stage()`, `undo` restores the entries from before the
 stage. Stages nest, and closing a stage closes its inner stages. An undone new key keeps an empty entry, so that open
@@ -44,6 +45,7 @@ ASSERT_EXIST: Final = 32
 ASSERT_NOT_EXIST: Final = 64
 DELETED: Final = 128
 UNWRITTEN: Final = 256
+UNCHANGED: Final = 512
 _NO_VALUE: Final = DELETED | UNWRITTEN
 _LASTING: Final = LOCKED | LOCKED_SHARED | LOCKED_EXISTS | LOCKED_ABSENT
 
@@ -140,7 +142,7 @@ class WriteBuffer:
         if total > self._max_bytes or size > self._max_entry_bytes or size > MAX_KEY_BYTES:
             self.check(key, value)
         if key in self._values or self._stages or self._views:
-            self._replace(key, value, self._flags.get(key, 0) & ~_NO_VALUE | add_flags)
+            self._replace(key, value, self._flags.get(key, 0) & ~(_NO_VALUE | UNCHANGED) | add_flags)
             return
         # The usual case: a new key, and nobody needs the old state.
         self._values[key] = value
@@ -175,7 +177,12 @@ class WriteBuffer:
     def delete(self, key: bytes) -> None:
         """Delete a key. Raises like `put`."""
         self.check(key, b"")
-        self._replace(key, b"", self._flags.get(key, 0) & ~UNWRITTEN | DELETED)
+        self._replace(key, b"", self._flags.get(key, 0) & ~(UNWRITTEN | UNCHANGED) | DELETED)
+
+    def show(self, key: bytes, value: bytes) -> None:
+        """Give a key that was not written the value that it has in the store; see `UNCHANGED`."""
+        if self.written(key) is None:
+            self._replace(key, value, self.flags(key) & ~UNWRITTEN | UNCHANGED)
 
     def mark(self, key: bytes, *, add: int = 0, drop: int = 0) -> None:
         """Change the flags of a key."""
@@ -295,7 +302,7 @@ class WriteBuffer:
 class BufferView:
     """The written entries of a range at one moment, read in order and in chunks."""
 
-    __slots__ = ("__weakref__", "_buffer", "_end", "_kept", "_keys", "_reverse", "_start")
+    __slots__ = ("__weakref__", "_buffer", "_end", "_kept", "_keys", "_reverse", "_start", "_whole")
 
     def __init__(self, buffer: WriteBuffer, start: bytes, end: bytes, *, reverse: bool) -> None:
         self._buffer = buffer
@@ -304,6 +311,13 @@ class BufferView:
         self._reverse = reverse
         self._kept: dict[bytes, Entry] = {}
         self._keys: list[bytes] | None = None
+        self._whole: BufferView | None = None
+
+    def part(self, start: bytes, end: bytes, *, reverse: bool) -> BufferView:
+        """Return a view of another range at the same moment. It adds nothing to the cost of later writes."""
+        part = BufferView(self._buffer, start, end, reverse=reverse)
+        part._kept, part._whole = self._kept, self
+        return part
 
     def keep(self, key: bytes, old: Entry) -> None:
         """Keep the entry that a write replaces; only the first one of a key counts."""
@@ -319,17 +333,19 @@ class BufferView:
             keys = self._take(size)
             if not keys:
                 return []
-            found = [(key, entry) for key in keys if not (entry := self._entry(key)).flags & UNWRITTEN]
+            found = [(key, entry) for key in keys if not (entry := self.entry(key)).flags & UNWRITTEN]
             if found:
                 return found
 
-    def _entry(self, key: bytes) -> Entry:
+    def entry(self, key: bytes) -> Entry:
+        """Return the entry that a key had at the view's moment."""
         kept = self._kept.get(key)
         return kept if kept is not None else self._buffer.get(key)
 
     def _take(self, size: int) -> list[bytes]:
         """Return the next keys and remove them from the range."""
-        ordered = self._buffer.sorted_keys() if self._keys is None else self._keys
+        detached = (self._whole or self)._keys
+        ordered = self._buffer.sorted_keys() if detached is None else detached
         low = bisect_left(ordered, self._start)
         high = bisect_left(ordered, self._end) if self._end else len(ordered)
         if low >= high:
@@ -345,3 +361,24 @@ class BufferView:
             keys = ordered[low : min(high, low + size)]
             self._start = keys[-1] + b"\x00"
         return keys
+
+
+class FrozenWrites:
+    """A buffer as it is now, for several scans that begin later."""
+
+    __slots__ = ("_count", "_whole")
+
+    def __init__(self, buffer: WriteBuffer) -> None:
+        self._count = len(buffer)
+        self._whole = buffer.view(b"", b"", reverse=False) if self._count else None
+
+    def __len__(self) -> int:
+        return self._count
+
+    def __contains__(self, key: bytes) -> bool:
+        return self._whole is not None and not self._whole.entry(key).flags & UNWRITTEN
+
+    def view(self, start: bytes, end: bytes, *, reverse: bool) -> BufferView:
+        """Like `WriteBuffer.view`. There must be a key."""
+        assert self._whole is not None
+        return self._whole.part(start, end, reverse=reverse)

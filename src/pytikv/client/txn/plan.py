@@ -10,9 +10,9 @@
     UNWRITTEN, LOCKED            Lock              Lock (SharedLock for a shared lock)
     UNWRITTEN                    nothing           nothing
 
-CheckNotExists is prewritten but leaves no lock and is never committed. In a pessimistic transaction a locked key is
-prewritten with DO_PESSIMISTIC_CHECK: its lock must still exist. A key without a lock gets DO_CONSTRAINT_CHECK, so that
-it conflicts as in an optimistic transaction instead of replacing a newer version.
+UNCHANGED counts as UNWRITTEN. CheckNotExists is prewritten but leaves no lock and is never committed. In a pessimistic
+transaction a locked key is prewritten with DO_PESSIMISTIC_CHECK: its lock must still exist. A key without a lock gets
+DO_CONSTRAINT_CHECK, so that it conflicts as in an optimistic transaction instead of replacing a newer version.
 
 *The primary* is the key that was locked first. Without locks, the primary is the first key that will get an exclusive
 lock.
@@ -47,6 +47,7 @@ from pytikv.client.txn.buffer import (
     LOCKED_EXISTS,
     LOCKED_SHARED,
     MUST_NOT_EXIST,
+    UNCHANGED,
     UNWRITTEN,
     Item,
 )
@@ -140,7 +141,7 @@ def _pessimistic_intent(flags: int) -> Intent | None:
 
 def _op(flags: int) -> int | None:
     """Return the operation that writes or locks a key, or None if there is none."""
-    if not flags & (DELETED | UNWRITTEN):
+    if not flags & (DELETED | UNWRITTEN | UNCHANGED):
         return kvrpcpb.Insert if flags & MUST_NOT_EXIST else kvrpcpb.Put
     if flags & DELETED and not flags & MUST_NOT_EXIST:
         return kvrpcpb.Del

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from pytikv.client.txn.buffer import MUST_NOT_EXIST, UNWRITTEN
+from pytikv.client.txn.buffer import MUST_NOT_EXIST, UNCHANGED, UNWRITTEN
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TransactionTooLarge
 
@@ -33,7 +33,7 @@ async def check_step(txn: AsyncTransaction) -> int:
     """
     buffer = txn._buffer
     size_bytes = buffer.byte_count + CHANGE_BYTES * buffer.write_count
-    replaced = [key for key, _, flags in buffer.items() if not flags & (UNWRITTEN | MUST_NOT_EXIST)]
+    replaced = [key for key, _, flags in buffer.items() if not flags & (UNWRITTEN | UNCHANGED | MUST_NOT_EXIST)]
     if replaced and size_bytes <= STEP_BYTES:
         reader = txn._reader or await txn._new_reader()
         size_bytes += sum(map(len, (await reader.batch_get(replaced)).values()))

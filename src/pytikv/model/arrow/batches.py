@@ -8,9 +8,10 @@ from typing import Any, Final
 from pytikv.codec.columns import values_of
 from pytikv.model.arrow.columns import Columns
 from pytikv.model.arrow.json_pages import json_pages
-from pytikv.model.queries.observing import page_runner
-from pytikv.model.queries.pages import RowPages, Wish
-from pytikv.model.queries.planner import Plan
+from pytikv.model.queries.observing import page_source
+from pytikv.model.queries.pages import RowPages
+from pytikv.model.queries.plans import Plan
+from pytikv.model.queries.query import Query
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.rows.expiry import time_of
 from pytikv.model.storage.walk import Found
@@ -44,19 +45,19 @@ class BatchPages:
         txn: Reader,
         format: BatchFormat,
         plan: Plan,
-        wish: Wish,
-        check: Callable[[list[Any], Any], None] | None = None,
+        query: Query,
+        check: Callable[[Sequence[Any], Any], None] | None = None,
     ) -> None:
         self._txn = txn
         self._format = format
         self._check = check
-        self._limit = wish.limit
-        self._pages = RowPages(txn, format.rows, plan, wish._replace(fields=format.columns.read_fields))
-        self._run = page_runner(self._pages, "arrow")
+        self._limit = query.limit
+        self._pages = RowPages(txn, format.rows, plan, query._replace(fields=format.columns.read_fields))
+        self._source = page_source(self._pages, "arrow", self._next_batch)
 
     async def next_batch(self) -> Any:
         """Return the next batch, which is never empty, or None at the end."""
-        return await self._run(self._next_batch)
+        return await self._source()
 
     async def _next_batch(self) -> Any:
         decoder, pages = self._format.json_pages, self._pages
@@ -95,7 +96,7 @@ class BatchPages:
                 break
         return stored, values
 
-    def _of_rows(self, rows: list[Any]) -> Any:
+    def _of_rows(self, rows: Sequence[object]) -> Any:
         if not rows:
             return None
         batch = self._format.columns.batch(rows)

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import datetime
 import decimal
-import inspect
 import json
 import threading
 import typing
@@ -42,10 +41,6 @@ _JSON_HEADS: Final = (bytes((CODECS["json"],)), b"")
 _YEAR_ONE: Final = (datetime.date.min - datetime.date(1970, 1, 1)).days
 _MOMENT: Final = r"[1-8]\d{3}-\d\d-\d\dT[0-2]\d:[0-5]\d:[0-5]\d(\.\d{1,6})?"
 _UUID: Final = "[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}"
-_HARMLESS_CONFIG: Final = frozenset(
-    ("title", "frozen", "extra", "strict", "populate_by_name", "validate_by_name", "validate_by_alias")
-) | {"alias_generator", "serialize_by_alias", "from_attributes", "validate_assignment", "json_schema_extra"}
-"""The settings of a pydantic model that do not change how its values are read."""
 
 
 class _Unusual(Exception):
@@ -127,7 +122,9 @@ def json_pages(rows: Rows[Any], columns: Columns) -> JsonPages | None:
     """Return the decoder of some columns, or None if the codec must decode all pages."""
     records, schema = rows.records, rows.schema
     is_whole = columns.read_fields is None
-    if rows.codec.head[:1] not in _JSON_HEADS or rows.codec.renamed or _runs_code(records, is_whole):
+    if rows.codec.head[:1] not in _JSON_HEADS or rows.codec.renamed:
+        return None
+    if not rows.has_exact_fields or _may_refuse(records, is_whole):
         return None
     wanted = list(columns.columns)
     if schema.expires is not None:
@@ -139,27 +136,14 @@ def json_pages(rows: Rows[Any], columns: Columns) -> JsonPages | None:
     return JsonPages(rows.codec.head, columns.schema, members, expires)
 
 
-def _runs_code(records: Records[Any], is_whole: bool) -> bool:
-    """Tell whether reading a record, or only some of its fields, may change or refuse well-formed values."""
+def _may_refuse(records: Records[Any], is_whole: bool) -> bool:
+    """Tell whether reading a record, or only some of its fields, does more than pyarrow's reader."""
     cls: Any = records.cls
     if records.kind != "pydantic":
         has_tag = records.kind == "struct" and cls.__struct_config__.tag is not None
-        has_hooks = hasattr(cls, "__post_init__") or any(_is_descriptor(cls, name) for name in records.fields)
-        return is_whole and (has_tag or has_hooks or len(member_hints(cls)) > len(records.fields))
-    marks = cls.__pydantic_decorators__
-    return bool(
-        (marks.validators or marks.field_validators or marks.root_validators or marks.model_validators)
-        or (cls.__pydantic_post_init__ or cls.__pydantic_custom_init__ or cls.__pydantic_root_model__)
-        or any(info.metadata for info in cls.model_fields.values())
-        or any("__get_pydantic_core_schema__" in vars(one) for one in cls.__mro__[:-2])
-        or not _HARMLESS_CONFIG.issuperset(cls.model_config)
-        or (is_whole and cls.model_config.get("extra") == "allow")
-    )
-
-
-def _is_descriptor(cls: Any, name: str) -> bool:
-    found = inspect.getattr_static(cls, name, None)
-    return inspect.isdatadescriptor(found) and not inspect.ismemberdescriptor(found)
+        return is_whole and (has_tag or len(member_hints(cls)) > len(records.fields))
+    has_constraints = any(info.metadata for info in cls.model_fields.values())
+    return has_constraints or (is_whole and records.has_extras)
 
 
 def _member(rows: Rows[Any], column: Column) -> _Member | None:

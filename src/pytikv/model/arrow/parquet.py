@@ -17,8 +17,8 @@ from pytikv.model.files.arrow_input import arrow_values
 from pytikv.model.files.read_back import ReadBack
 from pytikv.model.files.text_rows import TextRows
 from pytikv.model.files.typed_cells import typed_reader
-from pytikv.model.queries.pages import Wish
-from pytikv.model.queries.planner import Plan
+from pytikv.model.queries.plans import Plan
+from pytikv.model.queries.query import Query
 from pytikv.model.rows.by_key import Reader, Rows
 
 __all__ = ["ParquetFiles"]
@@ -40,7 +40,7 @@ class ParquetFiles:
 
     async def write(self, txn: Reader, plan: Plan, out: BinaryIO, tell: Callable[[int], None]) -> None:
         """Write the rows of a part as a file of their own."""
-        pages = BatchPages(txn, self._format, plan, Wish(), self._check)
+        pages = BatchPages(txn, self._format, plan, Query(), self._check)
         with self._writing(out) as add:
             while (batch := await pages.next_batch()) is not None:
                 add(batch)

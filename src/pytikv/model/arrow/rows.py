@@ -4,22 +4,26 @@ from __future__ import annotations
 
 import functools
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
-from pytikv.client.txn.blocking import Snapshot
+from pytikv.client.txn.access import core_of, has_one_timestamp, runtime_of
+from pytikv.client.txn.blocking import Snapshot, TransactionClient
+from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.arrow.exported import ExportedBatches
-from pytikv.model.catalog.table_catalog import reads_newest
+from pytikv.model.dispatch import reader_of
 from pytikv.model.files.arrow_input import require_pyarrow
-from pytikv.model.queries.pages import Wish
-from pytikv.model.queries.planner import Plan
+from pytikv.model.queries.plans import Plan
+from pytikv.model.queries.query import Query
 from pytikv.model.rows.by_key import Rows
 
 if TYPE_CHECKING:
     from pytikv.model.arrow.batches import BatchPages
 
 __all__ = ["ArrowRows", "AsyncArrowRows", "arrow_rows"]
+
+R = TypeVar("R")
 
 
 class _Source:
@@ -58,7 +62,7 @@ class ArrowRows(_Source):
     def batches(self) -> Iterator[Any]:
         """Iterate over the rows as `pyarrow.RecordBatch`es. Raises RowError if a value does not fit its column."""
         pages = self._start()
-        while (batch := self._snapshot._rt.run(pages.next_batch())) is not None:
+        while (batch := runtime_of(self._snapshot).run(pages.next_batch())) is not None:
             yield batch
 
     def read_all(self) -> Any:
@@ -102,20 +106,25 @@ class AsyncArrowRows(_Source):
         )
 
 
-def arrow_rows(snapshot: Any, rows: Rows[Any], plan: Plan, wish: Wish, types: Mapping[str, Any] | None) -> Any:
-    """Return the `ArrowRows` or `AsyncArrowRows` of a planned query."""
-    core = snapshot._core if isinstance(snapshot, Snapshot) else snapshot
-    if not isinstance(core, AsyncSnapshot):
+def arrow_rows(
+    snapshot: object, rows: Rows[R], plan: Plan, query: Query, types: Mapping[str, object] | None
+) -> ArrowRows | AsyncArrowRows:
+    """Return the stream of a planned query."""
+    if isinstance(snapshot, (TransactionClient, AsyncTransactionClient)):
+        snapshot = reader_of(snapshot)
+    if not isinstance(snapshot, (Snapshot, AsyncSnapshot)):
         raise WrongType(
             f"the first argument must be a snapshot, not {type(snapshot).__name__}: a stream may be read twice and by "
             "other threads. For the data at the start of a transaction, pass db.snapshot(txn.start_ts)"
         )
-    if reads_newest(core) or (core._ts is None and core._options.isolation == "RC"):
+    core = core_of(snapshot)
+    if not has_one_timestamp(core):
         raise InvalidArgument("each read of this snapshot sees newer data: pass a snapshot with one timestamp")
     require_pyarrow("Arrow streams")
     from pytikv.model.arrow.batches import BatchFormat, BatchPages
 
-    format = BatchFormat(rows, wish.fields, types)
-    start = functools.partial(BatchPages, core, format, plan, wish)
-    start()  # checks the arguments now, while errors keep their class
-    return AsyncArrowRows(format.schema, start) if core is snapshot else ArrowRows(format.schema, start, snapshot)
+    format = BatchFormat(rows, query.fields, types)
+    start = functools.partial(BatchPages, core, format, plan, query)
+    if isinstance(snapshot, Snapshot):
+        return ArrowRows(format.schema, start, snapshot)
+    return AsyncArrowRows(format.schema, start)

@@ -1,168 +1,346 @@
-"""The conditions of a query: their forms, and whether a row meets them. No I/O.
+"""Conditions as immutable values, and whether a row meets them. No I/O.
 
-    users.query(txn, city="Rome", age=(18, 30))
+`columns` makes them from expressions, and `keywords` from keyword arguments. Both convert the values first, so all
+values here are `comparable` and have the type of their field.
 
-A condition is a value (equal), a tuple `(low, high)` (half-open; None: no bound), a list or set (any of these values),
-`Prefix("ab")` (str or bytes that begin with this), or `Not(condition)`. None can be searched by equality, but is in no
-range that has a bound. Neither is NaN. Values must have the field's declared type. To search for a tuple, put it into a
-list. A filter compares as Python does, so 1 equals True, whereas keys keep these apart.
-
-If an index has the field as its `each`, the condition is about elements: at least one of them must meet it, whichever
-index is used. With `Not`, none of them may.
+A condition means what the same Python expression means on a record, except that None is neither less nor greater than
+a value. So `~(c.age < 18)` finds the rows without an age, and `c.age >= 18` does not.
 """
 
 from __future__ import annotations
 
+import dataclasses
 import datetime
 import decimal
-import enum
-from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Final, Literal
+import operator
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Collection, Container, Iterable, Iterator
+from typing import Final, NoReturn, cast
 
 from pytikv.errors import WrongType
 from pytikv.model.errors import shown
-from pytikv.model.records.classes import Records, fits, names_of
+from pytikv.model.queries.values import Subject, comparable, is_nan
 
-__all__ = ["Kind", "Not", "Prefix", "checked", "identity_of", "in_range", "kind_of", "listed", "matches"]
+__all__ = [
+    "AllOf",
+    "AnyOf",
+    "Between",
+    "Condition",
+    "Contains",
+    "HasElement",
+    "Leaf",
+    "Negation",
+    "OneOf",
+    "Read",
+    "StartsWith",
+    "between",
+    "one_of",
+]
 
-Kind = Literal["value", "none", "list", "range", "all", "prefix", "not"]
-"""The form of a condition. A list of a single value counts as that value. `all` is a range without bounds."""
+Read = Callable[[str], object]
+"""Returns the value of a field in one row."""
 
-_LISTS: Final = (list, set, frozenset)
-
-
-class Prefix:
-    """A condition: str or bytes that begin with `text`."""
-
-    __slots__ = ("text",)
-
-    def __init__(self, text: str | bytes) -> None:
-        if not isinstance(text, (str, bytes)):
-            raise WrongType(f"Prefix takes a str or bytes, not {type(text).__name__}")
-        self.text = text
-
-    def __repr__(self) -> str:
-        return f"Prefix({self.text!r})"
-
-
-class Not:
-    """A condition: the rows that do not meet another condition, as in `status=Not("paid")` or `Not(["a", "b"])`.
-
-    `Not("paid")` also finds the rows where the field is None. It is only a filter, so excluded rows are read too.
-    """
-
-    __slots__ = ("value",)
-
-    def __init__(self, value: Any) -> None:
-        self.value = value
-
-    def __repr__(self) -> str:
-        return f"Not({self.value!r})"
+_Compare = Callable[[object, object], bool]
+_LESS: Final = cast("_Compare", operator.lt)
+_LESS_OR_EQUAL: Final = cast("_Compare", operator.le)
 
 
-def kind_of(wanted: Any) -> Kind:
-    """Return the form of a condition."""
-    if isinstance(wanted, _LISTS):
-        if len(wanted) != 1:
-            return "list"
-        (wanted,) = wanted
-    elif isinstance(wanted, tuple):
-        return "all" if wanted[0] is None and wanted[1] is None else "range"
-    elif isinstance(wanted, (Prefix, Not)):
-        return "prefix" if isinstance(wanted, Prefix) else "not"
-    return "none" if wanted is None else "value"
+class Condition(ABC):
+    """A condition on the rows of a table, such as `users.c.age >= 18`. Combine conditions with `&`, `|` and `~`."""
+
+    __slots__ = ()
+
+    @abstractmethod
+    def matches(self, read: Read) -> bool:
+        """Tell whether a row meets the condition. Raises RowError if values cannot be compared."""
+
+    @abstractmethod
+    def subjects(self) -> Iterable[Subject]:
+        """Return the fields that the condition reads."""
+
+    def constant(self) -> bool | None:
+        """Return the result if the form of the condition makes it the same for all rows, and otherwise None."""
+        return None
+
+    def identity(self) -> object:
+        """Return a value whose repr identifies the condition in every process, for cursors."""
+        return repr(self)
+
+    def __and__(self, other: Condition) -> Condition:
+        return AllOf((*_parts(self, AllOf), *_parts(other, AllOf)))
+
+    def __or__(self, other: Condition) -> Condition:
+        merged = _merged(self, other)
+        return AnyOf((*_parts(self, AnyOf), *_parts(other, AnyOf))) if merged is None else merged
+
+    def __invert__(self) -> Condition:
+        return self.inner if isinstance(self, Negation) else Negation(self)
+
+    def __bool__(self) -> NoReturn:
+        raise WrongType(
+            "a condition has no truth value: use & for `and`, | for `or`, ~ for `not` and in_() for `in`, and write "
+            "`18 <= c.age < 65` as two conditions"
+        )
 
 
-def listed(wanted: Any) -> list[Any]:
-    """Return the values of a condition that is a value or a list."""
-    return list(wanted) if isinstance(wanted, _LISTS) else [wanted]
+def _parts(condition: object, kind: type[AllOf | AnyOf]) -> tuple[Condition, ...]:
+    if not isinstance(condition, Condition):
+        raise WrongType(
+            f"& and | combine conditions, not {type(condition).__name__}: put each comparison in parentheses, as in "
+            "(c.age >= 18) & (c.age < 65)"
+        )
+    return condition.parts if isinstance(condition, kind) else (condition,)
 
 
-def checked(records: Records[Any], field: str, wanted: Any, classes: tuple[type, ...] | None) -> Any:
-    """Return a condition with its times in UTC. Raises RowError if it cannot match values of these classes."""
-    if isinstance(wanted, Not):
-        return Not(checked(records, field, wanted.value, classes))
-    if isinstance(wanted, Prefix):
-        values: Iterable[Any] = [wanted.text]
-    elif isinstance(wanted, tuple):
-        if len(wanted) != 2:
-            raise records.error(f"needs a range as (low, high), not {shown(wanted)}", field)
-        values = wanted
-    else:
-        values = listed(wanted)
-    for value in values:
-        if isinstance(value, Not):
-            raise records.error(f"needs Not around the whole condition, not inside {shown(wanted)}", field)
-        if classes is not None and value is not None and not fits(value, classes):
-            raise records.error(f"contains {names_of(classes)}, so it cannot be {shown(value)}", field)
-    return _in_utc(wanted)
+def _merged(one: Condition, other: object) -> Condition | None:
+    """Return `one | other` as a single condition on a field, or None if it has no such form."""
+    if isinstance(one, OneOf) and isinstance(other, OneOf) and one.subject == other.subject:
+        return one_of(one.subject, (*one.values, *other.values))
+    if isinstance(one, HasElement) and isinstance(other, HasElement) and one.subject == other.subject:
+        return HasElement(one.subject, one.inner | other.inner)
+    return None
 
 
-def _in_utc(wanted: Any) -> Any:
-    """Convert the times of a condition to UTC. Python compares times of another zone as unequal to all others if clocks
-    are turned back in that hour."""
-    if isinstance(wanted, datetime.datetime):
-        return wanted if wanted.utcoffset() is None else wanted.astimezone(datetime.UTC)
-    for kind in (tuple, *_LISTS):
-        if isinstance(wanted, kind):
-            return kind(map(_in_utc, wanted))
-    return wanted
+# --- conditions on one value ------------------------------------------------------------------------------------------
 
 
-def identity_of(wanted: Any) -> Any:
-    """Return a value whose repr identifies a condition in every process."""
-    if isinstance(wanted, Not):
-        return ("not", identity_of(wanted.value))
-    return sorted(map(repr, wanted)) if isinstance(wanted, _LISTS) else repr(wanted)
+@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
+class Leaf(Condition):
+    """A condition on the value of one field."""
+
+    subject: Subject
+
+    @abstractmethod
+    def accepts(self, value: object) -> bool:
+        """Tell whether a `comparable` value meets the condition."""
+
+    def matches(self, read: Read) -> bool:
+        """See `Condition`."""
+        return self.accepts(comparable(read(self.subject.field)))
+
+    def subjects(self) -> Iterable[Subject]:
+        """See `Condition`."""
+        return (self.subject,)
 
 
-def in_range(value: Any, low: Any, high: Any) -> bool:
-    """Tell whether a value is from `low` to below `high`. A bound may be None. Raises TypeError."""
-    if value is None:
-        return low is None and high is None
-    at = _ordered(value)
-    try:
-        return (low is None or at >= _ordered(low)) and (high is None or at < _ordered(high))
-    except decimal.InvalidOperation:  # NaN, for which floats return False
-        return False
+@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
+class OneOf(Leaf):
+    """The value equals one of `values`."""
 
+    values: Collection[object]
 
-def _ordered(value: Any) -> Any:
-    """Return the value to compare. Enums are ordered by their value, as in keys."""
-    return value.value if isinstance(value, enum.Enum) else value
-
-
-def matches(
-    records: Records[Any], value_of: Callable[[str], Any], filters: Mapping[str, Any], elements: frozenset[str]
-) -> bool:
-    """Tell whether a row meets some conditions. Raises RowError if values cannot be compared.
-
-    `elements`: the fields whose conditions are about elements.
-    """
-    for field, wanted in filters.items():
-        value = value_of(field)
+    def accepts(self, value: object) -> bool:
+        """See `Leaf`."""
         try:
-            if not (_has_element(value, wanted) if field in elements else _meets(value, wanted)):
+            return value in self.values
+        except TypeError:  # it has no hash
+            return value in tuple(self.values)
+
+    def constant(self) -> bool | None:
+        """See `Condition`."""
+        return None if self.values else False
+
+    def identity(self) -> object:
+        """See `Condition`. It is that of the keyword form, so a program can change the form and keep its cursors."""
+        texts = sorted(map(_text, self.values))
+        return texts[0] if len(texts) == 1 else texts
+
+    def __repr__(self) -> str:
+        texts = sorted(map(_text, self.values))
+        return f"c.{self.subject.field}" + (f" == {texts[0]}" if len(texts) == 1 else f".in_([{', '.join(texts)}])")
+
+
+def one_of(subject: Subject, values: Iterable[object]) -> OneOf:
+    """Return the condition that a field equals one of some values."""
+    kept = tuple([value for value in values if not is_nan(value)])
+    if len(kept) < 2:
+        return OneOf(subject, kept)
+    try:
+        return OneOf(subject, frozenset(kept))
+    except TypeError:
+        return OneOf(subject, kept)
+
+
+def _text(value: object) -> str:
+    # The order of a set differs from process to process.
+    if isinstance(value, (set, frozenset)):
+        return "{" + ", ".join(sorted(map(_text, value))) + "}"
+    return repr(value)
+
+
+@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
+class Between(Leaf):
+    """The value is in a range. None is no bound. Without any bound, all values are in it, and so is None."""
+
+    low: object
+    high: object
+    includes_low: bool = True
+    includes_high: bool = False
+
+    def accepts(self, value: object) -> bool:
+        """See `Leaf`."""
+        low, high = self.low, self.high
+        if value is None:
+            return low is None and high is None
+        try:
+            if low is not None and not (_LESS_OR_EQUAL if self.includes_low else _LESS)(low, value):
                 return False
+            return high is None or (_LESS_OR_EQUAL if self.includes_high else _LESS)(value, high)
+        except decimal.InvalidOperation:  # NaN, for which floats return False
+            return False
         except TypeError as error:
-            raise records.error(f"has the value {shown(value)}, not comparable with {shown(wanted)}", field) from error
-    return True
+            bound = high if low is None else low
+            is_time = isinstance(value, datetime.datetime) and isinstance(bound, datetime.datetime)
+            advice = ": give both a time zone, or neither" if is_time else ""
+            text = f"has the value {shown(value)}, not comparable with {shown(bound)}{advice}"
+            raise self.subject.error(text) from error
+
+    def constant(self) -> bool | None:
+        """See `Condition`."""
+        return True if self.low is None and self.high is None else None
+
+    def __repr__(self) -> str:
+        name = f"c.{self.subject.field}"
+        low = f"{name} {'>=' if self.includes_low else '>'} {self.low!r}"
+        high = f"{name} {'<=' if self.includes_high else '<'} {self.high!r}"
+        return low if self.high is None else high if self.low is None else f"({low}) & ({high})"
 
 
-def _has_element(value: Any, wanted: Any) -> bool:
-    if isinstance(wanted, Not):
-        return not _has_element(value, wanted.value)
-    return value is not None and any(_meets(one, wanted) for one in value)
+def between(
+    subject: Subject, low: object, high: object, *, includes_low: bool = True, includes_high: bool = False
+) -> Leaf:
+    """Return the condition that a field is in a range."""
+    if is_nan(low) or is_nan(high):
+        return OneOf(subject, ())
+    return Between(subject, low, high, includes_low, includes_high)
 
 
-def _meets(value: Any, wanted: Any) -> bool:
-    if isinstance(wanted, _LISTS):
-        return value in wanted
-    if isinstance(wanted, Prefix):
-        # The type checker does not see that both texts have the same type.
-        return isinstance(value, type(wanted.text)) and value.startswith(wanted.text)  # type: ignore[arg-type]
-    if isinstance(wanted, tuple):
-        return in_range(value, *wanted)
-    if isinstance(wanted, Not):
-        return not _meets(value, wanted.value)
-    return bool(value == wanted)
+@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
+class StartsWith(Leaf):
+    """The value is a str or bytes that begins with `text`."""
+
+    text: str | bytes
+
+    def accepts(self, value: object) -> bool:
+        """See `Leaf`."""
+        if isinstance(self.text, str):
+            return isinstance(value, str) and value.startswith(self.text)
+        return isinstance(value, bytes) and value.startswith(self.text)
+
+    def __repr__(self) -> str:
+        return f"c.{self.subject.field}.startswith({self.text!r})"
+
+
+@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
+class Contains(Leaf):
+    """`part in value`, for a text or a field of unknown type."""
+
+    part: object
+
+    def accepts(self, value: object) -> bool:
+        """See `Leaf`."""
+        try:
+            return value is not None and self.part in cast("Container[object]", value)
+        except TypeError as error:
+            raise self.subject.error(
+                f"has the value {shown(value)}, which cannot contain {shown(self.part)}"
+            ) from error
+
+    def __repr__(self) -> str:
+        return f"c.{self.subject.field}.contains({self.part!r})"
+
+
+@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
+class HasElement(Leaf):
+    """The value is a collection, and one of its elements meets `inner`."""
+
+    inner: Condition
+
+    def accepts(self, value: object) -> bool:
+        """See `Leaf`."""
+        if value is None:
+            return False
+        if not isinstance(value, Iterable):
+            raise self.subject.error(f"has the value {shown(value)}, which has no elements")
+        return any(self.inner.matches({self.subject.field: element}.__getitem__) for element in value)
+
+    def __repr__(self) -> str:
+        name = f"c.{self.subject.field}"
+        values = sorted(map(_text, self.inner.values)) if isinstance(self.inner, OneOf) else []
+        return " | ".join(f"{name}.contains({value})" for value in values) or f"any({self.inner!r})"
+
+
+# --- combinations -----------------------------------------------------------------------------------------------------
+
+
+@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
+class Negation(Condition):
+    """`inner` is not met."""
+
+    inner: Condition
+
+    def matches(self, read: Read) -> bool:
+        """See `Condition`."""
+        return not self.inner.matches(read)
+
+    def subjects(self) -> Iterable[Subject]:
+        """See `Condition`."""
+        return self.inner.subjects()
+
+    def constant(self) -> bool | None:
+        """See `Condition`."""
+        result = self.inner.constant()
+        return None if result is None else not result
+
+    def __repr__(self) -> str:
+        return f"~({self.inner!r})"
+
+
+@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
+class _Combination(Condition):
+    parts: tuple[Condition, ...]
+
+    def subjects(self) -> Iterator[Subject]:
+        for part in self.parts:
+            yield from part.subjects()
+
+    def _constant(self, decisive: bool) -> bool | None:
+        results = {part.constant() for part in self.parts}
+        return decisive if decisive in results else None if None in results else not decisive
+
+
+class AllOf(_Combination):
+    """All `parts` are met."""
+
+    __slots__ = ()
+
+    def matches(self, read: Read) -> bool:
+        """See `Condition`."""
+        for part in self.parts:  # noqa: SIM110 (a generator costs more than the comparison of a row)
+            if not part.matches(read):
+                return False
+        return True
+
+    def constant(self) -> bool | None:
+        """See `Condition`."""
+        return self._constant(decisive=False)
+
+    def __repr__(self) -> str:
+        return " & ".join(f"({part!r})" for part in self.parts)
+
+
+class AnyOf(_Combination):
+    """One of `parts` is met."""
+
+    __slots__ = ()
+
+    def matches(self, read: Read) -> bool:
+        """See `Condition`."""
+        return any(part.matches(read) for part in self.parts)
+
+    def constant(self) -> bool | None:
+        """See `Condition`."""
+        return self._constant(decisive=True)
+
+    def __repr__(self) -> str:
+        return " | ".join(f"({part!r})" for part in self.parts)

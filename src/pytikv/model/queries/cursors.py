@@ -18,11 +18,12 @@ import base64
 import binascii
 import hashlib
 import hmac
+from collections.abc import Iterable
 from typing import Final
 
 from pytikv.errors import WrongType
 from pytikv.model.errors import CursorError
-from pytikv.model.queries.planner import Plan
+from pytikv.model.queries.plans import Plan
 from pytikv.model.storage.table_schema import TableSchema
 
 __all__ = ["MAX_CURSOR_CHARS", "Cursors", "open_cursor", "seal_cursor"]
@@ -43,24 +44,15 @@ class Cursors:
         """Return the cursor for a position in a query."""
         return seal_cursor(self._key, plan.identity(), position)
 
-    def open(self, plan: Plan, cursor: str) -> tuple[Plan, bytes]:
-        """Return the plan that a cursor belongs to, and its position. Raises WrongType, CursorError.
-
-        This need not be the best plan, since a better index may have been built after the first page.
-        """
-        found: Plan | None = plan
-        seen: set[str] = set()
+    def open(self, plans: Iterable[Plan], cursor: str) -> tuple[Plan, bytes]:
+        """Return the first of some plans that a cursor belongs to, and its position. Raises WrongType, CursorError."""
         first: CursorError | None = None
-        while found is not None:
+        for plan in plans:
             for key, by_name in ((self._key, False), (self._first_key, True)):
                 try:
-                    return found, open_cursor(key, found.identity(by_name=by_name), cursor)
+                    return plan, open_cursor(key, plan.identity(by_name=by_name), cursor)
                 except CursorError as error:
                     first = first or error
-            if found.index is None:
-                break
-            seen.add(found.index.name)
-            found = found.without(frozenset(seen))
         assert first is not None
         raise first
 

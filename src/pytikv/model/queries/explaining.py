@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TypeVar
 
-from pytikv.model.queries.pages import RowPages, Wish, needs_of
-from pytikv.model.queries.planner import Plan
+from pytikv.client.txn.access import Reader
+from pytikv.model.queries.pages import RowPages
+from pytikv.model.queries.plans import Plan
+from pytikv.model.queries.query import Query
+from pytikv.model.queries.shortcuts import Needs, needs_of
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.rows.reads import Reader
 
 __all__ = ["Explanation", "explain_plan", "explain_run"]
+
+R = TypeVar("R")
 
 
 class Explanation(str):
@@ -25,35 +29,33 @@ class Explanation(str):
     """The rows that met all conditions. None if the query did not run."""
 
 
-def explain_plan(rows: Rows[Any], plan: Plan, wish: Wish) -> Explanation:
+def explain_plan(rows: Rows[R], plan: Plan, query: Query) -> Explanation:
     """Describe a plan without running it."""
-    return _explanation(_described(rows, plan, wish), rows, plan)
+    return _explanation(_described(rows, plan, query, needs_of(rows, plan, query)), rows, plan)
 
 
-async def explain_run(txn: Reader, rows: Rows[Any], plan: Plan, wish: Wish) -> Explanation:
+async def explain_run(txn: Reader, rows: Rows[R], plan: Plan, query: Query) -> Explanation:
     """Run a query, drop its rows, and describe what it did."""
-    pages = RowPages(txn, rows, plan, wish)
+    pages = RowPages(txn, rows, plan, query)
     while await pages.next_page():
         pass
     counts = f"rows read: {pages.rows_read}, returned: {pages.rows_returned}"
-    found = _explanation(
-        f"table {rows.schema.name!r}: {_described(rows, pages.plan, wish)}; {counts}", rows, pages.plan
-    )
+    described = _described(rows, pages.plan, query, pages.needs)
+    found = _explanation(f"table {rows.schema.name!r}: {described}; {counts}", rows, pages.plan)
     found.rows_read, found.rows_returned = pages.rows_read, pages.rows_returned
     return found
 
 
-def _described(rows: Rows[Any], plan: Plan, wish: Wish) -> str:
-    is_covered = needs_of(rows, plan, wish).is_covered
+def _described(rows: Rows[R], plan: Plan, query: Query, needs: Needs) -> str:
     text = plan.describe()
-    if wish.where is not None:
+    if query.where is not None:
         text += ", filtered by a function"
     if rows.schema.expires is not None:
         text += ", without expired rows"
-    return text if plan.index is None else f"{text}; {'entries alone' if is_covered else 'rows'} are read"
+    return text if plan.index is None else f"{text}; {'entries alone' if needs.from_entries else 'rows'} are read"
 
 
-def _explanation(text: str, rows: Rows[Any], plan: Plan) -> Explanation:
+def _explanation(text: str, rows: Rows[R], plan: Plan) -> Explanation:
     found = Explanation(text)
     found.table, found.index_name = rows.schema.name, None if plan.index is None else plan.index.name
     return found

@@ -3,27 +3,29 @@
 from __future__ import annotations
 
 import functools
-import operator
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import TypeVar
 
+from pytikv.client.txn.access import is_observed
 from pytikv.model.dispatch import recorded
 from pytikv.model.queries.pages import RowPages
 from pytikv.observe.tables import table_of
 from pytikv.observe.telemetry import current_record
 
-__all__ = ["noted", "page_runner"]
+__all__ = ["noted", "page_source"]
 
+R = TypeVar("R")
 T = TypeVar("T")
-_Source = Callable[[], Coroutine[Any, Any, T]]
+_Work = Coroutine[object, None, T]
+_Source = Callable[[], _Work[T]]
 
 
-def noted(pages: RowPages[Any], work: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
+def noted(pages: RowPages[R], work: _Work[T]) -> _Work[T]:
     """Return `work`, which reads from `pages`. If it is observed, its rows are noted in the current table operation."""
-    return _noted(pages, work) if pages._txn._is_observed else work
+    return _noted(pages, work) if is_observed(pages.txn) else work
 
 
-async def _noted(pages: RowPages[Any], work: Coroutine[Any, Any, T]) -> T:
+async def _noted(pages: RowPages[R], work: _Work[T]) -> T:
     read, returned = pages.rows_read, pages.rows_returned
     try:
         return await work
@@ -33,15 +35,15 @@ async def _noted(pages: RowPages[Any], work: Coroutine[Any, Any, T]) -> T:
             record.note(index=index, rows_read=pages.rows_read - read, rows_returned=pages.rows_returned - returned)
 
 
-def page_runner(pages: RowPages[Any], operation: str) -> Callable[[_Source[Any]], Coroutine[Any, Any, Any]]:
-    """Return a function that calls the source of the next page. If it is observed, each page is an operation."""
-    if not pages._txn._is_observed:
-        return operator.call
-    run = functools.partial(recorded, pages._rows.schema, operation, pages._txn, _page, pages, {})
-    return lambda next_page: next_page() if pages.is_done else run(next_page)
+def page_source(pages: RowPages[R], operation: str, next_page: _Source[T]) -> _Source[T]:
+    """Return `next_page`, which reads from `pages`. If it is observed, each page is an operation."""
+    if not is_observed(pages.txn):
+        return next_page
+    run = functools.partial(recorded, pages.schema, operation, pages.txn, _page, pages, {}, next_page)
+    return lambda: next_page() if pages.is_done else run()
 
 
-async def _page(_: object, pages: RowPages[Any], shared: dict[str, Any], next_page: _Source[T]) -> T:
+async def _page(_: object, pages: RowPages[R], shared: dict[str, object], next_page: _Source[T]) -> T:
     page = await _noted(pages, next_page())
     if (record := current_record()) is not None and table_of(record) is not None:
         record.note(query=shared, is_end=not page or pages.is_done)

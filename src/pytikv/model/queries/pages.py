@@ -1,175 +1,134 @@
-"""Execute a query plan lazily. Each step works on a whole page: it is read (`ranges`), decoded and filtered.
+"""Run a plan and return its rows in pages. Nothing is read before it is needed.
 
-By the key, a page of stored values is a page of rows, and the needed field groups are fetched for the whole page. By an
-index, the rows of a page of entries are fetched together, unless the entries contain all needed fields. Each row that
-is read is checked against its entry, because a program that ignores the catalog may have left a stale one. In an index
-over elements, a row can have several matching entries, but only the first counts. That is computed from the row itself,
-so a row appears once even if the pages are read by different processes.
+Each page goes through four steps:
 
-Expired rows are dropped before any condition sees them.
+1. `ranges` scans the next stored pairs: rows, or entries of an index.
+2. `loading` turns them into rows, and reads only what `shortcuts` asks for.
+3. The filters drop the rows that the ranges could not exclude.
+4. The rows get the form that the caller wants, and are counted against the limit.
+
+Every step works on a whole page, because a Python call for each row would cost more than decoding the row.
 """
 
 from __future__ import annotations
 
 import functools
-import itertools
-import types
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from collections.abc import AsyncIterator, Callable, Sequence
+from typing import Final, Generic, TypeVar, cast
 
 from pytikv.client.pages import Paging
-from pytikv.errors import WrongType
-from pytikv.model.catalog.table_catalog import reads_newest
-from pytikv.model.errors import RowError, SchemaError
-from pytikv.model.queries.conditions import matches
-from pytikv.model.queries.planner import Plan
+from pytikv.client.txn.access import Reader, has_writes, reads_newest
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.queries.loading import Loaded, Loader
+from pytikv.model.queries.plans import Plan
+from pytikv.model.queries.query import Query
 from pytikv.model.queries.ranges import FIRST_PAGE, StoredPages
+from pytikv.model.queries.readiness import usable_plan
+from pytikv.model.queries.shortcuts import Needs, may_drop_rows, needs_of
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.rows.expiry import is_expired, time_of
-from pytikv.model.rows.reads import Reader
-from pytikv.model.storage.entry_pages import EntryPage
 from pytikv.model.storage.walk import Found
 
-__all__ = ["RowPages", "Wish", "iterate_rows", "needs_of", "settled"]
+__all__ = ["RowPages", "iterate_rows"]
 
 R = TypeVar("R")
 
 _MAX_FETCHED: Final = 512
 """The most rows that are fetched by key or decoded at once. Their size is not known before."""
-
-
-class Wish(NamedTuple):
-    """Options of a query: which rows of a plan to return, and in which form.
-
-    `limit`: how many, None for all. `after`: start after this position (see `RowPages.take`). `where`: a further
-    condition on records. `fields`: return dicts of these fields instead of records. `count_only`: for `count`.
-    """
-
-    limit: int | None = None
-    after: bytes | None = None
-    where: Callable[[Any], bool] | None = None
-    fields: Sequence[str] | None = None
-    count_only: bool = False
-
-
-class Needs(NamedTuple):
-    """What a query reads of each row."""
-
-    fields: tuple[str, ...] | None
-    """None: whole records."""
-    is_covered: bool = False
-    """Whether the entries of the index have all these fields."""
-
-
-_ALL: Final = Wish()
-_RECORDS: Final = Needs(None)
-
-
-def needs_of(rows: Rows[Any], plan: Plan, wish: Wish) -> Needs:
-    """Return what a query must read. Raises WrongType or RowError if `wish.fields` does not name fields."""
-    if wish.fields is None:
-        return _RECORDS
-    rows.check_fields(wish.fields)
-    index, declared = plan.index, rows.records.fields.keys()
-    # A function or a property may read any field.
-    if wish.where is not None or (index is not None and index.each is not None) or not declared >= plan.filters.keys():
-        return _RECORDS
-    fields = (*wish.fields, *plan.filters)
-    if index is None:
-        return Needs(tuple(dict.fromkeys(fields)))
-    expires = () if rows.schema.expires is None else (rows.schema.expires,)
-    if plan.held.issuperset(fields + expires):
-        return Needs(tuple(dict.fromkeys(fields + expires)), True)
-    # Checking a row against its entry takes the fields of the index.
-    return Needs(tuple(dict.fromkeys(fields + index.fields))) if declared >= set(index.fields) else _RECORDS
-
-
-async def settled(txn: Reader, rows: Rows[Any], plan: Plan) -> Plan:
-    """Return a plan, or the best other one if its index is not built. Raises SchemaError if there is no other."""
-    try:
-        return await _usable(txn, rows, plan, asks_again=False)
-    except SchemaError:
-        return await _usable(txn, rows, plan, asks_again=True)  # an index may have been built within the lease
-
-
-async def _usable(txn: Reader, rows: Rows[Any], plan: Plan, *, asks_again: bool) -> Plan:
-    missing: dict[str, SchemaError] = {}
-    while plan.index is not None:
-        try:
-            await rows.catalog.require(txn, plan.index.name, asks_again=asks_again)
-            return plan
-        except SchemaError as error:
-            missing[plan.index.name] = error
-        other = plan.without(frozenset(missing))
-        if other is None:
-            raise next(iter(missing.values()))
-        plan = other
-    if missing:
-        await rows.catalog.require_table(txn)
-    return plan
+_ALL_ROWS: Final = Query()
+_END: Final = Loaded((), ())
 
 
 class RowPages(Generic[R]):
-    """The rows of a plan in pages, as records or dicts. Use it in one task or thread at a time.
+    """The rows of a query in pages, as records or dicts. Use it in one task or thread at a time.
 
-    `is_settled`: the plan is a result of `settled` in this transaction.
+    Args:
+        txn: What the rows are read from.
+        rows: The table's rows.
+        plan: The ranges and filters.
+        query: Gives `limit`, `where` and `fields`. Its other parts are in the plan.
+        after: The position of the last row of an earlier page; see `take`.
+        is_usable: Whether the plan is a result of `usable_plan` in this transaction.
     """
 
-    def __init__(self, txn: Reader, rows: Rows[R], plan: Plan, wish: Wish = _ALL, *, is_settled: bool = False) -> None:
-        if wish.where is not None and not callable(wish.where):
-            raise WrongType(f"where must be a function of a record, not {type(wish.where).__name__}")
+    needs: Needs
+    """What is read of each row. It is known after the first read."""
+    _loader: Loader[R]
+
+    def __init__(
+        self,
+        txn: Reader,
+        rows: Rows[R],
+        plan: Plan,
+        query: Query = _ALL_ROWS,
+        *,
+        after: bytes | None = None,
+        is_usable: bool = False,
+    ) -> None:
+        self.txn = txn
+        self.schema = rows.schema
         self.plan = plan
         """After the first read, this is another plan if the index of the given one is not built."""
         self.rows_read = 0
         """The number of stored rows or index entries that were looked at."""
         self.rows_returned = 0
-        self._txn = txn
         self._rows = rows
-        self._wish = wish
-        self._needs = needs_of(rows, plan, wish)
-        self._left = wish.limit
-        self._size = FIRST_PAGE if wish.limit is None else max(1, min(FIRST_PAGE, wish.limit))
-        self._is_settled = is_settled
+        self._query = query
+        self._after = after
+        self._is_usable = is_usable
+        self._left = query.limit
+        # Pages begin small, for a caller that stops early, and then double.
+        self._size = FIRST_PAGE if query.limit is None else max(1, min(FIRST_PAGE, query.limit))
         self._stored: StoredPages | None = None
-
-    @property
-    def is_direct(self) -> bool:
-        """Whether each pair of `next_stored` is the main value of a row of the result, unless that has expired."""
-        return self.plan.index is None and not self.plan.filters and self._wish.where is None
+        self._returned: set[bytes] = set()
 
     @property
     def is_done(self) -> bool:
         """Whether the query has begun, and it is known without a request that no row is left."""
         return self._stored is not None and (self._left == 0 or self._stored.is_done)
 
-    async def next_page(self) -> list[Any]:
-        """Return the next rows. The list is empty only at the end."""
-        rows = (await self._next())[1]
-        self.rows_returned += len(rows)
-        return rows
+    async def next_page(self) -> Sequence[object]:
+        """Return the next rows. There are none only at the end."""
+        page = await self._next_rows()
+        self.rows_returned += len(page.rows)
+        return page.rows
 
-    async def take(self, count: int) -> tuple[list[Any], bytes | None]:
+    async def take(self, count: int) -> tuple[Loaded, bytes | None]:
         """Return the first `count` rows, and the position of the last one if more rows follow."""
-        self._left, self._size = count + 1, min(count + 1, _MAX_FETCHED)
-        found: list[Found] = []
-        rows: list[Any] = []
-        while self._left and (page := await self._next())[1]:
-            found += page[0]
-            rows += page[1]
-        self.rows_returned += min(count, len(rows))
-        return rows[:count], found[count - 1][0][self._head_size :] if len(rows) > count else None
+        # One more row shows whether there is a next page.
+        self._left = count + 1
+        self._size = min(count + 1, _MAX_FETCHED)
+        pairs: list[Found] = []
+        rows: list[object] = []
+        while self._left:
+            page = await self._next_rows()
+            if not page.rows:
+                break
+            pairs += page.pairs
+            rows += page.rows
+
+        has_more = len(rows) > count
+        del pairs[count:], rows[count:]
+        self.rows_returned += len(rows)
+        last_position = pairs[-1][0][self.plan.head_size :] if has_more else None
+        return Loaded(pairs, rows), last_position
 
     async def count(self) -> int:
-        """Count the remaining rows. Read only keys if no value is needed."""
-        if self._stored is None:
-            await self._begin()
-        if self._needs_values:
+        """Return the number of rows. The query must have `fields=()`."""
+        await self._begin(is_counting=True)
+        if self.needs.keys_only:
+            while pairs := await self.next_stored():
+                self.accept(len(pairs))
+        else:
             while await self.next_page():
                 pass
-            return self.rows_returned
-        while found := await self.next_stored():
-            self.accept(len(found))
         return self.rows_returned
+
+    # --- for a caller that decodes the pairs itself, as Arrow does ----------------------------------------------------
+
+    @property
+    def is_direct(self) -> bool:
+        """Whether each pair of `next_stored` is the main value of a row of the result, unless that has expired."""
+        return self.plan.index is None and not self.plan.filters and self._query.where is None
 
     def accept(self, count: int) -> int:
         """Count rows that the caller has made of `next_stored` as returned. Return how many are within the limit."""
@@ -179,22 +138,24 @@ class RowPages(Generic[R]):
         self.rows_returned += count
         return count
 
-    async def decoded(self, found: list[Found]) -> list[Any]:
-        """Return the rows of a page of `next_stored` that meet all conditions."""
-        return (await self._wanted_of(found))[1]
+    async def decoded(self, pairs: Sequence[Found]) -> Sequence[object]:
+        """Return the rows of some pairs of `next_stored` that meet all conditions."""
+        page = await self._loader.load(pairs)
+        return self._in_form(self._filtered(page).rows)
 
-    async def _next(self) -> tuple[list[Found], list[Any]]:
-        """Return the next rows, and the stored pairs by which they were found."""
-        while found := list(await self.next_stored(_MAX_FETCHED)):
-            found, rows = await self._wanted_of(found)
+    # --- the four steps -----------------------------------------------------------------------------------------------
+
+    async def _next_rows(self) -> Loaded:
+        # The filters may drop a whole page, but an empty result means the end.
+        while pairs := await self.next_stored(_MAX_FETCHED):
+            page = await self._loader.load(list(pairs))
+            pairs, rows = self._filtered(page)
             if self._left is not None:
-                del found[self._left :], rows[self._left :]
+                pairs, rows = pairs[: self._left], rows[: self._left]
                 self._left -= len(rows)
             if rows:
-                return found, rows
-        return [], []
-
-    # --- stored pairs -------------------------------------------------------------------------------------------------
+                return Loaded(pairs, self._in_form(rows))
+        return _END
 
     async def next_stored(self, most: int | None = None) -> Sequence[Found]:
         """Return up to `most` stored rows or entries (None: a page of the scan), and none at the end.
@@ -204,170 +165,100 @@ class RowPages(Generic[R]):
         if self._left == 0:
             return []
         stored = self._stored or await self._begin()
-        found = await stored.next_page(self._most() or most)
+        pairs = await stored.next_page(self._pairs_wanted() or most)
         self._size = min(_MAX_FETCHED, 2 * self._size)
-        if self.plan.index is not None and reads_newest(self._txn):
-            await self._rows.catalog.require(self._txn, self.plan.index.name)  # it may have been dropped meanwhile
-        self.rows_read += len(found)
-        return found
 
-    async def _begin(self) -> StoredPages:
-        """Use another plan if the index of this one is not built, and prepare the scans."""
-        txn, rows, plan, wish = self._txn, self._rows, self.plan, self._wish
-        if plan.index is not None and not self._is_settled:
-            if wish.after is not None:  # the position belongs to this index
-                await rows.catalog.require(txn, plan.index.name)
-            elif (plan := await settled(txn, rows, plan)) is not self.plan:
-                self.plan, self._needs = plan, needs_of(rows, plan, wish)
-        paging = Paging(self._size)
-        if self._left is not None:
-            paging = Paging(self._size, max(1, _MAX_FETCHED // self._size), wanted=self._left)
-        self._stored = StoredPages(txn, plan, wish.after, paging, keys_only=not self._needs_values)
-        return self._stored
+        # Without a fixed timestamp, the page may come from an index that was dropped meanwhile.
+        if self.plan.index is not None and reads_newest(self.txn):
+            await self._rows.catalog.require(self.txn, self.plan.index.name)
+        self.rows_read += len(pairs)
+        return pairs
 
-    def _most(self) -> int | None:
+    async def _begin(self, *, is_counting: bool = False) -> StoredPages:
+        """Settle on a plan, decide what to read of each row, and prepare the scans."""
+        txn, rows = self.txn, self._rows
+        if self.plan.index is not None and not self._is_usable:
+            if self._after is None:
+                self.plan = await usable_plan(txn, rows, self.plan)
+            else:
+                # The position belongs to this index, so no other one will do.
+                await rows.catalog.require(txn, self.plan.index.name)
+
+        # A pessimistic transaction may scan entries that its own version of a row does not have; see `Loader`.
+        has_locked_writes = isinstance(txn, AsyncTransaction) and txn.is_pessimistic and has_writes(txn)
+        self.needs = needs_of(rows, self.plan, self._query, trusts_entries=not has_locked_writes)
+        keys_only = is_counting and self.needs.keys_only
+        stored = StoredPages(txn, self.plan, self._after, self._paging(), keys_only=keys_only)
+        self._loader = Loader(txn, rows, self.plan, self.needs, stored.own if has_locked_writes else None)
+        self._stored = stored
+        return stored
+
+    def _paging(self) -> Paging:
+        if self._left is None:
+            return Paging(self._size)
+        return Paging(self._size, growth=max(1, _MAX_FETCHED // self._size), wanted=self._left)
+
+    def _pairs_wanted(self) -> int | None:
         """Return how many stored pairs to work on next. None: all that the scan has."""
         if self._left is not None:
-            return self._size if self._is_filtered else min(self._left, _MAX_FETCHED)
-        fetches = bool(self._rows.schema.groups) if self.plan.index is None else not self._needs.is_covered
-        return self._size if fetches and self._needs_values else None
+            # Without filters, each pair is a row, so the limit says how many are needed.
+            is_filtered = may_drop_rows(self._rows, self.plan, self._query)
+            return self._size if is_filtered else min(self._left, _MAX_FETCHED)
+        if self.needs.keys_only or self.needs.from_entries:
+            return None
+        # Fetching rows or groups takes a request, which is wasted if the caller stops early.
+        fetches = self.plan.index is not None or bool(self.schema.groups)
+        return self._size if fetches else None
 
-    @property
-    def _has_elements(self) -> bool:
-        return self.plan.index is not None and self.plan.index.each is not None
+    def _filtered(self, page: Loaded) -> Loaded:
+        """Return the rows that meet the conditions that the ranges do not."""
+        read = self._field_reader()
+        for condition in self.plan.filters:
+            page = page.only([condition.matches(functools.partial(read, row)) for row in page.rows])
+        if self._query.where is not None:
+            page = page.only(map(self._query.where, page.rows))
+        if self.plan.index is not None and self.plan.index.each is not None:
+            page = page.only(map(self._is_first_entry, page.pairs, page.rows))
+        return page
 
-    @property
-    def _is_filtered(self) -> bool:
-        """Whether rows of the ranges may be left out."""
-        has_conditions = bool(self.plan.filters) or self._wish.where is not None
-        return has_conditions or self._rows.schema.expires is not None or self._has_elements
+    def _is_first_entry(self, pair: Found, record: object) -> bool:
+        """Tell whether an entry of an index over elements is the first one of its row that the query finds.
 
-    @property
-    def _needs_values(self) -> bool:
-        return not self._wish.count_only or self._is_filtered
-
-    @property
-    def _head_size(self) -> int:
-        return len(self.plan.spans[0][0].head)
-
-    # --- filters ------------------------------------------------------------------------------------------------------
-
-    async def _wanted_of(self, found: list[Found]) -> tuple[list[Found], list[Any]]:
-        """Return the stored pairs that meet all conditions, and their rows."""
-        plan, wish, records, needed = self.plan, self._wish, self._rows.records, self._needs.fields
-        found, rows = await (self._by_key(found) if plan.index is None else self._by_index(found))
-        get: Callable[[Any, str], Any] = records.get if needed is None else dict.__getitem__
-        if plan.filters:
-            met = [matches(records, functools.partial(get, row), plan.filters, plan.elements) for row in rows]
-            found, rows = _only(found, rows, met)
-        if wish.where is not None:
-            found, rows = _only(found, rows, [wish.where(row) for row in rows])
-        if self._has_elements:
-            found, rows = _only(found, rows, map(self._is_first, found, rows))
-        if wish.fields is not None and needed != tuple(wish.fields):
-            rows = [{field: get(row, field) for field in wish.fields} for row in rows]
-        return found, rows
-
-    def _is_first(self, found: Found, row: R) -> bool:
-        """Tell whether an entry is the first matching one of its row, in an index over elements."""
-        layout, plan, head_size = self._rows.layout, self.plan, self._head_size
+        This is computed from the record, so a row appears once even if several processes read the pages.
+        """
+        layout, plan = self._rows.layout, self.plan
         assert plan.index is not None
-        key = layout.key_of(row)
-        entries = layout.entries(row, layout.encoded_key(key), key, (plan.index.name,))
-        met = [entry.key for entry in entries if plan.holds(entry.key)]
+        key = layout.key_of(record)
+        encoded_key = layout.encoded_key(key)
+        entries = layout.entries(record, encoded_key, key, (plan.index.name,))
+        found = [entry.key for entry in entries if plan.holds(entry.key)]
         first = max if plan.reverse else min
-        return bool(met) and first(met, key=lambda one: plan.rank(one[head_size:])) == found[0]
-
-    # --- by the key ---------------------------------------------------------------------------------------------------
-
-    async def _by_key(self, found: list[Found]) -> tuple[list[Found], list[Any]]:
-        """Return the rows of stored pairs, and read only the groups that are needed."""
-        txn, rows, needed = self._txn, self._rows, self._needs.fields
-        if needed is not None:
-            values = await self._with_groups(found, [group for group in rows.groups_of(needed) if group is not None])
-            dicts = await rows.fields_of(txn, lambda at: self._encoded_key(found[at]), values, needed, has_main=True)
-            return _only(found, dicts, [row is not None for row in dicts])
-        expires = rows.schema.expires
-        if expires is None:
-            return found, await self._records(found)
-        now = await time_of(txn)
-        try:
-            records = await self._records(found)
-        except RowError:
-            # The row that does not fit its class may be expired.
-            gone = await rows.expired(txn.batch_get, [rows.stored.at(*pair) for pair in found], now)
-            found = [pair for pair in found if pair[0] not in gone]
-            records = await self._records(found)
-        return _only(found, records, [not is_expired(getattr(record, expires), now) for record in records])
-
-    async def _records(self, found: list[Found]) -> list[R]:
-        txn, rows = self._txn, self._rows
-        if not rows.schema.groups:
-            return rows.records_of(txn, found)
-        values = await self._with_groups(found, list(rows.schema.groups))
-        return [rows.record(txn, key, one) for (key, _), one in zip(found, values, strict=True)]
-
-    def _encoded_key(self, found: Found) -> bytes:
-        layout = self._rows.layout
-        return layout.encoded_key(layout.key_of_row(found[0]))
-
-    async def _with_groups(self, found: list[Found], groups: Sequence[str]) -> list[list[bytes]]:
-        """Return the values of rows: the main one, which was read already, and those of some groups."""
-        if not groups or not found:
-            return [[value] for _, value in found]
-        layout = self._rows.layout
-        places = [[layout.group_key(key, group) for group in groups] for key in map(self._encoded_key, found)]
-        held = await self._txn.batch_get([place for row in places for place in row])
-        return [
-            [pair[1], *(held[place] for place in row if place in held)] for pair, row in zip(found, places, strict=True)
-        ]
-
-    # --- by an index --------------------------------------------------------------------------------------------------
-
-    async def _by_index(self, found: list[Found]) -> tuple[list[Found], list[Any]]:
-        """Return the rows of index entries, if they exist and have values in the ranges of the query."""
-        txn, rows, index, (needed, is_covered) = self._txn, self._rows, self.plan.index, self._needs
-        assert index is not None
-        entries = EntryPage(rows.layout, index, found, self._head_size)
-        loaded: list[Any]
-        seen: list[Any]
-        if needed is None:
-            loaded = seen = await rows.load(txn, entries.encoded_keys)
-        elif is_covered:
-            loaded = rows.fields_of_entries(index, entries, needed)
-            if (expires := rows.schema.expires) is None:
-                return found, loaded
-            now = await time_of(txn)
-            return _only(found, loaded, [not is_expired(row[expires], now) for row in loaded])
-        else:
-            loaded = await rows.load_fields(txn, entries.encoded_keys, needed)
-            seen = [None if row is None else types.SimpleNamespace(**row) for row in loaded]
-        if not [row for row in seen if row is None] and entries.belong_to(seen):
-            return found, loaded
-        current = [await self._is_current(entries, at, found[at][0], row) for at, row in enumerate(seen)]
-        return _only(found, loaded, current)
-
-    async def _is_current(self, entries: EntryPage, at: int, entry: bytes, row: Any) -> bool:
-        """Tell whether the row of an entry exists and has values in the ranges of the query."""
-        assert self.plan.index is not None
-        name, key = self.plan.index.name, entries.key_at(at)
-        if row is None:
+        if not found or first(found, key=lambda one: plan.rank(one[plan.head_size :])) != pair[0]:
             return False
-        own = self._rows.layout.entry_keys(name, row, entries.encoded_keys[at], key)
-        if entry in own:
-            return True
-        await self._rows.catalog.doubt(self._txn, name)
-        return any(map(self.plan.holds, own))
+
+        # A loop may remove the element by which it got a row, which makes a later entry the first one.
+        if isinstance(self.txn, AsyncTransaction) and len(found) > 1:
+            is_new = encoded_key not in self._returned
+            self._returned.add(encoded_key)
+            return is_new
+        return encoded_key not in self._returned
+
+    def _in_form(self, rows: Sequence[object]) -> Sequence[object]:
+        """Return records as they are, and otherwise dicts of exactly the fields that the caller wants."""
+        wanted = self._query.fields
+        if wanted is None or wanted == self.needs.fields:
+            return rows
+        read = self._field_reader()
+        return [{field: read(row, field) for field in wanted} for row in rows]
+
+    def _field_reader(self) -> Callable[[object, str], object]:
+        """Return the function that takes a field from a loaded row."""
+        read = self._rows.records.get if self.needs.fields is None else dict.__getitem__
+        return cast("Callable[[object, str], object]", read)
 
 
-def _only(found: list[Found], rows: list[Any], wanted: Iterable[object]) -> tuple[list[Found], list[Any]]:
-    """Return the pairs and rows at the places where `wanted` is true."""
-    wanted = list(wanted)
-    return list(itertools.compress(found, wanted)), list(itertools.compress(rows, wanted))
-
-
-async def iterate_rows(pages: RowPages[Any]) -> AsyncIterator[Any]:
-    """Iterate over rows and fetch a page at a time."""
+async def iterate_rows(pages: RowPages[R]) -> AsyncIterator[R]:
+    """Iterate over the records of a query without `fields`, and fetch a page at a time."""
     while page := await pages.next_page():
-        for row in page:
+        for row in cast("Sequence[R]", page):
             yield row

@@ -1,13 +1,16 @@
 """Choose the key or index for a query. The choice depends on the query's shape, not on its values. No I/O.
 
 The table's key and each index are possible *access paths*. A path can use the conditions on its leading parts: any
-number of values or lists of values, followed by at most one range or prefix. The path that uses most conditions wins.
-Among equals, the best is one that does not end in a range, then the key, a unique index, and the one with the fewest
-parts. The remaining conditions are checked for each row.
+number of values or lists of values, followed by ranges or prefixes of one part. The path that uses most conditions
+wins; `!=` and `~` exclude few rows, so they count half. Among equals, the best is one that does not end in a range,
+then the key, a unique index, and the one with the fewest parts. The remaining conditions are checked for each row.
 
 A partial index is used only if it is named (`index=`), because it lacks rows. The same is true for an index over
 elements, unless there is a condition on them. If no path can use any condition, the query must read the whole table,
 which needs `scan=True`. Without conditions, the query uses the key or the named index.
+
+With text keys, a row that has None in an indexed field has no entry. An index that could miss a row for this reason is
+used only if it is named, and the query reads the whole table if it has no other path.
 
 Rows come in the order of the path: that of its parts, and then that of the table's key. With `order_by`, only the paths
 that give this order take part. A path can be read from either end. A field that has a single value does not affect the
@@ -19,18 +22,19 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Iterator, Mapping
-from typing import Any, Final, NamedTuple
+from typing import Final, Generic, NamedTuple, TypeVar
 
 from pytikv.model.errors import RowError, SchemaError
-from pytikv.model.queries.conditions import Kind
+from pytikv.model.queries.searches import EQUAL, SINGLE, Kind
 from pytikv.model.records.classes import Records
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.table_schema import Index, IndexSchema, Part, table_schema
 
-__all__ = ["AccessPath", "Shape", "choose_path", "element_fields"]
+__all__ = ["AccessPath", "Shape", "choose_path"]
 
-_SINGLE: Final = ("value", "none")
-_EQUAL: Final = (*_SINGLE, "list")
+R = TypeVar("R")
+
+_SORT: Final = "For a small result, use sorted(table.query(...), key=...) instead"
 
 
 class Shape(NamedTuple):
@@ -41,6 +45,8 @@ class Shape(NamedTuple):
     named: str | None = None
     scan: bool = False
     left_out: frozenset[str] = frozenset()
+    may_be_none: frozenset[str] = frozenset()
+    """With text keys: the fields in which a row of the result may have None. Such a row has no entry."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -57,28 +63,28 @@ class AccessPath:
     merged: int = 0
     """Number of leading parts that the order ignores. The ranges of their values must be merged."""
 
+    @property
+    def name(self) -> str:
+        """The path's name, for messages."""
+        return "the key" if self.index is None else f"index {self.index.name!r}"
 
-def element_fields(layout: Layout) -> frozenset[str]:
-    """Return the fields whose conditions are about elements."""
-    return frozenset(one.each for one in layout.schema.indexes.values() if one.each is not None)
 
-
-def choose_path(layout: Layout, records: Records[Any], shape: Shape) -> AccessPath:
+def choose_path(layout: Layout, records: Records[R], shape: Shape) -> AccessPath:
     """Return the best path for a query. Raises RowError if there is none, and says what would help."""
     return _Choice(layout, records, shape).best()
 
 
-class _Choice:
+class _Choice(Generic[R]):
     """The choice of a path for one shape."""
 
-    def __init__(self, layout: Layout, records: Records[Any], shape: Shape) -> None:
+    def __init__(self, layout: Layout, records: Records[R], shape: Shape) -> None:
         self._layout = layout
         self._schema = layout.schema
         self._records = records
         self._shape = shape
         self._kinds: Mapping[str, Kind] = dict(shape.kinds)
-        self._elements = element_fields(layout)
-        self._fixed = {field for field, kind in shape.kinds if kind in _SINGLE and field not in self._elements}
+        self._elements = {one.each for one in layout.schema.indexes.values() if one.each is not None}
+        self._fixed = {field for field, kind in shape.kinds if kind in SINGLE and field not in self._elements}
         self._order = [part for part in shape.order if part.field not in self._fixed]
 
     def best(self) -> AccessPath:
@@ -87,12 +93,26 @@ class _Choice:
             if part.field in self._elements:
                 raise self._records.error("is indexed by its elements, so order_by cannot use it", part.field)
         paths = [path for index in self._candidates() if (path := self._in_order(self._path(index))) is not None]
-        best = max(paths, key=_rank, default=None)
-        if best is not None and (best.served or not shape.kinds or shape.scan or shape.named is not None):
+        best = max(paths, key=self._rank, default=None)
+        if best is not None and (best.served or self._may_read_all()):
             return best
         # With text keys, even an order by fields with a single value rules out indexes.
         is_for_order = self._order or (shape.order and self._schema.is_text)
         raise self._no_order(has_order=best is not None) if is_for_order else self._no_path()
+
+    def _may_read_all(self) -> bool:
+        shape = self._shape
+        if shape.scan or shape.named is not None or not shape.kinds:
+            return True
+        # Programs have always run these queries without scan=True, so they get all their rows instead of an error.
+        passed_over = [one for one in self._schema.indexes.values() if shape.may_be_none.intersection(one.fields)]
+        return not shape.order and any(one.where is None and self._path(one).served for one in passed_over)
+
+    def _rank(self, path: AccessPath) -> tuple[float, bool, bool, bool, bool, int]:
+        is_unique = path.index is not None and path.index.is_unique
+        is_wide = path.ends_in_range and self._kinds[path.parts[path.served - 1].field] == "except"
+        served = path.served - is_wide / 2
+        return (served, not path.ends_in_range, not path.merged, path.index is None, is_unique, -len(path.parts))
 
     def _candidates(self) -> Iterator[IndexSchema | None]:
         name, indexes = self._shape.named, self._schema.indexes
@@ -106,27 +126,23 @@ class _Choice:
 
     def _has_all_rows(self, index: IndexSchema) -> bool:
         """Tell whether every row that can meet the conditions has an entry in an index."""
-        if index.where is not None or (index.each is not None and self._kinds.get(index.each, "not") == "not"):
+        if index.where is not None or (index.each is not None and self._kinds.get(index.each, "filter") == "filter"):
             return False
-        if self._schema.is_text and self._shape.order:
-            # With text keys, None has no entry. An order must not make these rows disappear.
-            unasked = [field for field in index.fields if self._kinds.get(field) not in ("value", "prefix", "range")]
-            return not any(type(None) in (self._records.classes_of(field) or ()) for field in unasked)
-        return True
+        return self._shape.may_be_none.isdisjoint(index.fields)
 
     def _path(self, index: IndexSchema | None) -> AccessPath:
         parts, each = (self._schema.key, None) if index is None else (index.parts, index.each)
         served = 0
         for part in parts:
-            kind = self._kinds.get(part.field, "not")
-            if kind == "not" or (part.field in self._elements and part.field != each):
+            kind = self._kinds.get(part.field, "filter")
+            if kind == "filter" or (part.field in self._elements and part.field != each):
                 break
-            if kind == "prefix" and not self._layout.serves_prefix(index, part):
+            if kind in ("prefix", "mixed") and not self._layout.serves_prefix(index, part):
                 break  # in descending order, texts with a common prefix are not one range
-            if kind in ("range", "all") and not self._layout.serves_range(index, part):
+            if kind in ("range", "all", "except", "mixed") and not self._layout.serves_range(index, part):
                 break
             served += 1
-            if kind not in _EQUAL:
+            if kind not in EQUAL:
                 return AccessPath(index, parts, served, True)
         return AccessPath(index, parts, served, False)
 
@@ -136,7 +152,9 @@ class _Choice:
         """Return a path with the direction and the merge that give the query's order, or None."""
         if not self._order or self._has_one_row(path):
             return path
-        for merged in range(path.served - path.ends_in_range + 1):
+        # A number has a range for each of its classes, so it does not keep the order of the parts that follow.
+        numbers = [at for at, part in enumerate(path.parts[: path.served], 1) if self._kinds[part.field] == "number"]
+        for merged in range(max(numbers, default=0), path.served - path.ends_in_range + 1):
             is_backward = self._direction(path, merged)
             if is_backward is not None:
                 return dataclasses.replace(path, is_backward=is_backward, merged=merged)
@@ -145,7 +163,7 @@ class _Choice:
     def _has_one_row(self, path: AccessPath) -> bool:
         is_unique = path.index is None or path.index.is_unique
         is_served = path.served == len(path.parts)
-        return is_unique and is_served and all(self._kinds[part.field] == "value" for part in path.parts)
+        return is_unique and is_served and all(self._kinds[part.field] in ("value", "number") for part in path.parts)
 
     def _direction(self, path: AccessPath, merged: int) -> bool | None:
         """Tell whether a path must be read backward to give the order. None: it does not give the order."""
@@ -175,20 +193,29 @@ class _Choice:
             yield part
 
     def _is_single(self, path: AccessPath, at: int) -> bool:
-        return at < path.served and self._kinds[path.parts[at].field] in _SINGLE
+        return at < path.served and self._kinds[path.parts[at].field] in SINGLE
 
     # --- errors -------------------------------------------------------------------------------------------------------
 
     def _no_path(self) -> RowError:
         schema, error = self._schema, self._records.error
-        usable = [field for field, kind in self._shape.kinds if kind != "not"]
+        usable = [field for field, kind in self._shape.kinds if kind != "filter"]
+        partial = [one.name for one in schema.indexes.values() if one.where is not None and self._path(one).served]
+        if partial:
+            return error(
+                f"has only a partial index for {' and '.join(usable)}, which lacks rows: pass index={partial[0]!r} if "
+                "you want only its rows, or scan=True to read the whole table"
+            )
         if not usable:
-            return error("applies Not as a filter: add another condition, or pass scan=True to read the whole table")
+            return error(
+                "can only filter by these conditions (Not, | across fields, contains without an index over elements): "
+                "add another condition, or pass scan=True to read the whole table"
+            )
         firsts = {schema.key[0].field, *(one.parts[0].field for one in schema.indexes.values())}
         if schema.is_text and firsts.intersection(usable):
             return error(
                 f"has text keys, which do not sort like {' and '.join(sorted(firsts.intersection(usable)))}: add "
-                "conditions that an index can use (equality, Prefix), or pass scan=True to read the whole table"
+                "conditions that an index can use (equality, startswith), or pass scan=True to read the whole table"
             )
         return error(
             f"has no key or index that begins with {' or '.join(usable)}: add an index, or pass scan=True to read "
@@ -200,27 +227,33 @@ class _Choice:
         error, order = self._records.error, ", ".join(map(_spelled, self._shape.order))
         for part in self._order:
             if not self._can_index(part.field):
-                return error("cannot be a part of an index, so order_by cannot use it", part.field)
+                return error(f"cannot be a part of an index, so order_by cannot use it. {_SORT}", part.field)
         if self._shape.named is not None:
             return error(f"cannot give the order {order} by index {self._shape.named!r}: leave out index=")
+        for one in self._schema.indexes.values():
+            path = None if one.where is None else self._in_order(self._path(one))
+            if path is not None and (path.served or not self._shape.kinds):
+                text = f"has only a partial index with the order {order}, which lacks rows: pass index={one.name!r}"
+                return error(f"{text} if you want only its rows. {_SORT}")
         index = self._wanted_index()
         path = self._in_order(self._path(index))
         is_descending = any(part.is_descending for part in index.parts)
-        if path is None or not self._has_all_rows(index) or (self._schema.is_text and is_descending):
-            return error(f"has text keys, which cannot give the order {order}: sort the rows yourself")
+        lacks_rows = self._schema.is_text and not self._has_all_rows(index)
+        if path is None or lacks_rows or (self._schema.is_text and is_descending):
+            return error(f"has text keys, which cannot give the order {order}. {_SORT}")
         scan = "pass scan=True to read the whole table in this order"
         if path.served or not self._shape.kinds:
             advice = f"declare {_declaration(index)}" + (f", or {scan}" if has_order else "")
         else:
-            advice = f"a range, Prefix or Not on another field is only a filter, so {scan}"
+            advice = f"a condition other than equality on another field is only a filter, so {scan}"
             advice += "" if has_order else f", and declare {_declaration(index)}"
         asked = f" by {' and '.join(self._kinds)}" if self._kinds else ""
-        return error(f"has no key or index that finds rows{asked} in the order {order}: {advice}")
+        return error(f"has no key or index that finds rows{asked} in the order {order}: {advice}. {_SORT}")
 
     def _wanted_index(self) -> IndexSchema:
         """Return an index for the query: first the fields that have given values, then the order."""
         in_order = {part.field for part in self._order}
-        equal = [field for field, kind in self._shape.kinds if kind in _EQUAL and field not in in_order]
+        equal = [field for field, kind in self._shape.kinds if kind in EQUAL and field not in in_order]
         each = next((field for field in equal if field in self._elements), None)
         leading = [
             field for field in equal if field == each or (field not in self._elements and self._can_index(field))
@@ -242,11 +275,6 @@ class _Choice:
         except SchemaError:
             return False
         return True
-
-
-def _rank(path: AccessPath) -> tuple[int, bool, bool, bool, bool, int]:
-    is_unique = path.index is not None and path.index.is_unique
-    return (path.served, not path.ends_in_range, not path.merged, path.index is None, is_unique, -len(path.parts))
 
 
 def _spelled(part: Part) -> str:

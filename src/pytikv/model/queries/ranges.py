@@ -2,6 +2,9 @@
 
 Each range is a scan of the client, whose pages begin small and grow (`client.pages.Paging`). The ranges of a group (one
 for each shard, or for each value of a list) are read in parallel and merged.
+
+All scans see the writes that the transaction had made when the query began. Otherwise a loop that updates its rows
+would meet them again in a later range.
 """
 
 from __future__ import annotations
@@ -11,9 +14,9 @@ from collections.abc import Sequence
 from typing import Final
 
 from pytikv.client.pages import Pages, Paging
+from pytikv.client.txn.access import Reader, backend_of, scan_pages, writes_so_far
 from pytikv.client.txn.snapshot import AsyncSnapshot
-from pytikv.model.queries.planner import Plan
-from pytikv.model.rows.reads import Reader
+from pytikv.model.queries.plans import Plan
 from pytikv.model.storage.layout import Span
 from pytikv.model.storage.walk import Found
 
@@ -84,6 +87,8 @@ class StoredPages:
     """The rows or index entries of a plan that follow the position `after`, as they are stored."""
 
     def __init__(self, txn: Reader, plan: Plan, after: bytes | None, paging: Paging, *, keys_only: bool) -> None:
+        self.own = writes_so_far(txn)
+        """The transaction's writes before the query. None for a snapshot."""
         self._txn = txn
         self._reverse = plan.reverse
         self._paging = paging
@@ -114,15 +119,17 @@ class StoredPages:
         if len(group) > 1:
             share = max(min(paging.first, FIRST_PAGE), 2 * paging.first // len(group))
             paging = paging._replace(first=share).shared_by(len(group))
-        options = (None, self._reverse, self._keys_only, paging)
-        ranges = [
-            _Range(txn._scan(span.head + span.start, span.head + span.end, *options), span, ignored)
-            for span, ignored in group
-        ]
+        ranges = []
+        for span, ignored in group:
+            start, end = span.head + span.start, span.head + span.end
+            pages = scan_pages(
+                txn, start, end, reverse=self._reverse, keys_only=self._keys_only, paging=paging, own=self.own
+            )
+            ranges.append(_Range(pages, span, ignored))
         self._only = ranges[0] if len(ranges) == 1 else None
         if self._only is None:
             if isinstance(txn, AsyncSnapshot):  # a transaction, unlike a snapshot, allows one reader at a time
-                await txn._backend.rt.gather(*(one.has_more() for one in ranges))
+                await backend_of(txn).rt.gather(*(one.has_more() for one in ranges))
             self._heads = [_Head(one, self._reverse) for one in ranges if await one.has_more()]
             heapq.heapify(self._heads)
 

@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.records.hints import unstored_fields
 
-__all__ = ["Field", "declared_fields", "is_flat", "property_of"]
+__all__ = ["Field", "classes_of", "declared_fields", "is_flat", "property_of"]
 
 _KINDS: Final = "a dataclass, a msgspec Struct, a pydantic model or a generated protobuf message"
 
@@ -71,7 +71,7 @@ def declared_fields(cls: Any, table: str) -> tuple[str, tuple[Field, ...]]:
         if not found.__pydantic_complete__:
             found.model_rebuild(raise_errors=False)  # it names a class that was defined after it
         return "pydantic", tuple(
-            Field(name, info.annotation, _classes(info.annotation), _pydantic_default(info))
+            Field(name, info.annotation, classes_of(info.annotation), _pydantic_default(info))
             for name, info in found.model_fields.items()
         )
     if hasattr(cls, "DESCRIPTOR") and hasattr(cls, "SerializeToString"):
@@ -90,7 +90,7 @@ def property_of(cls: type, name: Any) -> tuple[Field, Callable[[Any], Any]] | No
         hint = typing.get_type_hints(found.fget, include_extras=True).get("return", Any)
     except (NameError, TypeError):
         hint = Any  # a name that only type checkers import
-    return Field(name, hint, _classes(hint), None), found.fget
+    return Field(name, hint, classes_of(hint), None), found.fget
 
 
 def _message_classes(field: Any) -> tuple[type, ...] | None:
@@ -115,7 +115,7 @@ def _hints(cls: type) -> dict[str, Any]:
 def _dataclass_fields(cls: type) -> tuple[Field, ...]:
     hints, unstored = _hints(cls), unstored_fields(cls)
     return tuple(
-        Field(one.name, hints[one.name], _classes(hints[one.name]), _dataclass_default(one), one.init)
+        Field(one.name, hints[one.name], classes_of(hints[one.name]), _dataclass_default(one), one.init)
         for one in dataclasses.fields(cls)
         if one.name not in unstored
     )
@@ -139,7 +139,7 @@ def _struct_fields(cls: Any) -> tuple[Field, ...]:
             default = one.default_factory
         elif one.default is not msgspec.NODEFAULT:
             default = functools.partial(lambda value: value, one.default)
-        found.append(Field(one.name, hints[one.name], _classes(hints[one.name]), default))
+        found.append(Field(one.name, hints[one.name], classes_of(hints[one.name]), default))
     return tuple(found)
 
 
@@ -147,7 +147,7 @@ def _pydantic_default(field: Any) -> Callable[[], Any] | None:
     return None if field.is_required() else functools.partial(field.get_default, call_default_factory=True)
 
 
-def _classes(hint: Any) -> tuple[type, ...] | None:
+def classes_of(hint: Any) -> tuple[type, ...] | None:
     """Return the possible classes of a type's values, or None if unknown."""
     if hint is None:
         return (type(None),)
@@ -160,12 +160,12 @@ def _classes(hint: Any) -> tuple[type, ...] | None:
         return None if is_open else (hint,)
     alias = getattr(hint, "__supertype__", None) or getattr(hint, "__value__", None)  # NewType; a `type` statement
     if alias is not None:
-        return _classes(alias)
+        return classes_of(alias)
     origin = typing.get_origin(hint)
     if origin is typing.Annotated:
-        return _classes(typing.get_args(hint)[0])
+        return classes_of(typing.get_args(hint)[0])
     if origin in (typing.Union, types.UnionType):
-        parts = [_classes(part) for part in typing.get_args(hint)]
+        parts = [classes_of(part) for part in typing.get_args(hint)]
         return None if any(part is None for part in parts) else tuple(one for part in parts if part for one in part)
     if origin is typing.Literal:
         return tuple({value.__class__ for value in typing.get_args(hint)})

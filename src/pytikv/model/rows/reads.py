@@ -1,22 +1,22 @@
-"""Read rows by their key or by a unique value, in a transaction or snapshot."""
+"""Read rows by their key, in a transaction or snapshot."""
 
 from __future__ import annotations
 
-import contextlib
 import datetime
 import functools
 import itertools
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Generic, TypeVar, cast
 
-from pytikv.client.txn.access import Reader, reads_newest
+from pytikv.client.txn.access import Reader
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.table_catalog import Catalog
-from pytikv.model.errors import RowError, SchemaError, shown
+from pytikv.model.errors import RowError, shown
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
+from pytikv.model.records.hooks import has_exact_fields
 from pytikv.model.rows.other_versions import OtherVersions
 from pytikv.model.storage.entry_pages import EntryPage
 from pytikv.model.storage.layout import Layout
@@ -44,6 +44,8 @@ class RowReads(Generic[R]):
         self.records = records
         self.codec = codec
         self.layout = layout
+        self.has_exact_fields = has_exact_fields(records)
+        """Whether some fields may be read without the whole record."""
         self.stored = StoredRows(layout, records, codec, upgrades)
         upgrades_to = upgrades.version if upgrades else 0
         self.catalog = Catalog(Declaration(layout, records, codec, upgrades_to), self.stored)
@@ -130,7 +132,11 @@ class RowReads(Generic[R]):
     async def get_fields(self, txn: Reader, keys: Sequence[Any], fields: Sequence[str]) -> list[dict[str, Any] | None]:
         """Return some fields of rows, and read only the values that contain them."""
         self.check_fields(fields)
-        return await self.load_fields(txn, [self.layout.encoded(key) for key in keys], fields)
+        encoded = [self.layout.encoded(key) for key in keys]
+        if self.has_exact_fields:
+            return await self.load_fields(txn, encoded, fields)
+        get, records = self.records.get, await self.load(txn, encoded)
+        return [None if record is None else {field: get(record, field) for field in fields} for record in records]
 
     async def load_fields(
         self, txn: Reader, encoded: Sequence[bytes], fields: Sequence[str]
@@ -241,40 +247,3 @@ class RowReads(Generic[R]):
     async def expired(self, read: Read, rows: Sequence[StoredRow], now: datetime.datetime) -> set[bytes]:
         """Return the stored keys of the rows that are expired, even if they do not fit the class. See `expiring`."""
         return set()
-
-    async def _unique_index(self, txn: Reader, fields: Mapping[str, Any]) -> IndexSchema:
-        """Return a unique index with exactly these fields that is built. Raises RowError, SchemaError."""
-        found = [one for one in self.schema.indexes.values() if one.is_unique and set(one.fields) == set(fields)]
-        for index in found[:-1]:
-            with contextlib.suppress(SchemaError):
-                await self.catalog.require(txn, index.name)
-                return index
-        if found:
-            await self.catalog.require(txn, found[-1].name)
-            return found[-1]
-        unique = [" and ".join(one.fields) for one in self.schema.indexes.values() if one.is_unique]
-        known = f"its unique indexes are: {'; '.join(unique)}" if unique else "it has no unique index"
-        raise self.records.error(f"has no unique index over {', '.join(fields) or 'no fields'}; {known}")
-
-    async def by(self, txn: Reader, fields: Mapping[str, Any]) -> R | None:
-        """Return the row with these values in a unique index or in the key."""
-        if fields.keys() == set(self.schema.key_fields):
-            parts = [fields[name] for name in self.schema.key_fields]
-            return await self.get(txn, tuple(parts) if len(parts) > 1 else parts[0])
-        index = await self._unique_index(txn, fields)
-        values = [self.records.asked_part(part.field, fields[part.field]) for part in index.parts]
-        if None in values:
-            raise self.records.error(f"may have several rows with None in index {index.name!r}: use query")
-        entry_key = self.layout.unique_key(index, values)
-        value = await txn.get(entry_key)
-        if reads_newest(txn):
-            await self.catalog.require(txn, index.name)  # the index may have been dropped meanwhile
-        if value is None:
-            return None
-        key, _ = self.layout.read_entry(index, entry_key, value)
-        encoded = self.layout.encoded_key(key)
-        (row,) = await self.load(txn, [encoded])
-        if row is not None and entry_key not in self.layout.entry_keys(index.name, row, encoded, key):
-            await self.catalog.doubt(txn, index.name)
-            return None
-        return row

@@ -16,10 +16,10 @@ other rows do not touch it.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from pytikv.client.txn.access import backend_of, snapshot_at, write_all, write_at_once
+from pytikv.client.txn.access import backend_of, show_unchanged, snapshot_at, write_all, write_at_once
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError, RowExists, UniqueViolation, shown
@@ -164,6 +164,15 @@ class Write:
             seen.update(changes.puts)
         if not write_at_once(self._txn, writes):
             await write_all(self._txn, writes)
+            if self._txn.is_pessimistic:
+                self._show_kept_entries(planned, writes)
+
+    def _show_kept_entries(self, planned: Sequence[Changes], writes: Mapping[bytes, bytes | None]) -> None:
+        """Let the transaction's queries find the entries that its rows keep, which may be newer than its start."""
+        for changes in planned:
+            for entry in changes.before:
+                if entry.key not in writes and entry.index_name not in self._duty.unsettled:
+                    show_unchanged(self._txn, entry.key, entry.value)
 
     def _belongs_to_other(self, entry: Entry, encoded_key: bytes) -> bool:
         """Tell whether a unique entry exists and belongs to another row."""

@@ -8,7 +8,7 @@ All of these walk over the table in batches (`walk`) and can be interrupted and 
   If two rows have the same value in a unique index, the build stops with UniqueViolation. Correct the rows and build
   again; it continues where it stopped. An expired row that shares a unique value is deleted instead.
 * **migrate** rewrites each row that was written with an older schema version.
-* **truncate** deletes all rows with their entries, **delete_found** those of a query.
+* **truncate** deletes all rows with their entries.
 * **drop** deletes the entries of an index that is no longer declared.
 
 Each step of a build or a drop also writes or locks the catalog row, so it conflicts with any change of state.
@@ -27,14 +27,12 @@ from pytikv.errors import InvalidArgument
 from pytikv.model.catalog.row import BUILDING, READY, CatalogRow, version_mark
 from pytikv.model.catalog.transitions import Transitions
 from pytikv.model.errors import RowError, SchemaError, shown
-from pytikv.model.queries.pages import RowPages, Wish, settled
-from pytikv.model.queries.planner import Plan
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.writes import read_to_write, violation
 from pytikv.model.schema.checks import CheckReport, Claims, Problem
 from pytikv.model.storage.layout import Entry
 from pytikv.model.storage.stored_rows import StoredRow
-from pytikv.model.storage.walk import BATCH, Found, OnProgress, Progress, Steps, batches, repeatable, walk
+from pytikv.model.storage.walk import BATCH, Found, OnProgress, Progress, batches, repeatable, walk
 
 __all__ = ["CheckReport", "Maintenance", "Problem"]
 
@@ -311,39 +309,6 @@ class Maintenance(Generic[R]):
             return await self._rows.delete_at(txn, [row_key for row_key, _ in found])
 
         return await walk(db, self._layout.ranges(None), step, batch=batch, on_progress=on_progress)
-
-    async def delete_found(
-        self,
-        db: AsyncTransactionClient,
-        plan: Plan,
-        where: Callable[[R], bool] | None,
-        *,
-        batch: int = BATCH,
-        on_progress: OnProgress | None = None,
-    ) -> Progress:
-        """Delete the rows of a query. A row that changes meanwhile is looked at again."""
-        steps = Steps(db, batch, locks=False)
-        key_fields = self._rows.schema.key_fields
-
-        async def step(after: bytes | None, txn: AsyncTransaction, size: int) -> tuple[int, bytes | None]:
-            nonlocal plan
-            if after is None:
-                plan = await settled(txn, self._rows, plan)
-            pages = RowPages(txn, self._rows, plan, Wish(after=after, where=where, fields=key_fields))
-            found, position = await pages.take(size)
-            keys = [tuple([row[name] for name in key_fields]) for row in found]
-            if len(key_fields) == 1:
-                keys = [key for (key,) in keys]
-            return await self._rows.delete(txn, keys), position
-
-        progress = Progress(0, 0, None)
-        while True:
-            count, position = await steps.run(functools.partial(step, progress.position))
-            progress = Progress(progress.rows + count, progress.changed + count, position)
-            if on_progress is not None:
-                on_progress(progress)
-            if position is None:
-                return progress
 
     async def drop_index(
         self, db: AsyncTransactionClient, name: str, *, batch: int = BATCH, on_progress: OnProgress | None = None

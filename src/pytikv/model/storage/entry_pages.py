@@ -73,13 +73,13 @@ class EntryPage:
         try:
             return cut(tuples, self._head_size, len(self._index.parts) + len(self._layout.schema.key), pieces)
         except InvalidArgument as error:
-            raise self._layout._unreadable(self._index, error) from error
+            raise self._layout.unreadable(self._index, error) from error
 
     def _encoded_key(self, key: bytes, value: bytes) -> bytes:
         """Return the encoded key of the row of a unique entry, or of any entry with text keys."""
         layout = self._layout
         # A nested tuple without None is encoded like the key itself.
-        is_plain = not self._is_text and layout._is_key_plain and not self._index.covering
+        is_plain = not self._is_text and layout.is_key_plain and not self._index.covering
         if is_plain and value[:2] == _WITH_KEY and b"\0\xff" not in value:
             return value[2:-1]
         return layout.encoded_key(layout.read_entry(self._index, key, value)[0])
@@ -94,8 +94,8 @@ class EntryPage:
         if index.each is not None or self._is_text:
             return False
         try:
-            values = list(map(layout._pickers[index.name], records))
-            encoded = {one: layout._encode(index.parts, one, "") for one in set(values)}
+            values = list(map(layout.pickers[index.name], records))
+            encoded = {one: layout.encode_parts(index.parts, one, "") for one in set(values)}
         except (RowError, TypeError):
             return False
         return [encoded[one] for one in values] == list(self._values_and_keys()[0])
@@ -112,7 +112,7 @@ class EntryPage:
         try:
             return dict(zip(wanted, map(decode_column, columns), strict=True))
         except InvalidArgument as error:
-            raise layout._unreadable(index, error) from error
+            raise layout.unreadable(index, error) from error
 
     def covered(self) -> Sequence[bytes | None]:
         """Return the encoded covered fields of each entry, or None for an entry without them."""

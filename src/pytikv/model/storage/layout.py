@@ -44,6 +44,8 @@ _NOTES: Final = 3
 _SWEEPS: Final = 4
 _FIRST_SHARD: Final = 256  # from here on all shards take the same number of bytes
 _INSTANT_BYTES: Final = 9
+_INT_ENDS: Final = (-(2**2048), 2**2048)
+"""Ints with the lowest and the highest type code."""
 _ENTRY_HEAD: Final = b"\x01"
 _BARE: Final = _ENTRY_HEAD + encode((None,))
 
@@ -100,10 +102,10 @@ class Layout:
             for parts in (schema.key, *(index.parts for index in schema.indexes.values()))
             if any(part.is_descending for part in parts)
         }
-        self._is_key_plain = schema.key not in self._descend
+        self.is_key_plain = schema.key not in self._descend
         self.key_of: Callable[[Any], tuple[Any, ...]] = records.key_picker(schema.key_fields)
         """Returns the key values of a record."""
-        self._pickers = {name: records.key_picker(index.fields) for name, index in schema.indexes.items()}
+        self.pickers = {name: records.key_picker(index.fields) for name, index in schema.indexes.items()}
         self._plain_keys = self._kinds_of_plain_keys()
         self._shards = [encode((_FIRST_SHARD + shard,)) for shard in range(schema.shards)]
         self._shard_bytes = len(self._shard(b""))
@@ -133,9 +135,10 @@ class Layout:
 
     def encoded_key(self, key: Sequence[Any]) -> bytes:
         """Encode the key values of a row, without the head. Raises RowError."""
-        return self._encode(self.schema.key, key, "the key")
+        return self.encode_parts(self.schema.key, key, "the key")
 
-    def _encode(self, parts: tuple[Part, ...], values: Sequence[Any], what: str) -> bytes:
+    def encode_parts(self, parts: tuple[Part, ...], values: Sequence[Any], what: str) -> bytes:
+        """Encode values of the first parts of a key or index. `what` names it in a RowError."""
         try:
             if self._descend and parts in self._descend:
                 values = [
@@ -182,7 +185,7 @@ class Layout:
     def key_of_row(self, row_key: bytes) -> tuple[Any, ...]:
         """Return the key values of the row stored at `row_key`."""
         key = decode(row_key[len(self._rows_head) + self._shard_bytes :])
-        return key if self._is_key_plain else self._plain(key)
+        return key if self.is_key_plain else self._plain(key)
 
     def encoded_of_row(self, row_key: bytes) -> bytes:
         """Return the encoded key of the row stored at `row_key`."""
@@ -267,7 +270,7 @@ class Layout:
             ) from error
 
     def _values(self, index: IndexSchema, record: Any) -> Sequence[tuple[Any, ...]]:
-        values = self._pickers[index.name](record)
+        values = self.pickers[index.name](record)
         if index.each is None:
             return (values,)
         at = index.fields.index(index.each)
@@ -288,7 +291,7 @@ class Layout:
         self, index: IndexSchema, record: Any, values: tuple[Any, ...], encoded_key: bytes, key: tuple[Any, ...]
     ) -> Entry:
         name = index.name
-        head, encoded = self._index_heads[name], self._encode(index.parts, values, self._index_names[name])
+        head, encoded = self._index_heads[name], self.encode_parts(index.parts, values, self._index_names[name])
         is_exclusive = index.is_unique and None not in values
         if self._shards:
             head += self._shard(encoded if is_exclusive else encoded_key)
@@ -297,7 +300,7 @@ class Layout:
             value = _ENTRY_HEAD + encode((key if is_exclusive else None, covered))
         elif not is_exclusive:
             value = _BARE
-        elif self._is_key_plain and None not in key:
+        elif self.is_key_plain and None not in key:
             value = _ENTRY_HEAD + b"\x05" + encoded_key + b"\0"  # a nested tuple, encoded like the key itself
         else:
             value = _ENTRY_HEAD + encode((key,))
@@ -306,7 +309,7 @@ class Layout:
 
     def unique_key(self, index: IndexSchema, values: Sequence[Any]) -> bytes:
         """Return the stored key of a unique entry. None of the values may be None."""
-        encoded = self._encode(index.parts, values, f"index {index.name!r}")
+        encoded = self.encode_parts(index.parts, values, f"index {index.name!r}")
         return self._index_heads[index.name] + self._shard(encoded) + encoded
 
     # --- ranges, without the head ------------------------------------------------------------------------------------
@@ -321,7 +324,7 @@ class Layout:
 
     def equals(self, index: IndexSchema | None, parts: tuple[Part, ...], values: Sequence[Any], what: str) -> Range:
         """Return the range of keys whose first parts have these values."""
-        return prefix_range(self._encode(parts, values, what))
+        return prefix_range(self.encode_parts(parts, values, what))
 
     def between(
         self, index: IndexSchema | None, parts: tuple[Part, ...], before: Sequence[Any], low: Any, high: Any, what: str
@@ -332,7 +335,7 @@ class Layout:
         """
 
         def encoded(value: Any) -> bytes:
-            return self._encode(parts, [*before, value], what)
+            return self.encode_parts(parts, [*before, value], what)
 
         everything = self.equals(index, parts, before, what)
         if low is None and high is None:
@@ -344,11 +347,19 @@ class Layout:
         first = everything[0] if high is None else prefix_range(encoded(high))[1]
         return first, encoded(None) if low is None else prefix_range(encoded(low))[1]
 
+    def of_class(self, parts: tuple[Part, ...], before: Sequence[Any], sample: object, what: str) -> Range:
+        """Return the range of keys that begin with the values `before`, followed by a value of `sample`'s class."""
+        head = self.encode_parts(parts, before, what)
+        # The first byte of a part is the code of its class. Bools and ints have several codes.
+        ends = (False, True) if isinstance(sample, bool) else _INT_ENDS if isinstance(sample, int) else (sample,)
+        codes = [self.encode_parts(parts, [*before, value], what)[len(head)] for value in ends]
+        return head + bytes((min(codes),)), head + bytes((max(codes) + 1,))
+
     def beginning(
         self, index: IndexSchema | None, parts: tuple[Part, ...], before: Sequence[Any], text: Any, what: str
     ) -> Range:
         """Return the range of keys that begin with the values `before`, followed by a str or bytes with this prefix."""
-        low = self._encode(parts, [*before, text], what)[:-1]  # without the terminator
+        low = self.encode_parts(parts, [*before, text], what)[:-1]  # without the terminator
         # The next byte is anything but the terminator 00, or 00 ff for a zero byte in the text.
         cut = low.rstrip(b"\xff")
         return low, cut[:-1] + bytes((cut[-1] + 1,)) if cut else b""
@@ -369,9 +380,10 @@ class Layout:
         except RowError:
             raise
         except (InvalidArgument, IndexError) as error:
-            raise self._unreadable(index, error) from error
+            raise self.unreadable(index, error) from error
 
-    def _unreadable(self, index: IndexSchema, error: Exception) -> RowError:
+    def unreadable(self, index: IndexSchema, error: Exception) -> RowError:
+        """Return the error for an entry that cannot be decoded."""
         return self._records.error(f"has an unreadable entry in index {index.name!r}: {error}")
 
     def entry_parts(self, index: IndexSchema, key: bytes) -> tuple[tuple[Any, ...], tuple[Any, ...]]:
@@ -379,7 +391,7 @@ class Layout:
         try:
             parts = self._plain(decode(key[len(self._index_heads[index.name]) :]))
         except InvalidArgument as error:
-            raise self._unreadable(index, error) from error
+            raise self.unreadable(index, error) from error
         first = 1 if self._shards else 0
         behind = first + len(index.parts)
         return parts[first:behind], parts[behind:]

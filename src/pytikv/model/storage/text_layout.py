@@ -132,7 +132,8 @@ class TextLayout(Layout):
 
     # --- texts --------------------------------------------------------------------------------------------------------
 
-    def _encode(self, parts: tuple[Part, ...], values: Sequence[Any], what: str) -> bytes:
+    def encode_parts(self, parts: tuple[Part, ...], values: Sequence[Any], what: str) -> bytes:
+        """Implements `Layout.encode_parts`."""
         return self._joined(parts, values, what, is_end=True)
 
     def _joined(self, parts: tuple[Part, ...], values: Sequence[Any], what: str, *, is_end: bool) -> bytes:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -19,7 +20,7 @@ from pytikv.transfer.escape import escape, unescape
 
 if TYPE_CHECKING:
     from pytikv import Transaction
-    from pytikv.model import Table
+    from pytikv.model import Explanation, Table
     from pytikv.model.files.text_rows import TextRows
 
 __all__ = ["register"]
@@ -261,7 +262,8 @@ def query(
         list[str] | None,
         typer.Argument(
             metavar="CONDITION",
-            help="field=value, field=low..high (high excluded; either can be omitted), field^=prefix, field!=value.",
+            help="field=value, field!=value, field>=value (also <, <=, >), field=low..high (high excluded; either can "
+            "be omitted), field^=prefix, field~=part or element.",
         ),
     ] = None,
     limit: Annotated[int, typer.Option(min=0, help="Maximum number of rows. 0: all.")] = 100,
@@ -281,38 +283,41 @@ def query(
 ) -> None:
     """Print the rows that meet all conditions, in the given order or that of the index that is used.
 
-    To search for several values of a field, repeat its condition.
+    Quote a condition that has < or >. To search for several values of a field, repeat its condition with =. `or` joins
+    the two conditions beside it, and `not` negates the next one.
     """
+    from pytikv.model import Desc, QueryWarning
+    from pytikv.tools.cli.table_conditions import conditions_of
+
     table = find_table(tables, name)
     texts = _texts(table)
-    wanted = _conditions(table, texts, conditions or [])
-    options: dict[str, Any] = {"reverse": reverse, "scan": scan, "index": index, "where": wanted}
+    wanted = conditions_of(table, texts, conditions or [])
+    options: dict[str, Any] = {"reverse": reverse, "scan": scan, "index": index}
     if order_by:
-        options |= _order(table, order_by, reverse)
-    if explain:
-        output.line(table.explain(**options))
+        columns = [(table.c[word.removesuffix(":desc")], word.endswith(":desc")) for word in order_by]
+        options["order_by"] = [Desc(column) if is_descending else column for column, is_descending in columns]
+    # Here an option cannot be meant for a field of the same name.
+    with warnings.catch_warnings(action="ignore", category=QueryWarning):
+        if explain:
+            _show_explanation(table.explain(*wanted, **options), as_json=as_json)
+            return
+        with transaction_client(url, reads=True) as db:
+            if analyze:
+                _show_explanation(table.explain(db, *wanted, limit=limit or None, **options), as_json=as_json)
+            elif count:
+                output.line(str(table.count(db, *wanted, **options)))
+            else:
+                found = table.query(db, *wanted, limit=limit or None, **options)
+                rows = (_chosen(texts.to_builtins(row), table, field) for row in found)
+                _show_rows(rows, field or list(table.rows.records.fields), as_json=as_json)
+
+
+def _show_explanation(found: Explanation, *, as_json: bool) -> None:
+    if not as_json:
+        output.line(found)
         return
-    with transaction_client(url, reads=True) as db:
-        snapshot = db.snapshot()
-        if analyze:
-            output.line(table.explain(snapshot, limit=limit or None, **options))
-            return
-        if count:
-            output.line(str(table.count(snapshot, **options)))
-            return
-        found = table.query(snapshot, limit=limit or None, **options)
-        rows = (_chosen(texts.to_builtins(row), table, field) for row in found)
-        _show_rows(rows, field or list(table.rows.records.fields), as_json=as_json)
-
-
-def _order(table: Table[Any], words: Sequence[str], reverse: bool) -> dict[str, Any]:
-    """Return the arguments of a query for the option --order-by."""
-    from pytikv.model import Desc
-
-    # If the class has a field called order_by, only an order that contains Desc is no condition on that field.
-    is_turned = table.rows.records.part("order_by") is not None and not words[0].endswith(":desc")
-    fields = [(word.removesuffix(":desc"), word.endswith(":desc") != is_turned) for word in words]
-    return {"order_by": tuple(Desc(name) if down else name for name, down in fields), "reverse": reverse != is_turned}
+    counts = {"rows_read": found.rows_read, "rows_returned": found.rows_returned}
+    output.print_json({"table": found.table, "index": found.index_name, "plan": str(found), **counts})
 
 
 def _show_rows(rows: Iterable[dict[str, Any]], fields: Sequence[str], *, as_json: bool) -> None:
@@ -321,42 +326,6 @@ def _show_rows(rows: Iterable[dict[str, Any]], fields: Sequence[str], *, as_json
             output.print_json(row)
         return
     output.table(fields, [[_cell(row.get(name)) for name in fields] for row in rows])
-
-
-def _conditions(table: Table[Any], texts: TextRows[Any], words: Sequence[str]) -> dict[str, Any]:
-    from pytikv.model import Not
-
-    found: dict[str, list[Any]] = {}
-    excluded: dict[str, bool] = {}
-    for word in words:
-        field, equals, text = word.partition("=")
-        if not equals:
-            raise Failure(f"invalid condition {word!r}: use field=value, field=low..high or field^=prefix", code=USAGE)
-        name = field[:-1] if field.endswith(("^", "!")) else field
-        if excluded.setdefault(name, field.endswith("!")) != field.endswith("!"):
-            raise Failure(f"use either = or != for {name!r}", code=USAGE)
-        if table.rows.records.part(name) is None:
-            known = ", ".join(table.rows.records.fields)
-            raise Failure(f"table {table.name!r} has no field {name!r}; it has {known}", code=USAGE)
-        found.setdefault(name, []).append(_condition(table, texts, name, text, is_prefix=field.endswith("^")))
-    for name, values in found.items():
-        if len(values) > 1 and any(isinstance(value, tuple) or type(value).__name__ == "Prefix" for value in values):
-            raise Failure(f"use one range or prefix for {name!r}, or several values", code=USAGE)
-    wanted = {name: values[0] if len(values) == 1 else values for name, values in found.items()}
-    return {name: Not(one) if excluded[name] else one for name, one in wanted.items()}
-
-
-def _condition(table: Table[Any], texts: TextRows[Any], name: str, text: str, *, is_prefix: bool) -> Any:
-    from pytikv.model import Prefix
-
-    if is_prefix:
-        return Prefix(text)
-    has_elements = any(index.each == name for index in table.schema.indexes.values())
-    convert = texts.element if has_elements else texts.value
-    low, dots, high = text.partition("..")
-    if dots:
-        return (convert(name, low) if low else None, convert(name, high) if high else None)
-    return convert(name, text)
 
 
 def tables_group(ctx: typer.Context) -> None:
@@ -377,7 +346,7 @@ def register(app: typer.Typer) -> None:
     add_command(group, get, "pytikv table get flight UA 15 --tables shop.tables --json", panel=panel)
     add_command(group, put, """pytikv table put user '{"id": 7, "email": "ann@example.com"}'""", panel=panel)
     add_command(group, delete, "pytikv table delete flight UA 15", panel=panel)
-    add_command(group, query, "pytikv table query user age=18..30 city=Rome city=Oslo --limit 10", panel=panel)
+    add_command(group, query, "pytikv table query user 'age>=18' city=Rome city=Oslo --limit 10", panel=panel)
     add_command(group, plan, "pytikv table plan --tables shop.tables", panel=panel)
     add_command(group, apply, "pytikv table apply --tables shop.tables", panel=panel)
     add_command(group, check, "pytikv table check user --repair", panel=panel)

@@ -1,0 +1,117 @@
+"""Update or delete the rows of a query, in many small transactions.
+
+Each transaction finds its rows itself, so a row is changed only if it meets the conditions at that moment. An
+optimistic one conflicts if somebody else writes the row meanwhile, and is repeated. A pessimistic one locks the rows
+and judges their newest versions again.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Mapping
+from typing import Generic, NamedTuple, TypeVar
+
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.queries.pages import RowPages
+from pytikv.model.queries.plans import Plan
+from pytikv.model.queries.query import Query
+from pytikv.model.rows.by_key import NewRow, Rows
+from pytikv.model.storage.entry_pages import EntryPage
+from pytikv.model.storage.layout import given_key
+from pytikv.model.storage.walk import OnProgress, Progress, Steps
+
+__all__ = ["BulkChange"]
+
+R = TypeVar("R")
+
+
+class _Step(NamedTuple):
+    """What one transaction did. `moved`: the keys of updated rows that the query will find again."""
+
+    plan: Plan
+    changed: int
+    position: bytes | None
+    moved: list[bytes]
+
+
+class BulkChange(Generic[R]):
+    """One call that changes the rows of a query. Without `changes`, it deletes them."""
+
+    def __init__(self, rows: Rows[R], plan: Plan, query: Query, changes: Mapping[str, object] | None) -> None:
+        self._rows = rows
+        self._plan = plan
+        self._query = query._replace(fields=())
+        self._changes = changes
+        self._position: bytes | None = None
+        self._moved: set[bytes] = set()
+
+    async def run(self, db: AsyncTransactionClient, batch: int, on_progress: OnProgress | None) -> Progress:
+        """Change all rows, in transactions of up to `batch` rows."""
+        steps = Steps(db, batch)
+        changed = 0
+        while True:
+            # A step may be repeated, so nothing is remembered of it before it has committed.
+            step = await steps.run(self._step)
+            self._plan, self._position = step.plan, step.position
+            self._moved.update(step.moved)
+            changed += step.changed
+            progress = Progress(changed, changed, step.position)
+            if on_progress is not None:
+                on_progress(progress)
+            if step.position is None:
+                return progress
+
+    async def _step(self, txn: AsyncTransaction, size: int) -> _Step:
+        rows = self._rows
+        pages = RowPages(txn, rows, self._plan, self._query, after=self._position)
+        found, position = await pages.take(size)
+        plan = pages.plan
+        if plan.index is None or not found.pairs:
+            keys = [rows.layout.encoded_of_row(row_key) for row_key, _ in found.pairs]
+        else:
+            keys = list(EntryPage(rows.layout, plan.index, found.pairs, plan.head_size).encoded_keys)
+        keys = [key for key in keys if key not in self._moved]
+        if txn.is_pessimistic:
+            keys = await self._still_matching(txn, plan, keys)
+
+        if self._changes is None:
+            return _Step(plan, await rows.delete_at(txn, rows.layout.row_keys(keys)), position, [])
+        updated = await rows.update_rows(txn, keys, self._changes) if keys else []
+        moved = [row.encoded_key for row in updated if position is not None and _is_ahead(plan, row, position)]
+        return _Step(plan, len(updated), position, moved)
+
+    async def _still_matching(self, txn: AsyncTransaction, plan: Plan, keys: list[bytes]) -> list[bytes]:
+        """Lock some rows, and return those that meet the conditions in their newest version."""
+        rows, layout = self._rows, self._rows.layout
+        row_keys = layout.row_keys(keys)
+        judged = await txn.batch_get(row_keys)
+        newest = await txn.batch_get_for_update(row_keys)
+        kept = []
+        for key, row_key in zip(keys, row_keys, strict=True):
+            # A change of a group need not show in the main value.
+            if row_key in newest and newest[row_key] == judged.get(row_key) and not rows.schema.groups:
+                kept.append(key)
+                continue
+            (record,) = await rows.get_for_update(txn, [given_key(layout.key_of_row(row_key))])
+            if record is not None and self._matches(plan, record):
+                kept.append(key)
+        return kept
+
+    def _matches(self, plan: Plan, record: R) -> bool:
+        layout, query = self._rows.layout, self._query
+        read = functools.partial(self._rows.records.get, record)
+        if not all(condition.matches(read) for condition in query.conditions):
+            return False
+        if query.where is not None and not query.where(record):
+            return False
+        # A named index may be partial.
+        key = layout.key_of(record)
+        return plan.index is None or bool(layout.entries(record, layout.encoded_key(key), key, (plan.index.name,)))
+
+
+def _is_ahead(plan: Plan, row: NewRow[R], position: bytes) -> bool:
+    """Tell whether an updated row has an entry in the part of the ranges that is still to be read."""
+    reached = plan.rank(position)
+    ranks = [plan.rank(entry.key[plan.head_size :]) for entry in row.entries if plan.holds(entry.key)]
+    return any(rank < reached if plan.reverse else rank > reached for rank in ranks)

@@ -1,0 +1,190 @@
+"""The fields of a table as operands of conditions: `users.c.age >= 18`. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Iterator
+from typing import Generic, NoReturn, TypeVar
+
+from pytikv.errors import WrongType
+from pytikv.model.errors import RowError, shown
+from pytikv.model.queries.conditions import Condition, Contains, HasElement, StartsWith, between, one_of
+from pytikv.model.queries.values import Subject, ValueType
+from pytikv.model.records.classes import Records, names_of
+from pytikv.model.storage.table_schema import TableSchema
+
+__all__ = ["Column", "Columns", "FieldTypes", "checked_text", "converted"]
+
+R = TypeVar("R")
+
+
+class _NoSuchField(RowError, AttributeError):
+    """`hasattr`, `copy` and `pickle` expect an AttributeError."""
+
+
+class Column:
+    """A field or property of a table. Its operators and methods return a `Condition`.
+
+    They raise RowError at once if a value does not have the field's type.
+    """
+
+    __slots__ = ("_element", "_type")
+
+    def __init__(self, of_field: ValueType, of_element: ValueType | None) -> None:
+        """Use `Table.c` instead: this is for the library itself."""
+        self._type = of_field
+        self._element = of_element
+
+    @property
+    def name(self) -> str:
+        """The name of the field."""
+        return self._type.subject.field
+
+    def __repr__(self) -> str:
+        return f"c.{self.name}"
+
+    # `object.__eq__` returns a bool, and type checkers expect the same here.
+    def __eq__(self, value: object) -> Condition:  # type: ignore[override]
+        return one_of(self._type.subject, (_member(self._type, value),))
+
+    def __ne__(self, value: object) -> Condition:  # type: ignore[override]
+        return ~(self == value)
+
+    def __hash__(self) -> int:
+        return hash(self._type.subject)
+
+    def __lt__(self, value: object) -> Condition:
+        return between(self._type.subject, None, self._bound(value))
+
+    def __le__(self, value: object) -> Condition:
+        return between(self._type.subject, None, self._bound(value), includes_high=True)
+
+    def __gt__(self, value: object) -> Condition:
+        return between(self._type.subject, self._bound(value), None, includes_low=False)
+
+    def __ge__(self, value: object) -> Condition:
+        return between(self._type.subject, self._bound(value), None)
+
+    def _bound(self, value: object) -> object:
+        if value is None:
+            raise self._type.subject.error("is neither less nor greater than None: use == None or != None")
+        return converted(self._type, value)
+
+    def in_(self, values: Iterable[object]) -> Condition:
+        """Return the condition that the field equals one of some values. No row meets it if there are none."""
+        if isinstance(values, (str, bytes)) or not isinstance(values, Iterable):
+            raise WrongType(f"{self!r}.in_ takes a list of values, not {shown(values)}")
+        return one_of(self._type.subject, [_member(self._type, value) for value in values])
+
+    def startswith(self, text: str | bytes) -> Condition:
+        """Return the condition that a str or bytes field begins with `text`."""
+        return StartsWith(self._type.subject, checked_text(self._type, text))
+
+    def contains(self, part: object) -> Condition:
+        """Return the condition `part in field`: an element of a list or set, a key of a dict, or a part of a text."""
+        of_field, subject = self._type, self._type.subject
+        if self._element is not None:
+            return HasElement(subject, one_of(subject, (_member(self._element, part),)))
+        return Contains(
+            subject, converted(of_field, part) if of_field.classes is None else checked_text(of_field, part)
+        )
+
+    def _no_condition(self, *_: object) -> NoReturn:
+        raise WrongType(
+            f"{self!r} is a field, not a condition: compare it (== True), use contains() for `in`, and put each "
+            "comparison beside & or | in parentheses"
+        )
+
+    __bool__ = __contains__ = __invert__ = __and__ = __rand__ = __or__ = __ror__ = _no_condition
+
+
+def converted(kind: ValueType, value: object) -> object:
+    """Return an operand as a value of a type. Raises RowError."""
+    if isinstance(value, (Column, Condition)):
+        raise kind.subject.error(f"must be compared with a value, not with {shown(value)}: pass a function as where=")
+    return kind.convert(value)
+
+
+def _member(kind: ValueType, value: object) -> object:
+    """Like `converted`, for a value that the field is to equal."""
+    found = converted(kind, value)
+    if kind.choices is not None and found is not None and found not in kind.choices:
+        raise kind.subject.error(f"cannot be {shown(value)}; the values are {', '.join(map(repr, kind.choices))}")
+    return found
+
+
+def checked_text(kind: ValueType, text: object) -> str | bytes:
+    """Return a text that is to be a part of a field. Raises RowError."""
+    if not isinstance(text, (str, bytes)) or not kind.may_be(str if isinstance(text, str) else bytes):
+        raise kind.subject.error(f"contains {names_of(kind.classes or (str, bytes))}, so it cannot be {shown(text)}")
+    return text
+
+
+class FieldTypes(Generic[R]):
+    """The types of the fields and properties of one table. Threads may share it."""
+
+    def __init__(self, schema: TableSchema, records: Records[R]) -> None:
+        self.records = records
+        self.by_element = frozenset(one.each for one in schema.indexes.values() if one.each is not None)
+        """The fields that are indexed by their elements."""
+        whole = [one for one in schema.indexes.values() if one.where is None]
+        self._in_keys = {*schema.key_fields, *(field for index in whole for field in index.fields)}
+        self._types: dict[str, ValueType] = {}
+        self._elements: dict[str, ValueType] = {}
+
+    def of(self, name: str) -> ValueType:
+        """Return the type of a field. Raises RowError if there is no such field."""
+        found = self._types.get(name)
+        if found is None:
+            records, field = self.records, self.records.part(name)
+            if field is None:
+                text = f"table {records.table!r} has no field {name!r}; it has {', '.join(records.fields)}"
+                raise _NoSuchField(text, table=records.table)
+            # Keys cannot hold a time without a zone.
+            needs_zone = name in self._in_keys or "AwareDatetime" in repr(field.hint)
+            subject = Subject(records.table, records.cls, name)
+            found = self._types[name] = ValueType(subject, field.hint, field.classes, needs_zone=needs_zone)
+        return found
+
+    def of_element(self, name: str) -> ValueType:
+        """Return the type of the elements of a field."""
+        if name not in self._elements:
+            self._elements[name] = self.of(name).element(is_computed=name not in self.records.fields)
+        return self._elements[name]
+
+    def searched(self, name: str) -> ValueType:
+        """Return the type of the values that an index has for a field, and that a keyword means."""
+        return self.of_element(name) if name in self.by_element else self.of(name)
+
+    def column(self, name: str) -> Column:
+        """Return the column of a field. Raises RowError."""
+        kind = self.of(name)
+        is_collection = kind.classes is not None and kind.may_be(Collection) and not kind.may_be(str, bytes)
+        return Column(kind, self.of_element(name) if is_collection or name in self.by_element else None)
+
+
+class Columns:
+    """The fields and properties of a table, as `c.age` or `c["age"]`. An unknown name raises RowError."""
+
+    def __init__(self, column: Callable[[str], Column], names: Iterable[str]) -> None:
+        """Use `Table.c` instead: this is for the library itself."""
+        # The mangled names cannot hide a field.
+        self.__column = column
+        self.__names = list(names)
+
+    def __getitem__(self, name: str) -> Column:
+        return self.__column(name)
+
+    def __getattr__(self, name: str) -> Column:
+        if name.startswith(("__", "_Columns__")):
+            raise AttributeError(name)
+        found = vars(self)[name] = self.__column(name)
+        return found
+
+    def __iter__(self) -> Iterator[Column]:
+        return map(self.__column, self.__names)
+
+    def __dir__(self) -> list[str]:
+        return self.__names
+
+    def __repr__(self) -> str:
+        return f"<Columns {', '.join(self.__names)}>"

@@ -1,0 +1,140 @@
+"""Translate a keyword argument such as `age=30` into a condition. No I/O.
+
+| keyword | condition |
+|---|---|
+| `age=30` | `c.age == 30` |
+| `age=[30, 40]`, or a set | `c.age.in_([30, 40])` |
+| `age=(18, 30)`; None is no bound | `(c.age >= 18) & (c.age < 30)` |
+| `email=Prefix("a")` | `c.email.startswith("a")` |
+| `age=Not(30)` | `c.age != 30`, but always as a filter |
+
+If an index has the field as its `each`, the keyword is about elements: at least one of them must meet it, whichever
+index is used. With `Not`, none of them may.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+from collections.abc import Iterable
+from typing import Final
+
+from pytikv.errors import WrongType
+from pytikv.model.errors import RowError, shown
+from pytikv.model.queries.columns import checked_text, converted
+from pytikv.model.queries.conditions import Between, Condition, HasElement, Leaf, Read, StartsWith, between, one_of
+from pytikv.model.queries.values import Subject, ValueType, comparable
+
+__all__ = ["Keyword", "Not", "Prefix", "is_unclear_pair", "keyword_condition"]
+
+_LISTS: Final = (list, set, frozenset)
+
+
+class Prefix:
+    """The keyword form of `startswith`: `email=Prefix("a")` finds str or bytes that begin with this text."""
+
+    __slots__ = ("text",)
+
+    def __init__(self, text: str | bytes) -> None:
+        if not isinstance(text, (str, bytes)):
+            raise WrongType(f"Prefix takes a str or bytes, not {type(text).__name__}")
+        self.text = text
+
+    def __repr__(self) -> str:
+        return f"Prefix({self.text!r})"
+
+
+class Not:
+    """The keyword form of `~`: `status=Not("paid")` or `Not(["a", "b"])`.
+
+    `Not("paid")` also finds the rows where the field is None. It is only a filter, so excluded rows are read too.
+    """
+
+    __slots__ = ("value",)
+
+    def __init__(self, value: object) -> None:
+        self.value = value
+
+    def __repr__(self) -> str:
+        return f"Not({self.value!r})"
+
+
+@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
+class Keyword(Condition):
+    """A condition with the keyword's value that it was translated from. Cursors of all versions are made from that."""
+
+    meaning: Condition
+    given: object
+
+    def matches(self, read: Read) -> bool:
+        """See `Condition`."""
+        return self.meaning.matches(read)
+
+    def subjects(self) -> Iterable[Subject]:
+        """See `Condition`."""
+        return self.meaning.subjects()
+
+    def constant(self) -> bool | None:
+        """See `Condition`."""
+        return self.meaning.constant()
+
+    def identity(self) -> object:
+        """See `Condition`."""
+        return _identity(self.given)
+
+    def __repr__(self) -> str:
+        return repr(self.meaning)
+
+
+def keyword_condition(kind: ValueType, given: object, *, of_elements: bool) -> Keyword:
+    """Translate the value of a keyword. Raises RowError if it does not fit the type."""
+    if isinstance(given, Not):
+        return Keyword(~keyword_condition(kind, given.value, of_elements=of_elements).meaning, given)
+    leaf = _leaf(kind, given)
+    return Keyword(HasElement(kind.subject, leaf) if of_elements else leaf, given)
+
+
+def _leaf(kind: ValueType, given: object) -> Leaf:
+    if isinstance(given, Prefix):
+        return StartsWith(kind.subject, checked_text(kind, given.text))
+    if isinstance(given, tuple) and len(given) != 2:
+        raise kind.subject.error(f"needs a range as (low, high), not {shown(given)}")
+    values = []
+    for value in given if isinstance(given, (tuple, *_LISTS)) else (given,):
+        if isinstance(value, Not):
+            raise kind.subject.error(f"needs Not around the whole condition, not inside {shown(given)}")
+        values.append(converted(kind, value))
+    return _range(kind.subject, *values) if isinstance(given, tuple) else one_of(kind.subject, values)
+
+
+def _range(subject: Subject, low: object, high: object) -> Leaf:
+    if type(low) is not type(high) and low is not None and high is not None:
+        try:
+            Between(subject, None, high).accepts(low)
+        except RowError as error:
+            raise subject.error(f"has a range with bounds of different types: {shown((low, high))}") from error
+    return between(subject, low, high)
+
+
+def is_unclear_pair(kind: ValueType, given: object) -> bool:
+    """Tell whether the value of a keyword is a range, but looks like a choice of two values."""
+    if isinstance(given, Not):
+        return is_unclear_pair(kind, given.value)
+    if not isinstance(given, tuple) or not kind.is_enumerated:
+        return False
+    open_ends = sum(value is None for value in given)
+    return open_ends == 0 or (open_ends == 1 and kind.allows_none)
+
+
+def _identity(given: object) -> object:
+    if isinstance(given, Not):
+        return ("not", _identity(given.value))
+    given = _in_utc(given)
+    return sorted(map(repr, given)) if isinstance(given, _LISTS) else repr(given)
+
+
+def _in_utc(given: object) -> object:
+    for kind in (tuple, *_LISTS):
+        if isinstance(given, kind):
+            return kind(map(_in_utc, given))
+    return comparable(given) if isinstance(given, datetime.datetime) else given

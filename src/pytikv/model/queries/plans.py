@@ -1,0 +1,88 @@
+"""A plan: the ranges that a query reads, and the conditions that it checks for each row. No I/O."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable, Mapping
+
+from pytikv.model.queries.conditions import Condition
+from pytikv.model.storage.layout import Span
+from pytikv.model.storage.table_schema import IndexSchema
+
+__all__ = ["Plan"]
+
+
+@dataclasses.dataclass(slots=True)
+class Plan:
+    """How to run a query. A *position* is a stored key of its ranges, without the head."""
+
+    index: IndexSchema | None
+    """The index to use, or None for the key."""
+    spans: list[list[Span]]
+    """Groups of ranges, read one after the other. The ranges of a group must be merged by `rank`."""
+    filters: list[Condition]
+    """Conditions to check for each row."""
+    reverse: bool
+    held: frozenset[str]
+    """The fields that can be read from the entries of the index."""
+    ignored: Mapping[bytes, int]
+    """If lists of values are merged: for the start of each range, the length of the values that the order ignores."""
+    without: Callable[[frozenset[str]], Plan | None] = dataclasses.field(default=lambda _: None, compare=False)
+    """Returns the best plan without some indexes, or None if the query needs one of them."""
+
+    @property
+    def head_size(self) -> int:
+        """The number of bytes before the position in a stored key."""
+        return len(self.spans[0][0].head)
+
+    def filtered_fields(self) -> list[str]:
+        """Return the fields that the filters read."""
+        return list(dict.fromkeys([subject.field for one in self.filters for subject in one.subjects()]))
+
+    def describe(self) -> str:
+        """Describe what is read, for people."""
+        way = "the key" if self.index is None else f"index {self.index.name!r}"
+        count = sum(map(len, self.spans))
+        merged = ", merged" if self.ignored else ""
+        turned = ", from the end" if self.reverse else ""
+        rest = f", filtered by {' and '.join(self.filtered_fields())}" if self.filters else ""
+        return f"{count} range{'' if count == 1 else 's'} of {way}{merged}{turned}{rest}"
+
+    def identity(self, *, by_name: bool = False) -> str:
+        """Return a text that identifies the query in every process, for cursors. `by_name`: as version 0.1 did."""
+        ranges = [[(span.start, span.end) for span in group] for group in self.spans]
+        filters = [(next(iter(one.subjects())).field, one.identity()) for one in self.filters]
+        if len(filters) > 1:
+            filters.sort(key=lambda pair: (pair[0], repr(pair[1])))
+        one = self.index
+        index = one and (one.name if by_name else (one.name, one.parts, one.is_unique, one.each))
+        return repr((index, ranges, filters, self.reverse, *self.ignored.values()))
+
+    def holds(self, key: bytes) -> bool:
+        """Tell whether a stored key is in one of the ranges."""
+        return any(span.holds(key) for group in self.spans for span in group)
+
+    def rank(self, position: bytes) -> tuple[bytes, bytes]:
+        """Return the sort key of a position in ascending order: the bytes that the order uses, and the ignored ones."""
+        if not self.ignored:
+            return position, b""
+        cut = next((self.ignored[span.start] for span in self.spans[0] if span.start <= position < span.end), 0)
+        return position[cut:], position[:cut]
+
+    def following(self, position: bytes | None) -> list[list[tuple[Span, int]]]:
+        """Return the parts of the ranges that follow a position, each with the number of bytes that the order ignores.
+
+        None is the beginning.
+        """
+        groups = [[(span, self.ignored.get(span.start, 0)) for span in group] for group in self.spans]
+        if position is None:
+            return groups
+        rank = self.rank(position)
+        groups = [[(self._following(span, cut, *rank), cut) for span, cut in group] for group in groups]
+        return [rest for group in groups if (rest := [one for one in group if one[0].start < one[0].end])]
+
+    def _following(self, span: Span, cut: int, used: bytes, ignored: bytes) -> Span:
+        own = span.start[:cut]
+        if self.reverse:
+            return Span(span.head, span.start, min(span.end, own + used + (b"\0" if own < ignored else b"")))
+        return Span(span.head, max(span.start, own + used + (b"" if own > ignored else b"\0")), span.end)

@@ -1,0 +1,262 @@
+"""Parse the arguments of a query method into one immutable `Query`. No I/O.
+
+Nothing else looks at these arguments. Keywords name both options and fields, so a keyword can be unclear. A read then
+keeps the meaning that it always had, and warns. A call that changes rows refuses it.
+"""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Final, Generic, NamedTuple, TypeVar, cast
+
+from pytikv.errors import InvalidArgument, WrongType
+from pytikv.model.errors import RowError, shown
+from pytikv.model.queries.columns import Column, FieldTypes
+from pytikv.model.queries.conditions import AllOf, Condition
+from pytikv.model.queries.keywords import Keyword, Not, is_unclear_pair, keyword_condition
+from pytikv.model.storage.table_schema import Part, TableSchema
+from pytikv.model.storage.tuples import Desc
+
+__all__ = ["METHODS", "Parser", "Query", "QueryWarning"]
+
+R = TypeVar("R")
+
+
+class QueryWarning(UserWarning):
+    """A keyword of a query may not mean what its author thinks. The message names the expression to use instead."""
+
+
+class Query(NamedTuple):
+    """Which rows a call is about, in which order, and in which form."""
+
+    conditions: tuple[Condition, ...] = ()
+    """A row must meet all of them."""
+    order: tuple[Part, ...] = ()
+    named: str | None = None
+    """The index that must be used."""
+    reverse: bool = False
+    scan: bool = False
+    """Whether the whole table may be read."""
+    limit: int | None = None
+    where: Callable[[object], object] | None = None
+    """A further condition, as a function of a record."""
+    fields: tuple[str, ...] | None = None
+    """The fields to return in a dict. None: whole records."""
+
+
+class _Method(NamedTuple):
+    options: frozenset[str]
+    """The keywords that are not conditions."""
+    is_ordered: bool = True
+    changes_rows: bool = False
+
+
+_COMMON: Final = frozenset({"order_by", "index", "reverse", "scan", "where"})
+_ROWS: Final = _COMMON | {"limit", "fields"}
+_BULK: Final = _Method(_COMMON | {"batch", "on_progress"}, is_ordered=False, changes_rows=True)
+METHODS: Final = {
+    "query": _Method(_ROWS),
+    "explain": _Method(_ROWS),
+    "arrow": _Method(_ROWS | {"types"}),
+    "first": _Method(_COMMON | {"fields"}),
+    "page": _Method(_COMMON | {"fields", "cursor"}),
+    "count": _Method(_COMMON | {"limit"}, is_ordered=False),
+    "delete_where": _BULK,
+    "update_where": _BULK._replace(options=_BULK.options | {"limit", "fields"}),
+}
+_USER_FRAME: Final = 4
+"""The frames from a warning to the program: `_unclear`, `parse`, the method of the table."""
+
+
+class Parser(Generic[R]):
+    """Parses the queries of one table. Threads may share it."""
+
+    def __init__(self, schema: TableSchema, types: FieldTypes[R]) -> None:
+        self._types = types
+        self._records = types.records
+        self._is_text = schema.is_text
+        options = {name for method in METHODS.values() for name in method.options}
+        self._like_options = frozenset(name for name in options if types.records.part(name) is not None)
+
+    def parse(self, name: str, expressions: Sequence[object], keywords: Mapping[str, object]) -> Query:
+        """Parse the arguments of the method `name`. Raises WrongType, InvalidArgument and RowError."""
+        method = METHODS[name]
+        options, by_field = self._split(method, keywords)
+        where = options.get("where")
+        if isinstance(where, Condition):
+            expressions, where = (*expressions, where), None
+        elif isinstance(where, Mapping):
+            by_field, where = self._joined(by_field, where), None
+
+        conditions = [part for one in expressions for part in self._expression(one)]
+        conditions += [self._keyword(field, given) for field, given in by_field.items()]
+        for field, text in self._doubts(method, keywords, by_field, expressions):
+            self._unclear(name, field, text)
+
+        order = self._order(options.get("order_by"))
+        query = Query(
+            tuple(conditions),
+            # An order that nobody sees must not need an index. With text keys it stays, as it did in every version.
+            order if method.is_ordered or self._is_text else (),
+            _index(options.get("index")),
+            bool(options.get("reverse")),
+            bool(options.get("scan")),
+            _limit(options.get("limit")),
+            _function(where),
+            self._fields(options.get("fields")),
+        )
+        if method.changes_rows:
+            self._check_change(name, query)
+        return query
+
+    def of_all_rows(self, where: object = None, fields: object = None) -> Query:
+        """Return a query with these two options and no conditions. Raises WrongType and RowError."""
+        return Query(where=_function(where), fields=self._fields(fields))
+
+    def _split(self, method: _Method, keywords: Mapping[str, object]) -> tuple[dict[str, object], dict[str, object]]:
+        """Return the keywords that are options, and those that are conditions."""
+        options: dict[str, object] = {}
+        by_field: dict[str, object] = {}
+        for name, given in keywords.items():
+            is_option = name in method.options
+            if name == "order_by" and name in self._like_options:
+                is_option = any(isinstance(one, (Desc, Column)) for one in _listed(given))
+            (options if is_option else by_field)[name] = given
+        return options, by_field
+
+    def _joined(self, by_field: dict[str, object], more: Mapping[str, object]) -> dict[str, object]:
+        if twice := more.keys() & by_field.keys():
+            raise self._records.error("has two conditions in this query: one in where=, one as an argument", min(twice))
+        return {**by_field, **more}
+
+    # --- conditions ---------------------------------------------------------------------------------------------------
+
+    def _expression(self, given: object) -> tuple[Condition, ...]:
+        """Check a positional argument, and return the conditions that it joins with `&`."""
+        if not isinstance(given, Condition):
+            raise WrongType(
+                f"a condition must compare a field of table.c, as in table.c.age >= 18 or table.c.note == None, but "
+                f"this is {shown(given)}. Options are passed by keyword"
+            )
+        for table, cls, field in given.subjects():
+            if table != self._records.table or cls is not self._records.cls:
+                text = f"cannot use a condition on field {field!r} of table {table!r} ({cls.__name__}): use its own `c`"
+                raise self._records.error(text)
+        return given.parts if isinstance(given, AllOf) else (given,)
+
+    def _keyword(self, field: str, given: object) -> Keyword:
+        return keyword_condition(self._types.searched(field), given, of_elements=field in self._types.by_element)
+
+    def _check_change(self, name: str, query: Query) -> None:
+        if query.limit is not None or query.fields is not None:
+            raise self._records.error(f"takes neither limit= nor fields= in {name}: it changes all rows that match")
+        if query.where is None and all(condition.constant() for condition in query.conditions):
+            everything = "use truncate" if name == "delete_where" else "pass where=lambda row: True"
+            raise self._records.error(
+                f"needs conditions for {name}, and this call has none that could exclude a row: for all rows, "
+                f"{everything}"
+            )
+
+    # --- unclear keywords ---------------------------------------------------------------------------------------------
+
+    def _doubts(
+        self,
+        method: _Method,
+        keywords: Mapping[str, object],
+        by_field: Mapping[str, object],
+        expressions: Sequence[object],
+    ) -> list[tuple[str, str]]:
+        """Return the fields whose keywords have two plausible meanings, each with an explanation."""
+        doubts = []
+        for field, given in by_field.items():
+            if isinstance(given, (tuple, Not)) and is_unclear_pair(self._types.searched(field), given):
+                advice = f"write c.{field}.in_([...]) for a choice of values, or c.{field} >= low, c.{field} < high"
+                doubts.append((field, f"is given {shown(given)}, which is a range and not two values: {advice}"))
+        if not self._like_options:
+            return doubts
+        # A call that has a condition on the field in another way shows that its author knows both meanings.
+        known = {one.field for given in expressions for one in cast("Condition", given).subjects()}
+        if isinstance(where := keywords.get("where"), Mapping):
+            known |= where.keys()
+        for field in sorted((self._like_options & method.options & keywords.keys()) - known):
+            meaning = self._as_condition(field, keywords[field])
+            if meaning is None:
+                continue
+            if field not in by_field:
+                advice = f"for a condition, write {meaning}"
+                doubts.append((field, f"has the name of an option, and {field}= is the option: {advice}"))
+            elif self._could_be_order(keywords[field]):
+                advice = f"write {meaning}, or for an order pass fields of c, as in order_by=c.id"
+                doubts.append((field, f"has the name of an option, but {field}= is a condition: {advice}"))
+        return doubts
+
+    def _as_condition(self, field: str, given: object) -> str | None:
+        """Return the expression that a keyword would be as a condition. None if the field cannot have such a value."""
+        if given is None and not self._types.searched(field).allows_none:
+            return None
+        try:
+            return shown(self._keyword(field, given))
+        except RowError:
+            return None
+
+    def _could_be_order(self, given: object) -> bool:
+        return all(isinstance(one, str) and self._records.part(one) is not None for one in _listed(given))
+
+    def _unclear(self, name: str, field: str, text: str) -> None:
+        if METHODS[name].changes_rows:
+            raise self._records.error(f"{text}. {name} does not guess, so nothing was changed", field)
+        warnings.warn(str(self._records.error(text, field)), QueryWarning, stacklevel=_USER_FRAME)
+
+    # --- options ------------------------------------------------------------------------------------------------------
+
+    def _order(self, order_by: object) -> tuple[Part, ...]:
+        if order_by is None or order_by is ...:
+            return ()
+        parts: dict[str, Part] = {}
+        for one in _listed(order_by):
+            given = one.value if isinstance(one, Desc) else one
+            field = given.name if isinstance(given, Column) else given
+            if not isinstance(field, str):
+                raise WrongType(f"order_by must be a field, Desc(field) or a tuple of these, not {shown(order_by)}")
+            self._types.of(field)
+            if field in parts:
+                raise self._records.error("is in order_by twice", field)
+            parts[field] = Part(field, isinstance(one, Desc))
+        return tuple(parts.values())
+
+    def _fields(self, fields: object) -> tuple[str, ...] | None:
+        if fields is None:
+            return None
+        # Tuples and lists come first, because the check for an abstract class is slow.
+        if isinstance(fields, (str, bytes)) or not isinstance(fields, (tuple, list, Iterable)):
+            raise WrongType(f"fields must be a list of names, not {shown(fields)}")
+        names = tuple([one.name if isinstance(one, Column) else one for one in fields])
+        for name in names:
+            if name not in self._records.fields:
+                raise self._records.error(f"has no field {name!r}; it has {', '.join(self._records.fields)}")
+        return names
+
+
+def _listed(given: object) -> Sequence[object]:
+    return given if isinstance(given, (tuple, list)) else (given,)
+
+
+def _index(name: object) -> str | None:
+    if name is not None and not isinstance(name, str):
+        raise WrongType(f"index must be the name of an index, not {type(name).__name__}")
+    return name
+
+
+def _limit(limit: object) -> int | None:
+    if limit is not None and (isinstance(limit, bool) or not isinstance(limit, int)):
+        raise WrongType(f"limit must be an int or None, not {type(limit).__name__}")
+    if limit is not None and limit < 0:
+        raise InvalidArgument(f"limit must be at least 0, not {limit}")
+    return limit
+
+
+def _function(where: object) -> Callable[[object], object] | None:
+    if where is not None and not callable(where):
+        raise WrongType(f"where must be a function of a record, not {type(where).__name__}")
+    return where

@@ -1,0 +1,149 @@
+"""Divide the conditions of a query into what a key or an index can search, field by field, and the rest. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final, Literal, NamedTuple, TypeVar
+
+from pytikv.model.queries.columns import FieldTypes
+from pytikv.model.queries.conditions import (
+    AllOf,
+    AnyOf,
+    Between,
+    Condition,
+    HasElement,
+    Negation,
+    OneOf,
+    StartsWith,
+)
+from pytikv.model.queries.keywords import Keyword, Not
+from pytikv.model.queries.values import ValueType, equal_numbers
+
+__all__ = ["EQUAL", "SINGLE", "Kind", "Search", "searches_of"]
+
+R = TypeVar("R")
+
+Kind = Literal["value", "none", "number", "list", "range", "all", "except", "prefix", "mixed", "filter"]
+"""The form of a search.
+
+`value`, `none`: one key. `number`: one number, with a key for each class that it may have. `list`: any other number of
+keys. `range`: ranges. `all`: a range without bounds. `except`: ranges with a negation, which usually hold most rows.
+`prefix`: texts that begin alike. `mixed`: prefixes with ranges or a negation. `filter`: no index can search it.
+"""
+
+SINGLE: Final = ("value", "none", "number")
+EQUAL: Final = (*SINGLE, "list")
+
+
+class Search(NamedTuple):
+    """What an index can search for in one field."""
+
+    kind: Kind
+    values: Sequence[object] = ()
+    """For the kinds in `EQUAL`: the values as keys have them."""
+    within: Condition | None = None
+    """For the other kinds: the condition on the values in keys."""
+    replaces: Sequence[Condition] = ()
+    """The conditions of the query that every row of the search meets, so they need no filter."""
+    is_loose: bool = False
+    """Whether the field may have values of several classes, which keys keep apart."""
+
+    def finds_none(self) -> bool:
+        """Tell whether None is one of the values that it searches for."""
+        if self.within is not None:
+            return self.within.matches(lambda _: None)
+        return self.kind == "filter" or any(value is None for value in self.values)
+
+
+_FILTER: Final = Search("filter")
+
+
+def searches_of(conditions: Sequence[Condition], types: FieldTypes[R], *, trusts_types: bool) -> dict[str, Search]:
+    """Return a search for each field that the conditions read.
+
+    With `trusts_types`, each value is searched only in its own class, whatever the field's type is.
+    """
+    by_field: dict[str, list[tuple[Condition, Condition]]] = {}
+    for condition in conditions:
+        fields = dict.fromkeys([subject.field for subject in condition.subjects()])
+        for field in fields:
+            usable = by_field.setdefault(field, [])
+            if len(fields) == 1 and (inner := _searched(condition, field in types.by_element)) is not None:
+                usable.append((condition, inner))
+
+    found = {}
+    for field, usable in by_field.items():
+        if field in types.by_element:
+            # Each condition may be met by another element, so an entry can answer only one of them.
+            usable = sorted(usable, key=lambda pair: not isinstance(pair[1], OneOf))[:1]
+        kind = types.searched(field)
+        found[field] = _search(usable, kind, is_loose=kind.is_loose and not trusts_types)
+    return found
+
+
+def _searched(condition: Condition, by_element: bool) -> Condition | None:
+    """Return what a condition says about the value in an index entry. None if that is nothing that can be searched."""
+    if isinstance(condition, Keyword):
+        if isinstance(condition.given, Not):
+            return None
+        condition = condition.meaning
+    if by_element:
+        return condition.inner if isinstance(condition, HasElement) else None
+    if isinstance(condition, (OneOf, Between)):
+        return condition
+    is_searchable = all(isinstance(one, _SEARCHABLE) for one in _nodes(condition))
+    return condition if is_searchable else None
+
+
+_SEARCHABLE: Final = (OneOf, Between, StartsWith, Negation, AllOf, AnyOf)
+
+
+def _nodes(condition: Condition) -> Iterator[Condition]:
+    yield condition
+    if isinstance(condition, Negation):
+        yield from _nodes(condition.inner)
+    elif isinstance(condition, (AllOf, AnyOf)):
+        for part in condition.parts:
+            yield from _nodes(part)
+
+
+def _search(usable: list[tuple[Condition, Condition]], kind: ValueType, *, is_loose: bool) -> Search:
+    """Combine the conditions on one field. Each comes with its result of `_searched`."""
+    for _, inner in usable:
+        if isinstance(inner, OneOf):
+            return _equality(inner, usable, kind, is_loose=is_loose)
+    if is_loose:
+        # Such ranges hold more rows than they should, so their complement would hold too few.
+        usable = [pair for pair in usable if not any(isinstance(one, Negation) for one in _nodes(pair[1]))]
+    if not usable:
+        return _FILTER
+    within = usable[0][1] if len(usable) == 1 else AllOf(tuple([inner for _, inner in usable]))
+    form = _range_kind(within)
+    is_exact = not is_loose or form in ("prefix", "all")
+    return Search(form, (), within, [condition for condition, _ in usable] if is_exact else (), is_loose)
+
+
+def _equality(listed: OneOf, usable: list[tuple[Condition, Condition]], kind: ValueType, *, is_loose: bool) -> Search:
+    values = list(listed.values)
+    for _, other in usable:
+        if other is not listed:
+            values = [value for value in values if other.matches({listed.subject.field: value}.__getitem__)]
+    form: Kind = "list" if len(values) != 1 else "none" if values[0] is None else "value"
+    replaces = [condition for condition, _ in usable]
+    if not is_loose:
+        return Search(form, values, None, replaces)
+    keys = [key for value in values for key in equal_numbers(value, kind)]
+    if len(keys) != len(values):
+        form = "number" if form == "value" and keys else "list"
+    return Search(form, keys, None, () if kind.is_rounded else replaces)
+
+
+def _range_kind(within: Condition) -> Kind:
+    if isinstance(within, Between):
+        return "all" if within.constant() else "range"
+    classes = {type(one) for one in _nodes(within)} - {AllOf, AnyOf}
+    if StartsWith in classes:
+        return "prefix" if len(classes) == 1 else "mixed"
+    # `c.age >= 18, c.age != 30` is as narrow as its range.
+    parts = within.parts if isinstance(within, AllOf) else (within,)
+    return "except" if all(any(isinstance(one, Negation) for one in _nodes(part)) for part in parts) else "range"

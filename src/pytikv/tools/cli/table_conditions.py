@@ -1,0 +1,100 @@
+"""The conditions of `table query`: turn words such as `age>=18` into expressions."""
+
+from __future__ import annotations
+
+import functools
+import operator
+import re
+from collections.abc import Iterator, Sequence
+from typing import Final, Generic, NamedTuple, TypeVar
+
+from pytikv.model import Condition, Prefix, Table
+from pytikv.model.files.text_rows import TextRows
+from pytikv.model.queries.keywords import keyword_condition
+from pytikv.tools.cli.failures import USAGE, Failure
+
+__all__ = ["conditions_of"]
+
+R = TypeVar("R")
+
+# Spaces after the operator belong to the value, unless there are some before it too.
+_WORD: Final = re.compile(r"(?P<field>\w+)(?P<gap> +)?(?P<sign>[<>!^~]?=|[<>])(?(gap) *)(?P<text>.*)", re.DOTALL)
+_COMPARISONS: Final = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
+_FORMS: Final = "field=value, field!=value, field>=value (also <, <=, >), field^=prefix or field~=part"
+
+
+class _Term(NamedTuple):
+    condition: Condition
+    choice_of: str | None
+    """The field, if the condition is one of several that may be given for it."""
+
+
+def conditions_of(table: Table[R], texts: TextRows[R], words: Sequence[str]) -> list[Condition]:
+    """Return the conditions that a row must all meet. Raises Failure and RowError."""
+    conditions = []
+    choices: dict[str, Condition] = {}
+    for condition, field in _Words(table, texts, words).terms():
+        if field is None:
+            conditions.append(condition)
+        else:
+            choices[field] = choices[field] | condition if field in choices else condition
+    return [*choices.values(), *conditions]
+
+
+class _Words(Generic[R]):
+    def __init__(self, table: Table[R], texts: TextRows[R], words: Sequence[str]) -> None:
+        self._table = table
+        self._texts = texts
+        self._left = list(reversed(words))
+
+    def terms(self) -> Iterator[_Term]:
+        while self._left:
+            terms = [self._term()]
+            while self._skip("or"):
+                terms.append(self._term())
+            either = functools.reduce(operator.or_, [term.condition for term in terms])
+            yield terms[0] if len(terms) == 1 else _Term(either, None)
+
+    def _skip(self, word: str) -> bool:
+        return self._left[-1:] == [word] and bool(self._left.pop())
+
+    def _term(self) -> _Term:
+        is_negated = self._skip("not")
+        if not self._left:
+            raise Failure("a condition must follow `or` and `not`", code=USAGE)
+        word = self._left.pop()
+        found = _WORD.fullmatch(word)
+        if found is None:
+            advice = "quote a condition that has < or >, or the shell takes it for a file name"
+            raise Failure(f"invalid condition {word!r}: use {_FORMS}", advice=advice, code=USAGE)
+        field, sign, text = found.group("field", "sign", "text")
+        if self._table.rows.records.part(field) is None:
+            known = ", ".join(self._table.rows.records.fields)
+            raise Failure(f"table {self._table.name!r} has no field {field!r}; it has {known}", code=USAGE)
+        condition = self._condition(field, sign, text)
+        if is_negated:
+            return _Term(~condition, None)
+        return _Term(condition, field if sign in ("=", "^=") else None)
+
+    def _condition(self, field: str, sign: str, text: str) -> Condition:
+        column, types = self._table.c[field], self._table.queries.types
+        if sign in _COMPARISONS:
+            compared: Condition = _COMPARISONS[sign](column, self._texts.value(field, text))
+            return compared
+        if sign == "~=":
+            is_text = types.of(field).may_be(str, bytes)
+            return column.contains(self._texts.value(field, text) if is_text else self._texts.element(field, text))
+
+        # These forms are the keywords of a query, so they are about elements if an index has the field as its `each`.
+        of_elements = field in types.by_element
+        convert = self._texts.element if of_elements else self._texts.value
+        low, dots, high = text.partition("..")
+        given: object
+        if sign == "^=":
+            given = Prefix(text)
+        elif dots:
+            given = (convert(field, low) if low else None, convert(field, high) if high else None)
+        else:
+            given = [convert(field, text)]
+        condition = keyword_condition(types.searched(field), given, of_elements=of_elements).meaning
+        return ~condition if sign == "!=" else condition

@@ -1,0 +1,265 @@
+"""Conditions as expressions: what they mean, how they become ranges, and what they refuse."""
+
+import dataclasses
+import datetime
+import decimal
+import enum
+import pickle
+import re
+import typing
+import warnings
+
+import pydantic
+import pytest
+
+from pytikv.errors import WrongType
+from pytikv.model import CursorError, Desc, Index, Not, Prefix, QueryWarning, RowError, Table
+
+
+class Status(enum.Enum):
+    CANCELLED = "cancelled"
+    PAID = "paid"
+    REFUNDED = "refunded"
+
+
+@dataclasses.dataclass
+class User:
+    id: int
+    age: int | None
+    city: str = "Oslo"
+    tags: list[str] = dataclasses.field(default_factory=list)
+    status: Status = Status.PAID
+    size: typing.Literal["s", "m", "l"] = "m"
+    price: decimal.Decimal = decimal.Decimal(1)
+    seen: datetime.datetime = datetime.datetime(2026, 1, 1, tzinfo=datetime.UTC)
+
+
+USERS = [User(1, 17, tags=["a"]), User(2, 18, "Rome", ["a", "b"], Status.REFUNDED), User(3, 65), User(4, None, "Rom")]
+users = Table(
+    "user", User, key="id", index=["age", "city", "status", "seen", Index("tags", each="tags")], prefix=b"expressions/"
+)
+c = users.c
+
+
+@pytest.fixture
+def db(new_place):
+    with new_place().connect() as client:
+        yield client
+
+
+@pytest.fixture
+def filled(db):
+    users.put_many(db, USERS)
+    return db
+
+
+def ids(rows):
+    return sorted(row.id for row in rows)
+
+
+@pytest.mark.parametrize(
+    ("conditions", "found", "plan"),
+    [
+        ([c.age >= 18, c.age < 65], [2], "1 range of index 'age';"),
+        ([(c.age > 17) & (c["age"] <= 65)], [2, 3], "1 range of index 'age';"),
+        ([(c.age < 18) | (c.age >= 65)], [1, 3], "2 ranges of index 'age';"),
+        ([~(c.age < 18)], [2, 3, 4], "2 ranges of index 'age';"),
+        ([c.age != 18], [1, 3, 4], "2 ranges of index 'age';"),
+        ([c.age == None], [4], "1 range of index 'age';"),  # noqa: E711
+        ([c.age.in_(range(18, 70)), c.age < 20], [2], "2 ranges of index 'age';"),
+        ([c.age.in_([])], [], "0 ranges of index 'age';"),
+        ([c.age == 18.0, c.price == 1], [2], "1 range of index 'age', filtered by price;"),
+        ([c.age != 3, c.city > "Rom"], [2], "1 range of index 'city', filtered by age;"),
+        ([c.city.startswith("Ro"), c.city.contains("me")], [2], "1 range of index 'city', filtered by city;"),
+        ([c.tags.contains("a"), c.tags.contains("b")], [2], "1 range of index 'tags', filtered by tags;"),
+        ([c.tags.contains("a") | c.tags.contains("b")], [1, 2], "2 ranges of index 'tags';"),
+        ([c.id > 0, c.tags == ["a"]], [1], "1 range of the key, filtered by tags"),
+        ([c.id > 0, (c.age == 17) | (c.city == "Rom")], [1, 4], "1 range of the key, filtered by age and city"),
+        ([c.status == "refunded"], [2], "1 range of index 'status';"),
+    ],
+    ids=repr,
+)
+def test_conditions_on_one_field_become_ranges(filled, conditions, found, plan):
+    assert users.explain(*conditions).startswith(plan)
+    assert ids(users.query(filled, *conditions)) == found
+    assert ids(users.query(filled, *pickle.loads(pickle.dumps(conditions)))) == found
+
+
+def test_every_method_takes_a_client_of_either_kind(driver):
+    db, call = driver.db, driver.do
+    call(users.put_many(db, USERS))
+    assert ids(driver.rows(users.query(db, c.age >= 18, city="Oslo"))) == [3]
+    assert call(users.first(db, c.age >= 18, order_by=Desc(c.age))) == USERS[2]
+    assert call(users.count(db, where=c.age >= 18)) == 2
+    assert call(users.page(db, c.age >= 18, limit=5, cursor="")) == (USERS[1:3], None)
+    assert call(users.explain(db, c.age >= 18)).rows_returned == 2
+    assert call(users.by(db, id=1)) == USERS[0]
+    assert call(users.arrow(db, c.age >= 18, fields=["id"]).read_all()).to_pydict() == {"id": [2, 3]}
+    assert call(users.update_where(db, {"city": "Roma"}, c.city.startswith("Rom"))).changed == 2
+    assert call(users.delete_where(db, c.city == "Roma")).changed == 2
+
+
+others = Table("other", User, key="id", prefix=b"expressions/")
+
+
+@pytest.mark.parametrize(
+    ("make", "error", "text"),
+    [
+        (lambda: 18 <= c.age < 65, WrongType, "no truth value"),
+        (lambda: c.age > 1 and c.city == "a", WrongType, "use & for `and`"),
+        (lambda: c.age in [1, 2], WrongType, "in_() for `in`"),
+        (lambda: "a" in c.tags, WrongType, "use contains()"),
+        (lambda: c.age >= 18 & c.age, WrongType, "parentheses"),
+        (lambda: (c.age >= 18) | True, WrongType, "parentheses"),
+        (lambda: c.city.in_("Oslo"), WrongType, "takes a list of values"),
+        (lambda: c.colour, RowError, "has no field 'colour'; it has id, age"),
+        (lambda: c["colour"], RowError, "has no field 'colour'"),
+        (lambda: c.age == "18", RowError, "contains int or None, so it cannot be '18'"),
+        (lambda: c.age > 17.5, RowError, "cannot be 17.5"),
+        (lambda: c.age == True, RowError, "cannot be True"),  # noqa: E712
+        (lambda: c.age < None, RowError, "neither less nor greater than None"),
+        (lambda: c.age == c.id, RowError, "must be compared with a value"),
+        (lambda: c.age.startswith("1"), RowError, "cannot be '1'"),
+        (lambda: c.tags == "a", RowError, "contains list, so it cannot be 'a'"),
+        (lambda: c.tags.contains(1), RowError, "contains str, so it cannot be 1"),
+        (lambda: c.status == "payed", RowError, "the values are 'cancelled', 'paid', 'refunded'"),
+        (lambda: c.size.in_(["xl"]), RowError, "the values are 's', 'm', 'l'"),
+        (lambda: c.seen > datetime.datetime(2026, 1, 1), RowError, "has no time zone: add one"),
+        (lambda: users.count(None, c.age is None), WrongType, "but this is False"),
+        (lambda: users.explain(others.c.id == 1), RowError, "condition on field 'id' of table 'other'"),
+        (lambda: users.explain((c.age == 1) | (c.city == "a")), RowError, "pass scan=True"),
+        (lambda: users.explain(order_by="price"), RowError, "declare Index('price'). For a small result, use sorted("),
+    ],
+)
+def test_mistakes_are_refused_at_once(make, error, text):
+    with pytest.raises(error, match=re.escape(text)):
+        make()
+
+
+def test_an_error_names_the_partial_index_that_would_serve():
+    table = Table("partial", User, key="id", index=[Index("city", where=lambda user: user.age, name="adults")])
+    for query in ({"city": "Oslo"}, {"order_by": "city"}):
+        with pytest.raises(RowError, match="pass index='adults'"):
+            table.explain(**query)
+
+
+def test_a_cursor_belongs_to_its_expression(filled):
+    either = (c.age == 17) | (c.city != "Oslo")
+    cursor = users.page(filled, either, scan=True, limit=1).cursor
+    assert ids(users.page(filled, either, scan=True, limit=5, cursor=cursor).rows) == [2, 4]
+    with pytest.raises(CursorError, match="another query"):
+        users.page(filled, (c.age == 18) | (c.city != "Oslo"), scan=True, limit=1, cursor=cursor)
+    cursor = users.page(filled, city="Oslo", size="m", limit=1).cursor
+    assert ids(users.page(filled, c.city == "Oslo", c.size == "m", limit=1, cursor=cursor).rows) == [3]
+
+
+# --- keywords ---
+
+
+@dataclasses.dataclass
+class Item:
+    id: int
+    batch: int = 2
+    limit: int | None = 2
+    scan: bool = True
+    reverse: bool = False
+    index: int = 0
+    cursor: str = ""
+    order_by: str = "id"
+
+
+items = Table("item", Item, key="id", prefix=b"expressions/")
+
+
+@pytest.mark.parametrize("keyword", [{"limit": 2}, {"limit": None}, {"scan": False}, {"reverse": False}], ids=str)
+def test_a_keyword_that_is_also_a_field_stays_an_option_and_warns(db, keyword):
+    items.put_many(db, [Item(at, limit=at) for at in range(3)])
+    ((name, value),) = keyword.items()
+    for read in (items.query, items.count, items.explain, items.arrow):
+        with pytest.warns(QueryWarning, match=f"write c.{name} == {value}") as caught:
+            read(db, **keyword)
+        assert [one.filename for one in caught] == [__file__]
+    with warnings.catch_warnings(action="ignore"):
+        assert items.count(db, **keyword) == (keyword.get("limit") or 3)
+
+
+def test_clear_keywords_do_not_warn(db):
+    items.put_many(db, [Item(at, limit=at) for at in range(3)])
+    assert items.count(db, items.c.limit >= 1, items.c.id >= 0, limit=1) == 1
+    assert items.count(db, id=1, batch=2, index=None) == 1
+    assert items.first(db, id=(0, 9), limit=2).id == 2
+    assert items.first(db, order_by=Desc(items.c.id)).id == 2
+    assert len(items.page(db, limit=2).rows) == 2
+    assert users.count(db, status=(Status.REFUNDED, None)) == 0
+
+
+def test_a_pair_on_an_enum_stays_a_range_and_warns(filled):
+    for pair in ({"status": ("cancelled", Status.REFUNDED)}, {"size": Not(("s", "t"))}):
+        with pytest.warns(QueryWarning, match=r"a range and not two values: write c\.\w+\.in_"):
+            assert users.count(filled, scan=True, **pair) == (3 if "status" in pair else 4)
+
+
+@pytest.mark.parametrize(
+    ("table", "conditions", "keywords", "text"),
+    [
+        (items, [], {"id": 1, "batch": 2}, "write c.batch == 2"),
+        (items, [items.c.id == 1], {"batch": 256}, "write c.batch == 256"),
+        (items, [], {"id": 1, "order_by": "id"}, "write c.order_by == 'id'"),
+        (users, [], {"status": (Status.CANCELLED, Status.REFUNDED)}, "write c.status.in_"),
+        (users, [], {"size": ("l", "s"), "scan": True}, "write c.size.in_"),
+        (users, [], {}, "needs conditions"),
+        (users, [], {"where": {}}, "needs conditions"),
+        (users, [], {"where": None, "scan": True, "reverse": True, "index": "age", "batch": 5}, "needs conditions"),
+        (users, [], {"age": (None, None)}, "needs conditions"),
+        (users, [~c.age.in_([])], {"city": Not([])}, "needs conditions"),
+    ],
+)
+def test_calls_that_change_rows_do_not_guess(filled, table, conditions, keywords, text):
+    items.put(filled, Item(1))
+    with pytest.raises(RowError, match=re.escape(text)):
+        table.delete_where(filled, *conditions, **keywords)
+    with pytest.raises(RowError, match=re.escape(text)):
+        table.update_where(filled, {"index": 1} if table is items else {"age": 1}, *conditions, **keywords)
+    assert (list(users.query(filled)), list(items.query(filled))) == (USERS, [Item(1)])
+
+
+# --- what an index or a shortcut must not change ---
+
+
+def test_enum_values_in_place_of_members(db):
+    model = pydantic.create_model("M", id=int, status=Status, __config__={"use_enum_values": True})
+    table = Table("values", model, key="id")
+    table.put_many(db, [model(id=1, status=Status.PAID), model(id=2, status=Status.REFUNDED)])
+    for paid in (Status.PAID, "paid"):
+        assert ids(table.query(db, status=paid, scan=True)) == [1]
+        assert table.count(db, table.c.status != paid, scan=True) == 1
+
+
+def test_ints_in_a_tuple_of_floats_and_large_ints(db):
+    row = dataclasses.make_dataclass("Row", [("id", int), ("at", tuple[float, float]), ("big", int | float)])
+    table = Table("numbers", row, key="id", index=["at", "big"])
+    table.put_many(db, [row(1, (1.0, 2.0), 2**53), row(2, (1.0, 3.0), 2**53 + 1)])
+    assert ids(table.query(db, table.c.at == (1, 2))) == [1]
+    assert list(table.query(db, table.c.big == 2**53 + 1, fields=["big"])) == [{"big": 2**53 + 1}]
+    assert ids(table.query(db, table.c.big > 2**53)) == [2]
+
+
+def test_with_text_keys_an_index_hides_no_row_that_has_none(db):
+    visit = dataclasses.make_dataclass("Visit", [("id", str), ("city", str), ("note", str | None)])
+    table = Table("visit", visit, key="id", index=[("city", "note")], keys="text")
+    table.put_many(db, [visit("a", "Rome", None), visit("b", "Rome", "x")])
+    assert ids(table.query(db, city="Rome")) == ["a", "b"]
+    assert ids(table.query(db, city="Rome", note=None)) == ["a"]
+    assert table.explain(city="Rome", note=Prefix("")).index_name == "city_note"
+    assert ids(table.query(db, city="Rome", index="city_note")) == ["b"]
+
+
+@pytest.mark.parametrize("wanted", [{"year": [1, 2, 3]}, {"year": (1, 4)}, {"tags": ["a", "b"]}], ids=str)
+def test_a_loop_that_updates_its_rows_gets_each_once(db, wanted):
+    pupil = dataclasses.make_dataclass("Pupil", [("id", int), ("year", int), ("tags", list[str])])
+    table = Table("pupil", pupil, key="id", index=["year", Index("tags", each="tags")])
+    table.put_many(db, [pupil(at, at % 3 + 1, ["a", "b"]) for at in range(1, 100)])
+    with db.begin() as txn:
+        table.put(txn, pupil(0, 3, ["b"]))
+        met = [table.update(txn, one.id, year=one.year + 1, tags=["b"]) for one in table.query(txn, **wanted)]
+    assert ids(met) == list(range(100))
