@@ -225,7 +225,10 @@ class RawClient(BlockingBase[AsyncRawClient]):
         return self._rt.run(self._core.batch_scan(ranges, each_limit=each_limit, reverse=reverse, keys_only=keys_only))
 
     def delete_range(self, start: bytes | None, end: bytes | None) -> None:
-        """Delete all keys of `[start, end)`. This is not atomic: after an error, some keys may be deleted."""
+        """Delete all keys of `[start, end)`. This is not atomic: after an error, some keys may be deleted.
+
+        In API v1, raises InvalidArgument if the range has transactional data, unless the client has the option `cf`.
+        """
         self._rt.run(self._core.delete_range(start, end))
 
     def delete_prefix(self, prefix: bytes) -> None:

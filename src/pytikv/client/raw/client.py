@@ -355,9 +355,15 @@ class AsyncRawClient(AsyncBase[RawBackend]):
         return await self._connection.rt.gather(*map(drain, scans)) if scans else []
 
     async def delete_range(self, start: bytes | None, end: bytes | None) -> None:
-        """Delete all keys of `[start, end)`. This is not atomic: after an error, some keys may be deleted."""
+        """Delete all keys of `[start, end)`. This is not atomic: after an error, some keys may be deleted.
+
+        In API v1, raises InvalidArgument if the range has transactional data, unless the client has the option `cf`.
+        """
+        from pytikv.client.raw.range_guard import refuse_transactional_data
+
         low, high = check_range(start, end)
         if not high or low < high:
+            await refuse_transactional_data(self._backend, low, high)
             await self._backend.delete_range(low, high)
 
     async def delete_prefix(self, prefix: bytes) -> None:
@@ -365,7 +371,7 @@ class AsyncRawClient(AsyncBase[RawBackend]):
         check_bytes("prefix", prefix)
         if not prefix:
             raise InvalidArgument("the empty prefix would delete everything: use delete_range(None, None) for that")
-        await self._backend.delete_range(prefix, prefix_end(prefix))
+        await self.delete_range(prefix, prefix_end(prefix))
 
     async def checksum(self, start: bytes | None = None, end: bytes | None = None) -> Checksum:
         """Return the checksum of `[start, end)`, as the stores compute it: CRC-64 of all pairs, their number and size.

@@ -20,9 +20,11 @@ _KEYS_ASKED: Final = 5000
 """A TTL takes a request for each key, which would make a large export many times slower."""
 
 
-def note_transactional_data(kv: pytikv.RawClient, prefix: str, start: str, end: str) -> None:
-    """Say so if there are transactional keys with the prefix, or else in the range. All three are escaped."""
-    # The note must not fail a command that has done its work. Stores with API v1ttl, for one, have no transactions.
+def has_transactional_data(kv: pytikv.RawClient, prefix: str, start: str, end: str) -> bool:
+    """Return whether there are transactional keys with the prefix, or else in the range. All three are escaped."""
+    from pytikv.client.txn.restores import RECORD_PREFIX
+
+    # A note must not fail a command that has done its work. Stores with API v1ttl, for one, have no transactions.
     with contextlib.suppress(TikvError), pytikv.deadline(_LOOK_S), pytikv.TransactionClient.connect(kv) as db:
         # This isolation level ignores locks, so the look changes nothing.
         snapshot = db.snapshot(isolation="RC", keys_only=True)
@@ -30,11 +32,17 @@ def note_transactional_data(kv: pytikv.RawClient, prefix: str, start: str, end: 
             found = snapshot.scan_prefix(unescape(prefix), limit=1)
         else:
             found = snapshot.scan(unescape(start), unescape(end), limit=1)
-        if next(found, None) is not None:
-            output.note(
-                "the store also has transactional data, such as tables, which this command does not show; "
-                "`pytikv backup` saves everything"
-            )
+        return any(not key.startswith(RECORD_PREFIX) for key, _ in found)
+    return False
+
+
+def note_transactional_data(kv: pytikv.RawClient, prefix: str, start: str, end: str) -> None:
+    """Say so if `has_transactional_data`."""
+    if has_transactional_data(kv, prefix, start, end):
+        output.note(
+            "the store also has transactional data, such as tables, which this command does not show; "
+            "`pytikv backup` saves everything"
+        )
 
 
 def noting_expiry(kv: pytikv.RawClient, pairs: Iterable[Pair]) -> Iterator[Pair]:

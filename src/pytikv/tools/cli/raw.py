@@ -10,8 +10,9 @@ from typing import Annotated
 import typer
 
 from pytikv.tools.cli import output
+from pytikv.tools.cli.confirmation import confirm_deletion, keys_text
 from pytikv.tools.cli.failures import FAILED, USAGE, Failure
-from pytikv.tools.cli.omissions import note_transactional_data
+from pytikv.tools.cli.omissions import has_transactional_data, note_transactional_data
 from pytikv.tools.cli.options import (
     DEFAULT_URL,
     Encoding,
@@ -119,30 +120,25 @@ def delete(
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
 ) -> None:
-    """Delete keys, or all keys with a prefix. Missing keys are ignored."""
+    """Delete raw keys, or all with a prefix. Missing keys are ignored. `txn` deletes transactional keys."""
     if bool(keys) == (prefix is not None):
         raise Failure("specify either keys or --prefix", code=USAGE)
     wanted = [unescape(key) for key in keys or []]
     if prefix is not None and not yes:
-        _confirm(prefix, url)
+        confirm_deletion(keys_text(prefix), url, briefly="a prefix")
     with raw_client(url, reads=True) as client:
         if prefix:
             client.delete_prefix(unescape(prefix))
         elif prefix is not None:
             client.delete_range(None, None)
+        if prefix is not None and has_transactional_data(client, prefix, "", ""):
+            output.note(
+                "transactional keys with this prefix, such as tables, stay; `pytikv txn delete-prefix` deletes them"
+            )
         for start in range(0, len(wanted), _DELETE_BATCH):
             client.batch_delete(wanted[start : start + _DELETE_BATCH])
     if as_json:
         output.print_json({"prefix": prefix} if prefix is not None else {"keys": [escape(key) for key in wanted]})
-
-
-def _confirm(prefix: str, url: str) -> None:
-    if not sys.stdin.isatty():
-        raise Failure("deleting a prefix needs a confirmation", advice="add --yes", code=USAGE)
-    from pytikv.settings.url import redacted
-
-    what = f"all keys that begin with {prefix}" if prefix else "ALL keys"
-    typer.confirm(f"Delete {what} from {redacted(url)}?", abort=True, err=True)
 
 
 def scan(

@@ -3,6 +3,8 @@ r"""`txn`: run several operations in one transaction.
 The arguments are operations with their keys and values, such as ``get a put b 2 delete c``. `-` reads them from
 standard input, with quotes as in a shell. Keys and values are escaped (see `transfer.escape`). If the commit fails
 because of a conflict, all operations are repeated. Results are printed only after the commit.
+
+`delete-prefix` and `delete-range` stand alone, because a range may need many transactions.
 """
 
 from __future__ import annotations
@@ -16,8 +18,11 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from pytikv.client.arguments import prefix_end
+from pytikv.errors import Outcome, TikvError
 from pytikv.tools.cli import output
-from pytikv.tools.cli.failures import FAILED, USAGE, Failure
+from pytikv.tools.cli.confirmation import YesOption, confirm_deletion, keys_text
+from pytikv.tools.cli.failures import FAILED, UNDETERMINED, USAGE, Failure
 from pytikv.tools.cli.options import (
     DEFAULT_URL,
     Encoding,
@@ -81,6 +86,7 @@ _VERBS = {
     "delete": _Verb(("KEY",), _delete, writes=True),
     "lock": _Verb(("KEY",), _lock, writes=True),
 }
+_RANGE_VERBS = {"delete-prefix": ("PREFIX",), "delete-range": ("START", "END")}
 _Operation = tuple[_Verb, list[bytes]]
 
 
@@ -89,7 +95,8 @@ def txn(
         list[str],
         typer.Argument(
             metavar="OPERATION",
-            help="get KEY, scan PREFIX, put KEY VALUE, insert KEY VALUE, delete KEY, lock KEY. - reads standard input.",
+            help="get KEY, scan PREFIX, put KEY VALUE, insert KEY VALUE, delete KEY, lock KEY. - reads standard input. "
+            "Alone: delete-prefix PREFIX, delete-range START END.",
             show_default=False,
         ),
     ],
@@ -102,6 +109,7 @@ def txn(
         int | None,
         typer.Option(metavar="TIMESTAMP", help="Read at this timestamp, without a transaction.", show_default=False),
     ] = None,
+    yes: YesOption = False,
     raw: RawOption = False,
     encoding: EncodingOption = Encoding.ESCAPED,
     url: UrlOption = DEFAULT_URL,
@@ -112,12 +120,19 @@ def txn(
     Keys and values are escaped. `insert` fails if the key exists. `lock` reads a key and prevents others from changing
     it until the end. `scan` prints the first 100 pairs with a prefix ('' for all). The exit code is 1 if a key does not
     exist.
+
+    `delete-prefix` and `delete-range` ask first, and take a transaction for each 1,024 keys. An empty END is no limit.
     """
     shown = output.Shown(encoding, raw).check(as_json=as_json)
-    program = _parse(_words(operations))
+    deletes_range = operations[0] in _RANGE_VERBS
+    program = [] if deletes_range else _parse(_words(operations))
     end: dict[str, Any]
-    if at is not None and any(verb.writes for verb, _ in program):
+    if at is not None and (deletes_range or any(verb.writes for verb, _ in program)):
         raise Failure("--at only works with get and scan", code=USAGE)
+    if deletes_range:
+        deleted = _delete_range(url, *_range(operations, url, yes=yes), attempts=attempts, pessimistic=pessimistic)
+        output.print_json({"deleted": deleted}) if as_json else output.line(f"deleted {output.amount(deleted, 'key')}")
+        return
     with transaction_client(url, reads=not any(verb.writes for verb, _ in program)) as client:
         if at is not None:
             snapshot = client.snapshot(at)
@@ -134,6 +149,41 @@ def txn(
     _show(pairs, end, shown, as_json=as_json)
     if any(value is None for _, value in pairs):
         raise typer.Exit(FAILED)
+
+
+def _range(words: list[str], url: str, *, yes: bool) -> tuple[bytes, bytes]:
+    """Return the range of `delete-prefix` or `delete-range`, after the user has confirmed it."""
+    name, *arguments = words
+    if len(arguments) != len(_RANGE_VERBS[name]):
+        raise Failure(f"{name} needs {' and '.join(_RANGE_VERBS[name])}, and no other operation", code=USAGE)
+    start = unescape(arguments[0])
+    if name == "delete-prefix":
+        end, what = prefix_end(start), keys_text(arguments[0])
+    else:
+        end, what = unescape(arguments[1]), keys_text(None, *arguments)
+    if end and start >= end:
+        raise Failure("START must be below END", code=USAGE)
+    if not yes:
+        confirm_deletion(what, url)
+    return start, end
+
+
+def _delete_range(url: str, start: bytes, end: bytes, *, attempts: int | None, pessimistic: bool) -> int:
+    """Delete the keys of a range, and return their number."""
+    from pytikv.client.txn.range_deletes import delete_first
+
+    deleted = 0
+    with transaction_client(url, reads=True) as client:
+        try:
+            while keys := client.run(delete_first, start, end, attempts=attempts, pessimistic=pessimistic):
+                deleted += len(keys)
+                start = keys[-1] + b"\0"
+        except TikvError as error:
+            if not deleted and error.outcome is not Outcome.UNDETERMINED:
+                raise
+            advice = f"at least {deleted:,} keys are deleted; run the command again for the rest"
+            raise Failure(str(error), advice=advice, code=UNDETERMINED) from error
+    return deleted
 
 
 def _words(arguments: list[str]) -> Iterator[str]:
@@ -153,6 +203,8 @@ def _parse(words: Iterable[str]) -> list[_Operation]:
     waiting = iter(words)
     for name in waiting:
         verb = _VERBS.get(name)
+        if name in _RANGE_VERBS:
+            raise Failure(f"{name} must be the only operation, and not come from standard input", code=USAGE)
         if verb is None:
             raise Failure(f"unknown operation {name!r}: use one of {', '.join(_VERBS)}", code=USAGE)
         arguments = list(islice(waiting, len(verb.arguments)))
@@ -188,5 +240,6 @@ def register(app: typer.Typer) -> None:
         "pytikv txn put account_a 70 put account_b 50",
         "pytikv txn --pessimistic lock account_a put account_a 60",
         "pytikv txn get account_a scan account_ --json",
+        "pytikv txn delete-prefix account_ --yes",
     ]
     add_command(app, txn, *examples, panel="Transactions")

@@ -1,0 +1,47 @@
+"""The records that restores and copies leave in their target. `docs/reference/backup.md` describes their format.
+
+Restored pairs get new commit timestamps, and values may go back in time. Watches and leases ask here whether that has
+happened to their keys.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING, Final
+
+from pytikv.errors import StorageError, format_key
+
+if TYPE_CHECKING:
+    from pytikv.client.txn.snapshot import AsyncSnapshot
+    from pytikv.client.txn.transaction import AsyncTransaction
+
+__all__ = ["RECORD_PREFIX", "RESERVED_PREFIX", "encode_record", "last_restore"]
+
+RESERVED_PREFIX: Final = b"\xff\xffpytikv/unfinished/"
+RECORD_PREFIX: Final = RESERVED_PREFIX + b"record/"
+
+
+def encode_record(operation: str, ranges: Iterable[tuple[bytes, bytes]], ts: int) -> bytes:
+    """Return the record that ranges of transactional keys were written up to `ts`."""
+    written = [[base64.b64encode(key).decode() for key in bounds] for bounds in ranges]
+    # Releases that know no records read this as the marker of a run without spans, which is in nobody's way.
+    marker = {"operation": operation, "source": "", "spans": [], "identity": ""}
+    return json.dumps({**marker, "ts": int(ts), "written": written}).encode()
+
+
+async def last_restore(view: AsyncSnapshot | AsyncTransaction, ranges: Sequence[tuple[bytes, bytes]]) -> int:
+    """Return the timestamp of the last restore or copy into any of some ranges, or 0. Raises StorageError."""
+    last = 0
+    async for key, value in view.scan_prefix(RECORD_PREFIX):
+        try:
+            record = json.loads(value)
+            written = [(base64.b64decode(low), base64.b64decode(high)) for low, high in record["written"]]
+            if any(
+                (not end or low < end) and (not high or start < high) for low, high in written for start, end in ranges
+            ):
+                last = max(last, int(record["ts"]))
+        except (ValueError, TypeError, KeyError):
+            raise StorageError(f"the reserved key {format_key(key)} is no record of a restore: delete it") from None
+    return last

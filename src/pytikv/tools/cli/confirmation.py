@@ -1,0 +1,29 @@
+"""The question that a command asks before it deletes many keys."""
+
+from __future__ import annotations
+
+import sys
+from typing import Annotated
+
+import typer
+
+from pytikv.tools.cli.failures import USAGE, Failure
+
+YesOption = Annotated[bool, typer.Option("--yes", "-y", help="Delete without confirmation.")]
+
+
+def confirm_deletion(what: str, url: str, *, briefly: str = "") -> None:
+    """Return if the user agrees to delete `what`. Without a terminal, raises Failure with `briefly` or `what`."""
+    if not sys.stdin.isatty():
+        raise Failure(f"deleting {briefly or what} needs a confirmation", advice="add --yes", code=USAGE)
+    from pytikv.settings.url import redacted
+
+    typer.confirm(f"Delete {what} from {redacted(url)}?", abort=True, err=True)
+
+
+def keys_text(prefix: str | None, start: str | None = None, end: str | None = None) -> str:
+    """Describe the keys with a prefix or in a range. All three are escaped."""
+    if prefix:
+        return f"all keys that begin with {prefix}"
+    bounds = (f" from {start}" if start else "") + (f" below {end}" if end else "")
+    return f"all keys{bounds}" if bounds else "ALL keys"

@@ -1,0 +1,71 @@
+"""`txn delete-prefix` and `txn delete-range`."""
+
+from __future__ import annotations
+
+import pytest
+
+import pytikv
+from tests.backup.test_commands import run
+
+KEYS = [b"a", b"b1", b"b2", b"b3", b"c", b"\xff\xff"]
+
+
+@pytest.fixture
+def url(new_place, monkeypatch):
+    monkeypatch.setattr("pytikv.client.txn.range_deletes._MOST_PAIRS", 2)
+    url = new_place("embedded v1").url
+    with pytikv.TransactionClient.connect(url) as db:
+        db.run(lambda txn: [txn.put(key, b"x" * 400) for key in KEYS])
+    return url
+
+
+def keys_at(url, ts=None):
+    with pytikv.TransactionClient.connect(url) as db:
+        return [key for key, _ in db.snapshot(ts).scan()], db.current_timestamp()
+
+
+@pytest.mark.parametrize(
+    ("words", "left"),
+    [
+        (["delete-prefix", "b"], [b"a", b"c", b"\xff\xff"]),
+        (["delete-prefix", ""], []),
+        (["delete-range", "b2", "c"], [b"a", b"b1", b"c", b"\xff\xff"]),
+        (["delete-range", "b2", ""], [b"a", b"b1"]),
+    ],
+)
+def test_the_keys_are_deleted_and_their_history_stays(url, words, left):
+    _, before = keys_at(url)
+    assert run("txn", *words, "--yes", "--json", "--url", url).stdout == f'{{"deleted": {len(KEYS) - len(left)}}}\n'
+    assert (keys_at(url)[0], keys_at(url, before)[0]) == (left, KEYS)
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        "delete-prefix b",
+        "delete-prefix --yes",
+        "delete-range c b --yes",
+        "delete-prefix b get a --yes",
+        "get a delete-prefix b --yes",
+        "delete-prefix b --at 1 --yes",
+    ],
+)
+def test_wrong_usage_deletes_nothing(url, words):
+    assert run("txn", *words.split(), "--url", url).exit_code == 2
+    assert keys_at(url)[0] == KEYS
+
+
+def test_a_failure_half_way_says_so(url, monkeypatch):
+    commit, calls = pytikv.TransactionClient.run, iter(range(1))
+
+    def fail_second(*args, **options):
+        if next(calls, None) is None:
+            raise pytikv.DeadlineExceeded("too late")
+        return commit(*args, **options)
+
+    monkeypatch.setattr(pytikv.TransactionClient, "run", fail_second)
+    done = run("txn", "delete-prefix", "", "--yes", "--url", url)
+    assert (done.exit_code, done.stderr) == (
+        4,
+        "error: too late; at least 2 keys are deleted; run the command again for the rest\n",
+    )
