@@ -12,11 +12,12 @@ from __future__ import annotations
 from pytikv.errors import ConfigError
 
 try:
-    from pytikv.backup.errors import BackupDamaged, BackupError, VerifyFailed
+    from pytikv.backup.copying import copy
+    from pytikv.backup.errors import BackupDamaged, BackupError, PartsLost, RangeChanged, TakenOver, VerifyFailed
     from pytikv.backup.job import Report
     from pytikv.backup.listing import BackupInfo, list_backups, prune_backups
     from pytikv.backup.markers import Unfinished, unfinished
-    from pytikv.backup.restoring import copy, restore
+    from pytikv.backup.restoring import restore
     from pytikv.backup.saving import backup
     from pytikv.backup.verifying import verify
 except ModuleNotFoundError as error:
@@ -28,7 +29,10 @@ __all__ = [
     "BackupDamaged",
     "BackupError",
     "BackupInfo",
+    "PartsLost",
+    "RangeChanged",
     "Report",
+    "TakenOver",
     "Unfinished",
     "VerifyFailed",
     "backup",

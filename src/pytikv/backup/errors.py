@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pytikv.errors import TikvError
+from pytikv.backup.spans import Span
+from pytikv.errors import Outcome, TikvError
 
 
 class BackupError(TikvError):
@@ -13,6 +14,42 @@ class BackupError(TikvError):
 
 class BackupDamaged(BackupError):
     """A file of a backup is missing or is not what was written."""
+
+
+class PartsLost(BackupDamaged):
+    """A restore with `skip_damaged` has finished without some parts.
+
+    Attributes:
+        lost: The ranges that were not restored, each with `kind`, `start` and `end`.
+        tables: The tables that have lost keys. A table that lay wholly inside one lost part may be missing here.
+        problems: What is wrong with each file.
+        pairs: The number of pairs that were restored.
+    """
+
+    outcome = Outcome.UNDETERMINED
+
+    def __init__(
+        self,
+        message: str = "",
+        *,
+        lost: Sequence[Span] = (),
+        tables: Sequence[str] = (),
+        problems: Sequence[str] = (),
+        pairs: int = 0,
+    ) -> None:
+        super().__init__(message)
+        self.lost = list(lost)
+        self.tables = list(tables)
+        self.problems = list(problems)
+        self.pairs = pairs
+
+
+class RangeChanged(BackupError):
+    """Another program has written into the range of an unfinished restore or copy."""
+
+
+class TakenOver(BackupError):
+    """Another restore or copy has taken over the range, so this run has stopped."""
 
 
 class VerifyFailed(BackupError):

@@ -137,7 +137,7 @@ class Job:
         self._expected = _amount([part for part, is_whole in parts.items() if is_whole]), _amount(list(parts))
         self._expected_at = time.monotonic()
 
-    def run(self, work: Callable[[T], None], tasks: Sequence[T], expected: object = None) -> None:
+    def run(self, work: Callable[[T], None], tasks: Sequence[T]) -> None:
         """Call `work` with each task. The first error stops the others and is raised."""
         waiting = iter(tasks)
 

@@ -2,26 +2,42 @@
 
 A marker is one pair under a reserved prefix. The marker says where the data comes from and which spans are written. The
 pair is transactional, except in a store that has only raw data.
+
+The marker also names the one run that may write. Each transaction of a run reads the marker and locks a *lane*, a key
+without a value. A run that takes over changes the marker and then locks all lanes, so no transaction of the earlier run
+can commit afterwards. There are many lanes, because jobs that locked the marker itself would conflict with each other.
 """
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Sequence
-from typing import Final
+import queue
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Final, TypeVar
 
 import msgspec
 
-from pytikv.backup.errors import BackupError
+from pytikv.backup.errors import BackupError, TakenOver
 from pytikv.backup.spans import KINDS, Kind, Span
-from pytikv.backup.stores import Store, open_store, patiently
+from pytikv.backup.stores import Store, check_kind, open_store, patiently
+from pytikv.calls.current import deadline
 from pytikv.client.arguments import prefix_end
 from pytikv.client.base import ConnectTarget
 from pytikv.client.txn.blocking import Transaction
-from pytikv.errors import format_key
+from pytikv.client.txn.restores import RECORD_PREFIX, RESERVED_PREFIX, encode_record, last_restore
+from pytikv.errors import Outcome, TikvError, format_key
+from pytikv.settings.url import parse_target
 
-MARKER_PREFIX: Final = b"\xff\xffpytikv/unfinished/"
+T = TypeVar("T")
+
+MARKER_PREFIX: Final = RESERVED_PREFIX
 RESERVED: Final = [Span(kind, MARKER_PREFIX, prefix_end(MARKER_PREFIX)) for kind in KINDS]
+RAW_LEASE_S: Final = 10.0
+"""Raw writes cannot depend on the marker. A run sends them for at most so long after it has read the marker."""
+
+_LANES: Final = 64
+_MAX_ENTRY_BYTES: Final = 1 << 25
 
 
 class Unfinished(msgspec.Struct, frozen=True):
@@ -46,9 +62,23 @@ class Unfinished(msgspec.Struct, frozen=True):
     payload: int = 0
     expiring: int = 0
     expired: int = 0
+    tables: list[str] = msgspec.field(default_factory=list)
+    began: float | None = None
+    txn_digest: int | None = None
+    raw_digest: int | None = None
+    last_expiry: int = 0
+    is_stopped: bool = False
 
     def __str__(self) -> str:
-        return f"an unfinished {self.operation} of {' and '.join(map(str, self.spans))} from {self.source}"
+        what = [f"table {name!r}" for name in self.tables] or map(str, self.spans)
+        return f"an unfinished {self.operation} of {' and '.join(what)} from {self.source}"
+
+    @property
+    def advice(self) -> str:
+        """How to get rid of the marker."""
+        if self.identity:
+            return f"run that {self.operation} again to finish it"
+        return f"it was stopped while it deleted keys, so run that {self.operation} again with --start-over"
 
     @property
     def key(self) -> bytes:
@@ -57,12 +87,15 @@ class Unfinished(msgspec.Struct, frozen=True):
 
 
 class Markers:
-    """The markers of a store that concern `spans`."""
+    """The markers of a store that concern `spans`. Methods that take a marker raise TakenOver unless its run has it."""
 
     def __init__(self, store: Store, spans: Sequence[Span]) -> None:
         self._store = store
         self._spans = spans
         self._kind: Kind = "txn" if store.holds_both else spans[0].kind
+        self._lanes: queue.SimpleQueue[int] = queue.SimpleQueue()
+        for lane in range(_LANES):
+            self._lanes.put(lane)
 
     def find(self, ts: int | None = None) -> list[Unfinished]:
         """Return the markers whose spans overlap ours, as of `ts` (None: now)."""
@@ -74,44 +107,137 @@ class Markers:
         try:
             return msgspec.json.decode(value, type=Unfinished)
         except ValueError as error:
-            raise BackupError(f"the reserved key {format_key(key)} in {self._store} is no marker: {error}") from None
+            raise BackupError(
+                f"the reserved key {format_key(key)} in {self._store} is no marker ({error}): delete that key"
+            ) from None
+
+    def _require(self, present: bytes | None, *allowed: Unfinished | None) -> None:
+        run = None if present is None else self._decode(MARKER_PREFIX, present).run
+        if run not in [marker and marker.run for marker in allowed]:
+            raise TakenOver(f"another restore or copy has taken over this range of {self._store}")
+
+    def check(self, marker: Unfinished) -> None:
+        """Raise TakenOver unless the marker's run has it now."""
+        self._require(patiently(lambda: self._store.view(self._kind).get(marker.key)), marker)
+
+    def last_restore(self) -> int:
+        """Return the timestamp of the newest record that concerns our spans, or 0."""
+        ranges = [(span.start, span.end) for span in self._spans if span.kind == "txn"]
+        if not ranges:
+            return 0
+        snapshot = patiently(self._store.txn.snapshot)
+        return patiently(lambda: snapshot._rt.run(last_restore(snapshot._core, ranges)))
 
     def replace(self, old: Unfinished | None, new: Unfinished) -> None:
-        """Write a marker in place of `old`. Raises BackupError if another run has changed the marker."""
+        """Write a marker in place of `old`. If that belongs to another run, none of its transactions commits later."""
 
-        def swap(txn: Transaction) -> bytes | None:
-            present = txn.get(new.key)
-            if self._is(present, old):
-                txn.put(new.key, value)
-            return present
+        def swap(txn: Transaction) -> None:
+            # After a lost response, the next attempt finds the new marker.
+            self._require(txn.get(new.key), old, new)
+            txn.put(new.key, value)
+
+        def swap_raw() -> None:
+            present = self._store.raw.get(new.key)
+            self._require(present, old, new)
+            while (found := self._store.raw.compare_and_swap(new.key, present, value).previous) != present:
+                self._require(present := found, old, new)
 
         value = msgspec.json.encode(new)
-        if self._kind == "txn":
-            present = patiently(lambda: self._store.txn.run(swap))
-        else:
-            expected = None if old is None else msgspec.json.encode(old)
-            present = patiently(lambda: self._store.raw.compare_and_swap(new.key, expected, value)).previous
-        # After a lost response, the next attempt finds the new marker.
-        if not self._is(present, old) and present != value:
-            raise BackupError(f"another restore or copy has taken over this range of {self._store}")
+        if self._kind == "raw":
+            return patiently(swap_raw)
+        patiently(lambda: self._store.txn.run(swap))
+        if old is not None and old.run != new.run:
+            lanes = [_lane_key(old, lane) for lane in range(_LANES)]
+            patiently(lambda: self._store.txn.run(lambda txn: txn.lock_keys(lanes)))
 
-    def _is(self, value: bytes | None, marker: Unfinished | None) -> bool:
-        return (None if value is None else self._decode(MARKER_PREFIX, value)) == marker
+    def transact(self, marker: Unfinished, work: Callable[[Transaction], T]) -> T:
+        """Call `work` in a transaction that commits only while the marker is ours. `work` may be repeated."""
 
-    def remove(self, marker: Unfinished) -> None:
-        """Delete a marker."""
+        def fenced(txn: Transaction) -> T:
+            self._require(txn.get(marker.key), marker)
+            result = work(txn)
+            txn.lock_keys([_lane_key(marker, lane)])
+            return result
+
+        lane = self._lanes.get()
+        try:
+            return patiently(lambda: self._store.txn.run(fenced, max_entry_bytes=_MAX_ENTRY_BYTES))
+        finally:
+            self._lanes.put(lane)
+
+    def guard(self, marker: Unfinished, write: Callable[[], T]) -> T:
+        """Call `write`, which changes raw keys, within `RAW_LEASE_S` after a check of the marker. May repeat it."""
+
+        def attempt() -> T:
+            with deadline(RAW_LEASE_S):
+                self.check(marker)
+                return write()
+
+        return patiently(attempt)
+
+    def record(self, marker: Unfinished) -> None:
+        """Leave the record that the marker's transactional spans are being written."""
         if self._kind == "txn":
-            patiently(lambda: self._store.txn.run(lambda txn: txn.delete(marker.key)))
-        else:
-            patiently(lambda: self._store.raw.delete(marker.key))
+            self.transact(marker, lambda txn: _put_record(txn, marker))
+
+    def remove(self, marker: Unfinished, *, has_written: bool = True) -> None:
+        """Delete a marker, and leave the record that its spans were written until now."""
+        allowed: list[Unfinished | None] = [marker]
+
+        def delete(txn: Transaction) -> None:
+            self._require(txn.get(marker.key), *allowed)
+            txn.delete(marker.key)
+            if has_written:
+                _put_record(txn, marker)
+
+        def attempt() -> None:
+            try:
+                if self._kind == "txn":
+                    return self._store.txn.run(delete)
+                with deadline(RAW_LEASE_S):
+                    self._require(self._store.raw.get(marker.key), *allowed)
+                    self._store.raw.delete(marker.key)
+            except TikvError as error:
+                # After a lost response, the next attempt may find no marker.
+                if error.outcome is Outcome.UNDETERMINED:
+                    allowed.append(None)
+                raise
+
+        patiently(attempt)
+
+
+def _lane_key(marker: Unfinished, lane: int) -> bytes:
+    return marker.key + b"/%02d" % lane
+
+
+def _put_record(txn: Transaction, marker: Unfinished) -> None:
+    if ranges := [(span.start, span.end) for span in marker.spans if span.kind == "txn"]:
+        key = RECORD_PREFIX + marker.key.removeprefix(MARKER_PREFIX)
+        txn.put(key, encode_record(marker.operation, ranges, txn.start_ts))
 
 
 def unfinished(store: ConnectTarget, *, kind: Kind | None = None) -> list[Unfinished]:
     """Return the restores and copies into a store that have not finished. A service can check this when it starts.
 
     Args:
-        store: A URL or an open client.
-        kind: "txn" or "raw". Needed for a URL with API v1.
+        store: A URL or an open client. An embedded store that does not exist yet has none, and is not created.
+        kind: Only those that write "txn" or "raw" data.
     """
+    check_kind(kind)
+    if isinstance(store, str) and _is_new(store):
+        return []
     with open_store(store, must_exist=True) as opened:
-        return Markers(opened, [Span(each, b"", b"") for each in opened.kinds_to_read(kind)]).find()
+        if opened.holds_both:
+            return Markers(opened, [Span(each, b"", b"") for each in opened.kinds_to_read(kind)]).find()
+        if kind is None and isinstance(store, str):
+            # With API v1, a marker has the kind of its data. A store with TTL has no transactions.
+            kinds: Sequence[Kind] = ["raw"] if opened.has_ttl() else KINDS
+        else:
+            kinds = opened.kinds_to_read(kind)
+        return [marker for each in kinds for marker in Markers(opened, [Span(each, b"", b"")]).find()]
+
+
+def _is_new(url: str) -> bool:
+    place = parse_target(url)
+    # Every RocksDB directory has this file.
+    return place.is_private or (place.path is not None and not Path(place.path, "CURRENT").exists())

@@ -41,13 +41,14 @@ class Reader:
         # With a low rate, small blocks keep the load even.
         self._block_bytes = min(BLOCK_BYTES, int(job.rate / job.jobs / 4) + 1) if job.rate else BLOCK_BYTES
 
-    def read(self, span: Span, pairs: int = 1) -> Iterator[Block]:
+    def read(self, span: Span, pairs: int = 1, *, with_expiry: bool = True) -> Iterator[Block]:
         """Iterate over the blocks of `span`. The last one ends where `span` does, and may be empty.
 
         `pairs` is the size of the first request.
         """
+        ttls = self._ttls if with_expiry and span.kind == "raw" else None
         for block in map(_without_reserved, self._blocks(span, pairs)):
-            yield self._with_expiry(self._ttls, block) if span.kind == "raw" and self._ttls and block.keys else block
+            yield self._with_expiry(ttls, block) if ttls and block.keys else block
 
     def _blocks(self, span: Span, pairs: int) -> Iterator[Block]:
         """Iterate over the pages of a scan. Large values are read singly, and by one thread at a time."""
@@ -102,12 +103,6 @@ class Reader:
         times = [expires.get(key, 0) for key in values]
         return Block(block.end, list(values), list(values.values()), times if any(times) else [])
 
-    read_measured = read
-
-    def expected(self, spans: int) -> float:
-        """Stores do not tell the size of a range."""
-        return 0.0
-
 
 def _scan(
     view: RawClient | Snapshot, start: bytes, end: bytes, limit: int | None, batch_size: BatchSize
@@ -143,7 +138,7 @@ def copying(store: Store, spans: Sequence[Span], purpose: str, ts: int | None, j
             for marker in Markers(store, spans).find(reader.ts):
                 if ts is not None:
                     raise BackupError(f"at that moment, {store} held {marker}: choose an earlier or a later moment")
-                raise BackupError(f"{store} holds {marker}: finish that first")
+                raise BackupError(f"{store} holds {marker}: {marker.advice}")
             job.report.ts = reader.ts
             yield reader
     except SnapshotTooOld as error:

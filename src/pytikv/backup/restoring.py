@@ -1,23 +1,26 @@
-"""`restore` and `copy`: from a folder or a store into an empty range of a store."""
+"""`restore`: from a folder into an empty range of a store."""
 
 from __future__ import annotations
 
 import contextlib
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, TypeVar
 
 from pytikv.backup.archives import Archive
-from pytikv.backup.errors import BackupError
+from pytikv.backup.errors import BackupDamaged, BackupError, PartsLost
 from pytikv.backup.folders import Folder, Location
 from pytikv.backup.job import JOBS, Job, OnProgress, Report
-from pytikv.backup.markers import Unfinished
-from pytikv.backup.parts import Part
-from pytikv.backup.reader import BLOCK_BYTES, Reader, copying
-from pytikv.backup.spans import Kind, Span, chosen_range
-from pytikv.backup.stores import check_kind, open_store
-from pytikv.backup.writer import LARGE_AT_ONCE, Writer
+from pytikv.backup.markers import RESERVED, Unfinished
+from pytikv.backup.reader import BLOCK_BYTES
+from pytikv.backup.routes import Route, Source, Task
+from pytikv.backup.spans import Kind, Span, chosen_range, joined
+from pytikv.backup.stores import Store, check_kind, open_store
+from pytikv.backup.tables import Tables, new_names, refuse_cut_tables, tables_in
+from pytikv.backup.writer import FOR_DAMAGE, LARGE_AT_ONCE, Writer
 from pytikv.client.base import ConnectTarget
+from pytikv.client.watch.options import check_flag
+from pytikv.errors import InvalidArgument
 from pytikv.types import KeyRange, Timestamp
 
 T = TypeVar("T")
@@ -40,6 +43,11 @@ def restore(
     start_over: bool = False,
     storage_options: Mapping[str, Any] | None = None,
     on_progress: OnProgress | None = None,
+    tables: Sequence[str] | None = None,
+    rename: Mapping[str, str] | None = None,
+    replace: bool = False,
+    skip_damaged: bool = False,
+    identity: Location | None = None,
 ) -> Report:
     """Write a backup into a store that has no data in the backup's range. No program may use that range meanwhile.
 
@@ -49,7 +57,7 @@ def restore(
     Args:
         source: The folder of the backup: a path, or a URL of fsspec.
         store: A URL or an open client of any class.
-        prefix: Restore only the keys with this prefix.
+        prefix: Restore only the keys with this prefix. With `tables`: their prefix, if the name alone is ambiguous.
         start: First key, instead of `prefix`.
         end: End of the range (exclusive).
         kind: Restore only "txn" or "raw". A store with API v1 holds only one kind.
@@ -58,68 +66,133 @@ def restore(
         start_over: First delete all data in the ranges of unfinished restores and copies that are in the way.
         storage_options: Arguments for fsspec's file system, such as credentials.
         on_progress: Function that is called with the latest report, from any thread but never twice at once.
+        tables: Restore only these tables, with their indexes and descriptions. Programs may go on using the rest of
+            the store. Sequences move forward if they are behind the backup's, and never back.
+        rename: New names for some of `tables`. A table with text keys gets no indexes under a new name.
+        replace: First delete the data in the range, or in the tables. The backup is checked before that.
+        skip_damaged: Restore all sound parts, and raise PartsLost at the end if there are others.
+        identity: For an encrypted backup: the path of an age identity file, or the secret key itself.
 
     Raises:
         BackupDamaged: A file is missing or damaged. Nothing of a damaged part is written.
+        RangeChanged: Another program has written into the range. The restore overwrites none of that.
+        TakenOver: Another run has continued or discarded this one.
         BackupError: The range has data, the store cannot hold the backup's data, or its clock is behind the backup.
     """
     keys, job = chosen_range(prefix, start, end), Job(jobs, rate, on_progress)
-    archive = Archive(Folder(source, storage_options))
-    spans = selected(archive, keys, kind)
-    archive.require([part for part in archive.parts if any(map(part.span.overlaps, spans))])
+    names = new_names(tables, rename)
+    check_flag("replace", replace)
+    check_flag("skip_damaged", skip_damaged)
+    if names and (start is not None or end is not None or kind not in (None, "txn")):
+        raise InvalidArgument("a table is restored as a whole, so give no start, end or kind with it")
+    archive = Archive(Folder(source, storage_options), identity)
+    archive.require([])
+    run = _Restore(Source(archive, skip_damaged=skip_damaged), job)
+    with _advising_on_damage():
+        run.choose_tables(names, prefix) if names else run.choose_range(keys, kind)
     with open_store(store, must_exist=False) as target:
-        spans = target.spans_to_write(spans, archive.has_data)
-        wanted = Unfinished("restore", str(archive.folder), spans, archive.plan.id)
-        writer = Writer(target, wanted, job, start_over=start_over)
-        tasks = [(part, span) for part in archive.parts for span in writer.left(part.span)]
-        writer.refuse_expiry(block for task in tasks if task[0].expiring for block in archive.read(*task))
-        describe(job.report, archive)
-        total = sum(part.payload for part, _ in tasks)
-        if any(part.payload > part.pairs * BLOCK_BYTES for part in archive.parts):
-            job.jobs = min(job.jobs, LARGE_AT_ONCE)
+        with _advising_on_damage():
+            writer = run.prepare(target, start_over=start_over, replace=replace)
         with writer:
-            writer.begin(archive.plan.ts, _borders(tasks, archive.plan.regions))
-            job.run(lambda task: writer.write(task[1], archive.read(*task)), _spread(tasks, job.jobs), lambda: total)
-    return job.finish()
+            run.write(writer)
+    return run.result()
 
 
-def copy(
-    source: ConnectTarget,
-    target: ConnectTarget,
-    *,
-    prefix: bytes | None = None,
-    start: bytes | None = None,
-    end: bytes | None = None,
-    kind: Kind | None = None,
-    rate: float | None = None,
-    jobs: int = JOBS,
-    start_over: bool = False,
-    on_progress: OnProgress | None = None,
-) -> Report:
-    """Copy a keyspace into another keyspace, like `backup` and `restore` without files. Later writes are not copied.
+@contextlib.contextmanager
+def _advising_on_damage() -> Iterator[None]:
+    try:
+        yield
+    except BackupDamaged as error:
+        raise BackupDamaged(f"{error}. Nothing was written: {FOR_DAMAGE}") from None
 
-    `source` and `target` are URLs or open clients. The other arguments are those of `backup` and `restore`, and so are
-    the errors. The same call continues an interrupted copy, at the same timestamp.
-    """
-    keys, job = chosen_range(prefix, start, end), Job(jobs, rate, on_progress)
-    with contextlib.ExitStack() as stack:
-        origin = stack.enter_context(open_store(source, must_exist=True))
-        spans = [Span(each, *keys) for each in origin.kinds_to_read(kind)]
-        store = stack.enter_context(open_store(target, must_exist=False))
-        spans = store.spans_to_write(spans, lambda span: origin.first_key(span) is not None)
-        wanted = Unfinished("copy", str(origin), spans, origin.origin.identity)
-        writer = Writer(store, wanted, job, start_over=start_over)
-        tasks = [span for region in origin.regions(spans) for span in writer.left(region)]
-        raw = [span for span in tasks if span.kind == "raw"]
-        if raw and origin.has_ttl():
-            writer.refuse_expiry(block for span in raw for block in Reader(origin, raw, None, job).read(span))
-        # The marker goes last, because only the end of `copying` shows that garbage collection has removed nothing.
-        with writer, copying(origin, spans, "copy", writer.marker.ts, job) as reader:
-            writer.begin(reader.ts, tasks)
-            job.run(
-                lambda span: writer.write(span, reader.read_measured(span)), tasks, lambda: reader.expected(len(tasks))
-            )
-    return job.finish()
+
+class _Restore:
+    """The steps of `restore`. Only `write` changes the store."""
+
+    def __init__(self, source: Source, job: Job) -> None:
+        self._source = source
+        self._archive = source.archive
+        self._job = job
+        self._tables: Tables | None = None
+        self._routes: list[Route] = []
+        self._tasks: list[Task] = []
+
+    def choose_range(self, keys: KeyRange, kind: Kind | None) -> None:
+        spans = selected(self._archive, keys, kind)
+        if spans != [span for span in self._archive.plan.spans if kind in (None, span.kind)]:
+            refuse_cut_tables(self._source.scan, spans, "restore it with --table {name}")
+        self._routes = [Route(span) for span in spans]
+        self._source.require(self._routes)
+
+    def choose_tables(self, names: Mapping[str, str], prefix: bytes | None) -> None:
+        self._tables = Tables(self._source.scan_sound, self._archive.plan.spans, names, prefix)
+        self._routes = [route for move in self._tables.moves for route in move.routes]
+        self._source.require(self._routes)
+        for task in self._source.tasks(self._tables.extras):
+            self._source.check(task)
+
+    def prepare(self, target: Store, *, start_over: bool, replace: bool) -> Writer:
+        """Return the writer, after all checks that are possible beforehand."""
+        source = self._source
+        wanted = self._marker(target)
+        clears = wanted.spans if replace else []
+        if self._tables is not None:
+            clears = self._tables.clears(target, replace=replace)
+        writer = Writer(target, wanted, self._job, start_over=start_over, clears=clears)
+        self._tasks = [
+            task._replace(span=span) for task in source.tasks(self._routes) for span in writer.left(task.span)
+        ]
+        writer.refuse_expiry(block for task in self._tasks if task.part.expiring for block in source.read(task))
+        writer.refuse_changes((task.span, source.read(task)) for task in self._tasks)
+        # Data is deleted only for a backup that can take its place, and one with reserved keys is refused at once.
+        would_delete = writer.would_delete()
+        urgent = [task for task in self._tasks if would_delete or any(map(task.span.overlaps, RESERVED))]
+        if any(part.payload > part.pairs * BLOCK_BYTES for part in self._archive.parts):
+            self._job.jobs = min(self._job.jobs, LARGE_AT_ONCE)
+        Job(self._job.jobs, None, None).run(source.check, urgent)
+        return writer
+
+    def _marker(self, target: Store) -> Unfinished:
+        """Return the description of the run. Of the routes, only those stay that go into this store."""
+        folder, plan = str(self._archive.folder), self._archive.plan
+        if self._tables is None:
+            spans = target.spans_to_write([route.source for route in self._routes], self._archive.has_data)
+            self._routes = [Route(span) for span in spans]
+            return Unfinished("restore", folder, spans, plan.id)
+        target.spans_to_write([self._routes[0].source], bool)
+        spans = sorted(route.forward(route.source) for route in self._routes)
+        saved = [move.saved.place for move in self._tables.moves]
+        restored = [move.restored.place.name for move in self._tables.moves]
+        identity = " ".join([plan.id, *(f"{place.name}:{name}" for place, name in zip(saved, restored, strict=True))])
+        return Unfinished("restore", folder, spans, identity, tables=restored)
+
+    def write(self, writer: Writer) -> None:
+        source, job, plan = self._source, self._job, self._archive.plan
+        describe(job.report, self._archive)
+        writer.begin(plan.ts, _borders(self._tasks, plan.regions))
+        if self._tables is not None:
+            self._tables.raise_sequences(writer)
+        job.expect((task.part, task.source) for task in self._tasks)
+        job.run(lambda task: writer.write(task.span, source.read(task)), _spread(self._tasks, job.jobs))
+        if self._tables is not None:
+            for key, value in self._tables.write_catalogs(writer):
+                job.report.add("txn", 1, len(key) + len(value))
+
+    def result(self) -> Report:
+        """Return the report. Raises PartsLost."""
+        report, source = self._job.finish(), self._source
+        if not source.lost:
+            return report
+        lost = joined({task.span for task in source.lost})
+        if self._tables is None:
+            tables = tables_in(source.scan, lost)
+        else:
+            tables = self._tables.names_in([task.source for task in source.lost])
+        problems = sorted(set(source.lost.values()))
+        among = f", with keys of table {' and '.join(map(repr, tables))}" if tables else ""
+        more = f" and {len(lost) - 1:,} more ranges" if len(lost) > 1 else ""
+        message = f"restored {report.pairs:,} pairs, but not {lost[0]}{more}{among}: {problems[0]}"
+        raise PartsLost(message, lost=lost, tables=tables, problems=problems, pairs=report.pairs)
 
 
 def selected(archive: Archive, keys: KeyRange, kind: Kind | None) -> list[Span]:
@@ -138,13 +211,14 @@ def describe(report: Report, archive: Archive) -> None:
     report.parts, report.stored_bytes = len(archive.parts), sum(part.size for part in archive.parts)
 
 
-def _borders(tasks: Sequence[tuple[Part, Span]], regions: Sequence[Span]) -> list[Span]:
+def _borders(tasks: Sequence[Task], regions: Sequence[Span]) -> list[Span]:
     """Return the spans at which regions should begin: where the source's regions did, and after each full region."""
     starts = {(region.kind, region.start) for region in regions}
     found = []
     size = pairs = 0
-    for part, span in tasks:
-        if part.pairs and ((span.kind, span.start) in starts or size >= REGION_BYTES or pairs >= REGION_PAIRS):
+    for task in tasks:
+        part, span = task.part, task.span
+        if part.pairs and ((span.kind, task.source.start) in starts or size >= REGION_BYTES or pairs >= REGION_PAIRS):
             found.append(span)
             size = pairs = 0
         size += part.payload

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os.path
 from collections.abc import Iterable
 from typing import Final, Literal
 
@@ -76,10 +75,3 @@ def chosen_range(prefix: bytes | None, start: bytes | None, end: bytes | None) -
     if high and low >= high:
         raise InvalidArgument(f"the start {format_key(low)} is not below the end {format_key(high)}")
     return KeyRange(low, high)
-
-
-def position(key: bytes, first: bytes, last: bytes) -> float:
-    """Return where `key` lies between two keys, from 0 to 1, as if keys were spread evenly."""
-    common = len(os.path.commonprefix([first, last]))
-    here, low, high = (int.from_bytes(each[common : common + 8].ljust(8, b"\0")) for each in (key, first, last))
-    return 1.0 if key >= last or high <= low else max(here - low, 0) / (high - low)

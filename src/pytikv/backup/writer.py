@@ -6,61 +6,88 @@ import contextlib
 import threading
 import time
 import uuid
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from typing import Final
+from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
-from pytikv.backup.errors import BackupError
+from pytikv.backup import markers, occupancy
+from pytikv.backup.errors import BackupDamaged, BackupError, RangeChanged, TakenOver
 from pytikv.backup.job import Job
 from pytikv.backup.markers import RESERVED, Markers, Unfinished
 from pytikv.backup.parts import Block
-from pytikv.backup.reader import PAGE_BYTES
+from pytikv.backup.reader import BLOCK_PAIRS, PAGE_BYTES
 from pytikv.backup.spans import KINDS, Kind, Span, joined
 from pytikv.backup.stores import Store, patiently
-from pytikv.client.pages import Pair
+from pytikv.calls.current import deadline
 from pytikv.client.txn.blocking import Transaction
-from pytikv.errors import DeadlineExceeded, Outcome, ServerError, SnapshotTooOld, TikvError, format_key
+from pytikv.client.txn.range_deletes import delete_first
+from pytikv.errors import (
+    DeadlineExceeded,
+    InvalidArgument,
+    Outcome,
+    ServerError,
+    SnapshotTooOld,
+    TikvError,
+    format_key,
+)
 from pytikv.types import Timestamp
+
+T = TypeVar("T")
 
 SAVE_EVERY_S: Final = 1.0
 LARGE_AT_ONCE: Final = 2
 """So many threads write values of megabytes at once. Each needs several times the memory of its value."""
 CLOCK_SKEW_S: Final = 5.0
 """We wait for a target that is behind by less. A restart may put a store's clock 3 seconds ahead."""
+FOR_DAMAGE: Final = "put a sound copy of the file in its place, or add --skip-damaged to do without it"
 
-_MAX_ENTRY_BYTES: Final = 1 << 25
 _SPLITS_AT_ONCE: Final = 64
+_LAST_SAVE_S: Final = 2.0
+_STOP_AND_START_OVER: Final = (
+    "stop the programs that use the range, and run it again with --start-over, which deletes all data in the range"
+)
+_ADVICE: Final[tuple[tuple[type[BaseException], str], ...]] = (
+    (SnapshotTooOld, "run it again with --start-over"),
+    (RangeChanged, _STOP_AND_START_OVER),
+    (BackupDamaged, FOR_DAMAGE),
+    (InvalidArgument, "correct the source, and run it again with --start-over"),
+    (BaseException, "run it again to continue"),
+)
 
 
 class Writer:
     """One run of a restore or a copy. Threads may share `write`.
 
     `wanted` describes the run. If the store has its marker, the run continues and `marker` says what is done.
-    Otherwise the spans must be empty. Nothing is changed before `begin`, and the end of the `with` block removes the
-    marker. Raises BackupError.
+    Otherwise the spans must be empty, apart from `clears`, which are deleted first. Nothing is changed before `begin`.
+    The end of the `with` block checks the whole range and removes the marker. Raises BackupError.
     """
 
-    def __init__(self, store: Store, wanted: Unfinished, job: Job, *, start_over: bool) -> None:
+    def __init__(
+        self, store: Store, wanted: Unfinished, job: Job, *, start_over: bool, clears: Sequence[Span] = ()
+    ) -> None:
         self._store = store
         self._job = job
         if store.is_embedded:
             # The store runs in this interpreter, so more threads would only take more memory.
             job.jobs = 1
+        self._clears = clears
         self._markers = Markers(store, wanted.spans)
         self._lock = threading.Lock()
         self._large = threading.Semaphore(LARGE_AT_ONCE)
-        self._saved_at = 0.0
-        self._has_begun = False
+        self._saved_at = self._alone_at = 0.0
+        self._has_begun = self._is_writing = False
+        self._last_restore = self._markers.last_restore()
         found = self._markers.find()
-        self._discarded = found if start_over else []
-        self._saved = None if start_over else self._own(found, wanted)
-        self.marker = self._saved or wanted
-        if self._saved is None:
-            self._refuse_data()
-        else:
-            self._refuse_changes(self._saved)
+        self._earlier = None if start_over else self._own(found, wanted)
+        self._discarded = [marker for marker in found if marker is not self._earlier]
+        self.marker = self._earlier or replace(wanted, began=time.time(), txn_digest=0, raw_digest=0)
+        if self._earlier is None:
+            for span in wanted.spans:
+                store.refuse_other_kind(span)
+            occupancy.refuse_data(store, wanted, self._doomed())
 
     def __enter__(self) -> Writer:
         return self
@@ -68,49 +95,40 @@ class Writer:
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         try:
             if error is None:
-                self._save()
-                self._markers.remove(self.marker)
-                self._job.report.expired = self.marker.expired
+                self._finish()
         except BaseException as late:
             error = late
             raise
         finally:
             if error is not None and self._has_begun:
-                if isinstance(error, TikvError):
-                    error.outcome = Outcome.UNDETERMINED
-                how = "with --start-over" if isinstance(error, SnapshotTooOld) else "to continue"
-                error.add_note(f"the {self.marker.operation} into {self._store} is unfinished; run it again {how}")
+                self._stop(error)
+
+    @property
+    def continues(self) -> bool:
+        """Whether the run continues an earlier one."""
+        return self._earlier is not None
 
     def _own(self, found: list[Unfinished], wanted: Unfinished) -> Unfinished | None:
+        """Return the marker to continue from. Raises BackupError if that of another run is in the way."""
         for marker in found:
-            if (marker.identity, marker.spans) != (wanted.identity, wanted.spans):
-                raise BackupError(f"{self._store} holds {marker}: finish that, or discard it with --start-over")
-        return found[0] if found else None
+            if marker.spans == wanted.spans and marker.identity == wanted.identity:
+                return marker
+            # This run would delete the same keys as the one that was stopped while it deleted.
+            if not marker.identity and not any(span.without(self._clears) for span in marker.spans):
+                continue
+            other = ", or add --start-over to delete all data in its range" if marker.identity else ""
+            raise BackupError(f"{self._store} holds {marker}: {marker.advice}{other}")
+        return None
 
-    def _refuse_data(self) -> None:
-        ignored = [*RESERVED, *(span for marker in self._discarded for span in marker.spans)]
-        for span in self.marker.spans:
-            self._store.refuse_other_kind(span)
-            for rest in span.without(ignored):
-                if (key := self._store.first_key(rest)) is not None:
-                    raise BackupError(
-                        f"{self._store} already has data among {span}, such as {format_key(key)}: "
-                        f"a {self.marker.operation} needs an empty range"
-                    )
+    def _doomed(self) -> list[Span]:
+        return [*self._clears, *(span for marker in self._discarded for span in marker.spans)]
 
-    def _refuse_changes(self, marker: Unfinished) -> None:
-        """Count the keys that the marker calls done. A user who cleans up after a failure leaves the marker behind."""
-        done = [rest for span in marker.done for rest in span.without(RESERVED)]
-        for kind, written, expiring in (("txn", marker.txn_pairs, 0), ("raw", marker.raw_pairs, marker.expiring)):
-            found = sum(self._store.count(span) for span in done if span.kind == kind)
-            if written and not max(written - expiring, 1) <= found <= written:
-                raise BackupError(
-                    f"{self._store} has changed since {marker} stopped: it has {found:,} keys where {written:,} were "
-                    "written. Discard that run with --start-over"
-                )
+    def would_delete(self) -> bool:
+        """Return whether `begin` deletes data."""
+        return not self.continues and occupancy.first_data(self._store, self._doomed()) is not None
 
     def left(self, span: Span) -> list[Span]:
-        """Return the parts of a source's span that are still to be written."""
+        """Return the parts of a span that are still to be written."""
         inside = [span.within(each.start, each.end) for each in self.marker.spans if each.kind == span.kind]
         return [rest for each in inside if each is not None for rest in each.without(self.marker.done)]
 
@@ -125,19 +143,48 @@ class Writer:
                             "use a store with API v2 or v1ttl"
                         )
 
+    def refuse_changes(self, left: Iterable[tuple[Span, Iterable[Block]]]) -> None:
+        """Raise RangeChanged if the run continues, and somebody else has written into its range.
+
+        `left` has the spans that are still to be written, with their blocks. Few of these are read.
+        """
+        if not self.continues:
+            return
+        try:
+            with self._naming_changes():
+                occupancy.refuse_changes(self._store, self.marker, self.marker.done, self._job.jobs)
+                for span, blocks in left:
+                    occupancy.refuse_strays(self._store, span, blocks)
+        except RangeChanged as error:
+            raise RangeChanged(f"{error}. To discard that run, {_STOP_AND_START_OVER}") from None
+
+    @contextlib.contextmanager
+    def _naming_changes(self) -> Iterator[None]:
+        try:
+            yield
+        except RangeChanged as error:
+            # What looks like a change may be the work of a successor.
+            self._markers.check(self.marker)
+            raise RangeChanged(f"{self._store} has changed since {self.marker} began: {error}") from None
+
+    # --- the beginning ------------------------------------------------------------------------------------------------
+
     def begin(self, ts: int | None, borders: Sequence[Span]) -> None:
-        """Mark the store and split it at the starts of `borders`."""
+        """Mark the store, delete what is in the way, and split the store at the starts of `borders`."""
         if ts is not None and any(span.kind == "txn" for span in self.marker.spans):
             self._wait_for_clock(Timestamp(ts))
         self._has_begun = True
-        for marker in self._discarded:
-            self._discard(marker)
-        report, marker = self._job.report, self.marker
-        report.continued = self._saved is not None
+        marker = replace(self.marker, ts=ts and int(ts), run=uuid.uuid4().hex, is_stopped=False)
+        for other in self._discarded:
+            self._discard(other, marker.run)
+        if self._earlier is None:
+            self._claim(marker)
+        else:
+            self._take_over(self._earlier, marker)
+        self.marker, self._is_writing = marker, True
+        report = self._job.report
+        report.continued = self.continues
         report.txn_pairs, report.raw_pairs, report.bytes = marker.txn_pairs, marker.raw_pairs, marker.payload
-        # A new name for the run makes an earlier run stop, if it is still alive.
-        self.marker = replace(marker, ts=ts and int(ts), run=uuid.uuid4().hex)
-        self._save()
         for kind in KINDS:
             keys = [span.start for span in borders if span.kind == kind]
             for at in range(0, len(keys), _SPLITS_AT_ONCE):
@@ -145,23 +192,70 @@ class Writer:
 
     def _wait_for_clock(self, ts: Timestamp) -> None:
         """Tables and leases keep timestamps in their values, which must not lie in the target's future."""
-        deadline = time.monotonic() + 2 * CLOCK_SKEW_S
+        limit = time.monotonic() + 2 * CLOCK_SKEW_S
         while (now := patiently(self._store.txn.current_timestamp)) <= ts:
             behind = (ts.physical_ms - now.physical_ms) / 1000
-            if behind > CLOCK_SKEW_S or time.monotonic() > deadline:
+            if behind > CLOCK_SKEW_S or time.monotonic() > limit:
                 raise BackupError(
                     f"the clock of {self._store} is {behind:,.0f} s behind the data, whose values may contain "
                     "timestamps: correct the clock, or wait"
                 )
             time.sleep(behind + 0.002)
 
-    def _discard(self, marker: Unfinished) -> None:
-        # From now on no run may continue from the marker, even if this run is killed while it deletes.
-        self._markers.replace(marker, replace(marker, identity="", done=[]))
-        for span in marker.spans:
-            for rest in span.without(RESERVED):
-                self._store.client(rest.kind).delete_range(rest.start, rest.end)
-        self._markers.remove(marker)
+    def _take_over(self, old: Unfinished, new: Unfinished) -> None:
+        self._markers.replace(old, new)
+        # Nobody else can write into an embedded store, so its earlier run is dead or has been told to stop.
+        if any(span.kind == "raw" for span in old.spans) and not (old.is_stopped or self._store.is_embedded):
+            self._alone_at = time.monotonic() + markers.RAW_LEASE_S
+
+    def _discard(self, old: Unfinished, run: str) -> None:
+        # Without an identity, no run continues from the marker if this one is killed while it deletes.
+        marker = replace(old, identity="", done=[], run=run, is_stopped=False)
+        self._take_over(old, marker)
+        self._clear(marker, marker.spans)
+        self._markers.remove(marker, has_written=False)
+
+    def _claim(self, marker: Unfinished) -> None:
+        """Create the marker of a new run."""
+        must_clear = occupancy.first_data(self._store, self._clears) is not None
+        first = replace(marker, identity="") if must_clear else marker
+        self._markers.replace(None, first)
+        # Another run may have begun, or even finished, since this one found the range free.
+        try:
+            others = [other for other in self._markers.find() if other.key != marker.key]
+            if others or self._markers.last_restore() != self._last_restore:
+                raise TakenOver(f"another restore or copy into this range of {self._store} has begun meanwhile")
+            occupancy.refuse_data(self._store, marker, self._clears)
+        except BackupError:
+            self._markers.remove(first, has_written=False)
+            self._has_begun = bool(self._discarded)
+            raise
+        self._markers.record(first)
+        if must_clear:
+            self._clear(first, self._clears)
+            self._markers.replace(first, marker)
+
+    def _clear(self, marker: Unfinished, spans: Sequence[Span]) -> None:
+        """Delete key by key, because `delete_range` of a run that was suspended would delete its successor's data."""
+
+        def clear(span: Span) -> None:
+            start = span.start
+            while keys := self._delete_first(marker, Span(span.kind, start, span.end)):
+                start = keys[-1] + b"\0"
+                # This ends the task if another task has failed.
+                job.advance(span.kind, 0, 0)
+
+        job = Job(self._job.jobs, None, None)
+        job.run(clear, self._store.regions([rest for span in spans for rest in span.without(RESERVED)]))
+
+    def _delete_first(self, marker: Unfinished, span: Span) -> list[bytes]:
+        if span.kind == "txn":
+            return self._markers.transact(marker, lambda txn: delete_first(txn, span.start, span.end))
+        raw = self._store.raw
+        found = patiently(lambda: list(raw.scan(span.start, span.end, limit=BLOCK_PAIRS, keys_only=True)))
+        keys = [key for key, _ in found]
+        self._markers.guard(marker, lambda: raw.batch_delete(keys))
+        return keys
 
     def _split(self, kind: Kind, keys: list[bytes]) -> None:
         made = patiently(lambda: self._store.client(kind).split(keys))
@@ -170,53 +264,101 @@ class Writer:
             with contextlib.suppress(ServerError, DeadlineExceeded):
                 self._store.txn.scatter(made, wait=True)
 
+    # --- writing ------------------------------------------------------------------------------------------------------
+
+    def transact(self, work: Callable[[Transaction], T]) -> T:
+        """Change keys outside the run's spans, in a transaction that commits only while the run has the marker."""
+        return self._markers.transact(self.marker, work)
+
     def write(self, span: Span, blocks: Iterable[Block]) -> None:
-        """Write the blocks of `span`, in order."""
-        start = span.start
-        for block in blocks:
-            with self._large if block.size > PAGE_BYTES else contextlib.nullcontext():
-                written = self._write_txn(block) if span.kind == "txn" else self._write_raw(block)
-            self._record(Span(span.kind, start, block.end), written, len(block.keys) - len(written.keys))
+        """Write the blocks of `span`, in order. Raises RangeChanged rather than overwrite a pair."""
+        write = self._write_txn if span.kind == "txn" else self._write_raw
+        for own, block in occupancy.with_spans(span, blocks):
+            with self._large if block.size > PAGE_BYTES else contextlib.nullcontext(), self._naming_changes():
+                written = write(own, block)
+            self._record(own, written, len(block.keys) - len(written.keys))
             self._job.advance(span.kind, len(written.keys), written.size)
-            start = block.end
 
-    def _write_txn(self, block: Block) -> Block:
-        def put(pairs: list[Pair], txn: Transaction) -> None:
-            for key, value in pairs:
-                txn.put(key, value)
+    def _write_txn(self, span: Span, block: Block) -> Block:
+        def put(wanted: slice, txn: Transaction) -> None:
+            present = occupancy.own_keys(txn, span, block)
+            for key, value in zip(block.keys[wanted], block.values[wanted], strict=True):
+                if key not in present:
+                    txn.put(key, value)
 
-        pairs = list(zip(block.keys, block.values, strict=True))
         # A large value is the last of its block. With other pairs in its request, it could exceed a Raft entry.
-        for group in (pairs[:-1], pairs[-1:]) if block.size > PAGE_BYTES else (pairs,):
-            if group:
-                patiently(partial(self._store.txn.run, partial(put, group), max_entry_bytes=_MAX_ENTRY_BYTES))
+        for wanted in (slice(-1), slice(-1, None)) if block.size > PAGE_BYTES else (slice(None),):
+            if block.keys[wanted]:
+                self.transact(partial(put, wanted))
         return block
 
-    def _write_raw(self, block: Block) -> Block:
+    def _write_raw(self, span: Span, block: Block) -> Block:
         """Write the pairs that have not expired, and return them."""
-        now = int(time.time())
+
+        def put() -> None:
+            present = occupancy.own_keys(self._store.raw, span, block)
+            # An earlier attempt may have written a key that has expired by this clock, but not yet by the store's.
+            self._store.raw.batch_delete(present.difference(live.keys))
+            self._store.raw.batch_put(zip(live.keys, live.values, ttls, strict=True))
+
+        now, live = int(time.time()), block
         if block.expires:
-            block = block.select([at for at, expires in enumerate(block.expires) if not 0 < expires <= now])
-        ttls = [expires and expires - now for expires in block.expires] or [0] * len(block.keys)
-        patiently(lambda: self._store.raw.batch_put(zip(block.keys, block.values, ttls, strict=True)))
-        return block
+            live = block.select([at for at, expires in enumerate(block.expires) if not 0 < expires <= now])
+        ttls = [expires and expires - now for expires in live.expires] or [0] * len(live.keys)
+        if block.keys:
+            self._markers.guard(self.marker, put)
+        return live
 
     def _record(self, span: Span, written: Block, expired: int) -> None:
-        pairs, size = len(written.keys), written.size
+        size, digest = written.size, occupancy.digest(written)
         with self._lock:
-            marker = self.marker
-            self.marker = replace(
-                marker,
-                done=joined([*marker.done, span]),
-                txn_pairs=marker.txn_pairs + (pairs if span.kind == "txn" else 0),
-                raw_pairs=marker.raw_pairs + (pairs if span.kind == "raw" else 0),
-                payload=marker.payload + size,
-                expiring=marker.expiring + written.expiring,
-                expired=marker.expired + expired,
-            )
+            self.marker = _advanced(self.marker, span, written, size, digest, expired)
             if time.monotonic() >= self._saved_at + SAVE_EVERY_S:
-                self._save()
+                self._markers.replace(self.marker, self.marker)
+                self._saved_at = time.monotonic()
 
-    def _save(self) -> None:
-        self._markers.replace(self._saved, self.marker)
-        self._saved, self._saved_at = self.marker, time.monotonic()
+    # --- the end ------------------------------------------------------------------------------------------------------
+
+    def _finish(self) -> None:
+        self._markers.replace(self.marker, self.marker)
+        # The check must see the last raw writes of a run that may still be alive.
+        time.sleep(max(self._alone_at - time.monotonic(), 0))
+        with self._naming_changes():
+            occupancy.refuse_changes(self._store, self.marker, self.marker.spans, self._job.jobs)
+        self._markers.remove(self.marker)
+        self._job.report.expired = self.marker.expired
+
+    def _stop(self, error: BaseException) -> None:
+        """Say in the error how to go on, and in the marker that no write of this run will follow."""
+        if isinstance(error, TikvError):
+            error.outcome = Outcome.UNDETERMINED
+        if isinstance(error, TakenOver):
+            error.add_note("this run has stopped, and the other one decides the result")
+            return
+        advice = next(advice for kind, advice in _ADVICE if isinstance(error, kind))
+        error.add_note(f"the {self.marker.operation} into {self._store} is unfinished; {advice}")
+        if self._is_writing:
+            # Without this, the next run only takes longer.
+            with contextlib.suppress(TikvError), deadline(_LAST_SAVE_S):
+                is_stopped = time.monotonic() >= self._alone_at
+                self._markers.replace(self.marker, replace(self.marker, is_stopped=is_stopped))
+
+
+def _advanced(marker: Unfinished, span: Span, written: Block, size: int, digest: int, expired: int) -> Unfinished:
+    """Return a marker that also counts a block."""
+
+    def plus(total: int | None) -> int | None:
+        # The markers of earlier releases have no digests.
+        return None if total is None else (total + digest) % occupancy.DIGEST_RANGE
+
+    marker = replace(marker, done=joined([*marker.done, span]), payload=marker.payload + size)
+    if span.kind == "txn":
+        return replace(marker, txn_pairs=marker.txn_pairs + len(written.keys), txn_digest=plus(marker.txn_digest))
+    return replace(
+        marker,
+        raw_pairs=marker.raw_pairs + len(written.keys),
+        raw_digest=plus(marker.raw_digest),
+        expiring=marker.expiring + written.expiring,
+        expired=marker.expired + expired,
+        last_expiry=max([marker.last_expiry, *written.expires]),
+    )

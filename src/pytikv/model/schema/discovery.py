@@ -15,7 +15,7 @@ from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.model.catalog.row import CatalogRow, marked_version
 from pytikv.model.storage.tuples import encode, prefix_range
 
-__all__ = ["MAX_OTHER_KEYS", "StoredTable", "stored_tables"]
+__all__ = ["MAX_OTHER_KEYS", "TEXT_CATALOG", "TUPLE_KEY", "StoredTable", "stored_tables"]
 
 MAX_OTHER_KEYS: Final = 100_000
 """The search ends after this many keys that belong to no table."""
@@ -23,8 +23,8 @@ MAX_OTHER_KEYS: Final = 100_000
 _NAME: Final = rb"([A-Za-z][A-Za-z0-9_.-]{0,63})"
 # The name as the first part of a tuple, then 0 for a row, 2 for the catalog, or the name of an index. The entries of
 # indexes sort before the rows.
-_TUPLE_KEY: Final = re.compile(rb"\x02" + _NAME + rb"\x00(?:\x14|\x15\x02\Z|\x02)")
-_TEXT_CATALOG: Final = re.compile(rb"catalog_" + _NAME + rb"\Z")
+TUPLE_KEY: Final = re.compile(rb"\x02" + _NAME + rb"\x00(?:\x14|\x15\x02\Z|\x02)")
+TEXT_CATALOG: Final = re.compile(rb"catalog_" + _NAME + rb"\Z")
 
 
 class StoredTable(NamedTuple):
@@ -43,7 +43,7 @@ async def stored_tables(db: AsyncTransactionClient, prefix: bytes = b"") -> tupl
     start, others, refuted = prefix, 0, b""
     while True:
         async for key, _ in snapshot.scan(start, prefix_end(prefix) if prefix else None, keys_only=True):
-            match = _TUPLE_KEY.search(key) or _TEXT_CATALOG.search(key)
+            match = TUPLE_KEY.search(key) or TEXT_CATALOG.search(key)
             if match and (head := key[: match.end(1) + 1]) != refuted:
                 if table := await _table(snapshot, match):
                     found.append(table)
@@ -58,7 +58,7 @@ async def stored_tables(db: AsyncTransactionClient, prefix: bytes = b"") -> tupl
 
 async def _table(snapshot: AsyncSnapshot, match: re.Match[bytes]) -> StoredTable | None:
     """Return the table that a key seems to belong to, if the store has its catalog row or one of its rows."""
-    name, prefix, is_text = match[1].decode(), match.string[: match.start()], match.re is _TEXT_CATALOG
+    name, prefix, is_text = match[1].decode(), match.string[: match.start()], match.re is TEXT_CATALOG
     value = await snapshot.get(match.string if is_text else prefix + encode((name, 2)))
     if value is not None and value.startswith(b'{"indexes"'):
         row = CatalogRow.decode(value)

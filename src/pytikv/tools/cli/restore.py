@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from pytikv.tools.cli import output
 from pytikv.tools.cli.backup_runs import (
     EndOption,
+    IdentityOption,
     JobsOption,
     KindOption,
     PrefixOption,
@@ -19,11 +22,34 @@ from pytikv.tools.cli.backup_runs import (
     running,
     summarize,
 )
+from pytikv.tools.cli.confirmation import YesOption, confirm_deletion, keys_text
+from pytikv.tools.cli.failures import FAILED, USAGE, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, add_command
+from pytikv.transfer.escape import escape
+
+if TYPE_CHECKING:
+    from pytikv.backup import PartsLost, Report
+
+ReplaceOption = Annotated[
+    bool, typer.Option("--replace", help="First delete the data that is in the way. Asks before it begins.")
+]
 
 
 def restore(
     source: SourceArgument,
+    tables: Annotated[
+        list[str] | None,
+        typer.Option("--table", metavar="NAME", help="Only this table, with its indexes. May be repeated."),
+    ] = None,
+    new_name: Annotated[
+        str | None, typer.Option("--as", metavar="NAME", help="Restore the table under this name.")
+    ] = None,
+    replace: ReplaceOption = False,
+    yes: YesOption = False,
+    skip_damaged: Annotated[
+        bool, typer.Option("--skip-damaged", help="Restore the sound parts, name what is lost, and exit with code 1.")
+    ] = False,
+    identity: IdentityOption = None,
     prefix: PrefixOption = None,
     start: StartOption = None,
     end: EndOption = None,
@@ -34,20 +60,56 @@ def restore(
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
 ) -> None:
-    """Write a backup into a store that has no data in the backup's range.
+    """Write a backup, or one of its tables, into a store that has no data there.
 
-    The same command continues an interrupted restore.
+    The same command continues an interrupted restore. With --table, --prefix is the prefix of the table.
     """
     import pytikv.backup
 
+    rename = None
+    if new_name is not None:
+        if tables is None or len(tables) != 1:
+            raise Failure("--as needs exactly one --table", code=USAGE)
+        rename = {tables[0]: new_name}
+    if replace and not yes:
+        names = [f"table {name}" for name in ([new_name] if new_name is not None else tables or [])]
+        confirm_deletion(" and ".join(names) or f"{keys_text(prefix, start, end)} in the backup's range", url)
+    result: Report | PartsLost
     with running("restore", prefix, start, end, kind, rate, jobs, as_json=as_json) as options:
-        report = pytikv.backup.restore(source, url, start_over=start_over, **options)
-    summarize("restored", report, as_json=as_json)
+        options |= {"tables": tables or None, "rename": rename, "replace": replace, "skip_damaged": skip_damaged}
+        try:
+            result = pytikv.backup.restore(source, url, start_over=start_over, identity=identity, **options)
+        except pytikv.backup.PartsLost as error:
+            result = error
+    if isinstance(result, pytikv.backup.PartsLost):
+        _show_losses(result, as_json=as_json)
+        raise typer.Exit(FAILED)
+    summarize("restored", result, as_json=as_json)
+
+
+def _show_losses(error: PartsLost, *, as_json: bool) -> None:
+    if as_json:
+        lost = [{"kind": span.kind, "start": escape(span.start), "end": escape(span.end)} for span in error.lost]
+        output.print_json({"pairs": error.pairs, "lost": lost, "tables": error.tables, "problems": error.problems})
+        return
+    output.line(f"restored {output.amount(error.pairs, 'pair')}")
+    output.line("\n".join([*error.problems, *(f"lost: {span}" for span in error.lost)]))
+    for name in error.tables:
+        output.line(
+            f"table {name} has lost keys: restore it from another backup with --table {name} --replace, or keep what "
+            "is left with `pytikv table check --repair`"
+        )
+    output.note(f"error: the restore has finished without {output.amount(len(error.problems), 'damaged part')}")
 
 
 def copy(
     from_url: Annotated[str, typer.Argument(help="The store to read.", show_default=False)],
     to_url: Annotated[str, typer.Argument(help="The store to write. Its range must be empty.", show_default=False)],
+    replace: ReplaceOption = False,
+    yes: YesOption = False,
+    allow_old: Annotated[
+        bool, typer.Option("--allow-old", help="Continue a copy that began more than an hour ago.")
+    ] = False,
     prefix: PrefixOption = None,
     start: StartOption = None,
     end: EndOption = None,
@@ -59,18 +121,29 @@ def copy(
 ) -> None:
     """Copy a keyspace into another one, like backup and restore without files.
 
-    The stores may differ in kind and API version. The same command continues an interrupted copy.
+    The stores may differ in kind and API version. The same command continues an interrupted copy, at its timestamp.
     """
     import pytikv.backup
+    from pytikv.backup.copying import age_text
 
+    if replace and not yes:
+        confirm_deletion(keys_text(prefix, start, end), to_url)
     with running("copy", prefix, start, end, kind, rate, jobs, as_json=as_json) as options:
+        options |= {"replace": replace, "allow_old": allow_old}
         report = pytikv.backup.copy(from_url, to_url, start_over=start_over, **options)
     summarize("copied", report, as_json=as_json)
+    if report.continued and report.ts is not None:
+        age = age_text(time.time() - report.ts.physical_ms / 1000)
+        output.note(f"the copy has the data of {age} ago, without the writes since then")
 
 
 def register(app: typer.Typer) -> None:
     examples: dict[Callable[..., None], list[str]] = {
-        restore: ["pytikv restore /mnt/nightly --url embedded:///var/lib/drill", "pytikv restore old --prefix user_"],
+        restore: [
+            "pytikv restore /mnt/nightly --url embedded:///var/lib/drill",
+            "pytikv restore /mnt/nightly --table user --as user_before",
+            "pytikv restore /mnt/nightly --table user --replace",
+        ],
         copy: ["pytikv copy embedded:///var/lib/app tikv://pd1:2379/shop"],
     }
     for command, lines in examples.items():

@@ -1,0 +1,95 @@
+"""`copy`: from a store into an empty range of another store."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Iterator
+from functools import partial
+from typing import Final
+
+from pytikv.backup.errors import BackupError
+from pytikv.backup.job import JOBS, Job, OnProgress, Report
+from pytikv.backup.markers import Unfinished
+from pytikv.backup.occupancy import first_data
+from pytikv.backup.reader import Reader, copying
+from pytikv.backup.spans import Kind, Span, chosen_range
+from pytikv.backup.stores import Store, open_store
+from pytikv.backup.tables import refuse_cut_tables
+from pytikv.backup.writer import Writer
+from pytikv.client.base import ConnectTarget
+from pytikv.client.pages import Pair
+from pytikv.client.watch.options import check_flag
+from pytikv.errors import InvalidArgument
+from pytikv.types import Timestamp
+
+OLD_COPY_S: Final = 3600
+
+
+def copy(
+    source: ConnectTarget,
+    target: ConnectTarget,
+    *,
+    prefix: bytes | None = None,
+    start: bytes | None = None,
+    end: bytes | None = None,
+    kind: Kind | None = None,
+    rate: float | None = None,
+    jobs: int = JOBS,
+    start_over: bool = False,
+    on_progress: OnProgress | None = None,
+    replace: bool = False,
+    allow_old: bool = False,
+) -> Report:
+    """Copy a keyspace into another keyspace, like `backup` and `restore` without files. Later writes are not copied.
+
+    `source` and `target` are URLs or open clients. The other arguments are those of `backup` and `restore`, and so are
+    the errors. The same call continues an interrupted copy, at the same timestamp. If that is more than an hour ago, it
+    needs `allow_old`, because the writes since then stay behind.
+    """
+    keys, job = chosen_range(prefix, start, end), Job(jobs, rate, on_progress)
+    check_flag("replace", replace)
+    check_flag("allow_old", allow_old)
+    with contextlib.ExitStack() as stack:
+        origin = stack.enter_context(open_store(source, must_exist=True))
+        spans = [Span(each, *keys) for each in origin.kinds_to_read(kind)]
+        refuse_cut_tables(partial(_scan, origin), spans, "copy a wider range, or restore a backup with --table {name}")
+        store = stack.enter_context(open_store(target, must_exist=False))
+        spans = store.spans_to_write(spans, lambda span: first_data(origin, [span]) is not None)
+        if replace and store.origin.identity == origin.origin.identity:
+            raise InvalidArgument(f"{store} is the source itself, whose data must not be replaced")
+        wanted = Unfinished("copy", str(origin), spans, origin.origin.identity)
+        writer = Writer(store, wanted, job, start_over=start_over, clears=spans if replace else ())
+        if writer.continues and not allow_old:
+            _refuse_old(writer.marker)
+        tasks = [span for region in origin.regions(spans) for span in writer.left(region)]
+        raw = [span for span in tasks if span.kind == "raw"]
+        if raw and origin.has_ttl():
+            writer.refuse_expiry(block for span in raw for block in Reader(origin, raw, None, job).read(span))
+        # The marker goes last, because only the end of `copying` shows that garbage collection has removed nothing.
+        with writer, copying(origin, spans, "copy", writer.marker.ts, job) as reader:
+            writer.refuse_changes((span, reader.read(span)) for span in tasks)
+            writer.begin(reader.ts, tasks)
+            job.run(lambda span: writer.write(span, reader.read(span)), tasks)
+    return job.finish()
+
+
+def _scan(store: Store, span: Span) -> Iterator[Pair]:
+    return iter(store.view(span.kind).scan(span.start, span.end, batch_size=16))
+
+
+def _refuse_old(marker: Unfinished) -> None:
+    began = marker.began if marker.ts is None else Timestamp(marker.ts).physical_ms / 1000
+    if began is not None and (age := time.time() - began) > OLD_COPY_S:
+        raise BackupError(
+            f"{marker} began {age_text(age)} ago, and would leave out the writes since then: add --start-over to copy "
+            "the present data, or --allow-old if the source has not changed"
+        )
+
+
+def age_text(seconds: float) -> str:
+    """Return a duration in its largest unit of which it has at least two."""
+    for unit, size in (("days", 86_400), ("hours", 3600), ("minutes", 60)):
+        if seconds >= 2 * size:
+            return f"{seconds // size:,.0f} {unit}"
+    return f"{max(seconds, 0):.0f} s"

@@ -1,0 +1,138 @@
+"""Checks that the range of a restore or a copy holds nothing but what the run has written."""
+
+from __future__ import annotations
+
+import time
+import zlib
+from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
+from typing import Final, NamedTuple
+
+from pytikv.backup.errors import BackupError, RangeChanged
+from pytikv.backup.job import Job
+from pytikv.backup.markers import RESERVED, Unfinished
+from pytikv.backup.parts import Block
+from pytikv.backup.reader import Reader
+from pytikv.backup.spans import KIND_NAMES, KINDS, Kind, Span
+from pytikv.backup.stores import Store, edge_key, patiently
+from pytikv.client.raw.blocking import RawClient
+from pytikv.client.txn.blocking import Snapshot, Transaction
+from pytikv.errors import format_key
+
+DIGEST_RANGE: Final = 1 << 63
+_EXPIRY_SLACK_S: Final = 30
+"""Stores take the remaining time of a key, so its expiry shifts by the duration of the request."""
+
+
+class _Tally(NamedTuple):
+    kind: Kind
+    pairs: int
+    digest: int
+
+
+def digest(block: Block) -> int:
+    """Return a checksum of pairs. The sum of such checksums does not depend on where blocks end."""
+    return sum(map(zlib.crc32, block.values, map(zlib.crc32, block.keys)))
+
+
+def first_data(store: Store, spans: Iterable[Span], ignored: Sequence[Span] = ()) -> tuple[Span, bytes] | None:
+    """Return the first of `spans` that has a key outside `ignored`, and that key."""
+    for span in spans:
+        for rest in span.without([*RESERVED, *ignored]):
+            if (key := store.first_key(rest)) is not None:
+                return span, key
+    return None
+
+
+def refuse_data(store: Store, wanted: Unfinished, ignored: Sequence[Span]) -> None:
+    """Raise BackupError if the spans of a new run have keys outside `ignored`."""
+    if (found := first_data(store, wanted.spans, ignored)) is not None:
+        where = (
+            "in " + " or ".join(f"table {name!r}" for name in wanted.tables) if wanted.tables else f"among {found[0]}"
+        )
+        instead = "restore it under another name with --as" if wanted.tables else "use an empty keyspace"
+        raise BackupError(
+            f"{store} already has data {where}, such as {format_key(found[1])}: {instead}, or add --replace to delete "
+            "that data first"
+        )
+
+
+def own_keys(view: Transaction | Snapshot | RawClient, span: Span, block: Block) -> set[bytes]:
+    """Return the keys of a block that its `span` has already. Raises RangeChanged if the span has any other pair."""
+    found: set[bytes] = set()
+    wanted: dict[bytes, bytes] = {}
+    for rest in span.without(RESERVED):
+        for key, value in view.scan(rest.start, rest.end):
+            wanted = wanted or dict(zip(block.keys, block.values, strict=True))
+            if wanted.get(key) != value:
+                raise RangeChanged(f"the {KIND_NAMES[span.kind]} key {format_key(key)} differs from the source")
+            found.add(key)
+    return found
+
+
+def with_spans(span: Span, blocks: Iterable[Block]) -> Iterator[tuple[Span, Block]]:
+    """Iterate over the blocks of `span`, each with its own span."""
+    start = span.start
+    for block in blocks:
+        yield Span(span.kind, start, block.end), block
+        start = block.end
+
+
+def refuse_strays(store: Store, span: Span, blocks: Iterable[Block]) -> None:
+    """Raise RangeChanged unless all pairs in `span` are in its `blocks`, which are read only as far as needed.
+
+    The marker is saved now and then, so an interrupted run has written more than the marker says.
+    """
+    view = store.view(span.kind)
+    last = max((edge_key(view, rest, last=True) or b"" for rest in span.without(RESERVED)), default=b"")
+    if not last:
+        return
+    for own, block in with_spans(span, blocks):
+        patiently(partial(own_keys, view, own, block))
+        if own.contains(last):
+            return
+
+
+def refuse_changes(store: Store, marker: Unfinished, spans: Sequence[Span], jobs: int) -> None:
+    """Read `spans`. Raises RangeChanged unless they have the pairs that the marker has counted, and no others."""
+    tallies: list[_Tally] = []
+    job = Job(jobs, None, None)
+
+    def count(region: Span) -> None:
+        pairs = total = 0
+        # A reader of its own has a new timestamp, which garbage collection does not pass so soon.
+        for block in Reader(store, [region], None, job).read(region, with_expiry=False):
+            pairs += len(block.keys)
+            total += digest(block)
+            # This ends the task if another task has failed.
+            job.advance(region.kind, 0, 0)
+        tallies.append(_Tally(region.kind, pairs, total))
+
+    job.run(count, store.regions(spans))
+    for kind in KINDS:
+        found = [tally for tally in tallies if tally.kind == kind]
+        _compare(marker, _Tally(kind, sum(each.pairs for each in found), sum(each.digest for each in found)))
+
+
+def _compare(marker: Unfinished, found: _Tally) -> None:
+    if found.kind == "txn":
+        written, expected = marker.txn_pairs, marker.txn_digest
+        least = most = written
+    else:
+        written, expected = marker.raw_pairs, marker.raw_digest
+        least, most = _raw_keys_left(marker, time.time())
+    name = KIND_NAMES[found.kind]
+    if not least <= found.pairs <= most:
+        raise RangeChanged(f"it has {found.pairs:,} {name} keys where {written:,} were written")
+    if found.pairs == written and expected not in (None, found.digest % DIGEST_RANGE):
+        raise RangeChanged(f"some of its {name} pairs are not those that were written")
+
+
+def _raw_keys_left(marker: Unfinished, now: float) -> tuple[int, int]:
+    """Return how many of the raw keys that were written must still exist, and how many may."""
+    lasting = marker.raw_pairs - marker.expiring
+    if now < marker.last_expiry - _EXPIRY_SLACK_S:
+        return max(lasting, 1), marker.raw_pairs
+    if 0 < marker.last_expiry < now - _EXPIRY_SLACK_S:
+        return lasting, lasting
+    return lasting, marker.raw_pairs

@@ -1,0 +1,125 @@
+"""All keys that belong to a stored table, known from its catalog row and without its class. No I/O.
+
+`docs/reference/table-format.md` describes the keys.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final, NamedTuple
+
+from pytikv.errors import InvalidArgument
+from pytikv.model.catalog.row import CatalogRow, marked_version
+from pytikv.model.schema.discovery import TEXT_CATALOG, TUPLE_KEY
+from pytikv.model.storage.layout import Range
+from pytikv.model.storage.tuples import decode, encode, prefix_range
+
+__all__ = [
+    "ROWS",
+    "TEXT_CATALOGS",
+    "Footprint",
+    "Place",
+    "footprint",
+    "is_catalog",
+    "later_sequence",
+    "place_of",
+    "renamed",
+]
+
+ROWS: Final = encode((0,))
+"""Without text keys, this follows the name of a table in the keys of its rows."""
+TEXT_CATALOGS: Final = b"catalog_"
+"""After the prefix, the catalog rows of all tables with text keys begin like this."""
+
+_NAME: Final = re.compile(r"[A-Za-z][A-Za-z0-9_.-]{0,63}")
+
+
+class Place(NamedTuple):
+    """What fixes the keys of a table's rows."""
+
+    name: str
+    prefix: bytes
+    is_text: bool
+
+    @property
+    def head(self) -> bytes:
+        """The first bytes of the keys of rows. Without text keys, all keys of the table begin like this."""
+        return self.prefix + (f"{self.name}_".encode() if self.is_text else encode((self.name,)))
+
+    @property
+    def catalog_key(self) -> bytes:
+        """The key of the catalog row."""
+        return self.prefix + TEXT_CATALOGS + self.name.encode() if self.is_text else self.head + encode((2,))
+
+
+class Footprint(NamedTuple):
+    """The keys of a table, besides its catalog row."""
+
+    place: Place
+    catalog: bytes | None
+    """The value of the catalog row."""
+    data: list[Range]
+    """Rows, field groups and index entries, with all their shards. All keys that begin with `place.head` come first."""
+    notes: list[Range]
+    """What migrations and sweeps note about rows. A table without rows does not need it."""
+    sequences: list[Range]
+    """Where the sequence of its ids is. The catalog does not name it, so these ranges hold all that it may be."""
+
+
+def footprint(place: Place, catalog: bytes | None) -> Footprint:
+    """Return the keys of a table that has this catalog row."""
+    head = place.head
+    sequences = [prefix_range(prefix + encode(("~sequence",))) for prefix in sorted({place.prefix, b""})]
+    if place.is_text:
+        indexes = sorted(name for name in CatalogRow.decode(catalog).indexes if not marked_version(name))
+        entries = [prefix_range(place.prefix + f"idx_{name}_".encode()) for name in indexes]
+        return Footprint(
+            place, catalog, [prefix_range(head), *entries], [prefix_range(place.catalog_key + b"_")], sequences
+        )
+    # The names of indexes sort before 0 for rows and 1 for groups. Then come 2 for the catalog, and the notes.
+    return Footprint(
+        place, catalog, [(head, place.catalog_key)], [(place.catalog_key + b"\0", head + b"\xff")], sequences
+    )
+
+
+def renamed(table: Footprint, name: str) -> Footprint:
+    """Return the footprint of a copy under another name. Raises InvalidArgument for a name that it cannot have.
+
+    Only the keys that begin with `place.head` can be copied, and not the notes, whose values contain keys. So a table
+    with text keys loses its indexes: their keys do not name the table, and belong to the original.
+    """
+    if not _NAME.fullmatch(name):
+        raise InvalidArgument(
+            f"{name!r} is not a valid name for a table: use a letter, then letters, digits, _, - or ."
+        )
+    if table.place.is_text and ("_" in name or name in ("idx", "catalog")):
+        raise InvalidArgument(
+            f"table {table.place.name!r} has text keys, so its new name must not contain '_' or be 'idx' or 'catalog': "
+            f"use a name such as {table.place.name + '-before'!r}"
+        )
+    row = CatalogRow.decode(table.catalog)
+    # The positions of unfinished jobs are keys of the original. Without them, the jobs begin again.
+    row.work = {}
+    for index in list(row.indexes) if table.place.is_text else ():
+        if not marked_version(index):
+            row.forget(index)
+    return footprint(table.place._replace(name=name), table.catalog and row.encode())
+
+
+def place_of(key: bytes) -> Place | None:
+    """Return the table that a key seems to belong to. Of text keys, only those of catalog rows show that."""
+    match = TUPLE_KEY.search(key) or TEXT_CATALOG.search(key)
+    return match and Place(match[1].decode(), key[: match.start()], match.re is TEXT_CATALOG)
+
+
+def is_catalog(value: bytes | None) -> bool:
+    """Tell whether a value is a catalog row."""
+    try:
+        return value is not None and value.startswith(b'{"indexes"') and bool(CatalogRow.decode(value))
+    except (ValueError, TypeError, AttributeError):
+        return False
+
+
+def later_sequence(one: bytes | None, other: bytes) -> bytes:
+    """Return that of two values of a sequence which has handed out more ids."""
+    return other if one is None or decode(one)[0] < decode(other)[0] else one

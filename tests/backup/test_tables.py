@@ -1,0 +1,261 @@
+"""One table comes back whole, under its own name or another, and the rest of the store stays as it is."""
+
+from __future__ import annotations
+
+import base64
+import dataclasses
+import datetime
+import json
+
+import pytest
+
+import pytikv
+from pytikv.backup import BackupError, PartsLost, backup, copy, restore, unfinished
+from pytikv.model import Index, SchemaError, Table, UniqueViolation
+from pytikv.model.patterns import Sequence
+from pytikv.model.storage.tuples import encode
+from tests.backup.test_advice import damage, fails, succeeds, target  # noqa: F401 (a fixture)
+
+pytestmark = pytest.mark.usefixtures("small_parts")
+
+SOON = datetime.datetime(2100, 1, 1, tzinfo=datetime.UTC)
+SHAPES = {
+    "plain": {},
+    "prefix": {"prefix": b"app/"},
+    "everything": {"shards": 3, "groups": {"long": ["bio"]}, "expires": "until"},
+    "text": {"keys": "text"},
+    "text with prefix and expiry": {"keys": "text", "prefix": b"app/", "expires": "until"},
+}
+
+
+@dataclasses.dataclass
+class Member:
+    id: int
+    email: str
+    bio: str = ""
+    until: datetime.datetime | None = None
+
+
+ROWS = [Member(n, f"{n}@example.org", "b" * 20, SOON) for n in range(1, 21)]
+
+
+def declare(name="member", shape="plain", **options):
+    return Table(name, Member, key="id", **{"unique": ["email"], **SHAPES[shape], **options})
+
+
+@pytest.fixture(autouse=True)
+def short_leases(monkeypatch):
+    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.05)
+
+
+@pytest.fixture
+def db(target):  # noqa: F811 (the fixture)
+    with pytikv.TransactionClient.connect(target) as client:
+        yield client
+
+
+def fill(db, table, rows=ROWS):
+    db.run(table.put_many, rows)
+    return table
+
+
+def rows_of(db, table):
+    return sorted(table.query(db.snapshot()), key=lambda row: row.id)
+
+
+def assert_whole(db, table):
+    assert rows_of(db, table) == ROWS
+    assert list(table.query(db.snapshot(), email="7@example.org")) == [ROWS[6]]
+    assert table.check(db).is_sound
+    with pytest.raises(UniqueViolation):
+        db.run(table.insert, Member(99, "7@example.org"))
+
+
+@pytest.mark.parametrize("shape", SHAPES)
+def test_a_table_takes_all_its_keys_and_no_others(data, db, folder, shape):
+    source = data.new()
+    with pytikv.TransactionClient.connect(source) as old:
+        table = fill(old, declare(shape=shape), [*ROWS, Member(0, "gone", until=SOON.replace(year=2000))])
+        table.sweep(old) if "expires" in SHAPES[shape] else old.run(table.delete, 0)
+        own = data.txn(source)
+        for name in ("membe", "member2", "member.x"):
+            fill(old, declare(name, shape, unique=[], index=[Index("email", name=f"{name}-email")]), ROWS[:2])
+        data.filled(source, txn=3, raw=3)
+    backup(source, folder)
+    assert restore(folder, db, tables=["member"]).pairs == len(own)
+    assert data.txn(db) == own
+    assert_whole(db, table)
+
+
+@pytest.mark.parametrize("shape", ["plain", "text"])
+@pytest.mark.parametrize("accident", ["truncate", "delete"])
+def test_a_table_comes_back_into_a_store_in_use(data, db, target, folder, shape, accident):  # noqa: F811
+    table, other = fill(db, declare(shape=shape)), declare("visit", unique=[])
+    backup(db, folder)
+    words = ["restore", folder, "--url", target, "--table", "member"]
+    if accident == "truncate":
+        table.truncate(db)
+        visits = iter(range(1000))
+        restore(folder, db, tables=["member"], on_progress=lambda _: fill(db, other, [Member(next(visits), "")]))
+        assert len(rows_of(db, other)) == next(visits) > 1
+    else:
+        db.run(table.delete, 7)
+        wider = fill(db, declare(shape=shape, index=["bio"]), [Member(50, "7@example.org", "new")])
+        wider.build_index(db, "bio")
+        fails(words, "data in table 'member'.*with --as, or add --replace")
+        fails([*words, "--replace"], "deleting table member needs a confirmation", code=2)
+        succeeds(*words, "--replace", "--yes")
+        assert not [key for key in data.txn(db) if b"bio" in key]
+    assert_whole(db, table)
+
+
+@pytest.mark.parametrize("shape", ["plain", "prefix", "everything"])
+def test_a_table_comes_back_beside_the_live_one(data, db, target, folder, shape):  # noqa: F811
+    table = fill(db, declare(shape=shape))
+    backup(db, folder)
+    db.run(table.delete, 7)
+    live = data.txn(db)
+    with pytest.raises(KeyboardInterrupt):
+        restore(folder, db, tables=["member"], rename={"member": "member_before"}, on_progress=data.stop_after(10))
+    assert "restore of table 'member_before'" in str(unfinished(db)[0])
+    assert (
+        "continued" in succeeds("restore", folder, "--url", target, "--table", "member", "--as", "member_before").stdout
+    )
+    assert {key: value for key, value in data.txn(db).items() if b"member_before" not in key} == live
+    assert_whole(db, declare("member_before", shape))
+
+
+def test_a_table_with_text_keys_leaves_its_indexes_to_the_live_one(data, db, target, folder):  # noqa: F811
+    table = fill(db, declare(shape="text"))
+    backup(db, folder)
+    db.run(table.delete, 7)
+    live, words = data.txn(db), ["restore", folder, "--url", target, "--table", "member", "--as"]
+    fails([*words, "member_before"], "use a name such as 'member-before'", code=2)
+    succeeds(*words, "member-before", "--replace", "--yes")
+    assert {key: value for key, value in data.txn(db).items() if b"member-before" not in key} == live
+    assert rows_of(db, declare("member-before", "text", unique=[])) == ROWS
+
+
+def test_a_build_that_was_half_done_begins_again_under_the_new_name(db, folder):
+    fill(db, declare())
+
+    def stop(progress):
+        raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        declare(index=["bio"]).build_index(db, "bio", batch=5, on_progress=stop)
+    backup(db, folder)
+    restore(folder, db, tables=["member"], rename={"member": "a"})
+    before = declare("a", index=["bio"])
+    with pytest.raises(SchemaError, match="build"):
+        list(before.query(db.snapshot(), bio="b" * 20))
+    before.build_index(db, "bio")
+    assert len(list(before.query(db.snapshot(), bio="b" * 20))) == len(ROWS)
+
+
+def test_a_sequence_moves_forward_and_never_back(data, db, folder):
+    fill(db, declare())
+    saved = Sequence("ids", block=1).next_many(db, 20)
+    backup(db, folder)
+    later = Sequence("ids", block=1).next_many(db, 20)
+    restore(folder, db, tables=["member"], replace=True)
+    assert Sequence("ids").next(db) > max(later)
+    with pytikv.TransactionClient.connect(data.new()) as new:
+        Sequence("ids", block=1).next(new)
+        restore(folder, new, tables=["member"])
+        assert Sequence("ids").next(new) > max(saved)
+
+
+@pytest.mark.parametrize(
+    ("shape", "part"),
+    [
+        ("text", {"prefix": b"member_"}),
+        ("text", {"prefix": b"idx_"}),
+        ("text", {"start": b"j"}),
+        ("text with prefix and expiry", {"prefix": b"app/member_1"}),
+        ("plain", {"start": b"\x02member\x00\x14"}),
+        ("prefix", {"prefix": b"app/\x02member\x00\x15"}),
+    ],
+)
+def test_a_range_that_separates_rows_from_their_indexes_is_refused(data, db, folder, shape, part):
+    table, new = fill(db, declare(shape=shape)), data.new()
+    backup(db, folder)
+    for function, source in ((restore, folder), (copy, db)):
+        with pytest.raises(BackupError, match=r"only a part of table 'member'.*--table member$"):
+            function(source, new, **part)
+    assert data.txn(new) == {}
+    succeeds("restore", folder, "--url", new, "--table", "member")
+    with pytikv.TransactionClient.connect(new) as restored:
+        assert_whole(restored, table)
+
+
+def test_ranges_that_do_no_harm_are_restored(data, db, folder):
+    fill(db, declare())
+    fill(db, declare("note", "text", unique=[]))
+    backup(db, folder)
+    assert restore(folder, data.new(), prefix=b"\x02member\x00").pairs == 41
+    assert restore(folder, data.new(), prefix=b"\x02member\x00\x14").pairs == 20
+    assert restore(folder, data.new(), prefix=b"note_").pairs == 20
+
+
+def test_the_prefix_chooses_among_tables_of_one_name(data, db, folder):
+    fill(db, declare(prefix=b"a/"), ROWS[:1])
+    fill(db, declare(prefix=b"b/"))
+    new = data.new()
+    backup(db, folder)
+    words = ["restore", folder, "--url", new, "--table"]
+    fails([*words, "membr"], "no table 'membr' in the backup, only 'member' with the prefix b'a/', 'member' with")
+    fails([*words, "member"], "several such tables.*choose one with --prefix")
+    succeeds(*words, "member", "--prefix", "b/")
+    assert data.txn(new) == {key: value for key, value in data.txn(db).items() if key.startswith(b"b/")}
+
+
+def test_a_backup_with_a_part_of_the_table_is_refused(data, db, folder):
+    fill(db, declare(shape="text"))
+    backup(db, folder, end=b"m")
+    with pytest.raises(BackupError, match="only a part of table 'member'"):
+        restore(folder, data.new(), tables=["member"])
+
+
+@pytest.mark.parametrize("shape", ["plain", "text"])
+@pytest.mark.parametrize("tables", [None, ["member"]])
+def test_the_table_that_a_damaged_part_belongs_to_is_named_and_can_be_repaired(data, folder, shape, tables):
+    with pytikv.TransactionClient.connect(data.new()) as db:
+        table = fill(db, declare(shape=shape), [Member(n, f"{n}@example.org") for n in range(100)])
+        fill(db, declare("zebra", unique=[]))
+        data.put(db, {b"\0%d" % n: b"" for n in range(31)})
+        backup(db, folder, kind="txn")
+        backup(db, folder.with_name("older"), kind="txn")
+    parts = json.loads((folder / "manifest.json").read_bytes())["content"]["parts"]
+    row = b"member_50" if shape == "text" else encode(("member", 0, 50))
+    damage(folder / [part for part in parts if base64.b64decode(part["span"]["start"]) <= row][-1]["file"])
+    with pytikv.TransactionClient.connect(data.new()) as db:
+        with pytest.raises(PartsLost, match="with keys of table 'member'") as caught:
+            restore(folder, db, tables=tables, skip_damaged=True)
+        assert caught.value.tables == ["member"]
+        assert caught.value.lost[0].contains(row)
+        assert table.check(db, repair=True).repaired
+        assert table.check(db).is_sound
+        restore(folder.with_name("older"), db, tables=["member"], replace=True)
+        assert len(rows_of(db, table)) == 100
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ({"tables": "member"}, "must be a list"),
+        ({"tables": []}, "is empty"),
+        ({"rename": {"member": "b"}}, "add it to tables"),
+        ({"tables": ["member"], "rename": {"member": "1 b"}}, "not a valid name"),
+        ({"tables": ["member", "b"], "rename": {"member": "b"}}, "would have the same keys"),
+        ({"tables": ["member"], "start": b"a"}, "as a whole"),
+        ({"replace": "no"}, "True or False"),
+    ],
+)
+def test_bad_arguments(data, folder, options, message):
+    with pytikv.TransactionClient.connect(data.new()) as db:
+        fill(db, declare(), ROWS[:1])
+        fill(db, declare("b"), ROWS[:1])
+        backup(db, folder)
+        with pytest.raises(pytikv.InvalidArgument, match=message):
+            restore(folder, db, **options)
