@@ -12,6 +12,9 @@ from pytikv.client.txn.admin.locks import scan_page
 from pytikv.client.txn.backend import WATCHES, TxnBackend
 from pytikv.client.txn.key_errors import user_key
 from pytikv.client.txn.locks.resolver import LockResolver
+from pytikv.client.txn.options import ReadOptions
+from pytikv.client.txn.restores import last_restore
+from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.writes.cleanup import record_rollbacks
 from pytikv.client.watch.changes import Change
 from pytikv.client.watch.feed import start_feed
@@ -61,6 +64,13 @@ class _History:
     async def safe_point(self) -> int:
         state = await self._backend.gc_state(self._deadline())
         return max(state.txn_safe_point, state.gc_safe_point)
+
+    async def last_restore(self, start_key: bytes, end_key: bytes) -> int:
+        # Without the keyspace's prefix, nothing is left of the end of a whole keyspace.
+        size = len(self._backend.codec.prefix)
+        return await last_restore(
+            AsyncSnapshot(self._backend, None, ReadOptions()), [(start_key[size:], end_key[size:])]
+        )
 
     async def set_barrier(self, name: str, ts: int, ttl_s: int) -> None:
         await self._backend.set_gc_barrier(name, ts, ttl_s, self._deadline())

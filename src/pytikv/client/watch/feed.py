@@ -71,6 +71,11 @@ async def start_feed(rt: Runtime, plan: Plan, stores: Stores, history: History, 
 
 
 async def _secure_start(plan: Plan, history: History, start_ts: int) -> None:
+    if plan.start_ts is not None and start_ts < (restored := await history.last_restore(plan.start_key, plan.end_key)):
+        raise SnapshotTooOld(
+            f"the watch needs the changes after {int(start_ts)}, but its range was restored or copied at {restored}, "
+            "and every restored pair would come as a change: read a new snapshot and watch from its timestamp"
+        )
     if plan.keep is not None:
         try:
             await history.set_barrier(plan.keep, max(start_ts, 1), plan.keep_ttl)

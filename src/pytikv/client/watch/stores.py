@@ -82,6 +82,10 @@ class History(Protocol):
         """Return the timestamp below which garbage collection may have removed versions."""
         ...
 
+    async def last_restore(self, start_key: bytes, end_key: bytes) -> int:
+        """Return the timestamp of the last restore or copy into a range of wire keys, or 0."""
+        ...
+
     async def set_barrier(self, name: str, ts: int, ttl_s: int) -> None:
         """Hold garbage collection at `ts`. Raises InvalidArgument if the safe point is already later."""
 

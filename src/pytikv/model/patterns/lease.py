@@ -5,7 +5,7 @@
     held --release, or expiry--> free
 
 Expiry uses the cluster's time (the start_ts of the transaction that checks it), so the clocks of programs do not
-matter. Each acquisition gets a *token* that is larger than all earlier ones.
+matter. Each acquisition gets a *token* that is larger than all earlier ones, also after a restore.
 
 Call `guard` in every transaction that relies on the lease. Such a transaction cannot commit after another holder has
 acquired the lease, even if its program was suspended past the expiry: `guard` reads and locks the lease's row, and an
@@ -22,11 +22,13 @@ from typing import Any, Final, overload
 
 from pytikv.client.txn.blocking import Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.restores import last_restore
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, TransactionError
 from pytikv.model.dispatch import in_client, in_transaction, refuse_client
 from pytikv.model.patterns.names import name_key
 from pytikv.model.storage.tuples import decode, encode
+from pytikv.types import Timestamp
 
 __all__ = ["Lease", "LeaseLost"]
 
@@ -115,6 +117,10 @@ class Lease:
             now_ms = txn.start_ts.physical_ms
             if now_ms < end_ms and token != self.token:
                 return 0
+            # A restore may have taken the row back to before tokens that are still in use. Fewer than 1,000 are given
+            # out in a millisecond, so all of those are below the restore's time in microseconds.
+            restored = Timestamp(await last_restore(txn, [(self._key, self._key + b"\0")]))
+            token = max(token, restored.physical_ms * 1000)
             await self._write(txn, token + 1, now_ms + self._ttl_ms)
             return token + 1
 

@@ -56,6 +56,7 @@ _IN_PYTHON: tuple[tuple[str, str], ...] = (
     (r"pass ordered=False", "add --unordered"),
     (r"start_ts (\d+) (looks like|is in the future)", r"--from \1 \2"),
     (r"pass any_version=True", "add --any-version"),
+    (r"(as a change): read a new snapshot and watch from .*", r"\1: leave out --from to watch from now"),
     (r"read a new snapshot and watch from .*", "these changes are gone; leave out --from to watch from now"),
     (r"(\d+): catch the error to go on, .* again", r"\1: correct the class, or skip that commit with --from \1"),
     (r"pass null=''", "add --null ''"),

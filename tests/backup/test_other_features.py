@@ -1,0 +1,88 @@
+"""Watches and leases stay right after a restore or a copy."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+
+import pytikv
+from pytikv.backup import Unfinished, backup, copy, restore, verify
+from pytikv.client.txn.restores import RECORD_PREFIX
+from pytikv.model.patterns import Lease, LeaseLost
+from tests.backup.test_commands import run
+
+
+@pytest.fixture(params=["restore", "copy"])
+def move(request, data, folder):
+    source = data.filled(txn=20, raw=0)
+    backup(source, folder)
+    function, origin = (restore, folder) if request.param == "restore" else (copy, source)
+    return lambda target, **options: function(origin, target, **options)
+
+
+@pytest.fixture(params=["", "?api_version=1"], ids=["v2", "v1"])
+def db(request, data):
+    with pytikv.TransactionClient.connect(data.new(request.param)) as client:
+        yield client
+
+
+def test_a_watch_from_before_raises_and_one_from_a_new_snapshot_works(data, db, move):
+    positions = [db.current_timestamp()]
+    move(db, prefix=b"key_", on_progress=lambda _: positions.append(db.current_timestamp()))
+    for position in (positions[0], positions[1]):
+        with (
+            pytest.raises(pytikv.SnapshotTooOld, match=r"restored or copied.*read a new snapshot"),
+            db.watch(prefix=b"key_001", start_ts=position, keep="reader", api_v1=True),
+        ):
+            pass
+    now = db.snapshot().ts
+    data.put(db, {b"key_new": b"1", b"other": b"2"})
+    with db.watch(prefix=b"key_", start_ts=now, api_v1=True) as changes:
+        assert changes.poll(30).key == b"key_new"
+    with db.watch(prefix=b"other", start_ts=positions[0], api_v1=True) as changes:
+        assert changes.poll(30).key == b"other"
+
+
+def test_an_unfinished_run_stops_watches_too(data, move):
+    url = data.new()
+    with pytest.raises(KeyboardInterrupt):
+        move(url, on_progress=data.stop_after(1))
+    assert run("watch", "--from", "1", "--url", url).stderr.endswith("leave out --from to watch from now\n")
+
+
+def test_an_open_watch_gets_the_deletions_and_the_restored_pairs(data, db, move):
+    data.put(db, {b"key_0001": b"live"})
+    with db.watch(prefix=b"key_0001", api_v1=True) as changes:
+        move(db, replace=True)
+        assert [changes.poll(30).value for _ in range(2)] == [None, b"value 1"]
+
+
+@pytest.mark.parametrize("is_saved", [False, True])
+def test_no_token_of_a_lease_is_given_twice(db, tmp_path, is_saved):
+    db.run(lambda txn: txn.put(b"data", b""))
+    holders, tokens = [Lease("billing", ttl_s=600)], []
+    if is_saved:
+        holders[0].acquire(db)
+        holders[0].release(db)
+    backup(db, tmp_path / "backup")
+    for _ in range(3):
+        assert holders[-1].acquire(db)
+        tokens.append(holders[-1].token)
+        db.run(holders[-1].guard)
+        for survivor in holders[:-1]:
+            with pytest.raises(LeaseLost):
+                db.run(survivor.guard)
+        db.delete_range(b"", b"\xff\xff\xff")
+        restore(tmp_path / "backup", db)
+        holders.append(Lease("billing", ttl_s=600))
+    assert tokens[0] < tokens[1] < tokens[2] < 2**53
+
+
+def test_the_record_is_in_nobodys_way(data, db, move, tmp_path):
+    move(db)
+    [(_, record)] = db.snapshot().scan_prefix(RECORD_PREFIX)
+    # Earlier releases read every reserved key as a marker.
+    assert msgspec.json.decode(record, type=Unfinished).spans == []
+    assert backup(db, tmp_path / "next").pairs == verify(tmp_path / "next", db).pairs == 22
+    data.put(db, dict.fromkeys(data.txn(db)))
+    assert move(db).pairs == 22
