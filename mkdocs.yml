@@ -50,6 +50,12 @@ nav:
       - Expire and swap keys: howto/ttl-and-cas.md
       - Use transactions: howto/transactions.md
       - Use tables and indexes: howto/tables.md
+      - Ids and safe saves: howto/ids-and-revisions.md
+      - Rows that expire: howto/table-expiry.md
+      - Types of fields: howto/field-types.md
+      - Counters, leases and busy rows: howto/patterns.md
+      - Related rows: howto/related-rows.md
+      - A job queue: howto/job-queue.md
       - Change a table: howto/change-a-table.md
       - Watch changes: howto/watch.md
       - Import and export files: howto/import-export.md

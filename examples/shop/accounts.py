@@ -34,9 +34,8 @@ class Credentials(BaseModel):
 async def sign_up(db: Db, given: Credentials) -> dict[str, UUID]:
     """Create an account. Of several requests with the same address, exactly one succeeds."""
     password_hash = await asyncio.to_thread(hash_password, given.password.get_secret_value())
-    customer = Customer(id=uuid4(), email=given.email, password_hash=password_hash)
     try:
-        await db.run(customers.insert, customer)
+        customer = await customers.insert(db, Customer(id=uuid4(), email=given.email, password_hash=password_hash))
     except UniqueViolation:
         raise HTTPException(409, "this e-mail address already has an account") from None
     return {"id": customer.id}
@@ -45,25 +44,25 @@ async def sign_up(db: Db, given: Credentials) -> dict[str, UUID]:
 @router.post("/logins", status_code=201)
 async def log_in(db: Db, given: Credentials) -> dict[str, str]:
     """Return a token for the header `Authorization: Bearer TOKEN`."""
-    customer = await customers.by(db.snapshot(), email=given.email)
+    customer = await customers.by(db, email=given.email)
     stored = customer.password_hash if customer else None
     if not await asyncio.to_thread(is_password, given.password.get_secret_value(), stored) or customer is None:
         raise HTTPException(401, "wrong e-mail address or password")
     token = secrets.token_urlsafe(32)
-    login = Login(token_hash=hash_token(token), customer=customer.id, until=datetime.now(UTC) + LOGIN_TIME)
-    await db.run(logins.insert, login)
+    until = datetime.now(UTC) + LOGIN_TIME
+    await logins.insert(db, Login(token_hash=hash_token(token), customer=customer.id, until=until))
     return {"token": token}
 
 
 @router.delete("/logins/current", status_code=204)
 async def log_out(db: Db, bearer: Bearer) -> None:
     """End the login."""
-    await db.run(logins.delete, hash_token(bearer.credentials))
+    await logins.delete(db, hash_token(bearer.credentials))
 
 
 async def logged_in(db: Db, bearer: Bearer) -> UUID:
     """Return the id of the customer. The table does not return expired logins."""
-    login = await logins.get(db.snapshot(), hash_token(bearer.credentials))
+    login = await logins.get(db, hash_token(bearer.credentials))
     if login is None:
         raise HTTPException(401, "log in again", headers={"WWW-Authenticate": "Bearer"})
     return login.customer
