@@ -40,6 +40,7 @@ from pytikv.client.txn.buffer import WriteBuffer
 from pytikv.client.txn.conditions import OWN_STORE
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.reads.visibility import Visibility
+from pytikv.client.txn.shared_state import Shared, new_shared
 from pytikv.client.txn.writes.committer import DirectCommit, undetermined
 from pytikv.codec.api import KeyCodec
 from pytikv.embedded.direct_commit import may_be_direct, simple_mutations
@@ -81,10 +82,10 @@ class EmbeddedTxn(EmbeddedPd):
         codec: KeyCodec,
         flushes: Flushes,
         commands: Commands | None = None,
-        shared: dict[Any, Any] | None = None,
+        shared: Shared | None = None,
     ) -> None:
         super().__init__(rt, store, config, codec, flushes)
-        self.shared: dict[Any, Any] = {} if shared is None else shared
+        self.shared = new_shared() if shared is None else shared
         self._commands = commands or Commands(store.txn)
         self._rules = RetryRules.of(config.retry, None)
 

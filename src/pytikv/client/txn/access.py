@@ -107,8 +107,7 @@ def backend_of(one: AsyncTransactionClient | Reader) -> TxnBackend:
 
 def own_store(backend: TxnBackend) -> object | None:
     """Return an object that identifies the embedded store, or None if other processes can use the store."""
-    found: object | None = backend.shared.get(OWN_STORE)
-    return found
+    return backend.shared.get(OWN_STORE)
 
 
 async def now_ts(backend: TxnBackend) -> int:
@@ -240,7 +239,7 @@ def record_call(
     txn: Reader, method: str, facts: Mapping[str, object], work: Callable[..., Coroutine[Any, Any, T]], *args: object
 ) -> Coroutine[Any, Any, T]:
     """Return `work(*args)` as a recorded call of an observed transaction or snapshot."""
-    telemetry: Telemetry = txn._backend.shared[Telemetry]
+    telemetry = txn._backend.shared[Telemetry]
     start_ts = txn._start_ts if isinstance(txn, AsyncTransaction) else txn.ts
     return telemetry.call(method, {**facts, "start_ts": start_ts}, work, *args)
 

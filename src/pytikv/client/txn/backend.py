@@ -17,11 +17,12 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable, Coroutine, Sequence
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 from pytikv._pickles import loads_older_pickles
 from pytikv.client.lifetime import Backend
 from pytikv.client.openers import Opener, opener
+from pytikv.client.txn.shared_state import Shared, Slot
 from pytikv.observe.telemetry import Telemetry
 from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig, Priority, ReplicaRead
@@ -33,13 +34,14 @@ if TYPE_CHECKING:
     from pytikv.client.connections.rpcs import Rpc
     from pytikv.client.requests.by_region import Piece
     from pytikv.client.requests.call import Call
+    from pytikv.client.watch.feed import Feed
     from pytikv.client.watch.stores import Stores
     from pytikv.codec.api import KeyCodec
 
 ItemT = TypeVar("ItemT")
 T = TypeVar("T")
 
-WATCHES: Final = "watches"
+WATCHES: Final[Slot[dict[Feed, None]]] = Slot()
 """Key in `TxnBackend.shared`: the feeds of the open watches, as the keys of a dictionary."""
 
 
@@ -101,8 +103,8 @@ class TxnBackend(Backend, Protocol):
         ...
 
     @property
-    def shared(self) -> dict[Any, Any]:
-        """Objects that all views of one connection share, by class; see `shared_service`."""
+    def shared(self) -> Shared:
+        """Objects that all views of one connection share; see `shared_service`."""
         ...
 
     @property
@@ -233,16 +235,16 @@ class TxnBackend(Backend, Protocol):
 
 def recorded_work(backend: TxnBackend, method: str, coroutine: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
     """Return background work that is recorded as a call of its own while calls are observed."""
-    telemetry: Telemetry | None = backend.shared.get(Telemetry)
+    telemetry = backend.shared.get(Telemetry)
     return coroutine if telemetry is None else telemetry.run(method, coroutine)
 
 
 def shared_service(backend: TxnBackend, kind: type[T], make: Callable[[TxnBackend], T]) -> T:
     """Return the `kind` that all views of one connection share. The service is made on first use."""
-    found: T | None = backend.shared.get(kind)
+    found = backend.shared.get(kind)
     # Two threads get the same object, because `setdefault` is atomic.
     if found is None:
-        found = cast("T", backend.shared.setdefault(kind, make(backend)))
+        found = backend.shared.setdefault(kind, make(backend))
     return found
 
 

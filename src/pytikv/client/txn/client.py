@@ -78,7 +78,7 @@ class AsyncTransactionClient(AsyncAdministration):
             BackgroundGc.start_for(backend)
 
     async def _finish(self, backend: TxnBackend) -> None:
-        if feeds := list(backend.shared.get(WATCHES, ())):
+        if feeds := list(backend.shared.get(WATCHES) or ()):
             await backend.rt.gather(*(feed.close(ClientClosed("the client was closed")) for feed in feeds))
         if backend.config.gc_interval is not None:
             from pytikv.client.txn.admin.gc import BackgroundGc

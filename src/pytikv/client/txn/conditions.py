@@ -10,7 +10,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final, Protocol
 
-OWN_STORE: Final = "own store"
+from pytikv.client.txn.shared_state import Slot
+
+OWN_STORE: Final[Slot[object]] = Slot()
 """Key in `TxnBackend.shared`. An embedded backend keeps its store there, which no other process can use."""
 
 

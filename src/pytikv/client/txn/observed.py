@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from functools import partial
 from types import CoroutineType
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, TypeVar
 
 from pytikv.client.arguments import check_keys
 from pytikv.client.observed import ObservedPages
@@ -41,7 +41,7 @@ def mode_of(options: TxnOptions) -> str:
 
 
 def _telemetry(backend: TxnBackend) -> Telemetry:
-    return cast("Telemetry", backend.shared[Telemetry])
+    return backend.shared[Telemetry]
 
 
 class ObservedTransaction(AsyncTransaction):

@@ -47,6 +47,7 @@ from pytikv.client.arguments import check_count
 from pytikv.client.batch_result import BatchResult, unanswered
 from pytikv.client.txn import engine
 from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.shared_state import Slot
 from pytikv.client.txn.step_size import check_step
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, InvalidArgument, KeyExists, TikvError, TransactionTooLarge
@@ -60,7 +61,7 @@ R = TypeVar("R")
 _LOST_COMMITS: Final = 5
 _ROOM: Final = 0.75  # share of a prewrite request; the encoding of keys needs the rest
 _KNOWN: Final = 3
-_SHARED: Final = "record batches"
+_SHARED: Final[Slot[dict[_Home, int]]] = Slot()
 _REFUSALS: Final = (KeyExists, InvalidArgument, TransactionTooLarge)
 
 Item = tuple[str, Any]
@@ -137,7 +138,7 @@ class TableLike(Protocol[R]):
 class _Client(Protocol):
     """What a batch writer needs of the transaction client, which imports this module."""
 
-    _backend: Any
+    _backend: TxnBackend
     _connection: Any
 
     def run(self, fn: Any, /, *args: Any, causal: bool) -> Coroutine[Any, Any, Any]: ...
@@ -178,7 +179,7 @@ class AsyncBatchWriter:
         self.is_full = False
         """Whether enough records were collected to write them."""
         # By table, how many flushes found existing rows; and the tables where this flush did.
-        shared: dict[_Home, int] = db._backend.shared.setdefault(_SHARED, {})
+        shared = db._backend.shared.setdefault(_SHARED, {})
         self._known = {} if expect_new else shared
         self._known_most = _KNOWN if expect_new else 1
         self._is_load = expect_new  # a load records its own operations

@@ -36,6 +36,7 @@ from pytikv.client.resilience.guard import Refused
 from pytikv.client.txn.backend import DEFAULT_CONTEXT, RequestContext
 from pytikv.client.txn.pd_gc import PdGc
 from pytikv.client.txn.plan import PREWRITE_BYTES
+from pytikv.client.txn.shared_state import Shared, new_shared
 from pytikv.client.txn.writes.secondaries import Post
 from pytikv.codec.api import KeyCodec
 from pytikv.codec.columns import decode_batch, decode_columns
@@ -85,7 +86,7 @@ class RemoteTxn(RemoteView):
 
     prewrite_bytes = PREWRITE_BYTES
 
-    def __init__(self, cluster: Cluster, config: ClientConfig, codec: KeyCodec, shared: dict[Any, Any]) -> None:
+    def __init__(self, cluster: Cluster, config: ClientConfig, codec: KeyCodec, shared: Shared) -> None:
         super().__init__(cluster, config, codec)
         self.rt: Runtime = cluster.rt
         self.codec = codec
@@ -261,4 +262,6 @@ async def open_txn(rt: Runtime, target: Target, config: ClientConfig) -> RemoteT
     """Connect to the cluster at `target`. Called by `backend.open_txn_backend`."""
     config = cluster_config(config)
     cluster, codec = await connect_cluster(rt, target, config, is_raw=False)
-    return RemoteTxn(cluster, config, codec, {Post: RemoteTxn.post})
+    shared = new_shared()
+    shared[Post] = RemoteTxn.post
+    return RemoteTxn(cluster, config, codec, shared)

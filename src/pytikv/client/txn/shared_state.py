@@ -1,0 +1,53 @@
+"""The types of `TxnBackend.shared`: the objects that all views of one connection share.
+
+At run time it is a plain dict, because every commit looks into it. Each key says the type of its value. A key is a
+class, whose value is an instance, or a `Slot`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Generic, Protocol, TypeVar, cast, overload
+
+T = TypeVar("T")
+
+
+class Slot(Generic[T]):
+    """A key for a value that has no class of its own."""
+
+    __slots__ = ()
+
+
+# Type checkers refuse a protocol class for `type[T]`, and accept it for a callable.
+Key = Callable[..., T] | Slot[T]
+
+
+class Shared(Protocol):
+    """The methods of a dict, with the type of each value taken from its key."""
+
+    def __contains__(self, key: object, /) -> bool: ...
+
+    def __getitem__(self, key: Key[T], /) -> T: ...
+
+    @overload
+    def __setitem__(self, key: Slot[T], value: T, /) -> None: ...
+    @overload
+    def __setitem__(self, key: type, value: object, /) -> None: ...
+
+    def get(self, key: Key[T], /) -> T | None:
+        """Return the value, or None."""
+        ...
+
+    @overload
+    def setdefault(self, key: Slot[T], value: T, /) -> T: ...
+    @overload
+    def setdefault(self, key: type[T], value: T, /) -> T: ...
+
+    def pop(self, key: Key[T], default: None, /) -> T | None:
+        """Remove the value and return it, or None."""
+        ...
+
+
+def new_shared() -> Shared:
+    """Return the empty state of a new connection."""
+    return cast("Shared", {})
