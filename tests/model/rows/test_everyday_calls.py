@@ -44,6 +44,7 @@ def test_run_refuses_an_option_that_is_a_field(driver, jobs):
         lambda: db.run(jobs.update, "a", priority="high"),
         lambda: db.run(jobs.count, priority="high"),
         lambda: db.run(jobs.first, attempts=2),
+        lambda: db.run(jobs.by, priority="high"),
         lambda: optimistic(db, jobs.update, "a", attempts=3),
         lambda: Adaptive(db).run(jobs.update, "a", keys=[b"a"]),
     ]

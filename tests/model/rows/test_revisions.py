@@ -60,6 +60,7 @@ SAVES = {
 CHANGES = {
     **{name: lambda db, table, save=save: save(db, table, table.get(db, 1)) for name, save in SAVES.items()},
     "update": lambda db, table: table.update(db, 1, title="other"),
+    "update_where": lambda db, table: table.update_where(db, {"title": "other"}, table.c.id == 1),
     "empty update": lambda db, table: table.update(db, 1),
     "load": lambda db, table: bulk.load(db, table, [Page(1, "loaded")]),
     "migrate": lambda db, _: Table("page", Page, key="id", revision="rev", version=1).migrate(
@@ -174,6 +175,8 @@ def test_bad_input(db, pages):
         Table("other", Page, key="id", revision="rev", groups={"g": ["rev"]})
     with pytest.raises(RowError, match="is the revision, which every write raises"):
         pages.update(db, 1, rev=5)
+    with pytest.raises(RowError, match="is the revision"):
+        pages.update_where(db, {"rev": 5}, id=1)
     for wrong in (Page(1, rev=None), Page(1, rev=True), {"id": 1}):
         with pytest.raises(pytikv.InvalidArgument, match=r"must be int|stores records of class Page"):
             pages.put(db, wrong)

@@ -27,7 +27,7 @@ def test_the_table_holds_every_error() -> None:
     }
     classes |= {
         f"model.patterns.{name}": value
-        for name in pytikv.model.patterns.__all__
+        for name in set(pytikv.model.patterns.__all__) - set(pytikv.model.__all__)
         if isinstance(value := getattr(pytikv.model.patterns, name), type) and issubclass(value, pytikv.TikvError)
     }
     classes |= {

@@ -39,7 +39,7 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.storage.stored_rows import StoredRows
 from pytikv.types import MAX_TIMESTAMP
 
-__all__ = ["BUILDING", "MISSING", "READY", "Catalog", "CatalogRow", "read_ts", "reads_newest"]
+__all__ = ["BUILDING", "MISSING", "READY", "Catalog", "CatalogRow"]
 
 logger: Final = logging.getLogger("pytikv")
 

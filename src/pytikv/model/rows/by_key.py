@@ -1,7 +1,7 @@
 """Read, write and delete rows with their index entries, in a transaction or snapshot. The asynchronous core of `Table`.
 
-`reads` reads rows, `new_rows` encodes them and `writes` makes the changes. A table that has no index to maintain is
-written without a read.
+`reads` reads rows, `new_rows` encodes them, `numbered` gives them ids and revisions, and `writes` makes the changes. A
+table that has no index to maintain is written without a read.
 
 Threads and tasks can share a table, but not a transaction.
 """
@@ -10,21 +10,17 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Collection, Mapping, Sequence
-from functools import partial
 from typing import Any, TypeVar
 
-from pytikv.client.txn.access import backend_of, write_all, write_at_once
-from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.access import write_all, write_at_once
 from pytikv.client.txn.record_batches import Operation
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import KeyExists
 from pytikv.model.catalog.duties import Duty
-from pytikv.model.errors import RowError, RowExists, shown
+from pytikv.model.errors import RowError
 from pytikv.model.rows.changes import NewRow
-from pytikv.model.rows.ids import Ids
-from pytikv.model.rows.new_rows import NewRows
+from pytikv.model.rows.numbered import NumberedRows
 from pytikv.model.rows.reads import Reader
-from pytikv.model.rows.revisions import Revisions
 from pytikv.model.rows.writes import Write, read_to_write
 from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.stored_rows import StoredRow
@@ -34,7 +30,7 @@ __all__ = ["NewRow", "Reader", "Rows"]
 R = TypeVar("R")
 
 
-class Rows(NewRows[R]):
+class Rows(NumberedRows[R]):
     """The rows of one table."""
 
     _write: type[Write] = Write
@@ -68,59 +64,6 @@ class Rows(NewRows[R]):
         if self.revisions is not None and are_changed:
             rows = await self._revised(txn, self.revisions, rows, False)
         await self._put_rows(txn, rows, False)
-
-    async def _with_free_ids(self, txn: AsyncTransaction, ids: Ids[R], records: Sequence[R]) -> list[NewRow[R]]:
-        """Prepare rows. Records without an id get one that no stored row and no other record has."""
-        rows = {at: self.given_row(record) for at, record in enumerate(records) if not ids.is_missing(record)}
-        given = {row.row_key for row in rows.values()}
-        backend, stride = backend_of(txn), 0
-        while waiting := [at for at in range(len(records)) if at not in rows]:
-            numbers = await ids.blocks.take(backend, len(waiting))
-            tried = {at: self.given_row(ids.filled(records[at], id)) for at, id in zip(waiting, numbers, strict=True)}
-            # The write reads these keys anyway, and the transaction remembers them.
-            stored = await read_to_write(txn, [row.row_key for row in tried.values()])
-            rows |= {at: row for at, row in tried.items() if row.row_key not in stored and row.row_key not in given}
-            if len(rows) < len(records):
-                # Rows were stored with their own ids. Growing strides get past any number of them in a few steps.
-                await ids.blocks.skip(backend, numbers[-1] + stride)
-                stride = 2 * stride + 1
-        return [rows[at] for at in range(len(records))]
-
-    async def _revised(
-        self, txn: AsyncTransaction, revisions: Revisions[R], rows: Sequence[NewRow[R]], must_be_new: bool
-    ) -> list[NewRow[R]]:
-        """Compare rows with the stored ones, and return them with revisions above those. Raises StaleRow."""
-        seen = await read_to_write(txn, [row.row_key for row in rows])
-        expired = await self.expired_to_write(txn, seen)
-        revised = []
-        for row in rows:
-            value = seen.get(row.row_key)
-            stored = 0 if value is None else await self._stored_revision(txn, revisions.field, row.row_key, value)
-            exists = value is not None and row.row_key not in expired
-            if row.revision is not None and not must_be_new:
-                revisions.refuse_stale(row.key, row.revision, stored if exists else None)
-                if value is not None and exists:  # the revisions match, so the record was made from this row
-                    self.other_versions.note(txn, row.row_key, value)
-            is_behind = revisions.of(row.record) <= stored
-            revised.append(self.new_row(revisions.changed(row.record, stored + 1)) if is_behind else row)
-        return revised
-
-    async def _stored_revision(self, txn: AsyncTransaction, field: str, row_key: bytes, value: bytes) -> int:
-        """Return the revision of a stored row, even if its other fields do not fit the class."""
-        try:
-            values: Sequence[bytes] = (value,)
-            found = {} if self.stored.is_old(value) else self.codec.stored_fields(values, (field,))
-            if not found:  # the field may come from an upgrade, or have belonged to a group
-                (whole,) = await self.stored.whole(partial(read_to_write, txn), [self.stored.at(row_key, value)])
-                found = self.codec.stored_fields(self.stored.upgraded(whole.values), (field,))
-        except RowError as error:
-            raise self.stored.named(error, row_key) from error.__cause__
-        default = self.records.fields[field].default
-        return int(found[field] if found else 0 if default is None else default() or 0)
-
-    async def expired_to_write(self, txn: AsyncTransaction, seen: Mapping[bytes, bytes]) -> set[bytes]:
-        """Return the stored keys of the expired rows among main values that were read to write. See `expiring`."""
-        return set()
 
     async def _put_rows(self, txn: AsyncTransaction, rows: Sequence[NewRow[R]], must_be_new: bool) -> bool:
         """Write prepared rows like `put`. Return whether that removed index entries of older rows.
@@ -254,15 +197,6 @@ class Rows(NewRows[R]):
         """Identifies the stored table, whichever object declares it."""
         return self.schema.prefix, self.schema.name
 
-    def needs_id(self, record: R) -> bool:
-        """Tell whether the table's sequence fills the key of a record."""
-        return self.ids is not None and self.ids.is_missing(record)
-
-    async def next_id(self, backend: TxnBackend) -> int:
-        """Return an id of the table's sequence."""
-        assert self.ids is not None
-        return (await self.ids.blocks.take(backend, 1))[0]
-
     def put_operation(self, record: R, id: int | None = None, replaces: bool = False) -> Operation:
         """Check and encode a record, with a new `id` if it needs one. See `given_row`. Raises RowError."""
         if id is None or self.ids is None:
@@ -281,20 +215,11 @@ class Rows(NewRows[R]):
     async def put_rows(self, txn: AsyncTransaction, rows: Sequence[NewRow[R]]) -> bool:
         """Write the rows of `put_operation` like `put`. Return whether that removed index entries of older rows."""
         rows = self._as_encoded(await self.catalog.duty(txn), rows)
-        if new := {row.row_key: row for row in rows if row.has_new_id}:
-            for row_key in await read_to_write(txn, list(new)):
-                raise self._id_is_taken(new[row_key])
+        if self.ids is not None:
+            await self._refuse_taken_ids(txn, rows)
         if self.revisions is not None:
             rows = await self._revised(txn, self.revisions, rows, False)
         return await self._put_rows(txn, rows, False)
-
-    def _id_is_taken(self, row: NewRow[R]) -> RowExists:
-        return RowExists(
-            f"table {self.schema.name!r} already has a row with the new id {shown(row.key[-1])}: move its sequence "
-            "past the stored ids with sequence.advance(db, highest_id)",
-            table=self.schema.name,
-            key=row.row_key,
-        )
 
     async def insertions(
         self, txn: AsyncTransaction, rows: Sequence[NewRow[R]]

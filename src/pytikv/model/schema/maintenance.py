@@ -21,6 +21,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Generic, TypeVar
 
 from pytikv.client.arguments import check_count
+from pytikv.client.txn.access import backend_of
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument
@@ -74,13 +75,13 @@ class Maintenance(Generic[R]):
         if name not in self._rows.schema.indexes:
             raise InvalidArgument(f"table {self._rows.schema.name!r} has no index {name!r}: declare it first")
         check_count("batch", batch, low=1, high=10_240)
-        await self._catalog.load(db._backend)  # raises SchemaError if the table cannot find its rows
-        transitions, progress = Transitions(self._declaration, db._backend), Progress(0, 0, None)
+        await self._catalog.load(backend_of(db))  # raises SchemaError if the table cannot find its rows
+        transitions, progress = Transitions(self._declaration, backend_of(db)), Progress(0, 0, None)
         if began := await transitions.begin([name]):
             progress = await self._build(db, name, began[name], batch, on_progress)
             if not await transitions.finish(began):
                 raise self._interrupted(await db.run(self._catalog.read), name)
-        if self._declaration.upgrades_to and (await self._catalog.report(db._backend))[name].state == "unmigrated":
+        if self._declaration.upgrades_to and (await self._catalog.report(backend_of(db)))[name].state == "unmigrated":
             migrated = await self.migrate(
                 db, keeps_unknown=True, batch=batch, on_progress=None if began else on_progress
             )
@@ -214,8 +215,8 @@ class Maintenance(Generic[R]):
                 "that were upgraded already: move the conversion into an upgrade"
             )
         check_count("batch", batch, low=1, high=10_240)
-        transitions, mark = Transitions(self._declaration, db._backend), version_mark(upgrades_to)
-        await self._catalog.load(db._backend)
+        transitions, mark = Transitions(self._declaration, backend_of(db)), version_mark(upgrades_to)
+        await self._catalog.load(backend_of(db))
         began = await transitions.begin([mark]) if upgrades_to else {}
         work = f"build {mark}" if began else f"migrate {version}"
 
@@ -332,7 +333,7 @@ class Maintenance(Generic[R]):
                 await txn.lock_keys([self._catalog.key])
             return len(found)
 
-        await Transitions(self._declaration, db._backend).remove(name)
+        await Transitions(self._declaration, backend_of(db)).remove(name)
         position = self._layout.sweep_key(name)
         await walk(db, [(position, position + b"\0"), *self._layout.late_ranges(name, 0)], step, batch=batch)
         return await walk(db, [entries], step, batch=batch, on_progress=on_progress)

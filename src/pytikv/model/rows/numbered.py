@@ -1,0 +1,99 @@
+"""Give rows their ids and revisions before they are written. `ids` and `revisions` have the rules."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from functools import partial
+from typing import TypeVar
+
+from pytikv.client.txn.access import backend_of
+from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.errors import RowError, RowExists, shown
+from pytikv.model.rows.changes import NewRow
+from pytikv.model.rows.ids import Ids
+from pytikv.model.rows.new_rows import NewRows
+from pytikv.model.rows.revisions import Revisions
+from pytikv.model.rows.writes import read_to_write
+
+__all__ = ["NumberedRows"]
+
+R = TypeVar("R")
+
+
+class NumberedRows(NewRows[R]):
+    """The part of `Rows` for tables with `ids` or `revision`."""
+
+    def needs_id(self, record: R) -> bool:
+        """Tell whether the table's sequence fills the key of a record."""
+        return self.ids is not None and self.ids.is_missing(record)
+
+    async def next_id(self, backend: TxnBackend) -> int:
+        """Return an id of the table's sequence."""
+        assert self.ids is not None
+        return (await self.ids.blocks.take(backend, 1))[0]
+
+    async def _with_free_ids(self, txn: AsyncTransaction, ids: Ids[R], records: Sequence[R]) -> list[NewRow[R]]:
+        """Prepare rows. Records without an id get one that no stored row and no other record has."""
+        rows = {at: self.given_row(record) for at, record in enumerate(records) if not ids.is_missing(record)}
+        given = {row.row_key for row in rows.values()}
+        backend, stride = backend_of(txn), 0
+        while waiting := [at for at in range(len(records)) if at not in rows]:
+            numbers = await ids.blocks.take(backend, len(waiting))
+            tried = {at: self.given_row(ids.filled(records[at], id)) for at, id in zip(waiting, numbers, strict=True)}
+            # The write reads these keys anyway, and the transaction remembers them.
+            stored = await read_to_write(txn, [row.row_key for row in tried.values()])
+            rows |= {at: row for at, row in tried.items() if row.row_key not in stored and row.row_key not in given}
+            if len(rows) < len(records):
+                # Rows were stored with their own ids. Growing strides get past any number of them in a few steps.
+                await ids.blocks.skip(backend, numbers[-1] + stride)
+                stride = 2 * stride + 1
+        return [rows[at] for at in range(len(records))]
+
+    async def _refuse_taken_ids(self, txn: AsyncTransaction, rows: Sequence[NewRow[R]]) -> None:
+        """Raise RowExists if a stored row has a new id. A batch has returned that id, so it cannot change."""
+        new = {row.row_key: row for row in rows if row.has_new_id}
+        if new and (taken := await read_to_write(txn, list(new))):
+            row = new[min(taken)]
+            raise RowExists(
+                f"table {self.schema.name!r} already has a row with the new id {shown(row.key[-1])}: move its sequence "
+                "past the stored ids with sequence.advance(db, highest_id)",
+                table=self.schema.name,
+                key=row.row_key,
+            )
+
+    async def _revised(
+        self, txn: AsyncTransaction, revisions: Revisions[R], rows: Sequence[NewRow[R]], must_be_new: bool
+    ) -> list[NewRow[R]]:
+        """Compare rows with the stored ones, and return them with revisions above those. Raises StaleRow."""
+        seen = await read_to_write(txn, [row.row_key for row in rows])
+        expired = await self.expired_to_write(txn, seen)
+        revised = []
+        for row in rows:
+            value = seen.get(row.row_key)
+            stored = 0 if value is None else await self._stored_revision(txn, revisions.field, row.row_key, value)
+            exists = value is not None and row.row_key not in expired
+            if row.revision is not None and not must_be_new:
+                revisions.refuse_stale(row.key, row.revision, stored if exists else None)
+                if value is not None and exists:  # the revisions match, so the record was made from this row
+                    self.other_versions.note(txn, row.row_key, value)
+            is_behind = revisions.of(row.record) <= stored
+            revised.append(self.new_row(revisions.changed(row.record, stored + 1)) if is_behind else row)
+        return revised
+
+    async def _stored_revision(self, txn: AsyncTransaction, field: str, row_key: bytes, value: bytes) -> int:
+        """Return the revision of a stored row, even if its other fields do not fit the class."""
+        try:
+            values: Sequence[bytes] = (value,)
+            found = {} if self.stored.is_old(value) else self.codec.stored_fields(values, (field,))
+            if not found:  # the field may come from an upgrade, or have belonged to a group
+                (whole,) = await self.stored.whole(partial(read_to_write, txn), [self.stored.at(row_key, value)])
+                found = self.codec.stored_fields(self.stored.upgraded(whole.values), (field,))
+        except RowError as error:
+            raise self.stored.named(error, row_key) from error.__cause__
+        default = self.records.fields[field].default
+        return int(found[field] if found else 0 if default is None else default() or 0)
+
+    async def expired_to_write(self, txn: AsyncTransaction, seen: Mapping[bytes, bytes]) -> set[bytes]:
+        """Return the stored keys of the expired rows among main values that were read to write. See `expiring`."""
+        return set()
