@@ -124,6 +124,14 @@ def test_keyspaces_of_one_cluster_are_separate_series(data, keyspaces, save, tmp
     assert prune_backups(tmp_path, keep=1) == []
 
 
+def test_a_copied_directory_is_another_store(data, save, tmp_path):
+    data.filled(f"embedded://{tmp_path}/live", txn=1, raw=0)
+    shutil.copytree(tmp_path / "live", tmp_path / "staging")
+    for name in ("live", "staging"):
+        save(f"backups/{name}", url=f"embedded://{tmp_path}/{name}")
+    assert prune_backups(tmp_path / "backups", keep=1) == []
+
+
 def test_only_distinct_complete_backups_push_out_older_ones(data, source, save, tmp_path):
     save("oldest", "good", "damaged", "unreadable", kind="txn")
     shutil.copytree(tmp_path / "good", tmp_path / "good-copy")

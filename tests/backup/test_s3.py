@@ -10,6 +10,8 @@ import urllib.request
 
 import pytest
 
+from tests.backup.running import cron_job_commands
+
 pytestmark = pytest.mark.process
 
 SERVER = """
@@ -33,9 +35,9 @@ class S3:
         request = urllib.request.Request(self._endpoint + path, body, {"Content-Type": "text/plain"}, method=method)
         urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=60).close()
 
-    def run(self, *words):
+    def run(self, *words, **variables):
         command = [sys.executable, "-m", "pytikv", *words]
-        return subprocess.run(command, env=self._environment, capture_output=True, text=True, timeout=100)
+        return subprocess.run(command, env=self._environment | variables, capture_output=True, text=True, timeout=100)
 
 
 @pytest.fixture(scope="module")
@@ -71,6 +73,24 @@ def test_back_up_and_restore(s3, data, keyspaces):
     assert data.both(target) == data.both(source)
     done = s3.run("backup", "s3://backups/shop", "--url", source)
     assert (done.returncode, "holds other files, such as 'night'" in done.stderr) == (1, True)
+
+
+@pytest.mark.long
+def test_the_cron_job_runs_as_written(s3, data, keyspaces):
+    source = data.filled(keyspaces())
+    for pod in ("monday", "tuesday"):
+        for words in cron_job_commands(pod):
+            done = s3.run(*words, PYTIKV_URL=source)
+            assert done.returncode == 0, done.stderr
+    done = s3.run("backups", "s3://backups/shop", "--prune", "--keep", "1", "--yes")
+    assert "s3://backups/shop/monday\tdeleted" in done.stdout
+    assert "monday" not in s3.run("backups", "s3://backups").stdout
+    assert s3.run("verify", "s3://backups/shop/tuesday", "--against", source).returncode == 0
+
+
+def test_an_empty_shell_variable_is_refused(s3, keyspaces):
+    done = s3.run("backup", "s3://backups//night", "--url", keyspaces())
+    assert (done.returncode, "is a shell variable empty?" in done.stderr) == (2, True)
 
 
 def test_a_missing_bucket_is_not_created(s3, keyspaces):

@@ -88,7 +88,7 @@ def prune_backups(
 ) -> list[BackupInfo]:
     """Delete the backups that are older than the newest `keep` complete ones of their series, and return them.
 
-    A series is the backups in one parent folder with the same cluster, keyspace, column family, kinds and range.
+    A series is the backups in one parent folder with the same store, keyspace, column family, kinds and range.
     Unreadable backups, unfinished ones that have changed in the last seven days, and files of other programs stay.
     Repeating the call finishes an interrupted deletion.
 
@@ -193,12 +193,18 @@ def _expired(found: Sequence[_Found], keep: int, now: datetime.datetime) -> list
     for each in reversed(found):
         if (label := each.label) is None:
             continue
-        kept = newer[each.info.folder.rpartition("/")[0], label.origin.identity, label.bounds, *label.kinds]
+        kept = newer[_series(each.info, label)]
         if len(kept) >= keep and not _may_be_running(each, now):
             expired.append(each)
         elif each.info.state == "complete":
             kept.add(label.id)
     return expired[::-1]
+
+
+def _series(info: BackupInfo, label: Label) -> tuple[object, ...]:
+    # A cluster has many URLs. But the copy of an embedded store's directory is another store with the same cluster id.
+    path = label.origin.url if label.origin.url.startswith("embedded:") else None
+    return info.folder.rpartition("/")[0], label.origin.identity, path, label.bounds, *label.kinds
 
 
 def _may_be_running(found: _Found, now: datetime.datetime) -> bool:

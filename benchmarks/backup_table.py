@@ -1,0 +1,107 @@
+"""Rows per second for the backup, check and restore of a table, in a given store and folder.
+
+    python benchmarks/backup_table.py tikv://127.0.0.1:2379 s3://BUCKET/bench [--rows N] [--jobs N] [--encrypt]
+
+Each round fills a new table that has two indexes, so a row is three pairs. It saves the table in a new folder below
+the given one, deletes the table's range, restores it, and compares the store with the backup. The round then deletes
+its table and its folder. Use a store for tests: a restore makes older watches raise.
+"""
+
+from __future__ import annotations
+
+import argparse
+import dataclasses
+import random
+import statistics
+import time
+import uuid
+from collections.abc import Callable
+
+import fsspec
+
+import pytikv
+from pytikv.backup import backup, restore, verify
+from pytikv.client.arguments import prefix_end
+from pytikv.model import Table
+
+Times = dict[str, tuple[float, float]]
+
+
+@dataclasses.dataclass
+class User:
+    id: int
+    email: str
+    city: str
+    balance: int
+    note: str
+
+
+def fill(db: pytikv.TransactionClient, users: Table[User], rows: int) -> None:
+    rng = random.Random(1)
+    with db.batch() as batch:
+        for number in range(rows):
+            city, note = f"city {rng.randrange(1000)}", rng.randbytes(40).hex()
+            batch.put(users, User(number, f"user{number}@example.org", city, rng.randrange(10**6), note))
+
+
+def one_round(db: pytikv.TransactionClient, root: str, rows: int, jobs: int, *, encrypt: bool) -> Times:
+    """Return the duration and the CPU time of each step."""
+    name = f"bench_{uuid.uuid4().hex[:8]}"
+    users = Table(name, User, key="id", unique=["email"], index=["city"])
+    prefix, folder = b"\x02%b\x00" % name.encode(), f"{root.rstrip('/')}/{name}"
+    recipient, identity = _key() if encrypt else (None, None)
+    times: Times = {}
+
+    def timed(step: str, call: Callable[[], object]) -> None:
+        began, cpu = time.perf_counter(), time.process_time()
+        call()
+        times[step] = (time.perf_counter() - began, time.process_time() - cpu)
+
+    try:
+        timed("fill", lambda: fill(db, users, rows))
+        timed("backup", lambda: backup(db, folder, prefix=prefix, kind="txn", jobs=jobs, encrypt_to=recipient))
+        timed("verify", lambda: verify(folder, jobs=jobs, identity=identity))
+        db.delete_range(prefix, prefix_end(prefix))
+        timed("restore", lambda: restore(folder, db, jobs=jobs, identity=identity))
+        timed("verify --against", lambda: verify(folder, db, jobs=jobs, identity=identity))
+        assert users.query(db.snapshot()).count() == rows
+    finally:
+        db.delete_range(prefix, prefix_end(prefix))
+        files, path = fsspec.url_to_fs(folder)
+        if files.exists(path):
+            files.rm(path, recursive=True)
+    return times
+
+
+def _key() -> tuple[str, str]:
+    import pyrage
+
+    key = pyrage.x25519.Identity.generate()
+    return str(key.to_public()), str(key)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("url")
+    parser.add_argument("folder")
+    parser.add_argument("--rows", type=int, default=200_000)
+    parser.add_argument("--jobs", type=int, default=4)
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--encrypt", action="store_true")
+    given = parser.parse_args()
+    if not given.url or not given.folder:
+        parser.error("the URL or the folder is empty")
+    with pytikv.TransactionClient.connect(given.url) as db:
+        rounds = [
+            one_round(db, given.folder, given.rows, given.jobs, encrypt=given.encrypt) for _ in range(given.rounds)
+        ]
+    print(f"{given.rows:,} rows with two indexes, {given.jobs} jobs; median and range of {given.rounds} rounds")
+    for step in rounds[0]:
+        rates = [given.rows / each[step][0] for each in rounds]
+        cpu_us = statistics.median(each[step][1] for each in rounds) / given.rows * 1e6
+        spread = f"({min(rates):,.0f} to {max(rates):,.0f})"
+        print(f"{step:<17}{statistics.median(rates):>9,.0f} rows/s {spread}, {cpu_us:.0f} µs of CPU time per row")
+
+
+if __name__ == "__main__":
+    main()
