@@ -74,7 +74,7 @@ nav:
       - Dashboards and alerts: howto/monitoring.md
       - Find what is slow: howto/find-bottlenecks.md
       - Benchmark a cluster: howto/bench.md
-      - Back up and restore: howto/backup.md
+      - Back up a store: howto/backup.md
       - Restore after an accident: howto/restore.md
       - Collect garbage: howto/gc.md
       - Share a cluster: howto/resource-groups.md

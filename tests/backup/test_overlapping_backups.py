@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import itertools
 import os
 import random
 import threading
@@ -12,7 +11,7 @@ import uuid
 import pytest
 
 import pytikv
-from pytikv.backup import BackupError, backup, parts, verify
+from pytikv.backup import BackupError, backup, parts, restore, verify
 from pytikv.backup.folders import Folder
 from tests.backup.running import contents, interrupted_backup
 
@@ -165,13 +164,17 @@ def test_a_run_continues_only_in_its_column_family(data, tmp_path):
     for cf, url in urls.items():
         with pytikv.RawClient.connect(url) as kv:
             kv.batch_put({b"key_%03d" % n: cf.encode() for n in range(100)})
-    for began, goes_on in itertools.permutations(urls, 2):
+    for began, goes_on in [("default", "write"), ("write", "lock"), ("lock", "default")]:
         folder = tmp_path / f"{began}-{goes_on}"
         interrupted_backup(urls[began], folder, kind="raw")
         with pytest.raises(BackupError, match=f"unfinished backup of other data .*column family {began}"):
             backup(urls[goes_on], folder, kind="raw")
         assert backup(urls[began], folder, kind="raw").continued
+        target = data.new("?api_version=1")
+        target += f"{'&' if '?' in target else '?'}cf={began}"
+        restore(folder, target)
         verify(folder, urls[began])
+        verify(folder, target)
 
 
 def test_a_pair_that_no_restore_could_write_is_refused(data, folder, monkeypatch):

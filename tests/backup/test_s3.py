@@ -29,7 +29,7 @@ SECRET = "dummy-secret-of-the-test"
 class S3:
     def __init__(self, endpoint, environment):
         self._endpoint = endpoint
-        self._environment = environment | {"AWS_ENDPOINT_URL": endpoint, "FSSPEC_S3_ENDPOINT_URL": endpoint}
+        self.environment = environment | {"AWS_ENDPOINT_URL": endpoint, "FSSPEC_S3_ENDPOINT_URL": endpoint}
 
     def request(self, method, path, body=b""):
         request = urllib.request.Request(self._endpoint + path, body, {"Content-Type": "text/plain"}, method=method)
@@ -37,7 +37,7 @@ class S3:
 
     def run(self, *words, **variables):
         command = [sys.executable, "-m", "pytikv", *words]
-        return subprocess.run(command, env=self._environment | variables, capture_output=True, text=True, timeout=100)
+        return subprocess.run(command, env=self.environment | variables, capture_output=True, text=True, timeout=100)
 
 
 @pytest.fixture(scope="module")
@@ -86,6 +86,18 @@ def test_the_cron_job_runs_as_written(s3, data, keyspaces):
     assert "s3://backups/shop/monday\tdeleted" in done.stdout
     assert "monday" not in s3.run("backups", "s3://backups").stdout
     assert s3.run("verify", "s3://backups/shop/tuesday", "--against", source).returncode == 0
+
+
+@pytest.mark.long
+def test_credentials_as_storage_options(s3, keyspaces):
+    program = """
+import os, sys
+from pytikv.backup import backup, list_backups
+options = {"key": os.environ.pop("AWS_ACCESS_KEY_ID"), "secret": os.environ.pop("AWS_SECRET_ACCESS_KEY")}
+backup(sys.argv[1], "s3://backups/options/night", storage_options=options)
+assert len(list_backups("s3://backups/options", storage_options=options)) == 1
+"""
+    subprocess.run([sys.executable, "-c", program, keyspaces()], env=s3.environment, check=True, timeout=100)
 
 
 def test_an_empty_shell_variable_is_refused(s3, keyspaces):

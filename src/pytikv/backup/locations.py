@@ -19,7 +19,7 @@ def path_mistake(path: str, protocols: Collection[str]) -> str | None:
     if (scheme := _SCHEME.match(path)) and scheme[1].lower() in protocols:
         return f"a URL needs a colon and two slashes, as in {scheme[1].lower()}://...; {_IF_LOCAL}"
     if _REMOTE_PATH.match(path):
-        return f"a folder on another host needs a URL, such as sftp://USER@HOST/PATH; {_IF_LOCAL}"
+        return f"HOST:PATH does not reach another host: mount its folder, or use a URL; {_IF_LOCAL}"
     if os.path.expanduser(path).startswith("~"):
         return f"there is no home directory for {path.partition('/')[0]}; {_IF_LOCAL}"
     return None
