@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
+import itertools
 import os
 import random
 import threading
@@ -17,6 +19,8 @@ from tests.backup.running import contents, interrupted_backup
 
 pytestmark = pytest.mark.usefixtures("small_parts")
 
+STEPS = ("entries", "read", "_put", "remove")
+
 
 class Turns:
     """Lets threads use a folder one step at a time, in an order that a seed decides."""
@@ -24,7 +28,7 @@ class Turns:
     def __init__(self, monkeypatch):
         self._changed = threading.Condition()
         self._waiting, self._turn = set(), None
-        for step in ("entries", "read", "_put", "remove"):
+        for step in STEPS:
             monkeypatch.setattr(Folder, step, self._stepwise(getattr(Folder, step)))
 
     def _stepwise(self, method):
@@ -67,8 +71,42 @@ class Turns:
         return [results[number] for number in range(len(calls))]
 
 
-@pytest.mark.parametrize("seeds", [range(25), pytest.param(range(25, 600), marks=pytest.mark.long)], ids=str)
-def test_of_runs_that_overlap_one_at_most_succeeds_and_its_backup_is_whole(data, tmp_path, monkeypatch, seeds):
+@pytest.mark.parametrize("other", ["continues", "starts over", "starts over and is killed"])
+@pytest.mark.parametrize("start_over", [False, True])
+def test_a_run_is_overtaken_at_each_of_its_steps(data, tmp_path, monkeypatch, start_over, other):
+    source, steps_left, succeeded = data.filled(txn=3, raw=2), [0], []
+
+    def attempt(**options):
+        with contextlib.suppress(BackupError, KeyboardInterrupt):
+            succeeded.append(backup(source, folder, jobs=1, **options))
+
+    def overtaken(method):
+        def step(*args, **options):
+            steps_left[0] -= 1
+            if steps_left[0] == 0:
+                attempt(start_over=other != "continues", on_progress=data.stop_after(1 if "killed" in other else 99))
+            return method(*args, **options)
+
+        return step
+
+    for name in STEPS:
+        monkeypatch.setattr(Folder, name, overtaken(getattr(Folder, name)))
+    for step in itertools.count(1):
+        folder = tmp_path / str(step)
+        interrupted_backup(source, folder, after=6)
+        steps_left[0], succeeded[:] = step, []
+        attempt(start_over=start_over)
+        if steps_left[0] > 0:
+            break
+        assert len(succeeded) <= 1
+        for report in succeeded:
+            assert verify(folder, source).ts == report.ts
+    assert step > 5
+
+
+@pytest.mark.long
+def test_of_runs_that_overlap_one_at_most_succeeds_and_its_backup_is_whole(data, tmp_path, monkeypatch):
+    seeds = range(300)
     sources = [data.filled(txn=count, raw=2) for count in (3, 5)]
     turns, winners = Turns(monkeypatch), 0
     for seed in seeds:
