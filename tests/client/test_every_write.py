@@ -349,7 +349,7 @@ WRITES_NOTHING = {
     "Adaptive": "is_pessimistic",
     "model": "plan",
     "bulk": "",
-    "backup": "backup unfinished verify",
+    "backup": "backup list_backups prune_backups unfinished verify",
 }
 """Reads, and changes within a transaction, which only its commit writes. Backups and watches hold a GC barrier."""
 

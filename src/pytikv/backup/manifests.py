@@ -110,7 +110,8 @@ class Outline(msgspec.Struct, frozen=True):
 
 def label(plan: Plan, recipients: list[str]) -> Label:
     """Return the label of a plan."""
-    first, kinds = plan.spans[0], [span.kind for span in plan.spans]
+    first = plan.spans[0]
+    kinds: list[Kind] = [span.kind for span in plan.spans]
     bounds = _hash_bounds(first.start, first.end, plan.origin.identity) if first.start or first.end else ""
     return Label(plan.id, plan.pytikv, plan.started, plan.origin, plan.ts, kinds, bounds, recipients)
 
