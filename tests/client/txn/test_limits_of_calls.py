@@ -5,12 +5,6 @@ import pytest
 import pytikv
 
 
-@pytest.fixture
-def db():
-    with pytikv.TransactionClient.connect("embedded://:memory:") as client:
-        yield client
-
-
 def test_any_number_of_missing_keys_may_come_before_the_first_lock(db):
     keys = [b"%04d" % number for number in range(1500)]
     db.run(lambda txn: [txn.put(key, b"v") for key in (keys[1400], keys[1450])])
