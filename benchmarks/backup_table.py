@@ -64,7 +64,7 @@ def one_round(db: pytikv.TransactionClient, root: str, rows: int, jobs: int, *, 
         db.delete_range(prefix, prefix_end(prefix))
         timed("restore", lambda: restore(folder, db, jobs=jobs, identity=identity))
         timed("verify --against", lambda: verify(folder, db, jobs=jobs, identity=identity))
-        assert users.query(db.snapshot()).count() == rows
+        assert users.count(db.snapshot()) == rows
     finally:
         db.delete_range(prefix, prefix_end(prefix))
         files, path = fsspec.url_to_fs(folder)

@@ -122,7 +122,7 @@ def test_finish_the_restore_first_and_choose_another_moment(shop, tmp_path):
     shop.url = shop.data.new(shop.query)
     with pytest.raises(KeyboardInterrupt):
         restore(tmp_path / "first", shop.url, on_progress=shop.data.stop_after(20))
-    assert "finish that first" in shop.refusal()
+    assert "run that restore again to finish it" in shop.refusal()
     with pytikv.TransactionClient.connect(shop.url) as db:
         during = db.current_timestamp()
         restore(tmp_path / "first", shop.url)

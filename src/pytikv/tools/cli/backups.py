@@ -11,6 +11,7 @@ import typer
 
 from pytikv.tools.cli import output
 from pytikv.tools.cli.backup_runs import duration, size_text
+from pytikv.tools.cli.confirmation import YesOption
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import JsonOption, add_command
 
@@ -28,7 +29,7 @@ def backups(
         int | None, typer.Option(min=1, help="Number of complete backups to keep of each origin.", show_default=False)
     ] = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what --prune would delete.")] = False,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Delete without asking.")] = False,
+    yes: YesOption = False,
     as_json: JsonOption = False,
 ) -> None:
     """List the backups below a folder with their state, time, size and origin, oldest first.
