@@ -77,7 +77,8 @@ def reader_of(txn: object) -> BlockingReader | AsyncReader:
 def no_transaction(found: object) -> WrongType:
     """Return the error for a first argument of the wrong class."""
     kind = type(found).__name__
-    return WrongType(f"the first argument must be a transaction or a snapshot, not {kind}. A client works too")
+    text = f"the first argument must be a transaction or a snapshot, not {kind}. A TransactionClient works too"
+    return WrongType(text)
 
 
 def refuse_client(operation: str, txn: object) -> None:

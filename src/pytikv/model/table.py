@@ -27,7 +27,7 @@ from __future__ import annotations
 import contextlib
 import inspect
 from collections.abc import Collection, Coroutine, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
+from typing import Any, Final, TypeVar, overload
 
 from pytikv.client.txn.access import TakesFields
 from pytikv.client.txn.blocking import Transaction
@@ -51,7 +51,7 @@ from pytikv.model.records.hints import class_of, reachable
 from pytikv.model.records.kinds import records_of
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiring import ExpiringRows
-from pytikv.model.rows.ids import Ids
+from pytikv.model.rows.ids import Ids, IdSequence
 from pytikv.model.rows.revisions import Revisions
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.registry import register
@@ -60,9 +60,6 @@ from pytikv.model.storage.text_layout import TextLayout, check_text
 from pytikv.model.storage.upgrades import UpgradeFunction, Upgrades
 from pytikv.model.table_queries import Page, TableQueries
 from pytikv.model.whole_table import TableUpkeep
-
-if TYPE_CHECKING:
-    from pytikv.model.patterns.sequence import Sequence as IdSequence
 
 __all__ = ["AsyncReader", "BlockingReader", "Page", "Table"]
 

@@ -10,7 +10,7 @@ import pickle
 
 import cloudpickle
 
-from pytikv.model import Desc, Index, Table
+from pytikv.model import Desc, Index, Sequence, Table
 
 
 @dataclasses.dataclass
@@ -25,6 +25,7 @@ class New:
     title: str
     photo: bytes = b""
     until: datetime.datetime | None = None
+    rev: int = 0
 
 
 def shout(row):
@@ -41,7 +42,7 @@ def test_an_unpickled_table_has_every_option(db):
     layout = {"key": Desc("id"), "codec": "msgpack", "groups": {"apart": ["photo"]}, "shards": 2, "prefix": b"p"}
     options = layout | {"unique": iter(["title"]), "index": Index("title", "id"), "keys": "tuple", "version": 1}
     options |= {"renamed": {"name": "title"}, "upgrade": {0: shout}, "expires": "until", "compress": True}
-    options |= {"secret": b"s"}
+    options |= {"secret": b"s", "ids": Sequence("row", first=7), "revision": "rev"}
     assert {"name", "cls", *options} == set(inspect.signature(Table).parameters)
     table = Table("row", New, **options)
     db.run(table.put_many, [New(1, "a"), New(2, "b")])
@@ -50,7 +51,8 @@ def test_an_unpickled_table_has_every_option(db):
     copy = pickle.loads(pickle.dumps(table))
     assert copy.schema.fingerprint == table.schema.fingerprint
     assert len(copy.schema.indexes) == 3
-    assert copy.page(db.snapshot(), limit=1, cursor=first.cursor).rows == [New(1, "a")]
+    assert copy.page(db.snapshot(), limit=1, cursor=first.cursor).rows == [New(1, "a", rev=1)]
+    assert copy.insert(db, New(None, "c")) == New(7, "c", rev=1)
     long = New(3, "c" * 500)
     assert copy.rows.codec.encode(long) == table.rows.codec.encode(long)
     assert copy.upgrades.version == 1

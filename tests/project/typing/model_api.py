@@ -7,7 +7,7 @@ from typing import Any, assert_type
 import pydantic
 
 import pytikv
-from pytikv.model import Desc, Index, Page, Prefix, RecordChange, RowExists, Table, UniqueViolation
+from pytikv.model import Desc, Index, Page, Prefix, RecordChange, RowExists, Sequence, Table, UniqueViolation
 from pytikv.proto.metapb_pb2 import Region
 
 
@@ -50,10 +50,10 @@ def blocking(txn: pytikv.Transaction, snapshot: pytikv.Snapshot) -> None:
     assert_type(page, Page[User])
     assert_type(page.rows, list[User])
     assert_type(page.cursor, str | None)
-    assert_type(users.put(txn, User(1, "a@b")), None)
-    assert_type(users.put_many(txn, [User(1, "a@b")]), None)
-    assert_type(users.insert(txn, User(1, "a@b")), None)
-    assert_type(users.insert_many(txn, iter([User(1, "a@b")])), None)
+    assert_type(users.put(txn, User(1, "a@b")), User)
+    assert_type(users.put_many(txn, [User(1, "a@b")]), list[User])
+    assert_type(users.insert(txn, User(1, "a@b")), User)
+    assert_type(users.insert_many(txn, iter([User(1, "a@b")])), list[User])
     assert_type(users.update(txn, 1, age=3), User | None)
     assert_type(users.delete(txn, 1), bool)
     assert_type(users.delete_many(txn, {1, 2}), int)
@@ -73,9 +73,9 @@ async def asynchronous(txn: pytikv.AsyncTransaction, snapshot: pytikv.AsyncSnaps
     assert_type(await users.first(snapshot, age=3), User | None)
     assert_type(await users.count(txn, age=3), int)
     assert_type(await users.page(snapshot, limit=10, age=3), Page[User])
-    assert_type(await users.put(txn, User(1, "a@b")), None)
-    assert_type(await users.put_many(txn, [User(1, "a@b")]), None)
-    assert_type(await users.insert(txn, User(1, "a@b")), None)
+    assert_type(await users.put(txn, User(1, "a@b")), User)
+    assert_type(await users.put_many(txn, [User(1, "a@b")]), list[User])
+    assert_type(await users.insert(txn, User(1, "a@b")), User)
     assert_type(await users.update(txn, 1, age=3), User | None)
     assert_type(await users.delete(txn, 1), bool)
     assert_type(await users.delete_many(txn, [1, 2]), int)
@@ -89,6 +89,17 @@ def watching(db: pytikv.TransactionClient) -> None:
         assert_type(changes.poll(), RecordChange[User] | None)
         changes.done(next(changes.transactions()))
     assert_type(next(db.watch()), pytikv.Change)
+
+
+async def with_clients(db: pytikv.TransactionClient, async_db: pytikv.AsyncTransactionClient) -> None:
+    assert_type(Table("user", User, key="id", ids=Sequence("user"), revision="age"), Table[User])
+    assert_type(users.get(db, 1), User | None)
+    assert_type(users.insert(db, User(1, "a@b")), User)
+    assert_type(users.update(db, 1, key="a field"), User | None)
+    assert_type(users.update(db, key=1, age=3), User | None)
+    assert_type(await users.get(async_db, 1), User | None)
+    assert_type(await users.put(async_db, User(1, "a@b")), User)
+    users.get_for_update(db, 1)  # type: ignore[call-overload]  # pyright: ignore[reportCallIssue, reportArgumentType]
 
 
 async def watching_asynchronously(db: pytikv.AsyncTransactionClient) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, Generic, Protocol, TypeVar
 
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.errors import WrongType
@@ -12,12 +12,18 @@ from pytikv.model.records.classes import Records
 from pytikv.model.rows.id_blocks import IdBlocks
 from pytikv.model.storage.table_schema import TableSchema
 
-__all__ = ["Ids", "LoadIds", "refuse_unset_key"]
+__all__ = ["IdSequence", "Ids", "LoadIds", "refuse_unset_key"]
 
 R = TypeVar("R")
 
 _FIRST_STOCK: Final = 256
 _MAX_STOCK: Final = 1 << 16
+
+
+class IdSequence(Protocol):
+    """A `Sequence`. Tables cannot import that class, because the package `patterns` imports them."""
+
+    blocks: IdBlocks
 
 
 class Ids(Generic[R]):
