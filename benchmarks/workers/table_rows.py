@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import functools
 import uuid
+from collections.abc import Callable
 
 import loop
 from tables import Person, person
 
 import pytikv
 from pytikv.model import Table
+
+_QUERIED_ROWS = 2000
 
 
 def cases(url: str) -> dict[str, loop.Case]:
@@ -47,6 +50,18 @@ def cases(url: str) -> dict[str, loop.Case]:
         for record in _people(n):
             rows.get(snapshot, record.id)
 
+    def read(call: Callable[[Table[Person], pytikv.Snapshot], object], per_call: int, n: int) -> None:
+        if 0 not in filled:
+            filled[0] = table("queried")
+            fill(filled[0], _people(_QUERIED_ROWS))
+        snapshot = db.snapshot()
+        for _ in range(max(1, n // per_call)):
+            call(filled[0], snapshot)
+
+    def two_pages(rows: Table[Person], snapshot: pytikv.Snapshot) -> None:
+        cursor = rows.page(snapshot, age=(20, 60), limit=20).cursor
+        assert len(rows.page(snapshot, age=(20, 60), limit=20, cursor=cursor).rows) == 20
+
     def put(rows: Table[Person], n: int) -> None:
         for record in _people(n):
             with db.begin() as txn:
@@ -63,6 +78,13 @@ def cases(url: str) -> dict[str, loop.Case]:
         "batch_put": batch_put,
         "check": check,
         "get": get,
+        "first": functools.partial(read, lambda rows, at: rows.first(at, age=30), 1),
+        "page_by_key": functools.partial(read, lambda rows, at: rows.page(at, limit=20), 1),
+        "page_by_index": functools.partial(read, two_pages, 2),
+        "whole_table": functools.partial(read, lambda rows, at: list(rows.query(at)), _QUERIED_ROWS),
+        "filtered": functools.partial(
+            read, lambda rows, at: list(rows.query(at, id=(0, None), age=(20, 60))), _QUERIED_ROWS
+        ),
         "put": functools.partial(put, plain),
         "put_indexed": functools.partial(put, table("replaced")),
         "put_uncommitted": put_uncommitted,

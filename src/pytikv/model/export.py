@@ -34,6 +34,7 @@ from typing import Any, BinaryIO, Final, Protocol, cast, overload
 from pytikv.client.arguments import check_count
 from pytikv.client.requests.by_region import run_bounded
 from pytikv.client.txn.barrier import AsyncHeldBarrier
+from pytikv.client.txn.access import backend_of
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import InvalidArgument
@@ -195,7 +196,7 @@ class _TextFiles:
     async def write(self, txn: Reader, plan: Plan, out: BinaryIO, tell: Callable[[int], None]) -> None:
         pages = RowPages(txn, self._rows, plan)
         with gzip.GzipFile(fileobj=out, mode="wb") if self._is_packed else contextlib.nullcontext(out) as data:
-            while rows := await pages.next_page():
+            while rows := await pages.next_records():
                 data.write(self._lines.of(rows))
                 tell(len(rows))
 
@@ -218,7 +219,7 @@ async def _to_stdout(
         out.write(lines.head())
         for part in parts:
             pages = part_pages(db, table, part)
-            while rows := await pages.next_page():
+            while rows := await pages.next_records():
                 out.write(lines.of(rows))
                 _tell(report, len(rows), on_progress)
             report.done_parts += 1
@@ -269,7 +270,9 @@ async def _to_files(
     async with AsyncHeldBarrier(db, "export", report.ts, resumable=True):
         try:
             if missing:
-                await run_bounded(db._backend.rt, [functools.partial(one, number) for number in missing], concurrency)
+                await run_bounded(
+                    backend_of(db).rt, [functools.partial(one, number) for number in missing], concurrency
+                )
         except RowError as error:
             refusal = error
     if refusal is not None:

@@ -99,7 +99,7 @@ def scan_part(
 
 
 def _scan_blocking(db: TransactionClient, pages: RowPages[R]) -> Iterator[R]:
-    while page := runtime_of(db).run(pages.next_page()):
+    while page := runtime_of(db).run(pages.next_records()):
         yield from page
 
 

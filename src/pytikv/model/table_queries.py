@@ -83,7 +83,7 @@ class TableQueries(Generic[R]):
         index: str | None = None,
         reverse: bool = False,
         limit: int | None = None,
-        where: Callable[[R], bool] | Mapping[str, object] | None = None,
+        where: Callable[[R], bool] | Condition | Mapping[str, object] | None = None,
         scan: bool = False,
         **keywords: object,
     ) -> Iterator[R]: ...
@@ -96,7 +96,7 @@ class TableQueries(Generic[R]):
         index: str | None = None,
         reverse: bool = False,
         limit: int | None = None,
-        where: Callable[[R], bool] | Mapping[str, object] | None = None,
+        where: Callable[[R], bool] | Condition | Mapping[str, object] | None = None,
         scan: bool = False,
         **keywords: object,
     ) -> AsyncIterator[R]: ...
@@ -116,7 +116,7 @@ class TableQueries(Generic[R]):
             index: The index to use. Required for a partial one.
             reverse: Whether to start at the other end.
             limit: Number of rows. None: all.
-            where: Function of a row, as a further condition. Or a dict of keyword conditions.
+            where: Function of a row, as a further condition. Or an expression, or a dict of keyword conditions.
             scan: Whether to read the whole table if no key or index begins with a field of the conditions.
             fields: Return dicts of these fields instead of records. If the index contains them and the class has no
                 validators, no rows are read.
@@ -135,7 +135,7 @@ class TableQueries(Generic[R]):
         return _iterate_async(RowPages(reader, self.rows, plan, query))
 
     @overload
-    def explain(self, *conditions: Condition, **keywords: object) -> Explanation: ...
+    def explain(self, /, *conditions: Condition, **keywords: object) -> Explanation: ...
     @overload  # generated
     def explain(self, txn: Readable, /, *conditions: Condition, **keywords: object) -> Explanation: ...
     @overload
@@ -143,7 +143,7 @@ class TableQueries(Generic[R]):
         self, txn: AsyncReadable, /, *conditions: Condition, **keywords: object
     ) -> Coroutine[Any, Any, Explanation]: ...
     @_options(fields=None)
-    def explain(self, *arguments: object, **keywords: object) -> object:
+    def explain(self, /, *arguments: object, **keywords: object) -> object:
         """Describe how a query is run, such as "1 range of index 'age', filtered by city". Takes its arguments.
 
         Without a transaction it reads nothing, so it assumes that all indexes are built. With a transaction, snapshot

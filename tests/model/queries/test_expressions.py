@@ -143,6 +143,14 @@ def test_an_error_names_the_partial_index_that_would_serve():
             table.explain(**query)
 
 
+def test_too_many_values_for_an_index_become_a_filter_if_the_query_allows_that(filled):
+    many = c.age.in_(range(18, 5000))
+    assert ids(users.query(filled, many, c.city == "Rome")) == [2]
+    assert ids(users.query(filled, many, scan=True)) == [2, 3]
+    with pytest.raises(RowError, match="more than 1024 ranges"):
+        users.count(filled, many)
+
+
 def test_a_cursor_belongs_to_its_expression(filled):
     either = (c.age == 17) | (c.city != "Oslo")
     cursor = users.page(filled, either, scan=True, limit=1).cursor

@@ -50,6 +50,15 @@ class ExportedBatches:
                     return batch
             raise TikvError(self._failure)
 
+    def stop(self) -> None:
+        """Make every further batch fail."""
+        self._failure = "the stream was stopped, because the program exits"
+
+    def wait(self, timeout_s: float) -> None:
+        """Wait for the batch that is being read, if any."""
+        if self._lock.acquire(timeout=timeout_s):
+            self._lock.release()
+
 
 _unfinished: Final[weakref.WeakValueDictionary[int, ExportedBatches]] = weakref.WeakValueDictionary()
 
@@ -59,9 +68,8 @@ def _stop_streams() -> None:
     streams = [stream for ref in _unfinished.valuerefs() if (stream := ref()) is not None]
     deadline = time.monotonic() + _STOP_S
     for stream in streams:
-        stream._failure = "the stream was stopped, because the program exits"
+        stream.stop()
     for stream in streams:
-        if stream._lock.acquire(timeout=max(0, deadline - time.monotonic())):
-            stream._lock.release()
+        stream.wait(max(0, deadline - time.monotonic()))
     if streams:
         time.sleep(_LEAVE_S)

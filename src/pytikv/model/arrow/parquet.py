@@ -46,7 +46,7 @@ class ParquetFiles:
                 add(batch)
                 tell(batch.num_rows)
 
-    def _check(self, records: list[Any], batch: Any) -> None:
+    def _check(self, records: Sequence[Any], batch: Any) -> None:
         records = self._read_back.sample(records)
         cells = zip(*(arrow_values(array[: len(records)]) for array in batch.columns), strict=True)
         self._read_back.check(records, cells, self._read)

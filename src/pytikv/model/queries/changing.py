@@ -11,6 +11,7 @@ import functools
 from collections.abc import Mapping
 from typing import Generic, NamedTuple, TypeVar
 
+from pytikv.client.txn.access import reads_newest
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.queries.pages import RowPages
@@ -85,12 +86,12 @@ class BulkChange(Generic[R]):
         """Lock some rows, and return those that meet the conditions in their newest version."""
         rows, layout = self._rows, self._rows.layout
         row_keys = layout.row_keys(keys)
-        judged = await txn.batch_get(row_keys)
+        # An unchanged main value proves nothing if a group may have changed, or if this read is newer than the query.
+        judged = {} if rows.schema.groups or reads_newest(txn) else await txn.batch_get(row_keys)
         newest = await txn.batch_get_for_update(row_keys)
         kept = []
         for key, row_key in zip(keys, row_keys, strict=True):
-            # A change of a group need not show in the main value.
-            if row_key in newest and newest[row_key] == judged.get(row_key) and not rows.schema.groups:
+            if row_key in newest and newest[row_key] == judged.get(row_key):
                 kept.append(key)
                 continue
             (record,) = await rows.get_for_update(txn, [given_key(layout.key_of_row(row_key))])

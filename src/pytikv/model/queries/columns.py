@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator
+from enum import Enum
 from typing import Generic, NoReturn, TypeVar
 
 from pytikv.errors import WrongType
@@ -158,7 +159,7 @@ class FieldTypes(Generic[R]):
     def column(self, name: str) -> Column:
         """Return the column of a field. Raises RowError."""
         kind = self.of(name)
-        is_collection = kind.classes is not None and kind.may_be(Collection) and not kind.may_be(str, bytes)
+        is_collection = kind.classes is not None and kind.may_be(Collection) and not kind.may_be(str, bytes, Enum)
         return Column(kind, self.of_element(name) if is_collection or name in self.by_element else None)
 
 

@@ -92,6 +92,10 @@ class RowPages(Generic[R]):
         self.rows_returned += len(page.rows)
         return page.rows
 
+    async def next_records(self) -> list[R]:
+        """Like `next_page`, for a query without `fields`."""
+        return list(cast("Sequence[R]", await self.next_page()))
+
     async def take(self, count: int) -> tuple[Loaded, bytes | None]:
         """Return the first `count` rows, and the position of the last one if more rows follow."""
         # One more row shows whether there is a next page.
@@ -177,12 +181,13 @@ class RowPages(Generic[R]):
     async def _begin(self, *, is_counting: bool = False) -> StoredPages:
         """Settle on a plan, decide what to read of each row, and prepare the scans."""
         txn, rows = self.txn, self._rows
-        if self.plan.index is not None and not self._is_usable:
+        index = self.plan.index
+        if index is not None and not self._is_usable:
             if self._after is None:
                 self.plan = await usable_plan(txn, rows, self.plan)
             else:
                 # The position belongs to this index, so no other one will do.
-                await rows.catalog.require(txn, self.plan.index.name)
+                await rows.catalog.require(txn, index.name)
 
         # A pessimistic transaction may scan entries that its own version of a row does not have; see `Loader`.
         has_locked_writes = isinstance(txn, AsyncTransaction) and txn.is_pessimistic and has_writes(txn)
@@ -237,11 +242,11 @@ class RowPages(Generic[R]):
             return False
 
         # A loop may remove the element by which it got a row, which makes a later entry the first one.
+        if encoded_key in self._returned:
+            return False
         if isinstance(self.txn, AsyncTransaction) and len(found) > 1:
-            is_new = encoded_key not in self._returned
             self._returned.add(encoded_key)
-            return is_new
-        return encoded_key not in self._returned
+        return True
 
     def _in_form(self, rows: Sequence[object]) -> Sequence[object]:
         """Return records as they are, and otherwise dicts of exactly the fields that the caller wants."""
@@ -259,6 +264,6 @@ class RowPages(Generic[R]):
 
 async def iterate_rows(pages: RowPages[R]) -> AsyncIterator[R]:
     """Iterate over the records of a query without `fields`, and fetch a page at a time."""
-    while page := await pages.next_page():
-        for row in cast("Sequence[R]", page):
+    while page := await pages.next_records():
+        for row in page:
             yield row

@@ -22,7 +22,7 @@ from pytikv.model.queries.key_ranges import PartRanges
 from pytikv.model.queries.paths import AccessPath, Shape, choose_path
 from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.query import Query
-from pytikv.model.queries.searches import Search, searches_of
+from pytikv.model.queries.searches import FILTER, Search, searches_of
 from pytikv.model.storage.layout import Layout, Range
 from pytikv.model.storage.table_schema import MAX_SHARDS, IndexSchema
 
@@ -36,6 +36,10 @@ MAX_SHAPES: Final = 256
 _KEPT_BY_KEYS: Final = frozenset({int, float, str, bytes, bool, uuid.UUID, type(None)})
 """Enums, times and Decimals come back from a key in an equal but different form."""
 _NOTHING: Final = frozenset[str]()
+
+
+class _TooManyRanges(RowError):
+    """`field` is the last one that the path searches."""
 
 
 class Planner(Generic[R]):
@@ -61,7 +65,16 @@ class Planner(Generic[R]):
         """Plan a query. Raises RowError: unknown index, no suitable index, or too many ranges."""
         # With text keys, each field of a key has a single class.
         searches = searches_of(query.conditions, self._types, trusts_types=self._is_text)
-        return self._plan(query, self._shape(query, searches), searches)
+        return self._within_limit(query, searches)
+
+    def _within_limit(self, query: Query, searches: Mapping[str, Search]) -> Plan:
+        try:
+            return self._plan(query, self._shape(query, searches), searches)
+        except _TooManyRanges as error:
+            # An index must not make a query fail that works without it, so the field becomes a filter.
+            with contextlib.suppress(RowError):
+                return self._within_limit(query, {**searches, error.field: FILTER})
+            raise RowError(str(error), table=error.table) from None
 
     def plans_for_cursor(self, query: Query, best: Plan) -> Iterator[Plan]:
         """Yield the plans that the first page of a query may have had, the most likely one first."""
@@ -136,8 +149,9 @@ class Planner(Generic[R]):
             else:
                 found = [layout.equals(index, parts, values, what)]
             if max(count + 1, len(ranges) + len(found)) > MAX_RANGES:
-                text = f"would need more than {MAX_RANGES} ranges for this query: pass fewer values at once"
-                raise self._records.error(text)
+                text = f"would need more than {MAX_RANGES} ranges for this query: pass fewer values, or scan=True"
+                error = self._records.error(text)
+                raise _TooManyRanges(str(error), table=error.table, field=parts[path.served - 1].field)
             merged = values[: path.merged]
             ignored = len(layout.equals(index, parts, merged, what)[0]) if merged else 0
             for one in found:

@@ -19,7 +19,7 @@ from pytikv.model.queries.conditions import (
 from pytikv.model.queries.keywords import Keyword, Not
 from pytikv.model.queries.values import ValueType, equal_numbers
 
-__all__ = ["EQUAL", "SINGLE", "Kind", "Search", "searches_of"]
+__all__ = ["EQUAL", "FILTER", "SINGLE", "Kind", "Search", "searches_of"]
 
 R = TypeVar("R")
 
@@ -55,7 +55,7 @@ class Search(NamedTuple):
         return self.kind == "filter" or any(value is None for value in self.values)
 
 
-_FILTER: Final = Search("filter")
+FILTER: Final = Search("filter")
 
 
 def searches_of(conditions: Sequence[Condition], types: FieldTypes[R], *, trusts_types: bool) -> dict[str, Search]:
@@ -116,7 +116,7 @@ def _search(usable: list[tuple[Condition, Condition]], kind: ValueType, *, is_lo
         # Such ranges hold more rows than they should, so their complement would hold too few.
         usable = [pair for pair in usable if not any(isinstance(one, Negation) for one in _nodes(pair[1]))]
     if not usable:
-        return _FILTER
+        return FILTER
     within = usable[0][1] if len(usable) == 1 else AllOf(tuple([inner for _, inner in usable]))
     form = _range_kind(within)
     is_exact = not is_loose or form in ("prefix", "all")

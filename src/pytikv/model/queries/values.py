@@ -15,7 +15,7 @@ from typing import Final
 from pytikv.model.errors import RowError, shown
 from pytikv.model.records.classes import fits, names_of
 from pytikv.model.records.fields import classes_of
-from pytikv.model.records.hints import arms, class_of
+from pytikv.model.records.hints import arms, class_of, member_hints
 
 __all__ = ["Subject", "ValueType", "comparable", "equal_numbers", "is_nan", "wider_bounds"]
 
@@ -126,7 +126,7 @@ class ValueType:
                 f"contains times with a zone, but {shown(value)} has no time zone: add one, as in datetime.now(UTC) or "
                 "2026-01-31T12:00:00Z"
             )
-        if type(value) is tuple:
+        if isinstance(value, tuple):
             return self._tuple(value)
         return comparable(value)
 
@@ -156,7 +156,7 @@ class ValueType:
     def _tuple(self, value: tuple[object, ...]) -> tuple[object, ...]:
         """Convert the ints of a tuple that stand for floats."""
         declared = [typing.get_args(arm) for arm in self._arms if typing.get_origin(arm) is tuple]
-        hints = declared[0] if len(declared) == 1 else ()
+        hints = declared[0] if len(declared) == 1 else tuple(member_hints(type(value)).values())
         if hints[-1:] == (...,):
             hints = hints[:1] * len(value)
         if len(hints) != len(value):
