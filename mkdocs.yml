@@ -50,6 +50,7 @@ nav:
       - Expire and swap keys: howto/ttl-and-cas.md
       - Use transactions: howto/transactions.md
       - Use tables and indexes: howto/tables.md
+      - Query a table: howto/queries.md
       - Ids and safe saves: howto/ids-and-revisions.md
       - Rows that expire: howto/table-expiry.md
       - Types of fields: howto/field-types.md

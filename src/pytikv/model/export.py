@@ -33,8 +33,8 @@ from typing import Any, BinaryIO, Final, Protocol, cast, overload
 
 from pytikv.client.arguments import check_count
 from pytikv.client.requests.by_region import run_bounded
-from pytikv.client.txn.barrier import AsyncHeldBarrier
 from pytikv.client.txn.access import backend_of
+from pytikv.client.txn.barrier import AsyncHeldBarrier
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import InvalidArgument

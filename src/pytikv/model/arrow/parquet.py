@@ -47,7 +47,7 @@ class ParquetFiles:
                 tell(batch.num_rows)
 
     def _check(self, records: Sequence[Any], batch: Any) -> None:
-        records = self._read_back.sample(records)
+        records = self._read_back.sample(list(records))
         cells = zip(*(arrow_values(array[: len(records)]) for array in batch.columns), strict=True)
         self._read_back.check(records, cells, self._read)
 
