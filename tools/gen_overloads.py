@@ -29,7 +29,7 @@ def with_overloads(text: str) -> str:
     # Changes go from the end to the start, so that the remaining line numbers stay valid.
     for node in sorted(overloads(text), key=lambda node: node.lineno, reverse=True):
         start = node.decorator_list[0].lineno - 1
-        if first_type(node) in BLOCKING:
+        if first_type(node).partition(" | ")[0] in BLOCKING:
             del lines[start : node.end_lineno]
         elif is_asyncio(node):
             lines.insert(start, textwrap.indent(blocking_overload(node), " " * node.col_offset))
