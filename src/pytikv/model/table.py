@@ -201,16 +201,16 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
     # --- reading ------------------------------------------------------------------------------------------------------
 
     @overload  # generated
-    def get(self, txn: Readable, key: Any) -> R | None: ...
+    def get(self, txn: Readable, key: object) -> R | None: ...
     @overload
-    def get(self, txn: AsyncReadable, key: Any) -> Coroutine[Any, Any, R | None]: ...
+    def get(self, txn: AsyncReadable, key: object) -> Coroutine[Any, Any, R | None]: ...
     @overload  # generated
-    def get(self, txn: Readable, key: Any, *, fields: Sequence[str]) -> dict[str, Any] | None: ...
+    def get(self, txn: Readable, key: object, *, fields: Sequence[str]) -> dict[str, Any] | None: ...
     @overload
     def get(
-        self, txn: AsyncReadable, key: Any, *, fields: Sequence[str]
+        self, txn: AsyncReadable, key: object, *, fields: Sequence[str]
     ) -> Coroutine[Any, Any, dict[str, Any] | None]: ...
-    def get(self, txn: Any, key: Any, *, fields: Sequence[str] | None = None) -> Any:
+    def get(self, txn: object, key: object, *, fields: Sequence[str] | None = None) -> object:
         """Return the row with this key, or None.
 
         `fields` returns a dict of these fields only and reads no group it does not need. A key of several fields is a
@@ -220,20 +220,22 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
             return reading(self.schema, "get", txn, self.rows.get, key)
         return reading(self.schema, "get", txn, self._get_fields, key, listed("fields", fields))
 
-    async def _get_fields(self, txn: AsyncReader, key: Any, fields: Sequence[str]) -> dict[str, Any] | None:
+    async def _get_fields(self, txn: AsyncReader, key: object, fields: Sequence[str]) -> dict[str, Any] | None:
         return (await self.rows.get_fields(txn, [key], fields))[0]
 
     @overload  # generated
-    def get_many(self, txn: Readable, keys: Iterable[Any]) -> list[R | None]: ...
+    def get_many(self, txn: Readable, keys: Iterable[object]) -> list[R | None]: ...
     @overload
-    def get_many(self, txn: AsyncReadable, keys: Iterable[Any]) -> Coroutine[Any, Any, list[R | None]]: ...
+    def get_many(self, txn: AsyncReadable, keys: Iterable[object]) -> Coroutine[Any, Any, list[R | None]]: ...
     @overload  # generated
-    def get_many(self, txn: Readable, keys: Iterable[Any], *, fields: Sequence[str]) -> list[dict[str, Any] | None]: ...
+    def get_many(
+        self, txn: Readable, keys: Iterable[object], *, fields: Sequence[str]
+    ) -> list[dict[str, Any] | None]: ...
     @overload
     def get_many(
-        self, txn: AsyncReadable, keys: Iterable[Any], *, fields: Sequence[str]
+        self, txn: AsyncReadable, keys: Iterable[object], *, fields: Sequence[str]
     ) -> Coroutine[Any, Any, list[dict[str, Any] | None]]: ...
-    def get_many(self, txn: Any, keys: Iterable[Any], *, fields: Sequence[str] | None = None) -> Any:
+    def get_many(self, txn: object, keys: Iterable[object], *, fields: Sequence[str] | None = None) -> object:
         """Return the rows with these keys, in the same order, with None for missing ones.
 
         All rows are read in parallel. `fields` works as in `get`.
@@ -245,12 +247,12 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
         )
 
     @overload  # generated
-    def get_for_update(self, txn: Transaction, key: Any, *, wait: float | None = None) -> R | None: ...
+    def get_for_update(self, txn: Transaction, key: object, *, wait: float | None = None) -> R | None: ...
     @overload
     def get_for_update(
-        self, txn: AsyncTransaction, key: Any, *, wait: float | None = None
+        self, txn: AsyncTransaction, key: object, *, wait: float | None = None
     ) -> Coroutine[Any, Any, R | None]: ...
-    def get_for_update(self, txn: Any, key: Any, *, wait: float | None = None) -> Any:
+    def get_for_update(self, txn: object, key: object, *, wait: float | None = None) -> object:
         """Return a row that this transaction will change, or None.
 
         A pessimistic transaction locks the row and reads its newest version. `get` would read an older one, and writing
@@ -262,26 +264,26 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
         """
         return locking(self.schema, "get_for_update", txn, self._get_for_update, key, wait)
 
-    async def _get_for_update(self, txn: AsyncTransaction, key: Any, wait: float | None) -> R | None:
+    async def _get_for_update(self, txn: AsyncTransaction, key: object, wait: float | None) -> R | None:
         return (await self.rows.get_for_update(txn, (key,), wait))[0]
 
     @overload  # generated
     def get_many_for_update(
-        self, txn: Transaction, keys: Iterable[Any], *, wait: float | None = None
+        self, txn: Transaction, keys: Iterable[object], *, wait: float | None = None
     ) -> list[R | None]: ...
     @overload
     def get_many_for_update(
-        self, txn: AsyncTransaction, keys: Iterable[Any], *, wait: float | None = None
+        self, txn: AsyncTransaction, keys: Iterable[object], *, wait: float | None = None
     ) -> Coroutine[Any, Any, list[R | None]]: ...
-    def get_many_for_update(self, txn: Any, keys: Iterable[Any], *, wait: float | None = None) -> Any:
+    def get_many_for_update(self, txn: object, keys: Iterable[object], *, wait: float | None = None) -> object:
         """Return rows like `get_for_update`, in the order of their keys. All are read and locked together."""
         return locking(self.schema, "get_many_for_update", txn, self.rows.get_for_update, listed("keys", keys), wait)
 
     @overload  # generated
-    def exists(self, txn: Readable, key: Any) -> bool: ...
+    def exists(self, txn: Readable, key: object) -> bool: ...
     @overload
-    def exists(self, txn: AsyncReadable, key: Any) -> Coroutine[Any, Any, bool]: ...
-    def exists(self, txn: Any, key: Any) -> Any:
+    def exists(self, txn: AsyncReadable, key: object) -> Coroutine[Any, Any, bool]: ...
+    def exists(self, txn: object, key: object) -> object:
         """Return whether there is a row with this key."""
         return reading(self.schema, "exists", txn, self.rows.exists, key)
 
@@ -291,7 +293,7 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
     def put(self, txn: Writable, record: R) -> R: ...
     @overload
     def put(self, txn: AsyncWritable, record: R) -> Coroutine[Any, Any, R]: ...
-    def put(self, txn: Any, record: R) -> Any:
+    def put(self, txn: object, record: R) -> object:
         """Write a row and its index entries. It replaces the row with the same key.
 
         Return the record as it is stored, with its id and revision. The given record is not changed.
@@ -306,7 +308,7 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
     def put_many(self, txn: Writable, records: Iterable[R]) -> list[R]: ...
     @overload
     def put_many(self, txn: AsyncWritable, records: Iterable[R]) -> Coroutine[Any, Any, list[R]]: ...
-    def put_many(self, txn: Any, records: Iterable[R]) -> Any:
+    def put_many(self, txn: object, records: Iterable[R]) -> object:
         """Write rows like `put`, with all reads in parallel. If one is refused, none of them is written.
 
         The rows can exchange their unique values.
@@ -317,7 +319,7 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
     def insert(self, txn: Writable, record: R) -> R: ...
     @overload
     def insert(self, txn: AsyncWritable, record: R) -> Coroutine[Any, Any, R]: ...
-    def insert(self, txn: Any, record: R) -> Any:
+    def insert(self, txn: object, record: R) -> object:
         """Write a new row and return it like `put`. Raises RowExists if its key exists, and the errors of `put`."""
         return writing(self.schema, "insert", txn, self.rows.put_one, record, True)
 
@@ -325,21 +327,21 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
     def insert_many(self, txn: Writable, records: Iterable[R]) -> list[R]: ...
     @overload
     def insert_many(self, txn: AsyncWritable, records: Iterable[R]) -> Coroutine[Any, Any, list[R]]: ...
-    def insert_many(self, txn: Any, records: Iterable[R]) -> Any:
+    def insert_many(self, txn: object, records: Iterable[R]) -> object:
         """Write new rows like `insert`, with all reads in parallel."""
         return writing(self.schema, "insert_many", txn, self.rows.put, listed("records", records), True)
 
     @overload  # generated
-    def update(self, txn: Writable, key: Any, /, **changes: Any) -> R | None: ...
+    def update(self, txn: Writable, key: object, /, **changes: object) -> R | None: ...
     @overload
-    def update(self, txn: AsyncWritable, key: Any, /, **changes: Any) -> Coroutine[Any, Any, R | None]: ...
+    def update(self, txn: AsyncWritable, key: object, /, **changes: object) -> Coroutine[Any, Any, R | None]: ...
     @overload  # generated
-    def update(self, txn: Writable, key: Any, **changes: Any) -> R | None: ...
+    def update(self, txn: Writable, key: object, **changes: object) -> R | None: ...
     @overload
-    def update(self, txn: AsyncWritable, key: Any, **changes: Any) -> Coroutine[Any, Any, R | None]: ...
-    # mypy does not see that arguments by name arrive in `changes`.
+    def update(self, txn: AsyncWritable, key: object, **changes: object) -> Coroutine[Any, Any, R | None]: ...
+    # Type checkers do not see that arguments by name arrive in `changes`.
     @_also_by_name  # type: ignore[misc]
-    def update(self, txn: Any = ..., key: Any = ..., /, **changes: Any) -> Any:
+    def update(self, txn: object = ..., key: object = ..., /, **changes: object) -> object:  # pyright: ignore[reportInconsistentOverload]
         """Change fields of a row and return the new row, or None if there is none.
 
         Stored fields that the class does not have stay as they are. A program of another release may need them. `put`
@@ -355,20 +357,20 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
         return writing(self.schema, "update", txn, self.rows.update, key, changes)
 
     @overload  # generated
-    def delete(self, txn: Writable, key: Any) -> bool: ...
+    def delete(self, txn: Writable, key: object) -> bool: ...
     @overload
-    def delete(self, txn: AsyncWritable, key: Any) -> Coroutine[Any, Any, bool]: ...
-    def delete(self, txn: Any, key: Any) -> Any:
+    def delete(self, txn: AsyncWritable, key: object) -> Coroutine[Any, Any, bool]: ...
+    def delete(self, txn: object, key: object) -> object:
         """Delete a row and its index entries. Return whether it existed."""
         return writing(self.schema, "delete", txn, self._delete_one, key)
 
-    async def _delete_one(self, txn: AsyncTransaction, key: Any) -> bool:
+    async def _delete_one(self, txn: AsyncTransaction, key: object) -> bool:
         return await self.rows.delete(txn, (key,)) == 1
 
     @overload  # generated
-    def delete_many(self, txn: Writable, keys: Iterable[Any]) -> int: ...
+    def delete_many(self, txn: Writable, keys: Iterable[object]) -> int: ...
     @overload
-    def delete_many(self, txn: AsyncWritable, keys: Iterable[Any]) -> Coroutine[Any, Any, int]: ...
-    def delete_many(self, txn: Any, keys: Iterable[Any]) -> Any:
+    def delete_many(self, txn: AsyncWritable, keys: Iterable[object]) -> Coroutine[Any, Any, int]: ...
+    def delete_many(self, txn: object, keys: Iterable[object]) -> object:
         """Delete rows. Return how many existed."""
         return writing(self.schema, "delete_many", txn, self.rows.delete, listed("keys", keys))
