@@ -15,6 +15,7 @@ from pytikv.model import Index, SchemaError, Table, UniqueViolation
 from pytikv.model.patterns import Sequence
 from pytikv.model.storage.tuples import encode
 from tests.backup.test_advice import damage, fails, succeeds, target  # noqa: F401 (a fixture)
+from tests.backup.test_refusals import forge
 
 pytestmark = pytest.mark.usefixtures("small_parts")
 
@@ -238,6 +239,53 @@ def test_the_table_that_a_damaged_part_belongs_to_is_named_and_can_be_repaired(d
         assert table.check(db).is_sound
         restore(folder.with_name("older"), db, tables=["member"], replace=True)
         assert len(rows_of(db, table)) == 100
+
+
+@pytest.mark.parametrize("shape", ["prefix", "text"])
+def test_tables_that_lay_wholly_in_a_lost_part_are_named(data, folder, monkeypatch, shape):
+    monkeypatch.setattr("pytikv.backup.parts.PART_BYTES", 1 << 20)
+    with pytikv.TransactionClient.connect(data.new()) as db:
+        for name in ("member", "visit"):
+            fill(db, declare(name, shape, unique=[]), ROWS[:1])
+        backup(db, folder, kind="txn")
+    damage(*folder.glob("*.zst"))
+    for tables, lost in ((None, ["member", "visit"]), (["visit"], ["visit"])):
+        with pytest.raises(PartsLost) as caught:
+            restore(folder, data.new(), tables=tables, skip_damaged=True)
+        assert caught.value.tables == lost
+
+
+def test_tables_are_found_in_a_backup_whose_manifest_lists_none(data, folder):
+    with pytikv.TransactionClient.connect(data.filled(txn=5, raw=0)) as db:
+        fill(db, declare("a", "text", unique=[]))
+        fill(db, declare("b"))
+        table = fill(db, declare(shape="text with prefix and expiry"))
+        backup(db, folder)
+    forge(folder, lambda content: [part.pop("catalogs", None) for part in content["parts"]])
+    with pytikv.TransactionClient.connect(data.new()) as db:
+        with pytest.raises(BackupError, match="only 'b', 'member' with the prefix b'app/', 'a':"):
+            restore(folder, db, tables=["c"])
+        restore(folder, db, tables=["member"])
+        assert_whole(db, table)
+
+
+def test_the_index_of_another_table_with_the_same_text_keys_is_not_replaced(data, db, folder):
+    fill(db, declare(shape="text"))
+    backup(db, folder)
+    data.put(db, {b"catalog_other": b'{"indexes": {"email": "ready"}}'})
+    with pytest.raises(BackupError, match=r"same text keys as one of table 'other'.*--as"):
+        restore(folder, db, tables=["member"], replace=True)
+    assert restore(folder, db, tables=["member"], rename={"member": "before"}).pairs == len(ROWS) + 1
+
+
+def test_a_backup_of_rows_without_their_indexes_warns(data, db, folder, caplog):
+    table = fill(db, declare(shape="text"))
+    backup(db, folder, prefix=b"member_")
+    assert "only a part of table 'member'" in caplog.text
+    with pytikv.TransactionClient.connect(data.new()) as new:
+        restore(folder, new)
+        table.check(new, repair=True)
+        assert_whole(new, table)
 
 
 @pytest.mark.parametrize(

@@ -50,6 +50,7 @@ class Archive:
         self._decrypt = secret.decrypt if secret and isinstance(found, Outline) else None
         self.plan = self.manifest.plan
         self.parts = self.manifest.parts
+        self.catalogs = [key for part in self.parts for key in part.catalogs]
 
     def _unseal(self, outline: Outline, secret: Identity | None) -> Manifest:
         recipients, where = outline.label.recipients, self.folder.path(MANIFEST)
@@ -94,7 +95,8 @@ class Archive:
             found, blocks = unpack(
                 part.file, self.folder.read(part.file, part.size), self.plan.id, MARKER_PREFIX, self._decrypt
             )
-            if found != part:
+            # Manifests of earlier releases list no catalogs.
+            if replace(found, catalogs=part.catalogs) != part:
                 raise ValueError("it is not what the manifest describes")
         except (ValueError, RecursionError) as error:
             raise BackupDamaged(f"{self.folder.path(part.file)} is damaged: {error}") from None

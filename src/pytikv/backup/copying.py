@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Iterator
-from functools import partial
 from typing import Final
 
 from pytikv.backup.errors import BackupError
@@ -14,11 +12,10 @@ from pytikv.backup.markers import Unfinished
 from pytikv.backup.occupancy import first_data
 from pytikv.backup.reader import Reader, copying
 from pytikv.backup.spans import Kind, Span, chosen_range
-from pytikv.backup.stores import Store, open_store
+from pytikv.backup.stores import open_store
 from pytikv.backup.tables import refuse_cut_tables
 from pytikv.backup.writer import Writer
 from pytikv.client.base import ConnectTarget
-from pytikv.client.pages import Pair
 from pytikv.client.watch.options import check_flag
 from pytikv.errors import InvalidArgument
 from pytikv.types import Timestamp
@@ -53,7 +50,7 @@ def copy(
     with contextlib.ExitStack() as stack:
         origin = stack.enter_context(open_store(source, must_exist=True))
         spans = [Span(each, *keys) for each in origin.kinds_to_read(kind)]
-        refuse_cut_tables(partial(_scan, origin), spans, "copy a wider range, or restore a backup with --table {name}")
+        refuse_cut_tables(origin.scan, spans, "copy a wider range, or restore a backup with --table {name}")
         store = stack.enter_context(open_store(target, must_exist=False))
         spans = store.spans_to_write(spans, lambda span: first_data(origin, [span]) is not None)
         if replace and store.origin.identity == origin.origin.identity:
@@ -72,10 +69,6 @@ def copy(
             writer.begin(reader.ts, tasks)
             job.run(lambda span: writer.write(span, reader.read(span)), tasks)
     return job.finish()
-
-
-def _scan(store: Store, span: Span) -> Iterator[Pair]:
-    return iter(store.view(span.kind).scan(span.start, span.end, batch_size=16))
 
 
 def _refuse_old(marker: Unfinished) -> None:

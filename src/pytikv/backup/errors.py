@@ -21,7 +21,7 @@ class PartsLost(BackupDamaged):
 
     Attributes:
         lost: The ranges that were not restored, each with `kind`, `start` and `end`.
-        tables: The tables that have lost keys. A table that lay wholly inside one lost part may be missing here.
+        tables: The names of the tables that have lost keys.
         problems: What is wrong with each file.
         pairs: The number of pairs that were restored.
     """

@@ -29,6 +29,8 @@ MAX_PAIR_BYTES: Final = 32 << 20
 MAX_BLOCK_PAIRS: Final = 1 << 16
 PART_NAME: Final = re.compile(r"(txn|raw)-[0-9]{6,12}-[0-9]{6,12}-[0-9a-f]{16}\.zst(\.age)?\Z")
 
+_CATALOG_START: Final = b'{"indexes"'
+_MAX_CATALOGS: Final = 100
 _LEVEL: Final = 1
 _COLUMN: Final = Meta(max_length=MAX_BLOCK_PAIRS)
 Count = Annotated[int, Meta(ge=0)]
@@ -58,6 +60,10 @@ class Block(msgspec.Struct, array_like=True):
         """The number of pairs that expire."""
         return sum(map(bool, self.expires))
 
+    def catalogs(self) -> list[bytes]:
+        """Return the keys whose values begin like the catalog row of a table."""
+        return [key for key, value in zip(self.keys, self.values, strict=True) if value.startswith(_CATALOG_START)]
+
     def within(self, span: Span) -> Block:
         """Return the pairs in `span`. The result does not end after `span`."""
         low = bisect_left(self.keys, span.start)
@@ -71,8 +77,11 @@ class Block(msgspec.Struct, array_like=True):
         return Block(self.end, [self.keys[at] for at in wanted], [self.values[at] for at in wanted], expires)
 
 
-class Part(msgspec.Struct, frozen=True):
-    """A part as the manifest describes it. `size` and `sha256` are those of the file, `payload` counts the pairs."""
+class Part(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A part as the manifest describes it. `size` and `sha256` are those of the file, `payload` counts the pairs.
+
+    `catalogs` has the keys of the first catalog rows, so that their tables can be named even if the file is lost.
+    """
 
     file: PartName
     span: Span
@@ -81,6 +90,7 @@ class Part(msgspec.Struct, frozen=True):
     pairs: Count
     payload: Count
     expiring: Count
+    catalogs: tuple[bytes, ...] = ()
 
 
 class _Head(msgspec.Struct):
@@ -98,6 +108,7 @@ class PartBuilder:
         self._records: list[bytes] = []
         self._pairs = self._payload = self._expiring = 0
         self._size = 0
+        self._catalogs: list[bytes] = []
 
     @property
     def is_full(self) -> bool:
@@ -117,6 +128,9 @@ class PartBuilder:
         self._pairs += len(block.keys)
         self._payload += size
         self._expiring += block.expiring
+        # Searching the record first spares most blocks the look at each value.
+        if _CATALOG_START in record:
+            self._catalogs += block.catalogs()
 
     def finish(self, stem: str, encrypt: Cipher | None = None) -> tuple[Part, bytes]:
         """Return the description and the contents of the file, whose name begins with `stem`."""
@@ -127,7 +141,12 @@ class PartBuilder:
             data = encrypt(data)
         sha256 = hashlib.sha256(data).hexdigest()
         name = _name(stem, sha256, is_encrypted=encrypt is not None)
-        return Part(name, self._span, len(data), sha256, self._pairs, self._payload, self._expiring), data
+        counts = (self._pairs, self._payload, self._expiring)
+        return Part(name, self._span, len(data), sha256, *counts, _listed(self._span, self._catalogs)), data
+
+
+def _listed(span: Span, catalogs: list[bytes]) -> tuple[bytes, ...]:
+    return tuple(catalogs[:_MAX_CATALOGS]) if span.kind == "txn" else ()
 
 
 def _compress(pieces: list[bytes]) -> bytes:
@@ -166,6 +185,8 @@ def unpack(
     if head.backup != backup_id:
         raise ValueError("it belongs to another backup")
     pairs = payload = expiring = 0
+    catalogs: list[bytes] = []
+    has_catalogs = _CATALOG_START in plain
     rest: Span | None = head.span
     for block in _blocks(plain):
         rest = _follow(rest, block)
@@ -175,9 +196,11 @@ def unpack(
         pairs += len(block.keys)
         payload += block.size
         expiring += block.expiring
+        catalogs += block.catalogs() if has_catalogs else []
     if rest is not None:
         raise ValueError("its blocks do not cover its range")
-    return Part(name, head.span, len(data), sha256, pairs, payload, expiring), _blocks(plain)
+    part = Part(name, head.span, len(data), sha256, pairs, payload, expiring, _listed(head.span, catalogs))
+    return part, _blocks(plain)
 
 
 def _decompress(data: bytes) -> bytes:

@@ -125,7 +125,7 @@ class _Restore:
         self._source.require(self._routes)
 
     def choose_tables(self, names: Mapping[str, str], prefix: bytes | None) -> None:
-        self._tables = Tables(self._source.scan_sound, self._archive.plan.spans, names, prefix)
+        self._tables = Tables(self._source, names, prefix)
         self._routes = [route for move in self._tables.moves for route in move.routes]
         self._source.require(self._routes)
         for task in self._source.tasks(self._tables.extras):
@@ -185,7 +185,7 @@ class _Restore:
             return report
         lost = joined({task.span for task in source.lost})
         if self._tables is None:
-            tables = tables_in(source.scan, lost)
+            tables = tables_in(source.scan, lost, self._archive.catalogs)
         else:
             tables = self._tables.names_in([task.source for task in source.lost])
         problems = sorted(set(source.lost.values()))

@@ -28,6 +28,7 @@ from pytikv.backup.parts import Part
 from pytikv.backup.reader import copying
 from pytikv.backup.spans import Kind, Span, chosen_range
 from pytikv.backup.stores import Store, open_store
+from pytikv.backup.tables import refuse_cut_tables
 from pytikv.client.base import ConnectTarget
 from pytikv.errors import InvalidArgument, SnapshotTooOld
 from pytikv.types import KeyRange, Timestamp
@@ -85,6 +86,7 @@ def backup(
     folder.check_name()
     with open_store(store, must_exist=True) as source:
         spans = _spans(source, keys, kind, ts)
+        _warn_of_cut_tables(source, spans)
         parts = _Run(folder, source, spans, recipients, job).save(ts, start_over=start_over)
     if not job.report.pairs:
         logger.warning(
@@ -109,6 +111,16 @@ def _spans(source: Store, keys: KeyRange, kind: Kind | Literal["auto"] | None, a
     if kind is None and source.holds_both and source.first_key(Span("raw", *keys)) is not None:
         logger.warning("the raw data of %s is left out, because it has no past moments", source)
     return spans
+
+
+def _warn_of_cut_tables(source: Store, spans: list[Span]) -> None:
+    try:
+        refuse_cut_tables(
+            source.scan, spans, "save a wider range, or rebuild them after a restore with `pytikv table check --repair`"
+        )
+    except BackupError as error:
+        # A backup of the rows alone is better than none.
+        logger.warning("%s", error)
 
 
 def _now(precision: str) -> str:

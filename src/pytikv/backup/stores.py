@@ -177,10 +177,9 @@ class Store:
         """Return the first key in `span` now, or None if there is none."""
         return edge_key(self.view(span.kind), span)
 
-    def count(self, span: Span) -> int:
-        """Return the number of keys in `span` now."""
-        scan = self.view(span.kind).scan
-        return patiently(lambda: sum(1 for _ in scan(span.start, span.end, keys_only=True)))
+    def scan(self, span: Span) -> Iterator[tuple[bytes, bytes]]:
+        """Iterate over the pairs in `span` now. The pages are small, for callers that want only the first pairs."""
+        return iter(self.view(span.kind).scan(span.start, span.end, batch_size=16))
 
     def regions(self, spans: Sequence[Span]) -> list[Span]:
         """Divide spans at the borders of regions."""

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from pytikv.backup.errors import BackupDamaged, BackupError
 from pytikv.backup.reader import BLOCK_PAIRS
-from pytikv.backup.routes import Route
+from pytikv.backup.routes import Route, Source
 from pytikv.backup.spans import Span, joined
 from pytikv.backup.stores import Store, patiently
 from pytikv.backup.writer import Writer
@@ -70,6 +70,14 @@ def _table_at(scan: Scan, place: Place) -> Footprint | None:
     return table if first is not None and place_of(first[0]) == place else None
 
 
+def _text_tables(scan: Scan, prefix: bytes) -> Iterator[Footprint]:
+    """Iterate over the tables that have text keys and this prefix."""
+    head = prefix + TEXT_CATALOGS
+    for key, value in islice(scan(Span("txn", head, head + b"\xff")), _MAX_CATALOGS):
+        if is_catalog(value) and (place := place_of(key)) is not None:
+            yield footprint(place, value)
+
+
 def _all_tables(scan: Scan) -> Iterator[Footprint]:
     """Walk over the keys and jump over each table. The search ends after many keys that belong to no table."""
     rest: list[Span] = [Span("txn", b"", b"")]
@@ -88,17 +96,16 @@ def _all_tables(scan: Scan) -> Iterator[Footprint]:
                 return
 
 
-def _tables_around(scan: Scan, spans: Sequence[Span]) -> list[Footprint]:
-    """Return the tables that may have keys on both sides of a start or an end of `spans`."""
+def _tables_around(scan: Scan, spans: Sequence[Span], catalogs: Iterable[bytes] = ()) -> list[Footprint]:
+    """Return the tables that may have keys on both sides of a bound of `spans`, and those of some catalog keys."""
     bounds = {key for span in spans if span.kind == "txn" for key in (span.start, span.end) if key}
-    evident = {place_of(key) or place_of(key[:-1]) for key in bounds}
+    evident = {place_of(key) or place_of(key[:-1]) for key in bounds} | set(map(place_of, catalogs))
     # A key between two keys of a table begins with the table's prefix.
     prefixes = sorted({key[:size] for key in bounds for size in range(min(len(key), _MAX_PREFIX_BYTES) + 1)})
     possible = {place_of(prefix + ROWS) for prefix in prefixes}
-    for head in [prefix + TEXT_CATALOGS for prefix in prefixes]:
+    for prefix in prefixes:
         with contextlib.suppress(BackupDamaged):
-            catalogs = islice(scan(Span("txn", head, head + b"\xff")), _MAX_CATALOGS)
-            possible.update(place_of(key) for key, value in catalogs if is_catalog(value))
+            possible.update(table.place for table in _text_tables(scan, prefix))
     found = []
     for place in sorted(filter(None, evident | possible)):
         try:
@@ -132,9 +139,9 @@ def _may_have_pairs(scan: Scan, span: Span) -> bool:
         return True
 
 
-def tables_in(scan: Scan, spans: Sequence[Span]) -> list[str]:
-    """Return the names of the tables that have keys in `spans`, as far as the keys outside them show."""
-    tables = _tables_around(scan, spans)
+def tables_in(scan: Scan, spans: Sequence[Span], catalogs: Iterable[bytes]) -> list[str]:
+    """Return the names of the tables that have keys in `spans`, as far as `catalogs` and the keys outside show."""
+    tables = _tables_around(scan, spans, catalogs)
     return sorted({one.place.name for one in tables for own in _essentials(one) if any(map(own.overlaps, spans))})
 
 
@@ -170,15 +177,26 @@ def new_names(tables: Sequence[str] | None, rename: Mapping[str, str] | None) ->
     return names | dict(rename or {})
 
 
-class Tables:
-    """The tables that a restore brings back. `held` is what the backup holds. Raises BackupError, InvalidArgument."""
+def _refuse_shared_indexes(store: Store, place: Place, ranges: Sequence[tuple[bytes, bytes]]) -> None:
+    """Text keys of entries do not name their table, so two programs may have given their indexes the same keys."""
+    for other in _text_tables(store.scan, place.prefix):
+        if other.place != place and any(mine.overlaps(own) for mine in _spans(ranges) for own in _spans(other.data)):
+            raise BackupError(
+                f"an index of table {place.name!r} has the same text keys as one of table {other.place.name!r} in "
+                f"{store}: restore it under a new name with --as"
+            )
 
-    def __init__(self, scan: Scan, held: Sequence[Span], names: Mapping[str, str], prefix: bytes | None) -> None:
-        self._scan = scan
+
+class Tables:
+    """The tables that a restore brings back. Raises BackupError and InvalidArgument."""
+
+    def __init__(self, source: Source, names: Mapping[str, str], prefix: bytes | None) -> None:
+        self._scan = source.scan_sound
+        self._listed = [place for place in map(place_of, source.archive.catalogs) if place is not None]
         self.moves: list[Move] = []
         for name, new in sorted(names.items()):
             table = self._find(name, prefix)
-            if any(span.without(held) for span in _essentials(table)):
+            if any(span.without(source.archive.plan.spans) for span in _essentials(table)):
                 raise BackupError(f"the backup has only a part of table {name!r}: use a backup of the whole keyspace")
             self.moves.append(Move(table, table if new == name else renamed(table, new)))
         for one, other in combinations([move.restored for move in self.moves], 2):
@@ -190,11 +208,12 @@ class Tables:
     def _find(self, name: str, prefix: bytes | None) -> Footprint:
         if name.isascii() and (table := self._at_prefix(name, prefix or b"")) is not None:
             return table
-        tables = list(_all_tables(self._scan))
-        fitting = [table for table in tables if table.place.name == name and prefix is None]
+        places = self._listed or [table.place for table in _all_tables(self._scan)]
+        fitting = [place for place in places if place.name == name and prefix in (None, place.prefix)]
         if len(fitting) == 1:
-            return fitting[0]
-        shown = ", ".join(_label(table.place) for table in (fitting or tables)[:_NAMES_SHOWN])
+            # The catalog row may be in a damaged part that is skipped.
+            return _table_at(self._scan, fitting[0]) or footprint(fitting[0], None)
+        shown = ", ".join(map(_label, (fitting or places)[:_NAMES_SHOWN]))
         if fitting:
             raise BackupError(f"the backup has several such tables, {shown}: choose one with --prefix")
         raise BackupError(
@@ -239,6 +258,8 @@ class Tables:
             live = footprint(place, catalog if is_catalog(catalog) else None)
             for span in _spans([*move.restored.data, *live.data, *live.notes] if replace else live.notes):
                 found += span.without(found)
+            if place.is_text:
+                _refuse_shared_indexes(store, place, [*move.restored.data, *live.data])
         return joined(found)
 
     def raise_sequences(self, writer: Writer) -> None:
