@@ -66,12 +66,12 @@ class BulkChange(Generic[R]):
     async def _step(self, txn: AsyncTransaction, size: int) -> _Step:
         rows = self._rows
         pages = RowPages(txn, rows, self._plan, self._query, after=self._position)
-        found, position = await pages.take(size)
+        pairs, _, position = await pages.take(size)
         plan = pages.plan
-        if plan.index is None or not found.pairs:
-            keys = [rows.layout.encoded_of_row(row_key) for row_key, _ in found.pairs]
+        if plan.index is None or not pairs:
+            keys = [rows.layout.encoded_of_row(row_key) for row_key, _ in pairs]
         else:
-            keys = list(EntryPage(rows.layout, plan.index, found.pairs, plan.head_size).encoded_keys)
+            keys = list(EntryPage(rows.layout, plan.index, pairs, plan.head_size).encoded_keys)
         keys = [key for key in keys if key not in self._moved]
         if txn.is_pessimistic:
             keys = await self._still_matching(txn, plan, keys)

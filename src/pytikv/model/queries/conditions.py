@@ -13,7 +13,7 @@ import dataclasses
 import datetime
 import decimal
 import operator
-from abc import ABC, abstractmethod
+from abc import abstractmethod
 from collections.abc import Callable, Collection, Container, Iterable, Iterator
 from typing import Final, NoReturn, cast
 
@@ -45,7 +45,8 @@ _LESS: Final = cast("_Compare", operator.lt)
 _LESS_OR_EQUAL: Final = cast("_Compare", operator.le)
 
 
-class Condition(ABC):
+# Not an ABC, because that would slow down every `isinstance` of the planner.
+class Condition:
     """A condition on the rows of a table, such as `users.c.age >= 18`. Combine conditions with `&`, `|` and `~`."""
 
     __slots__ = ()

@@ -117,10 +117,10 @@ def _range(subject: Subject, low: object, high: object) -> Leaf:
 
 
 def is_unclear_pair(kind: ValueType, given: object) -> bool:
-    """Tell whether the value of a keyword is a range, but looks like a choice of two values."""
+    """Tell whether a keyword on an enum or `Literal` is a range, but looks like a choice of two values."""
     if isinstance(given, Not):
         return is_unclear_pair(kind, given.value)
-    if not isinstance(given, tuple) or not kind.is_enumerated:
+    if not isinstance(given, tuple):
         return False
     open_ends = sum(value is None for value in given)
     return open_ends == 0 or (open_ends == 1 and kind.allows_none)

@@ -6,10 +6,11 @@ unless the entries have all needed fields. Expired rows are dropped here, before
 
 from __future__ import annotations
 
+import dataclasses
 import itertools
 import types
 from collections.abc import Iterable, Sequence
-from typing import Generic, NamedTuple, TypeVar
+from typing import Generic, TypeVar
 
 from pytikv.client.txn.access import Reader
 from pytikv.client.txn.buffer import FrozenWrites
@@ -26,7 +27,8 @@ __all__ = ["Loaded", "Loader"]
 R = TypeVar("R")
 
 
-class Loaded(NamedTuple):
+@dataclasses.dataclass(slots=True)
+class Loaded:
     """Rows, and at the same places the stored pairs by which they were found."""
 
     pairs: Sequence[Found]

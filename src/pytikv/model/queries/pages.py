@@ -53,6 +53,7 @@ class RowPages(Generic[R]):
     needs: Needs
     """What is read of each row. It is known after the first read."""
     _loader: Loader[R]
+    _may_drop_rows: bool
 
     def __init__(
         self,
@@ -96,8 +97,8 @@ class RowPages(Generic[R]):
         """Like `next_page`, for a query without `fields`."""
         return list(cast("Sequence[R]", await self.next_page()))
 
-    async def take(self, count: int) -> tuple[Loaded, bytes | None]:
-        """Return the first `count` rows, and the position of the last one if more rows follow."""
+    async def take(self, count: int) -> tuple[list[Found], list[object], bytes | None]:
+        """Return the first `count` rows with their pairs, and the position of the last one if more rows follow."""
         # One more row shows whether there is a next page.
         self._left = count + 1
         self._size = min(count + 1, _MAX_FETCHED)
@@ -114,7 +115,7 @@ class RowPages(Generic[R]):
         del pairs[count:], rows[count:]
         self.rows_returned += len(rows)
         last_position = pairs[-1][0][self.plan.head_size :] if has_more else None
-        return Loaded(pairs, rows), last_position
+        return pairs, rows, last_position
 
     async def count(self) -> int:
         """Return the number of rows. The query must have `fields=()`."""
@@ -153,12 +154,14 @@ class RowPages(Generic[R]):
         # The filters may drop a whole page, but an empty result means the end.
         while pairs := await self.next_stored(_MAX_FETCHED):
             page = await self._loader.load(list(pairs))
-            pairs, rows = self._filtered(page)
+            if self._may_drop_rows:
+                page = self._filtered(page)
             if self._left is not None:
-                pairs, rows = pairs[: self._left], rows[: self._left]
-                self._left -= len(rows)
-            if rows:
-                return Loaded(pairs, self._in_form(rows))
+                if len(page.rows) > self._left:
+                    page = Loaded(page.pairs[: self._left], page.rows[: self._left])
+                self._left -= len(page.rows)
+            if page.rows:
+                return page if self._query.fields is None else Loaded(page.pairs, self._in_form(page.rows))
         return _END
 
     async def next_stored(self, most: int | None = None) -> Sequence[Found]:
@@ -192,6 +195,7 @@ class RowPages(Generic[R]):
         # A pessimistic transaction may scan entries that its own version of a row does not have; see `Loader`.
         has_locked_writes = isinstance(txn, AsyncTransaction) and txn.is_pessimistic and has_writes(txn)
         self.needs = needs_of(rows, self.plan, self._query, trusts_entries=not has_locked_writes)
+        self._may_drop_rows = may_drop_rows(rows, self.plan, self._query)
         keys_only = is_counting and self.needs.keys_only
         stored = StoredPages(txn, self.plan, self._after, self._paging(), keys_only=keys_only)
         self._loader = Loader(txn, rows, self.plan, self.needs, stored.own if has_locked_writes else None)
@@ -207,8 +211,7 @@ class RowPages(Generic[R]):
         """Return how many stored pairs to work on next. None: all that the scan has."""
         if self._left is not None:
             # Without filters, each pair is a row, so the limit says how many are needed.
-            is_filtered = may_drop_rows(self._rows, self.plan, self._query)
-            return self._size if is_filtered else min(self._left, _MAX_FETCHED)
+            return self._size if self._may_drop_rows else min(self._left, _MAX_FETCHED)
         if self.needs.keys_only or self.needs.from_entries:
             return None
         # Fetching rows or groups takes a request, which is wasted if the caller stops early.

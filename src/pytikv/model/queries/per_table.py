@@ -60,11 +60,13 @@ class Queries(Generic[R]):
 
     async def page(self, txn: Reader, query: Query, limit: int, cursor: str | None) -> Page[object]:
         """Return the page that follows a cursor."""
-        plan = best = await usable_plan(txn, self._rows, self.planner.plan(query))
-        after = None
+        best = self.planner.plan(query)
+        if best.index is not None:
+            best = await usable_plan(txn, self._rows, best)
+        plan, after = best, None
         # A form or a URL has an empty text where there is no cursor yet.
         if cursor is not None and cursor != "":
             plan, after = self._cursors.open(self.planner.plans_for_cursor(query, best), cursor)
         pages = RowPages(txn, self._rows, plan, query, after=after, is_usable=plan is best)
-        found, position = await noted(pages, pages.take(limit))
-        return Page(list(found.rows), None if position is None else self._cursors.seal(plan, position))
+        _, rows, position = await noted(pages, pages.take(limit))
+        return Page(rows, None if position is None else self._cursors.seal(plan, position))

@@ -20,7 +20,7 @@ from pytikv.model.errors import RowError
 from pytikv.model.queries.columns import FieldTypes
 from pytikv.model.queries.key_ranges import PartRanges
 from pytikv.model.queries.paths import AccessPath, Shape, choose_path
-from pytikv.model.queries.plans import Plan
+from pytikv.model.queries.plans import IndexFacts, Plan
 from pytikv.model.queries.query import Query
 from pytikv.model.queries.searches import FILTER, Search, searches_of
 from pytikv.model.storage.layout import Layout, Range
@@ -50,7 +50,9 @@ class Planner(Generic[R]):
         self._types = types
         self._records = types.records
         self._is_text = layout.schema.is_text
-        self._held = {name: self._held_by(index) for name, index in layout.schema.indexes.items()}
+        self._facts: dict[str | None, IndexFacts] = {None: IndexFacts()}
+        for name, one in layout.schema.indexes.items():
+            self._facts[name] = IndexFacts(self._held_by(one), repr((one.name, one.parts, one.is_unique, one.each)))
         self._paths: dict[Shape, AccessPath] = {}
 
     def _held_by(self, index: IndexSchema) -> frozenset[str]:
@@ -102,9 +104,12 @@ class Planner(Generic[R]):
     def _plan(self, query: Query, shape: Shape, searches: Mapping[str, Search]) -> Plan:
         path = self._paths.get(shape) or self._choose(shape)
         name = None if path.index is None else path.index.name
-        served = [searches[part.field] for part in path.parts[: path.served]]
-        replaced = {condition for search in served for condition in search.replaces}
-        filters = [condition for condition in query.conditions if condition not in replaced]
+        served: list[Search] = []
+        filters = dict.fromkeys(query.conditions)
+        for part in path.parts[: path.served]:
+            served.append(search := searches[part.field])
+            for condition in search.replaces:
+                filters.pop(condition, None)
 
         ranges = self._ranges(path, served)
         is_reversed = query.reverse != path.is_backward
@@ -117,7 +122,7 @@ class Planner(Generic[R]):
             spans = [list(itertools.chain(*spans))]
             ignored = {low: ranges[low, high] for low, high in sorted(ranges)}
 
-        plan = Plan(path.index, spans, filters, is_reversed, _NOTHING if name is None else self._held[name], ignored)
+        plan = Plan(path.index, spans, list(filters), is_reversed, self._facts[name], ignored)
         if shape.named is None and name is not None:
             plan.without = functools.partial(self._without, query, shape, searches)
         return plan
@@ -148,7 +153,7 @@ class Planner(Generic[R]):
                 found = self._last_ranges(path, values, served[-1])
             else:
                 found = [layout.equals(index, parts, values, what)]
-            if max(count + 1, len(ranges) + len(found)) > MAX_RANGES:
+            if count >= MAX_RANGES or len(ranges) + len(found) > MAX_RANGES:
                 text = f"would need more than {MAX_RANGES} ranges for this query: pass fewer values, or scan=True"
                 error = self._records.error(text)
                 raise _TooManyRanges(str(error), table=error.table, field=parts[path.served - 1].field)

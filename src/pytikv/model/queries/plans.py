@@ -4,12 +4,22 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable, Mapping
+from typing import NamedTuple
 
 from pytikv.model.queries.conditions import Condition
 from pytikv.model.storage.layout import Span
 from pytikv.model.storage.table_schema import IndexSchema
 
-__all__ = ["Plan"]
+__all__ = ["IndexFacts", "Plan"]
+
+
+class IndexFacts(NamedTuple):
+    """What all plans with one index have in common. The defaults are those of the key."""
+
+    held: frozenset[str] = frozenset()
+    """The fields that can be read from its entries."""
+    identity: str = "None"
+    """Its part of `Plan.identity`."""
 
 
 @dataclasses.dataclass(slots=True)
@@ -23,8 +33,7 @@ class Plan:
     filters: list[Condition]
     """Conditions to check for each row."""
     reverse: bool
-    held: frozenset[str]
-    """The fields that can be read from the entries of the index."""
+    facts: IndexFacts
     ignored: Mapping[bytes, int]
     """If lists of values are merged: for the start of each range, the length of the values that the order ignores."""
     without: Callable[[frozenset[str]], Plan | None] = dataclasses.field(default=lambda _: None, compare=False)
@@ -51,12 +60,12 @@ class Plan:
     def identity(self, *, by_name: bool = False) -> str:
         """Return a text that identifies the query in every process, for cursors. `by_name`: as version 0.1 did."""
         ranges = [[(span.start, span.end) for span in group] for group in self.spans]
-        filters = [(next(iter(one.subjects())).field, one.identity()) for one in self.filters]
+        filters = [(next(iter(one.subjects())).field, one.identity()) for one in self.filters] if self.filters else []
         if len(filters) > 1:
             filters.sort(key=lambda pair: (pair[0], repr(pair[1])))
-        one = self.index
-        index = one and (one.name if by_name else (one.name, one.parts, one.is_unique, one.each))
-        return repr((index, ranges, filters, self.reverse, *self.ignored.values()))
+        index = repr(self.index and self.index.name) if by_name else self.facts.identity
+        # The text is the repr of a tuple that begins with the index.
+        return f"({index}, {repr((ranges, filters, self.reverse, *self.ignored.values()))[1:]}"
 
     def holds(self, key: bytes) -> bool:
         """Tell whether a stored key is in one of the ranges."""

@@ -14,7 +14,7 @@ from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.columns import Column, FieldTypes
 from pytikv.model.queries.conditions import AllOf, Condition
-from pytikv.model.queries.keywords import Keyword, Not, is_unclear_pair, keyword_condition
+from pytikv.model.queries.keywords import is_unclear_pair, keyword_condition
 from pytikv.model.storage.table_schema import Part, TableSchema
 from pytikv.model.storage.tuples import Desc
 
@@ -83,29 +83,26 @@ class Parser(Generic[R]):
         """Parse the arguments of the method `name`. Raises WrongType, InvalidArgument and RowError."""
         method = METHODS[name]
         options, by_field = self._split(method, keywords)
-        where = options.get("where")
-        if isinstance(where, Condition):
-            expressions, where = (*expressions, where), None
-        elif isinstance(where, Mapping):
-            by_field, where = self._joined(by_field, where), None
+        if isinstance(options.get("where"), Condition):
+            expressions = (*expressions, options.pop("where"))
+        elif "where" in options and isinstance(more := options["where"], Mapping):
+            by_field = self._joined(by_field, more)
+            del options["where"]
 
-        conditions = [part for one in expressions for part in self._expression(one)]
-        conditions += [self._keyword(field, given) for field, given in by_field.items()]
-        for field, text in self._doubts(method, keywords, by_field, expressions):
-            self._unclear(name, field, text)
+        conditions: list[Condition] = []
+        for given in expressions:
+            conditions += self._expression(given)
+        for field, given in by_field.items():
+            kind = self._types.searched(field)
+            conditions.append(keyword_condition(kind, given, of_elements=field in self._types.by_element))
+            if kind.is_enumerated and is_unclear_pair(kind, given):
+                advice = f"write c.{field}.in_([...]) for a choice of values, or c.{field} >= low, c.{field} < high"
+                self._unclear(name, field, f"is given {shown(given)}, which is a range and not two values: {advice}")
+        if self._like_options:
+            for field, text in self._doubts(method, keywords, by_field, expressions):
+                self._unclear(name, field, text)
 
-        order = self._order(options.get("order_by"))
-        query = Query(
-            tuple(conditions),
-            # An order that nobody sees must not need an index. With text keys it stays, as it did in every version.
-            order if method.is_ordered or self._is_text else (),
-            _index(options.get("index")),
-            bool(options.get("reverse")),
-            bool(options.get("scan")),
-            _limit(options.get("limit")),
-            _function(where),
-            self._fields(options.get("fields")),
-        )
+        query = self._with_options(method, tuple(conditions), options) if options else Query(tuple(conditions))
         if method.changes_rows:
             self._check_change(name, query)
         return query
@@ -145,9 +142,6 @@ class Parser(Generic[R]):
                 raise self._records.error(text)
         return given.parts if isinstance(given, AllOf) else (given,)
 
-    def _keyword(self, field: str, given: object) -> Keyword:
-        return keyword_condition(self._types.searched(field), given, of_elements=field in self._types.by_element)
-
     def _check_change(self, name: str, query: Query) -> None:
         if query.limit is not None or query.fields is not None:
             raise self._records.error(f"takes neither limit= nor fields= in {name}: it changes all rows that match")
@@ -167,14 +161,8 @@ class Parser(Generic[R]):
         by_field: Mapping[str, object],
         expressions: Sequence[object],
     ) -> list[tuple[str, str]]:
-        """Return the fields whose keywords have two plausible meanings, each with an explanation."""
+        """Return the keywords that could mean both a field and an option, each with an explanation."""
         doubts = []
-        for field, given in by_field.items():
-            if isinstance(given, (tuple, Not)) and is_unclear_pair(self._types.searched(field), given):
-                advice = f"write c.{field}.in_([...]) for a choice of values, or c.{field} >= low, c.{field} < high"
-                doubts.append((field, f"is given {shown(given)}, which is a range and not two values: {advice}"))
-        if not self._like_options:
-            return doubts
         # A call that has a condition on the field in another way shows that its author knows both meanings.
         known = {one.field for given in expressions for one in cast("Condition", given).subjects()}
         if isinstance(where := keywords.get("where"), Mapping):
@@ -193,10 +181,11 @@ class Parser(Generic[R]):
 
     def _as_condition(self, field: str, given: object) -> str | None:
         """Return the expression that a keyword would be as a condition. None if the field cannot have such a value."""
-        if given is None and not self._types.searched(field).allows_none:
+        kind = self._types.searched(field)
+        if given is None and not kind.allows_none:
             return None
         try:
-            return shown(self._keyword(field, given))
+            return shown(keyword_condition(kind, given, of_elements=field in self._types.by_element))
         except RowError:
             return None
 
@@ -209,6 +198,20 @@ class Parser(Generic[R]):
         warnings.warn(str(self._records.error(text, field)), QueryWarning, stacklevel=_USER_FRAME)
 
     # --- options ------------------------------------------------------------------------------------------------------
+
+    def _with_options(self, method: _Method, conditions: tuple[Condition, ...], options: Mapping[str, object]) -> Query:
+        order = self._order(options["order_by"]) if "order_by" in options else ()
+        return Query(
+            conditions,
+            # An order that nobody sees must not need an index. With text keys it stays, as it did in every version.
+            order if method.is_ordered or self._is_text else (),
+            _index(options["index"]) if "index" in options else None,
+            bool(options.get("reverse")),
+            bool(options.get("scan")),
+            _limit(options["limit"]) if "limit" in options else None,
+            _function(options["where"]) if "where" in options else None,
+            self._fields(options["fields"]) if "fields" in options else None,
+        )
 
     def _order(self, order_by: object) -> tuple[Part, ...]:
         if order_by is None or order_by is ...:

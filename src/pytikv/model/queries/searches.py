@@ -65,7 +65,7 @@ def searches_of(conditions: Sequence[Condition], types: FieldTypes[R], *, trusts
     """
     by_field: dict[str, list[tuple[Condition, Condition]]] = {}
     for condition in conditions:
-        fields = dict.fromkeys([subject.field for subject in condition.subjects()])
+        fields = {subject.field: None for subject in condition.subjects()}
         for field in fields:
             usable = by_field.setdefault(field, [])
             if len(fields) == 1 and (inner := _searched(condition, field in types.by_element)) is not None:

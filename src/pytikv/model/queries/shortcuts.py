@@ -52,7 +52,7 @@ def needs_of(rows: Rows[R], plan: Plan, query: Query, *, trusts_entries: bool = 
     if index.each is not None:
         return _RECORDS
     with_expiry = fields if rows.schema.expires is None else (*fields, rows.schema.expires)
-    if trusts_entries and plan.held.issuperset(with_expiry):
+    if trusts_entries and plan.facts.held.issuperset(with_expiry):
         return Needs(_unique(with_expiry), from_entries=True, keys_only=wants_nothing)
 
     # Checking a row against its entry takes the fields of the index.

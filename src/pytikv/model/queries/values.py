@@ -63,6 +63,7 @@ class ValueType:
     Attributes:
         classes: The possible classes of its values, or None if unknown.
         choices: The values of a `Literal`, or None.
+        is_enumerated: Whether it contains an enum or a `Literal`.
         key_classes: The classes that its values have in keys, without None. None if unknown.
         is_rounded: Whether its ints become floats in keys, so that different values can have one key.
         is_loose: Whether keys may not sort and compare like its values, because these have several classes.
@@ -78,6 +79,7 @@ class ValueType:
         self._enums = [one for one in classes or () if issubclass(one, enum.Enum)]
         self._is_float = classes is not None and float in classes
         self.choices = _choices(self._arms)
+        self.is_enumerated = bool(self._enums) or any(typing.get_origin(arm) is typing.Literal for arm in self._arms)
         self.is_rounded = self._is_float and int in self._arms
         self.key_classes = None if classes is None else _key_classes(classes)
         self.is_loose = self.key_classes is None or len(self.key_classes) > 1 or self.is_rounded
@@ -86,11 +88,6 @@ class ValueType:
     def allows_none(self) -> bool:
         """Whether a value may be None."""
         return self.classes is None or _NONE in self.classes
-
-    @property
-    def is_enumerated(self) -> bool:
-        """Whether the type is an enum or a `Literal`."""
-        return bool(self._enums) or any(typing.get_origin(arm) is typing.Literal for arm in self._arms)
 
     def may_be(self, *classes: type) -> bool:
         """Tell whether a value may be an instance of one of some classes."""
