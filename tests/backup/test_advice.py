@@ -185,7 +185,7 @@ def test_an_old_copy_needs_a_flag(data, source, target, ahead, flag):
     ahead[0] = 3 * 86_400 + 60
     fails(words, f"began 3 days ago.*{flag}")
     done = succeeds(*words, flag)
-    assert ("the data of 3 days ago" in done.stderr) == (flag == "--allow-old")
+    assert ("warning: continuing a copy that began 3 days ago" in done.stderr) == (flag == "--allow-old")
     assert data.txn(target) == (before if flag == "--allow-old" else data.txn(source))
 
 

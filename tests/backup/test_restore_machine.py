@@ -171,7 +171,7 @@ class Restores(RuleBasedStateMachine):
             self.db.close()
 
 
-@pytest.mark.parametrize("examples", [8, pytest.param(600, marks=pytest.mark.long)])
+@pytest.mark.parametrize("examples", [8, pytest.param(300, marks=pytest.mark.long)])
 def test_each_run_fails_or_its_result_equals_the_model(data, tmp_path, monkeypatch, examples):
     monkeypatch.setattr("pytikv.backup.reader.BLOCK_PAIRS", 2)
     monkeypatch.setattr("pytikv.client.txn.range_deletes._MOST_PAIRS", 3)

@@ -14,7 +14,7 @@ from pytikv.backup import BackupError, PartsLost, backup, copy, restore, unfinis
 from pytikv.model import Index, SchemaError, Table, UniqueViolation
 from pytikv.model.patterns import Sequence
 from pytikv.model.storage.tuples import encode
-from tests.backup.test_advice import damage, fails, succeeds, target  # noqa: F401 (a fixture)
+from tests.backup.test_advice import damage, fails, succeeds
 from tests.backup.test_refusals import forge
 
 pytestmark = pytest.mark.usefixtures("small_parts")
@@ -49,8 +49,16 @@ def short_leases(monkeypatch):
     monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.05)
 
 
+both_apis = pytest.mark.parametrize("target", ["?api_version=1", ""], ids=["v1", "v2"], indirect=True)
+
+
 @pytest.fixture
-def db(target):  # noqa: F811 (the fixture)
+def target(request, data):
+    return data.new(getattr(request, "param", ""))
+
+
+@pytest.fixture
+def db(target):
     with pytikv.TransactionClient.connect(target) as client:
         yield client
 
@@ -90,7 +98,8 @@ def test_a_table_takes_all_its_keys_and_no_others(data, db, folder, shape):
 
 @pytest.mark.parametrize("shape", ["plain", "text"])
 @pytest.mark.parametrize("accident", ["truncate", "delete"])
-def test_a_table_comes_back_into_a_store_in_use(data, db, target, folder, shape, accident):  # noqa: F811
+@both_apis
+def test_a_table_comes_back_into_a_store_in_use(data, db, target, folder, shape, accident):
     table, other = fill(db, declare(shape=shape)), declare("visit", unique=[])
     backup(db, folder)
     words = ["restore", folder, "--url", target, "--table", "member"]
@@ -111,7 +120,7 @@ def test_a_table_comes_back_into_a_store_in_use(data, db, target, folder, shape,
 
 
 @pytest.mark.parametrize("shape", ["plain", "prefix", "everything"])
-def test_a_table_comes_back_beside_the_live_one(data, db, target, folder, shape):  # noqa: F811
+def test_a_table_comes_back_beside_the_live_one(data, db, target, folder, shape):
     table = fill(db, declare(shape=shape))
     backup(db, folder)
     db.run(table.delete, 7)
@@ -126,7 +135,8 @@ def test_a_table_comes_back_beside_the_live_one(data, db, target, folder, shape)
     assert_whole(db, declare("member_before", shape))
 
 
-def test_a_table_with_text_keys_leaves_its_indexes_to_the_live_one(data, db, target, folder):  # noqa: F811
+@both_apis
+def test_a_table_with_text_keys_leaves_its_indexes_to_the_live_one(data, db, target, folder):
     table = fill(db, declare(shape="text"))
     backup(db, folder)
     db.run(table.delete, 7)

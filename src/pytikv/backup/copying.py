@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import logging
 import time
 from typing import Final
 
@@ -13,7 +14,7 @@ from pytikv.backup.occupancy import first_data
 from pytikv.backup.reader import Reader, copying
 from pytikv.backup.spans import Kind, Span, chosen_range
 from pytikv.backup.stores import open_store
-from pytikv.backup.tables import refuse_cut_tables
+from pytikv.backup.table_search import refuse_cut_tables
 from pytikv.backup.writer import Writer
 from pytikv.client.base import ConnectTarget
 from pytikv.client.watch.options import check_flag
@@ -21,6 +22,8 @@ from pytikv.errors import InvalidArgument
 from pytikv.types import Timestamp
 
 OLD_COPY_S: Final = 3600
+
+logger: Final = logging.getLogger("pytikv.backup")
 
 
 def copy(
@@ -57,8 +60,8 @@ def copy(
             raise InvalidArgument(f"{store} is the source itself, whose data must not be replaced")
         wanted = Unfinished("copy", str(origin), spans, origin.origin.identity)
         writer = Writer(store, wanted, job, start_over=start_over, clears=spans if replace else ())
-        if writer.continues and not allow_old:
-            _refuse_old(writer.marker)
+        if writer.continues:
+            _check_age(writer.marker, allow_old=allow_old)
         tasks = [span for region in origin.regions(spans) for span in writer.left(region)]
         raw = [span for span in tasks if span.kind == "raw"]
         if raw and origin.has_ttl():
@@ -71,16 +74,21 @@ def copy(
     return job.finish()
 
 
-def _refuse_old(marker: Unfinished) -> None:
+def _check_age(marker: Unfinished, *, allow_old: bool) -> None:
+    """Say how old the copy is that continues. Raises BackupError if it is too old."""
     began = marker.began if marker.ts is None else Timestamp(marker.ts).physical_ms / 1000
-    if began is not None and (age := time.time() - began) > OLD_COPY_S:
+    if began is None:
+        return
+    age = time.time() - began
+    if age > OLD_COPY_S and not allow_old:
         raise BackupError(
-            f"{marker} began {age_text(age)} ago, and would leave out the writes since then: add --start-over to copy "
+            f"{marker} began {_age_text(age)} ago, and would leave out the writes since then: add --start-over to copy "
             "the present data, or --allow-old if the source has not changed"
         )
+    logger.warning("continuing a copy that began %s ago; it leaves out the writes since then", _age_text(age))
 
 
-def age_text(seconds: float) -> str:
+def _age_text(seconds: float) -> str:
     """Return a duration in its largest unit of which it has at least two."""
     for unit, size in (("days", 86_400), ("hours", 3600), ("minutes", 60)):
         if seconds >= 2 * size:

@@ -13,14 +13,13 @@ from __future__ import annotations
 import hashlib
 import queue
 from collections.abc import Callable, Sequence
-from pathlib import Path
 from typing import Final, TypeVar
 
 import msgspec
 
 from pytikv.backup.errors import BackupError, TakenOver
 from pytikv.backup.spans import KINDS, Kind, Span
-from pytikv.backup.stores import Store, check_kind, open_store, patiently
+from pytikv.backup.stores import Store, check_kind, is_missing, open_store, patiently
 from pytikv.calls.current import deadline
 from pytikv.client.arguments import prefix_end
 from pytikv.client.base import ConnectTarget
@@ -224,7 +223,7 @@ def unfinished(store: ConnectTarget, *, kind: Kind | None = None) -> list[Unfini
         kind: Only those that write "txn" or "raw" data.
     """
     check_kind(kind)
-    if isinstance(store, str) and _is_new(store):
+    if isinstance(store, str) and (parse_target(store).is_private or is_missing(store)):
         return []
     with open_store(store, must_exist=True) as opened:
         if opened.holds_both:
@@ -235,9 +234,3 @@ def unfinished(store: ConnectTarget, *, kind: Kind | None = None) -> list[Unfini
         else:
             kinds = opened.kinds_to_read(kind)
         return [marker for each in kinds for marker in Markers(opened, [Span(each, b"", b"")]).find()]
-
-
-def _is_new(url: str) -> bool:
-    place = parse_target(url)
-    # Every RocksDB directory has this file.
-    return place.is_private or (place.path is not None and not Path(place.path, "CURRENT").exists())

@@ -8,18 +8,20 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from pytikv.backup.errors import BackupError, RangeChanged
 from pytikv.backup.job import Job
 from pytikv.backup.markers import RESERVED, Unfinished
 from pytikv.backup.parts import Block
 from pytikv.backup.reader import Reader
-from pytikv.backup.spans import KIND_NAMES, KINDS, Kind, Span
+from pytikv.backup.spans import KIND_NAMES, KINDS, Kind, Span, joined
 from pytikv.backup.stores import Store, edge_key, patiently
 from pytikv.client.raw.blocking import RawClient
 from pytikv.client.txn.blocking import Snapshot, Transaction
 from pytikv.errors import format_key
 
-DIGEST_RANGE: Final = 1 << 63
+_DIGEST_RANGE: Final = 1 << 63
 _EXPIRY_SLACK_S: Final = 30
 """Stores take the remaining time of a key, so its expiry shifts by the duration of the request."""
 
@@ -30,9 +32,29 @@ class _Tally(NamedTuple):
     digest: int
 
 
-def digest(block: Block) -> int:
+def _digest(block: Block) -> int:
     """Return a checksum of pairs. The sum of such checksums does not depend on where blocks end."""
     return sum(map(zlib.crc32, block.values, map(zlib.crc32, block.keys)))
+
+
+def counting(marker: Unfinished, span: Span, written: Block, expired: int) -> Unfinished:
+    """Return a marker that also counts a block."""
+
+    def plus(total: int | None) -> int | None:
+        # The markers of earlier releases have no digests.
+        return None if total is None else (total + _digest(written)) % _DIGEST_RANGE
+
+    marker = replace(marker, done=joined([*marker.done, span]), payload=marker.payload + written.size)
+    if span.kind == "txn":
+        return replace(marker, txn_pairs=marker.txn_pairs + len(written.keys), txn_digest=plus(marker.txn_digest))
+    return replace(
+        marker,
+        raw_pairs=marker.raw_pairs + len(written.keys),
+        raw_digest=plus(marker.raw_digest),
+        expiring=marker.expiring + written.expiring,
+        expired=marker.expired + expired,
+        last_expiry=max([marker.last_expiry, *written.expires]),
+    )
 
 
 def first_data(store: Store, spans: Iterable[Span], ignored: Sequence[Span] = ()) -> tuple[Span, bytes] | None:
@@ -103,7 +125,7 @@ def refuse_changes(store: Store, marker: Unfinished, spans: Sequence[Span], jobs
         # A reader of its own has a new timestamp, which garbage collection does not pass so soon.
         for block in Reader(store, [region], None, job).read(region, with_expiry=False):
             pairs += len(block.keys)
-            total += digest(block)
+            total += _digest(block)
             # This ends the task if another task has failed.
             job.advance(region.kind, 0, 0)
         tallies.append(_Tally(region.kind, pairs, total))
@@ -124,7 +146,7 @@ def _compare(marker: Unfinished, found: _Tally) -> None:
     name = KIND_NAMES[found.kind]
     if not least <= found.pairs <= most:
         raise RangeChanged(f"it has {found.pairs:,} {name} keys where {written:,} were written")
-    if found.pairs == written and expected not in (None, found.digest % DIGEST_RANGE):
+    if found.pairs == written and expected not in (None, found.digest % _DIGEST_RANGE):
         raise RangeChanged(f"some of its {name} pairs are not those that were written")
 
 

@@ -16,7 +16,8 @@ from pytikv.backup.reader import BLOCK_BYTES
 from pytikv.backup.routes import Route, Source, Task
 from pytikv.backup.spans import Kind, Span, chosen_range, joined
 from pytikv.backup.stores import Store, check_kind, open_store
-from pytikv.backup.tables import Tables, new_names, refuse_cut_tables, tables_in
+from pytikv.backup.table_search import refuse_cut_tables, tables_in
+from pytikv.backup.tables import Tables, new_names
 from pytikv.backup.writer import FOR_DAMAGE, LARGE_AT_ONCE, Writer
 from pytikv.client.base import ConnectTarget
 from pytikv.client.watch.options import check_flag

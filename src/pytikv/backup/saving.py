@@ -28,7 +28,7 @@ from pytikv.backup.parts import Part
 from pytikv.backup.reader import copying
 from pytikv.backup.spans import Kind, Span, chosen_range
 from pytikv.backup.stores import Store, open_store
-from pytikv.backup.tables import refuse_cut_tables
+from pytikv.backup.table_search import refuse_cut_tables
 from pytikv.client.base import ConnectTarget
 from pytikv.errors import InvalidArgument, SnapshotTooOld
 from pytikv.types import KeyRange, Timestamp

@@ -198,6 +198,13 @@ class Store:
         return True
 
 
+def is_missing(url: str) -> bool:
+    """Return whether a URL names an embedded store on disk that does not exist."""
+    path = parse_target(url).path
+    # Every RocksDB directory has this file.
+    return path is not None and not Path(path, "CURRENT").exists()
+
+
 @contextlib.contextmanager
 def open_store(target: ConnectTarget, *, must_exist: bool) -> Iterator[Store]:
     """Connect to a store. With `must_exist`, a wrong path is refused instead of becoming an empty store."""
@@ -205,8 +212,7 @@ def open_store(target: ConnectTarget, *, must_exist: bool) -> Iterator[Store]:
         place = parse_target(target)
         if place.is_private:
             raise InvalidArgument(f"{_PRIVATE} is a new store that nobody else can open: pass its open client instead")
-        # Every RocksDB directory has this file.
-        if must_exist and place.path is not None and not Path(place.path, "CURRENT").exists():
+        if must_exist and is_missing(target):
             raise InvalidArgument(f"there is no store at {place.path}")
     with contextlib.ExitStack() as stack:
         yield Store(target, stack)

@@ -13,16 +13,16 @@ from typing import Final, TypeVar
 from msgspec.structs import replace
 
 from pytikv.backup import markers, occupancy
+from pytikv.backup.clearing import clear
 from pytikv.backup.errors import BackupDamaged, BackupError, RangeChanged, TakenOver
 from pytikv.backup.job import Job
-from pytikv.backup.markers import RESERVED, Markers, Unfinished
+from pytikv.backup.markers import Markers, Unfinished
 from pytikv.backup.parts import Block
-from pytikv.backup.reader import BLOCK_PAIRS, PAGE_BYTES
-from pytikv.backup.spans import KINDS, Kind, Span, joined
+from pytikv.backup.reader import PAGE_BYTES
+from pytikv.backup.spans import KINDS, Kind, Span
 from pytikv.backup.stores import Store, patiently
 from pytikv.calls.current import deadline
 from pytikv.client.txn.blocking import Transaction
-from pytikv.client.txn.range_deletes import delete_first
 from pytikv.errors import (
     DeadlineExceeded,
     InvalidArgument,
@@ -212,7 +212,7 @@ class Writer:
         # Without an identity, no run continues from the marker if this one is killed while it deletes.
         marker = replace(old, identity="", done=[], run=run, is_stopped=False)
         self._take_over(old, marker)
-        self._clear(marker, marker.spans)
+        clear(self._store, self._markers, marker, marker.spans, self._job.jobs)
         self._markers.remove(marker, has_written=False)
 
     def _claim(self, marker: Unfinished) -> None:
@@ -232,30 +232,8 @@ class Writer:
             raise
         self._markers.record(first)
         if must_clear:
-            self._clear(first, self._clears)
+            clear(self._store, self._markers, first, self._clears, self._job.jobs)
             self._markers.replace(first, marker)
-
-    def _clear(self, marker: Unfinished, spans: Sequence[Span]) -> None:
-        """Delete key by key, because `delete_range` of a run that was suspended would delete its successor's data."""
-
-        def clear(span: Span) -> None:
-            start = span.start
-            while keys := self._delete_first(marker, Span(span.kind, start, span.end)):
-                start = keys[-1] + b"\0"
-                # This ends the task if another task has failed.
-                job.advance(span.kind, 0, 0)
-
-        job = Job(self._job.jobs, None, None)
-        job.run(clear, self._store.regions([rest for span in spans for rest in span.without(RESERVED)]))
-
-    def _delete_first(self, marker: Unfinished, span: Span) -> list[bytes]:
-        if span.kind == "txn":
-            return self._markers.transact(marker, lambda txn: delete_first(txn, span.start, span.end))
-        raw = self._store.raw
-        found = patiently(lambda: list(raw.scan(span.start, span.end, limit=BLOCK_PAIRS, keys_only=True)))
-        keys = [key for key, _ in found]
-        self._markers.guard(marker, lambda: raw.batch_delete(keys))
-        return keys
 
     def _split(self, kind: Kind, keys: list[bytes]) -> None:
         made = patiently(lambda: self._store.client(kind).split(keys))
@@ -310,9 +288,8 @@ class Writer:
         return live
 
     def _record(self, span: Span, written: Block, expired: int) -> None:
-        size, digest = written.size, occupancy.digest(written)
         with self._lock:
-            self.marker = _advanced(self.marker, span, written, size, digest, expired)
+            self.marker = occupancy.counting(self.marker, span, written, expired)
             if time.monotonic() >= self._saved_at + SAVE_EVERY_S:
                 self._markers.replace(self.marker, self.marker)
                 self._saved_at = time.monotonic()
@@ -342,23 +319,3 @@ class Writer:
             with contextlib.suppress(TikvError), deadline(_LAST_SAVE_S):
                 is_stopped = time.monotonic() >= self._alone_at
                 self._markers.replace(self.marker, replace(self.marker, is_stopped=is_stopped))
-
-
-def _advanced(marker: Unfinished, span: Span, written: Block, size: int, digest: int, expired: int) -> Unfinished:
-    """Return a marker that also counts a block."""
-
-    def plus(total: int | None) -> int | None:
-        # The markers of earlier releases have no digests.
-        return None if total is None else (total + digest) % occupancy.DIGEST_RANGE
-
-    marker = replace(marker, done=joined([*marker.done, span]), payload=marker.payload + size)
-    if span.kind == "txn":
-        return replace(marker, txn_pairs=marker.txn_pairs + len(written.keys), txn_digest=plus(marker.txn_digest))
-    return replace(
-        marker,
-        raw_pairs=marker.raw_pairs + len(written.keys),
-        raw_digest=plus(marker.raw_digest),
-        expiring=marker.expiring + written.expiring,
-        expired=marker.expired + expired,
-        last_expiry=max([marker.last_expiry, *written.expires]),
-    )

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Annotated
 
@@ -124,7 +123,6 @@ def copy(
     The stores may differ in kind and API version. The same command continues an interrupted copy, at its timestamp.
     """
     import pytikv.backup
-    from pytikv.backup.copying import age_text
 
     if replace and not yes:
         confirm_deletion(keys_text(prefix, start, end), to_url)
@@ -132,9 +130,6 @@ def copy(
         options |= {"replace": replace, "allow_old": allow_old}
         report = pytikv.backup.copy(from_url, to_url, start_over=start_over, **options)
     summarize("copied", report, as_json=as_json)
-    if report.continued and report.ts is not None:
-        age = age_text(time.time() - report.ts.physical_ms / 1000)
-        output.note(f"the copy has the data of {age} ago, without the writes since then")
 
 
 def register(app: typer.Typer) -> None:
