@@ -3,8 +3,8 @@
     python benchmarks/backup_table.py tikv://127.0.0.1:2379 s3://BUCKET/bench [--rows N] [--jobs N] [--encrypt]
 
 Each round fills a new table that has two indexes, so a row is three pairs. It saves the table in a new folder below
-the given one, deletes the table's range, restores it, and compares the store with the backup. The round then deletes
-its table and its folder. Use a store for tests: a restore makes older watches raise.
+the given one, checks the backup, and restores the table beside the live one, as `restore --table --as` does. The round
+then deletes its tables and its folder. Use a store for tests, because each restore leaves a record there.
 """
 
 from __future__ import annotations
@@ -47,8 +47,8 @@ def fill(db: pytikv.TransactionClient, users: Table[User], rows: int) -> None:
 def one_round(db: pytikv.TransactionClient, root: str, rows: int, jobs: int, *, encrypt: bool) -> Times:
     """Return the duration and the CPU time of each step."""
     name = f"bench_{uuid.uuid4().hex[:8]}"
-    users = Table(name, User, key="id", unique=["email"], index=["city"])
-    prefix, folder = b"\x02%b\x00" % name.encode(), f"{root.rstrip('/')}/{name}"
+    users, restored = (Table(each, User, key="id", unique=["email"], index=["city"]) for each in (name, f"{name}_old"))
+    prefix, folder = _prefix(name), f"{root.rstrip('/')}/{name}"
     recipient, identity = _key() if encrypt else (None, None)
     times: Times = {}
 
@@ -61,16 +61,21 @@ def one_round(db: pytikv.TransactionClient, root: str, rows: int, jobs: int, *, 
         timed("fill", lambda: fill(db, users, rows))
         timed("backup", lambda: backup(db, folder, prefix=prefix, kind="txn", jobs=jobs, encrypt_to=recipient))
         timed("verify", lambda: verify(folder, jobs=jobs, identity=identity))
-        db.delete_range(prefix, prefix_end(prefix))
-        timed("restore", lambda: restore(folder, db, jobs=jobs, identity=identity))
         timed("verify --against", lambda: verify(folder, db, jobs=jobs, identity=identity))
-        assert users.count(db.snapshot()) == rows
+        rename = {name: restored.name}
+        timed("restore", lambda: restore(folder, db, tables=[name], rename=rename, jobs=jobs, identity=identity))
+        assert restored.count(db.snapshot()) == rows
     finally:
-        db.delete_range(prefix, prefix_end(prefix))
+        for start in (prefix, _prefix(restored.name)):
+            db.delete_range(start, prefix_end(start))
         files, path = fsspec.url_to_fs(folder)
         if files.exists(path):
             files.rm(path, recursive=True)
     return times
+
+
+def _prefix(table: str) -> bytes:
+    return b"\x02%b\x00" % table.encode()
 
 
 def _key() -> tuple[str, str]:
