@@ -292,6 +292,23 @@ def test_with_deadline(harness: Any) -> None:
     harness.run(scenario)
 
 
+def test_a_deadline_can_be_extended(harness: Any) -> None:
+    async def scenario(rt: Any) -> None:
+        asked: list[float] = []
+
+        def twice() -> float | None:
+            asked.append(rt.now())
+            return rt.now() + 0.005 if len(asked) < 3 else None
+
+        with pytest.raises(TimeoutError):
+            await rt.with_deadline(rt.sleep(30), rt.now(), twice)
+        assert len(asked) == 3
+        assert asked[2] - asked[0] > 0.0099
+        await rt.with_deadline(rt.sleep(0.01), rt.now(), lambda: rt.now() + 30)
+
+    harness.run(scenario)
+
+
 def test_with_deadline_lets_errors_through(harness: Any) -> None:
     async def scenario(rt: Any) -> None:
         async def fails() -> None:

@@ -46,7 +46,7 @@ class FakeRuntime:
         assert awaitable.done(), "this runtime cannot wait"
         return awaitable.result()
 
-    async def with_deadline(self, coroutine: Coroutine[Any, Any, Any], deadline: float) -> Any:
+    async def with_deadline(self, coroutine: Coroutine[Any, Any, Any], deadline: float, extend: Any = None) -> Any:
         return await coroutine
 
     def spawn(self, coroutine: Coroutine[Any, Any, Any], *, name: str) -> None:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import itertools
 import sys
+import traceback
 from types import FrameType
 from typing import Any
 
@@ -18,6 +20,8 @@ class Interrupt:
         self._left = number
         self._kind = kind
         self.has_come = False
+        self.place = ""
+        """The innermost functions that were interrupted."""
 
     def __enter__(self) -> Interrupt:
         sys.setprofile(self._profile)
@@ -36,4 +40,6 @@ class Interrupt:
         if self._left < 0:
             sys.setprofile(None)
             self.has_come = True
+            stack = itertools.islice(traceback.walk_stack(frame), 6)
+            self.place = " < ".join(f"{each.f_code.co_qualname}:{line}" for each, line in stack)
             raise self._kind

@@ -65,7 +65,7 @@ class Clock:
             for coroutine in coroutines:
                 coroutine.close()
 
-    async def with_deadline(self, coroutine: Any, deadline: float) -> Any:
+    async def with_deadline(self, coroutine: Any, deadline: float, extend: Any = None) -> Any:
         return await coroutine
 
     async def run_blocking(self, function: Any, *args: Any) -> Any:
@@ -373,7 +373,7 @@ class _Pd:
 class _Configs:
     has_ttl = True
 
-    async def require_ttl(self, stores: Any, declared: Any, deadline: float) -> None:
+    async def require_ttl(self, store_id: int, declared: Any, deadline: float) -> None:
         from pytikv.errors import UnsupportedByServer
 
         if not self.has_ttl:

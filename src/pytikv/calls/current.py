@@ -255,6 +255,12 @@ def end_of_call(now: float, options: Timed, more_s: float = 0.0) -> float:
     return ambient.deadline
 
 
+def seconds_of_call(options: Timed) -> float:
+    """Return how long a call may take if no ambient deadline ends it sooner. See `end_of_call`."""
+    name = (_ambient.get() or _NOTHING).service_class or options.service_class
+    return options.timeout if name is None else options.sla.seconds(name)
+
+
 def on_behalf(work: Callable[[], Coroutine[Any, Any, T]]) -> Callable[[], Coroutine[Any, Any, T]]:
     """Return `work` for a task that has called `forget_ambient`: the work runs in the present context, but without the
     deadline."""

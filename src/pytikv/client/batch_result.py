@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import copy
 import dataclasses
 from collections.abc import Hashable
 from typing import Generic, TypeVar
 
 from pytikv.calls.outcome import settle
 from pytikv.errors import Outcome, TikvError
+from pytikv.rt.tracebacks import to_keep, to_raise
 
 __all__ = ["MAX_BYTES", "BatchResult", "unanswered"]
 
@@ -41,10 +41,9 @@ class BatchResult(Generic[ItemT]):
         lost += earlier is not None and earlier.outcome is not Outcome.NOT_APPLIED
         if lost and error.outcome is Outcome.NOT_APPLIED:
             # The error is copied because other items of the request may have another outcome.
-            shared, error = error, copy.copy(error)
-            error.__cause__ = shared.__cause__
+            error = to_raise(error)
             settle(error, lost)
-        self.errors[item] = error
+        self.errors[item] = to_keep(error)
         if error.retryable:
             self.unprocessed.append(item)
 

@@ -112,6 +112,8 @@ class Connection:
         """Records calls; None while there is no sink."""
         self.turns = Turns()
         """Orders the calls of all views that read a key and then swap it."""
+        self.expiries: dict[bytes, int] = {}
+        """The Unix times at which recently swapped keys expire (`client.raw.expiries`)."""
         self._close_runtime = close_runtime
         self._drop_runtime = drop_runtime
         self._backend: Backend | None = backend

@@ -4,8 +4,8 @@
 restores them when the last sink is removed. There are three ways:
 
 * *Raw operations*: `client.raw.observed.ObservedRaw` replaces the view's backend and records each of its calls. So
-  `exists` appears as a `raw_scan` of one key, `put_if_absent` as `raw_compare_and_swap`, and a scan as one call per
-  page.
+  `exists` appears as a `raw_scan` of one key, and `put_if_absent` as `raw_compare_and_swap`. A scan is one call for
+  each page that its caller gets (`ObservedRawPages`), however many requests the page takes.
 * *Transactions and snapshots* (`client.txn.observed`): the client makes subclasses that record. Those that began before
   the first sink are not recorded.
 * *Other operations of a client* (`recorded`) look for the connection's telemetry at each call.
@@ -25,7 +25,7 @@ from pytikv.calls.outcome import counted
 from pytikv.client.pages import Pages, Pair
 from pytikv.observe.telemetry import Telemetry
 
-__all__ = ["ObservedPages", "recorded"]
+__all__ = ["ObservedPages", "ObservedRawPages", "recorded"]
 
 
 class ObservedPages:
@@ -47,6 +47,25 @@ class ObservedPages:
     def next_page(self) -> CoroutineType[Any, Any, Sequence[Pair]]:
         """See `Pages`."""
         return self._telemetry.call(self._method, self._facts(), self._pages.next_page)
+
+
+class ObservedRawPages:
+    """A raw scan that records each page as a call. Its end is no call, unless it takes a request."""
+
+    __slots__ = ("_pages", "_telemetry")
+
+    def __init__(self, pages: Pages, telemetry: Telemetry) -> None:
+        self._pages = pages
+        self._telemetry = telemetry
+
+    @property
+    def is_done(self) -> bool:
+        """See `Pages`."""
+        return self._pages.is_done
+
+    async def next_page(self) -> Sequence[Pair]:
+        """See `Pages`."""
+        return [] if self._pages.is_done else await self._telemetry.run("raw_scan", self._pages.next_page())
 
 
 OperationT = TypeVar("OperationT", bound=Callable[..., Coroutine[Any, Any, Any]])

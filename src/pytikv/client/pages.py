@@ -93,7 +93,7 @@ class Paging(NamedTuple):
     max_bytes: int = 16 << 20
     """A long scan refuses a larger response, unless its caller waits for a page of at most `first` pairs."""
     falls_back: bool = True
-    """Whether a refused page is requested again with `first` pairs. False: every larger page raises AnswerTooLarge."""
+    """Whether a refused or slow page is requested again with `first` pairs. False: it raises AnswerTooLarge."""
     reads_ahead: bool = True
     wanted: int | None = None
     """The pairs that the caller needs unless it leaves some out. After these, a long scan is short again."""

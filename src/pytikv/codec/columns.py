@@ -115,6 +115,9 @@ def _merged_pairs(data: bytes) -> tuple[Sequence[bytes], Sequence[bytes]] | None
     return None if has_error or len(values) not in (0, len(keys)) else (keys, values)
 
 
+_inner_classes: list[Any] = []
+
+
 @cache
 def _response_class() -> Any:
     # These modules take some milliseconds to import, and many programs read single keys only.
@@ -131,4 +134,9 @@ def _response_class() -> Any:
             message.field.add(name=name, number=number, type=field.TYPE_BYTES, label=field.LABEL_REPEATED)
     response.field.add(name="pairs", number=2, type=field.TYPE_MESSAGE, type_name=".Pairs", label=field.LABEL_OPTIONAL)
     found = descriptor_pool.DescriptorPool().AddSerializedFile(file.SerializeToString())
-    return message_factory.GetMessageClass(found.message_types_by_name["Response"])
+    classes: dict[str, Any] = {
+        name: message_factory.GetMessageClass(of) for name, of in found.message_types_by_name.items()
+    }
+    # Otherwise the inner class would be garbage after each use, and made again after each collection.
+    _inner_classes.append(classes["Pairs"])
+    return classes["Response"]

@@ -15,12 +15,13 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from pytikv.calls.current import current_ambient, end_of_call
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.pages import Page
-from pytikv.client.raw.backend import Span, Write
+from pytikv.client.raw.backend import Span, Ttl, Write
 from pytikv.codec.api import KeyCodec
 from pytikv.codec.columns import Columns
 from pytikv.embedded.store import MAX_SCAN_BYTES, EmbeddedStore, EmbeddedView, Flushes, Opened, open_embedded
 from pytikv.errors import DeadlineExceeded, InvalidArgument, TikvError, UnsupportedByServer
 from pytikv.rt.interface import Runtime
+from pytikv.rt.tracebacks import to_keep
 from pytikv.server.engine.interface import ScanTooLarge
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
@@ -105,10 +106,11 @@ class EmbeddedRaw(EmbeddedView):
         return []
 
     async def compare_and_swap(
-        self, key: bytes, expected: bytes | None, value: bytes | None, ttl: int
+        self, key: bytes, expected: bytes | None, value: bytes | None, ttl: Ttl
     ) -> CompareAndSwap:
         await self._begin()
-        done, ticket = self._raw.compare_and_swap(self._prefix + key, expected, value, ttl, cf=self._cf)
+        seconds = ttl() if callable(ttl) else ttl
+        done, ticket = self._raw.compare_and_swap(self._prefix + key, expected, value, seconds, cf=self._cf)
         if done.swapped:
             await self._finish(ticket)
         return done
@@ -158,17 +160,17 @@ class EmbeddedRaw(EmbeddedView):
                 done.append(part)
             except InvalidArgument as error:
                 if len(part) == 1:
-                    failed[key_of(part[0])] = error
+                    failed[key_of(part[0])] = to_keep(error)
                 else:
                     middle = len(part) // 2
                     waiting += [part[middle:], part[:middle]]
             except TikvError as error:
-                failed.update((key_of(item), error) for item in part)
+                failed.update(dict.fromkeys(map(key_of, part), to_keep(error)))
         try:
             if ticket:
                 await self._finish(ticket)
         except TikvError as error:
-            failed.update((key_of(item), error) for part in done for item in part)
+            failed.update(dict.fromkeys((key_of(item) for part in done for item in part), to_keep(error)))
         return failed
 
     def span(self, start: bytes, end: bytes) -> Span:

@@ -37,6 +37,7 @@ from pytikv.errors import format_key
 from pytikv.observe.rpc_facts import is_store_rpc, region_of_step
 from pytikv.observe.tables import operation_around, query_facts, table_of
 from pytikv.observe.telemetry import CallRecord, span_id_of, trace_id_of
+from pytikv.rt.interrupts import pass_interrupt
 from pytikv.settings.kinds import is_secret
 
 MAX_LINE: Final = 16 << 10
@@ -112,6 +113,7 @@ def _message(record: logging.LogRecord) -> str:
     try:
         return record.getMessage()
     except Exception:
+        pass_interrupt()
         # The arguments do not fit the format, or cannot be converted to text.
         return record.msg if isinstance(record.msg, str) else f"<{type(record.msg).__name__}>"
 
@@ -122,6 +124,7 @@ def _traceback(record: logging.LogRecord) -> str:
         try:
             text = "".join(traceback.format_exception(*record.exc_info)).rstrip()
         except Exception:
+            pass_interrupt()
             # Converting the exception to text has raised another exception.
             text = repr(record.exc_info[0])
     return "\n".join(part for part in (text, record.stack_info or "") if part)

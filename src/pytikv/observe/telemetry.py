@@ -33,6 +33,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 from pytikv.calls.context import CallContext
 from pytikv.calls.current import current_ambient
 from pytikv.errors import TikvError
+from pytikv.rt.interrupts import pass_interrupt
 
 T = TypeVar("T")
 
@@ -158,6 +159,7 @@ class CallRecord:
             try:
                 on_step(self, step)
             except Exception as error:
+                pass_interrupt()
                 _on_fault(on_step, error)
 
     def note(self, **facts: Any) -> None:
@@ -241,6 +243,7 @@ class Telemetry:
             try:
                 on_begin(record)
             except Exception as error:
+                pass_interrupt()
                 _on_fault(on_begin, error)
         try:
             answer = await coroutine
@@ -261,6 +264,7 @@ class Telemetry:
                 try:
                     on_end(record)
                 except Exception as error:
+                    pass_interrupt()
                     _on_fault(on_end, error)
             record.error = None
 
@@ -345,6 +349,7 @@ def frame(size: int) -> None:
         try:
             on_frame(size)
         except Exception as error:
+            pass_interrupt()
             _on_fault(on_frame, error)
 
 
@@ -354,6 +359,7 @@ def gave_up(error: BaseException) -> None:
         try:
             sink.on_give_up(error)
         except Exception as fault:
+            pass_interrupt()
             _on_fault(sink.on_give_up, fault)
 
 

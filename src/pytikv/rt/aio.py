@@ -25,7 +25,7 @@ from typing import Any, Final, TypeVar, cast
 
 from pytikv.codec.address import join_address
 from pytikv.errors import InvalidArgument
-from pytikv.rt.interface import Future, SharedFutureLike, StreamProtocol
+from pytikv.rt.interface import Extend, Future, SharedFutureLike, StreamProtocol
 from pytikv.rt.names import connect_to_name
 from pytikv.rt.tls import TlsContext
 
@@ -42,6 +42,7 @@ _BACKLOG: Final = 1024
 _HANDSHAKE_TIMEOUT_S: Final = 10.0
 _ACCEPT_PAUSE_S: Final = 0.1
 _CLOSING_TURNS: Final = 10
+_NO_TASK: Final[Any] = None
 
 
 class AioTransport(asyncio.BaseProtocol):
@@ -186,6 +187,42 @@ def _creator_of_futures(own: asyncio.AbstractEventLoop) -> Callable[[], asyncio.
     return create_future
 
 
+class _Limit:
+    """Cancels the current task at a deadline, which `extend` may move."""
+
+    __slots__ = ("_deadline", "_extend", "_rt", "_timer", "cancels", "has_fired", "task")
+
+    def __init__(self, rt: AioRuntime, deadline: float, extend: Extend) -> None:
+        task = asyncio.current_task()
+        assert task is not None, "with_deadline must run inside a task"
+        self.task = task
+        self.cancels = task.cancelling()
+        self.has_fired = False
+        self._rt = rt
+        self._deadline = deadline
+        self._extend = extend
+        self._timer = self._arm()
+
+    def _expire(self) -> None:
+        # uvloop runs timers up to a millisecond early. Callers tell this timeout from others by the clock.
+        if self._rt.now() >= self._deadline:
+            later = None if self._extend is None else self._extend()
+            if later is None:
+                self.has_fired = self.task.cancel()
+                return
+            self._deadline = later
+        self._timer = self._arm()
+
+    def _arm(self) -> asyncio.TimerHandle:
+        return self.task.get_loop().call_later(max(0.0, self._deadline - self._rt.now()), self._expire)
+
+    def end(self) -> None:
+        """Stop the timer, and revoke its cancellation."""
+        self._timer.cancel()
+        if self.has_fired:
+            self.task.uncancel()
+
+
 class AioRuntime:
     """`Runtime` on the running asyncio loop (or `loop`). Not thread-safe."""
 
@@ -328,6 +365,7 @@ class AioRuntime:
         finally:
             # An exception references this frame, so these names would form a reference cycle.
             del tasks, ended, outer
+            task = _NO_TASK
 
     async def _cancel_rest(self, tasks: list[asyncio.Task[Any]], outer: BaseException | None) -> BaseException | None:
         """Cancel the unfinished tasks and wait for them. Another cancellation meanwhile is passed on to them."""
@@ -343,17 +381,19 @@ class AioRuntime:
                     task.cancel()
         return outer
 
-    async def with_deadline(self, coroutine: Coroutine[Any, Any, T], deadline: float) -> T:
+    async def with_deadline(self, coroutine: Coroutine[Any, Any, T], deadline: float, extend: Extend = None) -> T:
         """See `Runtime.with_deadline`."""
-        limit = asyncio.timeout(max(0.0, deadline - self.now()))
+        limit = _Limit(self, deadline, extend)
         try:
-            async with limit:
-                return await coroutine
-        except TimeoutError:
-            # uvloop runs timers up to a millisecond early. Callers tell this timeout from others by the clock.
-            while limit.expired() and (left_s := deadline - self.now()) > 0:  # noqa: ASYNC110 (waits for a time)
-                await asyncio.sleep(left_s)
-            raise
+            return await coroutine
+        except asyncio.CancelledError:
+            if not limit.has_fired or limit.task.cancelling() > limit.cancels + 1:
+                raise
+        finally:
+            limit.end()
+            # The task keeps its exception, which references this frame.
+            del limit
+        raise TimeoutError
 
     def spawn(self, coroutine: Coroutine[Any, Any, Any], *, name: str) -> asyncio.Task[Any]:
         """See `Runtime.spawn`."""

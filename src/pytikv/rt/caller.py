@@ -12,7 +12,8 @@ Then the callbacks of `at_call_end` run, and the housekeeper takes over the conn
 * Ctrl-C: the coroutine and its children are cancelled and get a second to clean up, then KeyboardInterrupt is raised.
   A second Ctrl-C ends the wait. An interrupted `poll` keeps all connections. An interrupted direct receive may have
   lost bytes, so that transport is aborted. If Python code was interrupted, all transports of the call are aborted. The
-  same applies to exceptions of signal handlers and to `gevent.Timeout`.
+  thread's context variables are as before the call. The same applies to exceptions of signal handlers
+  (`rt.interrupts`). `gevent.Timeout` also cancels the call.
 * Fork: in the child every use raises ClientClosed, because sockets and housekeeper belong to the parent.
 * Threads: any number may call at the same time. Each has its own loop, and they share the idle transports.
 * gevent: with `monkey.patch_all()` each greenlet counts as a thread. Its loop waits in gevent's `poll`, never in a
@@ -22,6 +23,7 @@ Then the callbacks of `at_call_end` run, and the housekeeper takes over the conn
 from __future__ import annotations
 
 import atexit
+import contextlib
 import os
 import random
 import sys
@@ -29,12 +31,14 @@ import threading
 import time
 import weakref
 from collections.abc import Callable, Coroutine
+from contextvars import Context, copy_context
 from typing import Any, Final, NoReturn, TypeVar, cast
 
 from pytikv.errors import ClientClosed, InvalidArgument, TikvError
 from pytikv.rt.connecting import open_connection
 from pytikv.rt.housekeeper import BackgroundTask, Housekeeper, HousekeeperLoop
-from pytikv.rt.interface import Future, SharedFutureLike, StreamProtocol
+from pytikv.rt.interface import Extend, Future, SharedFutureLike, StreamProtocol
+from pytikv.rt.interrupts import is_interrupt
 from pytikv.rt.polling import CallScope, SocketLoop
 from pytikv.rt.sockets import SocketTransport
 from pytikv.rt.tasks import Cancelled, LoopFuture, LoopTask, LoopTimer
@@ -79,9 +83,8 @@ class CallLoop(SocketLoop):
             value = root.result()
             return value
         except BaseException as error:
-            is_interrupt = isinstance(error, KeyboardInterrupt) or error is self.interrupt
-            if is_interrupt or (root.begun and not root.finished):
-                self._interrupted()
+            if (root.begun and not root.finished) or error is self.interrupt or is_interrupt(error):
+                self._interrupted(coroutine)
             raise
         finally:
             try:
@@ -105,14 +108,19 @@ class CallLoop(SocketLoop):
             if not self.ready:
                 self.wait_once()
 
-    def _interrupted(self) -> None:
+    def _interrupted(self, coroutine: Coroutine[Any, Any, Any]) -> None:
         """Abort connections that may have lost data, cancel the coroutine, and give it a moment to clean up."""
         in_poll, self.sleeping, self.interrupt = self.sleeping, False, None
         if not in_poll:
             for pollable in list(self.attached):
                 if isinstance(pollable, SocketTransport):
                     pollable.abort()
-        if self._root.begun and self._root.cancel():
+        if not self._root.begun:
+            # The coroutine has ended, or it has begun to wait and the task does not know yet for what.
+            self._root.take(coroutine)
+            self._root.close()
+            self._root.reset()
+        elif self._root.cancel():
             self.call_at(_monotonic() + _GRACE_S, self._root.close)
             try:
                 self._drive()
@@ -158,6 +166,17 @@ class CallLoop(SocketLoop):
             raise interrupted
 
 
+def _restore(before: Context) -> None:
+    """Undo the changes of context variables that an interrupted call has left, such as a deadline of its own."""
+    for variable, value in copy_context().items():
+        if variable not in before:
+            # A variable cannot be unset without its token, so it gets its default.
+            with contextlib.suppress(LookupError):
+                variable.set(Context().run(variable.get))
+        elif before[variable] is not value:
+            variable.set(before[variable])
+
+
 def _per_thread() -> Any:
     """Return an object whose `loop` is the current thread's. Created late: gevent may replace `threading.local`."""
     return type("PerThread", (threading.local,), {"loop": None})()
@@ -201,6 +220,7 @@ class CallerRuntime:
         Raises ClientClosed after `close` or in a forked child, InvalidArgument inside another `run` of this thread.
         The traceback of a TikvError ends here, except in development mode (`python -X dev`).
         """
+        before = copy_context()
         try:
             if not self.is_closed:
                 loop = self._thread.loop
@@ -215,6 +235,10 @@ class CallerRuntime:
             if sys.flags.dev_mode:
                 raise
             raise error.with_traceback(None) from error.__cause__
+        except BaseException:
+            if is_interrupt(sys.exception()):
+                _restore(before)
+            raise
 
     def _refuse(self, coroutine: Coroutine[Any, Any, Any]) -> NoReturn:
         coroutine.close()
@@ -268,9 +292,9 @@ class CallerRuntime:
         """See `Runtime.gather`."""
         return await gather(self._loop(), coroutines)
 
-    async def with_deadline(self, coroutine: Coroutine[Any, Any, T], deadline: float) -> T:
+    async def with_deadline(self, coroutine: Coroutine[Any, Any, T], deadline: float, extend: Extend = None) -> T:
         """See `Runtime.with_deadline`."""
-        return await with_deadline(self._loop(), coroutine, deadline)
+        return await with_deadline(self._loop(), coroutine, deadline, extend)
 
     def spawn(self, coroutine: Coroutine[Any, Any, Any], *, name: str) -> BackgroundTask:
         """See `Runtime.spawn`. Raises ClientClosed after `close` or in a forked child."""

@@ -101,8 +101,9 @@ class BackgroundTask:
     def _ended(self, task: LoopTask[Any]) -> None:
         self._done = True
         self._housekeeper.tasks.discard(self)
-        if task.error is not None and not isinstance(task.error, Cancelled):
-            logger.error("background task %s failed", self._name, exc_info=task.error)
+        error = task.take_error()
+        if error is not None and not isinstance(error, Cancelled):
+            logger.error("background task %s failed", self._name, exc_info=error)
         scope: CallScope = task.scope
         scope.end()
         for transport in list(scope.transports):

@@ -28,7 +28,10 @@ from pytikv.rt.tls import TlsContext
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
 
-__all__ = ["Future", "Listener", "Runtime", "StreamProtocol", "Task", "Timer", "Transport"]
+__all__ = ["Extend", "Future", "Listener", "Runtime", "StreamProtocol", "Task", "Timer", "Transport"]
+
+Extend = Callable[[], float | None] | None
+"""See `Runtime.with_deadline`."""
 
 
 class Future(Protocol[T]):
@@ -197,8 +200,11 @@ class Runtime(Protocol):
         """Run coroutines concurrently; return results in order. The first error cancels the others and is raised."""
         ...
 
-    async def with_deadline(self, coroutine: Coroutine[Any, Any, T], deadline: float) -> T:
-        """Run `coroutine`; cancel it at `deadline` and raise TimeoutError, when `now()` has reached `deadline`."""
+    async def with_deadline(self, coroutine: Coroutine[Any, Any, T], deadline: float, extend: Extend = None) -> T:
+        """Run `coroutine`; cancel it at `deadline` and raise TimeoutError, when `now()` has reached `deadline`.
+
+        `extend` is called at the deadline. If it returns a time, that is the new deadline.
+        """
         ...
 
     def spawn(self, coroutine: Coroutine[Any, Any, Any], *, name: str) -> Task[Any]:

@@ -20,6 +20,7 @@ import time
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, TypeVar
 
+from pytikv.rt.interrupts import pass_interrupt
 from pytikv.rt.shared import SharedFuture
 
 __all__ = ["connect_to_name"]
@@ -51,6 +52,7 @@ async def connect_to_name(
         try:
             return await connect(family, address, now + (deadline - now) / (len(found) - position))
         except OSError as error:
+            pass_interrupt()
             failure = error if failure is None or not isinstance(error, TimeoutError) else failure
     assert failure is not None, "getaddrinfo returns an address or raises"
     raise failure
@@ -66,6 +68,7 @@ async def _resolve(host: str, port: int, deadline: float, wait: Wait) -> Found:
     try:
         found = await wait(_look_up(host, port), until)
     except TimeoutError:
+        pass_interrupt()
         if known is None:
             raise
         return known

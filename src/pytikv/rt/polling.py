@@ -24,6 +24,7 @@ from collections.abc import Callable
 from typing import Any, Final, Protocol
 
 from pytikv.errors import ClientClosed
+from pytikv.rt.interrupts import pass_interrupt
 from pytikv.rt.sockets import DIRECT_FROM_S, SocketTransport
 from pytikv.rt.tasks import Loop, LoopFuture
 
@@ -172,7 +173,7 @@ class CallScope:
                     continue
 
     def end(self) -> None:
-        """Run the callbacks in reverse order. Exceptions are logged and do not stop the others."""
+        """Run the callbacks in reverse order. A failure is logged and does not stop the others."""
         while self.callbacks:
             callback = self.callbacks.pop()[0]
             try:
@@ -181,6 +182,7 @@ class CallScope:
                 # The callback wanted to spawn a task, but the client is closed.
                 continue
             except Exception:
+                pass_interrupt()
                 logger.exception("a callback at the end of a call failed")
         self.data.clear()
 
@@ -315,8 +317,10 @@ class SocketLoop(Loop):
         This is the usual case, and without this shortcut each response would take the long way through the loop. Empty:
         nothing came until the deadline, or there is more to do. Then the caller must await its response.
         """
-        if self.outside or self.current is not self.root or (self.timers and self.next_timer() is not None):
+        if self.outside or self.current is not self.root:
             return b""
+        if self.timers and (due := self.next_timer()) is not None:
+            deadline = min(deadline, due)
         # Other transports may need attention too, such as PINGs.
         if len(self.attached) > 1:
             deadline = min(deadline, _monotonic() + _ALONE_S)

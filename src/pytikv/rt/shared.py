@@ -30,6 +30,7 @@ from operator import itemgetter
 from typing import Any, Final, Generic, TypeVar, cast
 
 from pytikv.rt.interface import Runtime
+from pytikv.rt.interrupts import pass_interrupt
 from pytikv.rt.timers import LazyTimer
 
 __all__ = ["Combiner", "SharedFuture", "SingleFlight"]
@@ -143,6 +144,8 @@ class SingleFlight:
                 # Ctrl-C may have come before `_lead` began, or while it ended.
                 self._remove(key, own)
                 own.set_result(_ABANDONED)
+                # The future may keep the exception, which references this frame.
+                own = flight = SharedFuture()
                 raise
             value = await self._rt.wait(flight, deadline)
             if value is not _ABANDONED:
@@ -157,10 +160,12 @@ class SingleFlight:
             result = await self._rt.with_deadline(factory(), deadline)
             return cast("T", result)
         except TimeoutError as error:
+            pass_interrupt()
             # After our deadline, only we have failed. An earlier timeout, such as a connection's, is everybody's error.
             failure = None if self._rt.now() >= deadline else error
             raise
         except Exception as error:
+            pass_interrupt()
             failure = error
             raise
         finally:
@@ -169,6 +174,8 @@ class SingleFlight:
                 flight.set_exception(failure)
             else:
                 flight.set_result(result)
+            # The exception references this frame.
+            del flight, failure
 
     def _remove(self, key: Hashable, flight: SharedFuture[Any]) -> None:
         with self._lock:
@@ -304,6 +311,7 @@ class Combiner(Generic[Item, Result]):
         try:
             results = await self._process([entry[0] for entry in batch], deadline)
         except Exception as error:
+            pass_interrupt()
             # After the leader's deadline, only the leader has failed.
             if not (isinstance(error, TimeoutError) and self._rt.now() >= deadline):
                 for _, _, turn in batch:

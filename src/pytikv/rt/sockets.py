@@ -26,6 +26,7 @@ from collections.abc import Callable
 from typing import Any, Final, Protocol
 
 from pytikv.rt.interface import StreamProtocol
+from pytikv.rt.interrupts import pass_interrupt
 
 __all__ = ["DIRECT_FROM_S", "READ_BYTES", "SocketTransport", "TransportOwner"]
 
@@ -91,6 +92,7 @@ class SocketTransport:
         except (BlockingIOError, InterruptedError):
             sent = 0
         except OSError as error:
+            pass_interrupt()
             self._broken(error)
             return True
         return True if sent == len(data) else self._enqueue(memoryview(data)[sent:])
@@ -150,6 +152,7 @@ class SocketTransport:
         except (BlockingIOError, InterruptedError):
             return b""
         except OSError as error:
+            pass_interrupt()
             self._lose(error)
             return b""
         if not data:
@@ -161,6 +164,7 @@ class SocketTransport:
         try:
             self.protocol.data_received(data)
         except Exception as error:
+            pass_interrupt()
             self._failed(error)
 
     def receive(self) -> bool:
@@ -172,6 +176,7 @@ class SocketTransport:
         except (BlockingIOError, InterruptedError):
             return False
         except OSError as error:
+            pass_interrupt()
             self._lose(error)
             return True
         # Each read lets another thread take the GIL, so a large message is read in large parts.
@@ -192,6 +197,7 @@ class SocketTransport:
             except (BlockingIOError, InterruptedError):
                 return
             except OSError as error:
+                pass_interrupt()
                 self._broken(error)
                 return
             self._queued_bytes -= sent
@@ -214,6 +220,7 @@ class SocketTransport:
         try:
             callback(*args)
         except Exception as error:
+            pass_interrupt()
             self._failed(error)
 
     def _failed(self, error: Exception) -> None:
@@ -266,6 +273,7 @@ class SocketTransport:
         try:
             self.protocol.connection_lost(error)
         except Exception:
+            pass_interrupt()
             logger.exception("the protocol of %s raised an exception in connection_lost", self._peer_name)
 
     def _interest_changed(self) -> None:

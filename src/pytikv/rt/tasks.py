@@ -23,6 +23,8 @@ from contextvars import Context, copy_context
 from functools import partial
 from typing import Any, Final, Generic, TypeVar
 
+from pytikv.rt.interrupts import pass_interrupt
+
 __all__ = [
     "Cancelled",
     "InvalidState",
@@ -200,6 +202,11 @@ class LoopTask(Generic[T]):
         value: T = self.value
         return value
 
+    def take_error(self) -> BaseException | None:
+        """Return the coroutine's error and forget it, because its traceback references the task."""
+        error, self.error = self.error, None
+        return error
+
     def cancel(self) -> bool:
         """Raise `Cancelled` in the coroutine at its current or next wait. Return False if it has ended."""
         if self.finished:
@@ -249,6 +256,7 @@ class LoopTask(Generic[T]):
                     self._coroutine.close()
                     break
                 except Exception:
+                    pass_interrupt()
                     # The coroutine waits during its clean-up, which refuses GeneratorExit, or the clean-up failed. The
                     # next try continues after that point.
                     logger.debug("%s did not end at once", self.name, exc_info=True)
@@ -270,15 +278,15 @@ class LoopTask(Generic[T]):
             awaited = self._coroutine.send(None) if error is None else self._coroutine.throw(error)
         except StopIteration as stop:
             self._finish(stop.value, None)
-        except (KeyboardInterrupt, SystemExit) as stop_all:
-            self._finish(None, stop_all)
-            raise
         except BaseException as failure:
             self._finish(None, failure)
+            pass_interrupt()
         else:
             self._suspend(awaited)
         finally:
             self._loop.current = None
+            # The traceback of a thrown exception references this frame.
+            del error
 
     def _suspend(self, awaited: Any) -> None:
         if type(awaited) is not LoopFuture:
@@ -313,8 +321,9 @@ class LoopTask(Generic[T]):
             self._timer.cancel()
             self._timer = None
         self._loop.task_ended(self)
-        if self.on_done is not None:
-            self.on_done(self)
+        on_done, self.on_done = self.on_done, None
+        if on_done is not None:
+            on_done(self)
 
 
 def _nothing() -> None:
@@ -384,10 +393,11 @@ class Loop:
                 self.ready.append(timer.fire)
 
     def run_ready(self) -> None:
-        """Run all ready callbacks, including those that become ready meanwhile. Logs exceptions."""
+        """Run all ready callbacks, including those that become ready meanwhile. Logs their failures."""
         ready = self.ready
         while ready:
             try:
                 ready.popleft()()
             except Exception:
+                pass_interrupt()
                 logger.exception("a callback failed")

@@ -7,6 +7,7 @@ import ssl
 from collections.abc import Callable
 
 from pytikv.rt.interface import StreamProtocol
+from pytikv.rt.interrupts import pass_interrupt
 from pytikv.rt.sockets import READ_BYTES, SocketTransport
 
 __all__ = ["TlsSocketTransport"]
@@ -41,6 +42,7 @@ class TlsSocketTransport(SocketTransport):
             self._pump()
             return
         except (ssl.SSLError, OSError) as error:
+            pass_interrupt()
             # Send the TLS alert, so that the server can log the reason.
             self._pump()
             self._lose(error)
@@ -62,6 +64,7 @@ class TlsSocketTransport(SocketTransport):
             try:
                 self._tls.unwrap()
             except (ssl.SSLError, OSError):
+                pass_interrupt()
                 # TLS wants the peer's response, but we do not wait for it.
                 self._pump()
         super().close()

@@ -13,11 +13,10 @@ __all__ = ["Turn", "Turns"]
 class Turn:
     """A call's place in the queues of its keys. `come` is set when it is first in every queue."""
 
-    __slots__ = ("ahead", "come", "keys")
+    __slots__ = ("come", "keys")
 
     def __init__(self, keys: Collection[bytes]) -> None:
         self.keys = keys if len(keys) == 1 else frozenset(keys)
-        self.ahead = 0  # in how many queues another call is first
         self.come: SharedFuture[None] | None = None  # None if the call did not have to wait
 
 
@@ -32,18 +31,9 @@ class Turns:
         self._queues: dict[bytes, list[Turn]] = {}
 
     def join(self, keys: Collection[bytes]) -> Turn:
-        """Enter the queues of `keys`. The caller waits for `Turn.come`, if it wants to, and must `leave`."""
+        """Make a turn and `enter` with it."""
         turn = Turn(keys)
-        with self._mutex:
-            for key in turn.keys:
-                queue = self._queues.get(key)
-                if queue is None:
-                    self._queues[key] = [turn]
-                else:
-                    queue.append(turn)
-                    turn.ahead += 1
-            if turn.ahead:
-                turn.come = SharedFuture()
+        self.enter(turn)
         return turn
 
     def running_before(self, turn: Turn) -> set[Turn]:
@@ -60,22 +50,37 @@ class Turns:
                 waiting += found
         return heads
 
+    def enter(self, turn: Turn) -> None:
+        """Enter the queues of the turn's keys. The caller waits for `Turn.come`, if it wants to, and must `leave`."""
+        with self._mutex:
+            is_first = self._queues.keys().isdisjoint(turn.keys)
+            if not is_first:
+                turn.come = SharedFuture()
+            for key in turn.keys:
+                self._queues.setdefault(key, []).append(turn)
+
     def leave(self, turn: Turn) -> int:
-        """End a turn, even one that has not come. Return how many calls wait for one of its keys."""
+        """End a turn, even one that has not come. Return how many calls wait for one of its keys.
+
+        May be called again, and after an interrupted `enter`.
+        """
         waiting = 0
-        following: list[Turn] = []
+        following: dict[Turn, None] = {}
         with self._mutex:
             for key in turn.keys:
-                queue = self._queues[key]
-                was_first = queue[0] is turn
-                queue.remove(turn)
-                if not queue:
-                    del self._queues[key]
-                elif was_first:
-                    queue[0].ahead -= 1
-                    following.append(queue[0])
-                waiting = max(waiting, len(queue))
-        for other in following:
-            if not other.ahead and other.come is not None:
+                queue = self._queues.get(key, [])
+                if turn in queue:
+                    queue.remove(turn)
+                if queue:
+                    following[queue[0]] = None
+                    waiting = max(waiting, len(queue))
+                else:
+                    self._queues.pop(key, None)
+            due = [other for other in following if self._is_first(other)] if following else []
+        for other in due:
+            if other.come is not None:
                 other.come.set_result(None)
         return waiting
+
+    def _is_first(self, turn: Turn) -> bool:
+        return all(self._queues.get(key, [])[:1] == [turn] for key in turn.keys)

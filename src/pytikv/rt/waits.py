@@ -13,7 +13,8 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
-from pytikv.rt.interface import SharedFutureLike
+from pytikv.rt.interface import Extend, SharedFutureLike
+from pytikv.rt.interrupts import pass_interrupt
 from pytikv.rt.tasks import Cancelled, Loop, LoopFuture, LoopTask
 
 __all__ = ["gather", "wait_shared", "with_deadline"]
@@ -33,8 +34,9 @@ class _Gather:
 
     def task_done(self, task: LoopTask[Any]) -> None:
         self.left -= 1
-        if task.error is not None and self.failure is None:
-            self.failure = task.error
+        error = task.take_error()
+        if self.failure is None:
+            self.failure = error
         if (not self.left or self.failure is not None) and not self.future.done():
             self.future.set_result(None)
 
@@ -93,6 +95,7 @@ async def wait_shared(
             local.deadline = deadline
             await local
     except TimeoutError:
+        pass_interrupt()
         if not shared.done():
             raise
     finally:
@@ -100,26 +103,38 @@ async def wait_shared(
     return shared.result()
 
 
-async def with_deadline(loop: Loop, coroutine: Coroutine[Any, Any, T], deadline: float) -> T:
+class _Limit:
+    """Cancels a task at a deadline, which `extend` may move."""
+
+    __slots__ = ("_extend", "_loop", "_task", "has_fired", "timer")
+
+    def __init__(self, loop: Loop, task: LoopTask[Any], deadline: float, extend: Extend) -> None:
+        self._loop = loop
+        self._task = task
+        self._extend = extend
+        self.has_fired = False
+        self.timer = loop.call_at(deadline, self._expire)
+
+    def _expire(self) -> None:
+        later = None if self._extend is None else self._extend()
+        if later is None:
+            self.has_fired = self._task.cancel()
+        else:
+            self.timer = self._loop.call_at(later, self._expire)
+
+
+async def with_deadline(loop: Loop, coroutine: Coroutine[Any, Any, T], deadline: float, extend: Extend) -> T:
     """Implement `Runtime.with_deadline` on a `Loop`."""
     task = loop.current
     assert task is not None, "with_deadline must run inside a task of the same runtime"
-    fired = False
-
-    def expire() -> None:
-        nonlocal fired
-        fired = task.cancel()
-
-    timer = loop.call_at(deadline, expire)
+    limit = _Limit(loop, task, deadline, extend)
     try:
         return await coroutine
     except Cancelled:
-        if fired and task.uncancel() == 0:
-            fired = False
+        if limit.has_fired and task.cancels == 1:
             raise TimeoutError from None
-        fired = False
         raise
     finally:
-        timer.cancel()
-        if fired:
+        limit.timer.cancel()
+        if limit.has_fired:
             task.uncancel()

@@ -33,7 +33,7 @@ from typing import Any, Final, TypeAlias, TypeVar, cast
 
 from pytikv.errors import ClientClosed
 from pytikv.rt.clock import ambient_clock
-from pytikv.rt.interface import Future, SharedFutureLike, StreamProtocol
+from pytikv.rt.interface import Extend, Future, SharedFutureLike, StreamProtocol
 from pytikv.rt.tasks import Cancelled, Loop, LoopFuture, LoopTask, LoopTimer
 from pytikv.rt.waits import gather, wait_shared, with_deadline
 from pytikv.testing.seeded import SeededRandom
@@ -159,8 +159,8 @@ class SimRuntime(Loop):
             raise self._crashed()
         return await gather(self, coroutines)
 
-    async def with_deadline(self, coroutine: Coroutine[Any, Any, T], deadline: float) -> T:
-        return await with_deadline(self, coroutine, deadline)
+    async def with_deadline(self, coroutine: Coroutine[Any, Any, T], deadline: float, extend: Extend = None) -> T:
+        return await with_deadline(self, coroutine, deadline, extend)
 
     def spawn(self, coroutine: Coroutine[Any, Any, Any], *, name: str) -> LoopTask[Any]:
         task = self.task(coroutine, name=name)

@@ -16,6 +16,7 @@ from collections import deque
 from typing import Final, Protocol
 
 from pytikv.rt.interface import Future, Runtime, Transport
+from pytikv.rt.interrupts import pass_interrupt
 from pytikv.wire import grpc
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.http2.connection import Connection
@@ -128,6 +129,25 @@ class ResponseHead:
             self.error = RpcError(Status.UNKNOWN, f"the answer is not gRPC: content type {shown!r}")
 
 
+class _Ended:
+    """The sink of a stream whose call has finished."""
+
+    def on_headers(self, headers: list[Header], end_stream: bool) -> None:
+        pass
+
+    def on_data(self, data: bytes, end_stream: bool) -> None:
+        pass
+
+    def on_reset(self, code: int, not_processed: bool, reason: str) -> None:
+        pass
+
+    def on_drained(self) -> None:
+        pass
+
+
+_ENDED: Final = _Ended()
+
+
 class Call:
     """Base class of calls. Subclasses process the messages and the end."""
 
@@ -220,6 +240,9 @@ class Call:
             self.owner.flush()
         self._finished(error)
         self.owner.call_done(self)
+        if stream is not None:
+            # Call and stream reference each other, and would keep the response until the cycle collector runs.
+            stream.sink = _ENDED
 
 
 class UnaryCall(Call):
@@ -387,6 +410,7 @@ class ClientStream(Call):
         try:
             await self.owner.rt.wait(future, until, self.owner.transport)
         except TimeoutError:
+            pass_interrupt()
             error = RpcError(Status.DEADLINE_EXCEEDED, _NO_MESSAGE)
             if own is not None and until == own:
                 self.fail(error)

@@ -16,6 +16,7 @@ import math
 from typing import Final
 
 from pytikv.rt.interface import Future
+from pytikv.rt.interrupts import pass_interrupt
 from pytikv.wire import grpc
 from pytikv.wire.batch_commands import BATCH_COMMANDS_PATH, BatchStream, Tell
 from pytikv.wire.calls import ClientStream, UnaryCall
@@ -87,6 +88,7 @@ class ClientChannel(ClientConnection):
         except TimeoutError:
             self._doubt()
             unsent = batch.forget(ident)
+            pass_interrupt()
             text = f"{self.address}: no answer within the deadline"
             raise RpcError(Status.DEADLINE_EXCEEDED, text, not_processed=unsent) from None
         except BaseException:
@@ -182,6 +184,7 @@ class ClientChannel(ClientConnection):
                 not_processed=call.stream is None,
             )
             call.fail(error)
+            pass_interrupt()
             raise error from None
         except BaseException:
             call.fail(RpcError(Status.CANCELLED, "cancelled by the caller"))
@@ -240,6 +243,7 @@ class ClientChannel(ClientConnection):
             try:
                 return await rt.wait(future, look, transport)
             except TimeoutError:
+                pass_interrupt()
                 if not future.done():
                     look = self._check_alive(rt.now())
         return await rt.wait(future, deadline, transport)

@@ -20,6 +20,7 @@ from typing import Final
 
 from pytikv._version import __version__
 from pytikv.rt.interface import Runtime, Transport
+from pytikv.rt.interrupts import pass_interrupt
 from pytikv.rt.timers import LazyTimer
 from pytikv.rt.tls import TlsContext
 from pytikv.wire import grpc
@@ -107,6 +108,7 @@ class ClientConnection:
         try:
             transport = await self.rt.connect(host, port, self, deadline=deadline, tls=tls)
         except (OSError, EOFError) as error:
+            pass_interrupt()
             raise explain_connect_error(self.address, error, self._secure) from error
         self.transport = transport
         if tls is not None and transport.alpn != "h2":

@@ -11,6 +11,7 @@ import pytest
 
 import pytikv
 from pytikv import AsyncRawClient, DeadlineExceeded, InvalidArgument, Outcome, TikvError, WrongType
+from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.config import ServeConfig
 from pytikv.server.serve import Server
 from pytikv.testing.sim import World
@@ -219,9 +220,58 @@ def test_a_key_that_expires_during_the_call_starts_again(before):
     simulate(scenario)
 
 
+@pytest.mark.parametrize("clock_skew", [0.0, 0.43])
+def test_the_errors_of_many_increments_do_not_add_up(clock_skew):
+    async def scenario(rt, connect):
+        async def slow_swaps(rpc, proceed):
+            await rt.sleep(0.3 if rpc.name == "RawCompareAndSwap" else 0)
+            return await proceed(rpc)
+
+        kv = await connect(interceptors=(slow_swaps,))
+        await kv.increment(b"n", ttl=100)
+        began = rt.now()
+        while rt.now() < began + 30:
+            await kv.increment(b"n")
+        assert await kv.get_ttl(b"n") == pytest.approx(100 - (rt.now() - began), abs=2)
+
+    simulate(scenario, clock_skew=clock_skew)
+
+
+@pytest.mark.parametrize("refused", ["RawGet", "RawGetKeyTTL", "RawCompareAndSwap"])
+@pytest.mark.parametrize(
+    "update",
+    [lambda kv: kv.increment(b"n"), lambda kv: kv.compare_and_swap(b"n", b"7", b"8", pytikv.KEEP)],
+    ids=["increment", "KEEP"],
+)
+def test_a_repeated_request_does_not_move_the_expiry(update, refused):
+    async def scenario(rt, connect):
+        async def busy(rpc, proceed):
+            if rpc.name == refused and rt.now() < began + 6:
+                return kvrpcpb.GetResponse(region_error={"server_is_busy": {}}).SerializeToString()
+            return await proceed(rpc)
+
+        other, kv = await connect(), await connect(interceptors=(busy,))
+        await other.put(b"n", b"7", ttl=100)
+        began = rt.now()
+        await update(kv)
+        assert await other.get(b"n") == b"8"
+        assert await other.get_ttl(b"n") == pytest.approx(100 - (rt.now() - began), abs=1.5)
+
+    simulate(scenario)
+
+
+def test_an_increment_keeps_an_expiry_that_another_call_has_changed(kv):
+    kv.increment(b"n", ttl=100)
+    for ttl in (110, 50):
+        kv.increment(b"n")
+        kv.put(b"n", b"1", ttl=ttl)
+        kv.increment(b"n")
+        assert kv.get_ttl(b"n") == pytest.approx(ttl, abs=2)
+
+
 def test_an_update_is_recorded_as_one_call(new_place):
     stream = io.StringIO()
-    with pytikv.logging.json(stream, calls="all"), pytikv.RawClient.connect(new_place().url, api_version=1) as kv:
+    with pytikv.logging.json(stream, calls="all"), pytikv.RawClient.connect(new_place("embedded v1").url) as kv:
         kv.increment(b"n")
         kv.increment(b"n")
         kv.expire(b"n", None)

@@ -110,26 +110,45 @@ def test_ttl_is_known_or_declared(model) -> None:
     stores = Stores({"a:1": refuses("V1ttl"), "b:1": refuses("V1"), "c:1": NO_REGION, "d:1": ConnectionFailed("gone")})
     configs, until = stores.configs(rt), rt.now() + 5
     for _ in range(2):
-        rt.run(configs.require_ttl([1], None, until))
+        rt.run(configs.require_ttl(1, None, until))
         with pytest.raises(UnsupportedByServer):
-            rt.run(configs.require_ttl([1, 2], None, until))
+            rt.run(configs.require_ttl(2, None, until))
     assert stores.asked == ["a:1", "b:1"]
     with pytest.raises(UnsupportedByServer):
-        rt.run(configs.require_ttl([1], False, until))
-    for store_id in (3, 4, 9):
-        with pytest.raises(ConfigError, match="ttl=True"):
-            rt.run(configs.require_ttl([1, store_id], None, until))
-        rt.run(configs.require_ttl([1, store_id], True, until))
+        rt.run(configs.require_ttl(1, False, until))
+    for store_id, kind, text in [(3, ConfigError, "ttl=True"), (4, ConnectionFailed, "gone"), (9, TikvError, "left")]:
+        with pytest.raises(kind, match=text):
+            rt.run(configs.require_ttl(store_id, None, until))
+        rt.run(configs.require_ttl(store_id, True, until))
 
 
-def test_a_store_without_ttl_decides_although_another_is_down(model) -> None:
-    rt = model.rt
-    stores = Stores({"a:1": ConnectionFailed("gone"), "b:1": refuses("V1")})
-    configs = stores.configs(rt)
-    for _ in range(2):
-        with pytest.raises(UnsupportedByServer):
-            rt.run(configs.require_ttl([1, 2], None, rt.now() + 5))
-    assert stores.asked == ["a:1", "b:1"]
+@pytest.mark.parametrize("is_silent", [False, True])
+@pytest.mark.parametrize("down", [1, 2], ids=["old leader", "follower"])
+@pytest.mark.parametrize("mode", ["1", "1ttl"])
+def test_only_the_store_that_gets_the_request_decides(mode: str, down: int, is_silent: bool) -> None:
+    with World(1) as world:
+        fleet = Fleet(world, api_version=mode)
+        fleet.start()
+        has_ttl, names = mode == "1ttl", []
+
+        async def note(rpc: pytikv.RpcInfo, proceed: pytikv.Proceed) -> bytes:
+            names.append(rpc.name)
+            return await proceed(rpc)
+
+        async def main() -> None:
+            async with await AsyncRawClient._open(world.process("main"), URL, {"interceptors": note}) as kv:
+                await kv.put(b"n", b"1", ttl=100 if has_ttl else None)
+                kv._backend._cluster.store_configs._known.clear()
+                fleet.crash(down, silent=is_silent)
+                if down == 1:
+                    fleet.lead(b"n", 3)
+                if has_ttl:
+                    assert await kv.get_ttl(b"n") > 80
+                assert await kv.increment(b"n") == 2
+                assert not has_ttl or await kv.get_ttl(b"n") > 80
+
+        world.run(main())
+        assert ("RawGetKeyTTL" in names) is has_ttl
 
 
 @pytest.mark.parametrize("mode", ["1", "1ttl", "2"])

@@ -46,7 +46,8 @@ def faults(model, *answers, only: str | None = None):
 
 
 def always(model, answer):
-    model.fault = lambda address, name, request: answer
+    """Respond to all requests with `answer`, except to the search for transactional data before a `delete_range`."""
+    model.fault = lambda address, name, request: None if name == "RawScan" and request.cf else answer
 
 
 @pytest.fixture(params=["cold", "warm"])

@@ -25,6 +25,7 @@ from pytikv.client.connections.slots import NoFreeConnection, Slots, Waiter
 from pytikv.errors import ClientClosed, ConnectionFailed
 from pytikv.observe.telemetry import as_step
 from pytikv.rt.interface import Runtime
+from pytikv.rt.interrupts import pass_interrupt
 from pytikv.rt.locks import mutex
 from pytikv.rt.tls import TlsContext
 from pytikv.settings.url import split_endpoint
@@ -213,6 +214,7 @@ class Connector:
             try:
                 return await rt.wait(waiter.turn, until)
             except TimeoutError:
+                pass_interrupt()
                 self.serve_waiters()
         raise self.none_free(waiter.address)
 

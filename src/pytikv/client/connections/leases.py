@@ -21,6 +21,7 @@ from typing import Any
 from pytikv.client.connections.connector import Address, Connector, PoolSettings
 from pytikv.errors import ConnectionFailed
 from pytikv.rt.interface import Future, Runtime
+from pytikv.rt.interrupts import pass_interrupt
 from pytikv.rt.locks import mutex
 from pytikv.rt.tls import TlsContext
 from pytikv.wire.channel import ClientChannel
@@ -122,6 +123,7 @@ class LeasedChannels:
             try:
                 await self._rt.wait(turn, deadline)
             except TimeoutError:
+                pass_interrupt()
                 raise ConnectionFailed(f"{state.name}: could not connect in time") from None
             return await self.channel(state.name, deadline)
         scope[opening] = waiters = []

@@ -40,9 +40,10 @@ from pytikv.client.connections.rpcs import (
 from pytikv.client.resilience.guard import Guard, Guards
 from pytikv.errors import ConnectionFailed, Outcome, TikvError, WrongType
 from pytikv.observe.telemetry import CallRecord, current_record, status_of
+from pytikv.rt.interrupts import pass_interrupt
 from pytikv.wire.batch_commands import Tell
 from pytikv.wire.channel import ClientChannel, Metadata
-from pytikv.wire.errors import ConnectionLost, RpcError, Status
+from pytikv.wire.errors import ConnectionLost, MessageTooLarge, RpcError, Status
 
 _STORE_SERVICE: Final = b"/tikvpb.Tikv/"
 _OLD_S: Final = 1.0
@@ -124,7 +125,9 @@ class MiddlewareChannel:
                     guard.failed(ticket, ended, ended - began, deadline - began, error)
             record = current_record()
             if record is not None:
-                self._record(record, slot, path, began, ended, request, error)
+                # A scan limits the response to find out whether its page may grow. The store did nothing wrong.
+                is_declined = max_bytes is not None and isinstance(error, MessageTooLarge)
+                self._record(record, slot, path, began, ended, request, b"" if is_declined else error)
             raise
         ended = now()
         if guard is not None:
@@ -201,6 +204,7 @@ class MiddlewareChannel:
                 )
             return data
         except Exception as error:
+            pass_interrupt()
             raise _account_for(error, rpc, met) from error.__cause__
 
 

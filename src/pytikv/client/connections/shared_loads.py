@@ -14,7 +14,9 @@ from typing import Any, Final, TypeVar
 
 from pytikv.errors import DeadlineExceeded, InvalidArgument, TikvError
 from pytikv.rt.interface import Runtime
+from pytikv.rt.interrupts import pass_interrupt
 from pytikv.rt.shared import SingleFlight
+from pytikv.rt.tracebacks import to_raise
 
 __all__ = ["SharedLoads"]
 
@@ -69,11 +71,12 @@ class SharedLoads:
                 return await self._loads.run(key, lead, deadline + _GRACE_S)
             except _Failed as failed:
                 if leads:
-                    raise failed.error from failed.error.__cause__
+                    raise to_raise(failed.error) from failed.error.__cause__
                 had_less_time = failed.deadline < deadline and failed.error.retryable
                 # The other caller may have made a mistake, such as using another event loop.
                 was_wrong = isinstance(failed.error, InvalidArgument)
                 if not (had_less_time or was_wrong) or self._rt.now() >= deadline:
                     raise copy.copy(failed.error) from failed.error
             except TimeoutError:
+                pass_interrupt()
                 raise DeadlineExceeded("the time for the call ended during a look-up") from None

@@ -36,6 +36,7 @@ from pytikv.calls.current import forget_ambient
 from pytikv.client.connections.pool import ConnectionPool, PoolSettings
 from pytikv.errors import ConfigError, DeadlineExceeded, InvalidArgument
 from pytikv.rt.interface import Runtime
+from pytikv.rt.interrupts import pass_interrupt
 from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
 from pytikv.rt.tls import TlsContext
@@ -87,6 +88,7 @@ class TokenSource:
             try:
                 await self._rt.wait(asking, deadline)
             except TimeoutError:
+                pass_interrupt()
                 raise DeadlineExceeded("token_provider did not return a token in time") from None
         if self._failure is not None:
             raise ConfigError(_text(self._failure)) from self._failure
@@ -128,6 +130,7 @@ class TokenSource:
             self._take(answer)
             failure = None
         except Exception as error:
+            pass_interrupt()
             failure = error
             left_s = self._ends_at - self._rt.now()
             if left_s > 0:

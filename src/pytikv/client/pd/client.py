@@ -56,6 +56,8 @@ from pytikv.errors import (
 from pytikv.proto import keyspacepb_pb2 as keyspacepb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.interface import Runtime
+from pytikv.rt.interrupts import pass_interrupt
+from pytikv.rt.tracebacks import to_keep
 from pytikv.types import Region, Store
 from pytikv.wire.errors import RpcError, Status
 
@@ -283,9 +285,9 @@ class PdClient:
                 # If the request has failed before, there is no other leader to try.
                 if failures:
                     raise error.error from None
-                cause: object = error
+                cause: object = to_keep(error)
             except RpcError as error:
-                fatal = fatal_status(error, method, leader)
+                fatal = fatal_status(to_keep(error), method, leader)
                 if fatal is not None:
                     raise fatal from error
                 kind = reason_to_wait(error)
@@ -381,6 +383,7 @@ class PdClient:
             if error.status == Status.UNIMPLEMENTED:
                 self._queries = None
         except (ConnectionFailed, Overloaded, TimeoutError, ServerError):
+            pass_interrupt()
             pass
         return None
 

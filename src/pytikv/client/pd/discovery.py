@@ -21,6 +21,7 @@ from pytikv.client.resilience.guard import Refused
 from pytikv.errors import ConfigError, ConnectionFailed, Overloaded, TikvError
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.interface import Future, Runtime
+from pytikv.rt.interrupts import ignore_timeout, pass_interrupt
 from pytikv.wire.errors import ConnectFailed, ConnectionLost, RpcError, Status
 
 __all__ = ["Round", "ask_members"]
@@ -114,7 +115,7 @@ def _settle(future: Future[None]) -> None:
 
 
 async def _until(rt: Runtime, future: Future[None], deadline: float) -> None:
-    with contextlib.suppress(TimeoutError):
+    with ignore_timeout():
         await rt.wait(future, deadline)
 
 
@@ -138,6 +139,7 @@ async def _ask(rt: Runtime, pool: AnyPool, address: str, until: float, outcome: 
     except RpcError as error:
         _on_status(error, address, outcome)
     except (Overloaded, TimeoutError) as error:
+        pass_interrupt()
         outcome.timeouts += 1
         outcome.failures[address] = str(error) or type(error).__name__
     except DecodeError:

@@ -46,7 +46,9 @@ from pytikv.errors import (
 from pytikv.observe.telemetry import as_step
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.interface import Runtime
+from pytikv.rt.interrupts import pass_interrupt
 from pytikv.rt.shared import Combiner
+from pytikv.rt.tracebacks import to_keep
 from pytikv.types import LOGICAL_BITS, MAX_TIMESTAMP, Timestamp
 from pytikv.wire.errors import RpcError
 
@@ -140,12 +142,12 @@ class TsoClient:
                 # If the request has failed before, there is no other leader to try.
                 if backoffer is not None:
                     raise copy.copy(error.error) from error
-                cause: Exception = error
+                cause: Exception = to_keep(error)
             except RpcError as error:
                 fatal = fatal_status(error, "Tso", "PD")
                 if fatal is not None:
                     raise fatal from error
-                cause, kind = error, reason_to_wait(error)
+                cause, kind = to_keep(error), reason_to_wait(error)
             except CircuitOpen as error:
                 # The breakers of all members are open.
                 raise copy.copy(error) from error
@@ -153,10 +155,11 @@ class TsoClient:
                 if deadline - self._rt.now() <= _MARGIN_S:
                     # The error is copied because all waiting callers got the same object.
                     raise copy.copy(error) from error
-                cause = error
+                cause = to_keep(error)
             except TikvError as error:
                 raise copy.copy(error) from error
             except TimeoutError:
+                pass_interrupt()
                 raise (backoffer or self._backoffer(deadline)).exhausted("PD returned no timestamp in time") from None
             is_first, backoffer = backoffer is None, backoffer or self._backoffer(deadline)
             if is_first and kind is None and self._rt.now() < deadline:

@@ -8,7 +8,7 @@ begin at a region border that is not a user key; `b""` means no limit. Backends 
 
 from __future__ import annotations
 
-from collections.abc import Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from pytikv.client.lifetime import Backend
@@ -21,8 +21,10 @@ from pytikv.types import Checksum, CompareAndSwap, KeyRange
 if TYPE_CHECKING:
     from pytikv.client.txn.backend import TxnBackend
 
-__all__ = ["RawBackend", "Span", "Write", "open_backend"]
+__all__ = ["RawBackend", "Span", "Ttl", "Write", "open_backend"]
 
+Ttl = int | Callable[[], int]
+"""Seconds, or a function that returns them whenever the write is about to be sent."""
 Write = tuple[bytes, bytes, int]
 """A key, its value and its TTL in seconds (0: no expiry)."""
 
@@ -99,7 +101,7 @@ class RawBackend(Backend, Protocol):
         ...
 
     async def compare_and_swap(
-        self, key: bytes, expected: bytes | None, value: bytes | None, ttl: int
+        self, key: bytes, expected: bytes | None, value: bytes | None, ttl: Ttl
     ) -> CompareAndSwap:
         """Write `value` (None: delete) if the key has the value `expected` (None: does not exist)."""
         ...

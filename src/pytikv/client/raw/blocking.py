@@ -91,8 +91,8 @@ class RawClient(BlockingBase[AsyncRawClient]):
     def get_ttl(self, key: bytes) -> int | None:
         """Return the seconds until `key` expires, or None if it does not exist or never expires.
 
-        Raises UnsupportedByServer if the stores have no TTL, and ConfigError if they do not say. They are asked first,
-        because this request would crash a TiKV without TTL.
+        Raises UnsupportedByServer if the stores have no TTL, and ConfigError if they do not say. A store is asked
+        first, because this request would crash a TiKV without TTL.
         """
         return self._rt.run(self._core.get_ttl(key))
 

@@ -25,13 +25,14 @@ from pytikv.client.arguments import (
 )
 from pytikv.client.base import AsyncBase
 from pytikv.client.batch_result import MAX_BYTES
-from pytikv.client.observed import recorded
+from pytikv.client.observed import ObservedRawPages, recorded
 from pytikv.client.pages import DEFAULT_BATCH_SIZE, BatchSize, Pages, Pair, drain, iterate
 from pytikv.client.raw import updates
-from pytikv.client.raw.backend import RawBackend, open_backend
+from pytikv.client.raw.backend import RawBackend, Ttl, open_backend
 from pytikv.client.raw.batch_writer import AsyncRawBatchWriter
+from pytikv.client.raw.expiries import ttl_to_keep
 from pytikv.client.raw.scan import raw_scan
-from pytikv.errors import BatchError, InvalidArgument, TikvError, UnsupportedByServer, WrongType
+from pytikv.errors import BatchError, InvalidArgument, TikvError, WrongType
 from pytikv.observe.telemetry import Telemetry
 from pytikv.settings.client_config import view_options
 from pytikv.types import KEEP, Checksum, CompareAndSwap, Keep, KeyRange
@@ -67,9 +68,14 @@ class AsyncRawClient(AsyncBase[RawBackend]):
     _VIEW_OPTIONS = view_options("all", "raw")
     _open_backend = staticmethod(open_backend)
 
+    @property
+    def _unobserved(self) -> RawBackend:
+        """The backend that records nothing, for operations that are recorded as a whole."""
+        return getattr(self._backend, "inner", self._backend)
+
     def _observe(self, telemetry: Telemetry | None) -> None:
         if telemetry is None:
-            self._backend = getattr(self._backend, "inner", self._backend)
+            self._backend = self._unobserved
         else:
             # The import is here because most programs never record their calls.
             from pytikv.client.raw.observed import ObservedRaw
@@ -147,8 +153,8 @@ class AsyncRawClient(AsyncBase[RawBackend]):
     async def get_ttl(self, key: bytes) -> int | None:
         """Return the seconds until `key` expires, or None if it does not exist or never expires.
 
-        Raises UnsupportedByServer if the stores have no TTL, and ConfigError if they do not say. They are asked first,
-        because this request would crash a TiKV without TTL.
+        Raises UnsupportedByServer if the stores have no TTL, and ConfigError if they do not say. A store is asked
+        first, because this request would crash a TiKV without TTL.
         """
         check_key(key)
         return await self._backend.get_ttl(key)
@@ -177,14 +183,8 @@ class AsyncRawClient(AsyncBase[RawBackend]):
         seconds = await self._present_ttl(key, value) if ttl is KEEP else check_ttl(ttl)
         return await self._backend.compare_and_swap(key, expected, value, seconds)
 
-    async def _present_ttl(self, key: bytes, value: bytes | None) -> int:
-        if value is None:
-            return 0
-        try:
-            return await self._backend.get_ttl(key) or 0
-        except UnsupportedByServer:
-            # The store has no TTL.
-            return 0
+    async def _present_ttl(self, key: bytes, value: bytes | None) -> Ttl:
+        return 0 if value is None else await ttl_to_keep(self._connection, self._backend, key) or 0
 
     async def put_if_absent(self, key: bytes, value: bytes, ttl: int | None = None) -> bytes | None:
         """Write a pair if `key` does not exist. Return None if the pair was written, otherwise the present value.
@@ -226,7 +226,7 @@ class AsyncRawClient(AsyncBase[RawBackend]):
     def _update(self, method: str, update: Callable[..., Coroutine[Any, Any, T]], *args: Any) -> Awaitable[T]:
         """Run an update, which is recorded as one call however many requests it takes."""
         telemetry = self._connection.telemetry
-        work = update(self._connection, getattr(self._backend, "inner", self._backend), *args)
+        work = update(self._connection, self._unobserved, *args)
         return work if telemetry is None else telemetry.run(method, work)
 
     def batch(
@@ -326,16 +326,11 @@ class AsyncRawClient(AsyncBase[RawBackend]):
         keys_only: bool,
         batch_size: BatchSize,
     ) -> Pages:
-        return raw_scan(
-            self._connection.rt,
-            self._backend,
-            start,
-            end,
-            limit=limit,
-            reverse=reverse,
-            keys_only=keys_only,
-            batch_size=batch_size,
+        rt, backend, telemetry = self._connection.rt, self._unobserved, self._connection.telemetry
+        pages = raw_scan(
+            rt, backend, start, end, limit=limit, reverse=reverse, keys_only=keys_only, batch_size=batch_size
         )
+        return pages if telemetry is None else ObservedRawPages(pages, telemetry)
 
     async def batch_scan(
         self,
@@ -438,7 +433,11 @@ def _ranges(ranges: Iterable[tuple[bytes | None, bytes | None]]) -> list[tuple[b
 
 def _report(name: str, count: int, failed: dict[bytes, TikvError]) -> None:
     if failed:
-        first = next(iter(failed.values()))
-        error = BatchError(f"{name}: {len(failed)} of {count} keys failed, the first with: {first}", failed=failed)
-        settle(error, count - len(failed))
-        raise error from first
+        raise _batch_error(name, count, failed) from next(iter(failed.values()))
+
+
+def _batch_error(name: str, count: int, failed: dict[bytes, TikvError]) -> BatchError:
+    first = next(iter(failed.values()))
+    error = BatchError(f"{name}: {len(failed)} of {count} keys failed, the first with: {first}", failed=failed)
+    settle(error, count - len(failed))
+    return error

@@ -9,7 +9,7 @@ from types import CoroutineType
 from typing import TYPE_CHECKING, Any
 
 from pytikv.client.pages import Page
-from pytikv.client.raw.backend import RawBackend, Span, Write
+from pytikv.client.raw.backend import RawBackend, Span, Ttl, Write
 from pytikv.errors import TikvError
 from pytikv.observe.state import ClusterStats
 from pytikv.observe.telemetry import Telemetry
@@ -99,7 +99,7 @@ class ObservedRaw:
         return self._run("raw_split", self.inner.split(keys))
 
     def compare_and_swap(
-        self, key: bytes, expected: bytes | None, value: bytes | None, ttl: int
+        self, key: bytes, expected: bytes | None, value: bytes | None, ttl: Ttl
     ) -> CoroutineType[Any, Any, CompareAndSwap]:
         return self._run("raw_compare_and_swap", self.inner.compare_and_swap(key, expected, value, ttl))
 

@@ -23,7 +23,7 @@ from pytikv.client.arguments import refused_family
 from pytikv.client.connections import rpcs
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.pages import Page, PageSize, fewer
-from pytikv.client.raw.backend import Span, Write
+from pytikv.client.raw.backend import Span, Ttl, Write
 from pytikv.client.raw.batches import DeleteBatch, GetBatch, PutBatch
 from pytikv.client.regions.cache import CachedRegion
 from pytikv.client.regions.features import CAS_DELETE
@@ -38,6 +38,7 @@ from pytikv.codec.hot_raw import UNUSUAL, decode_get, encode_delete, encode_get,
 from pytikv.errors import ConfigError, TikvError, UnsupportedByServer
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.rt.interface import Runtime
+from pytikv.rt.tracebacks import to_raise
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
 from pytikv.types import Checksum, CompareAndSwap, KeyRange
@@ -121,27 +122,25 @@ class RemoteRaw(RemoteView):
     async def _ttl(self, key: bytes, call: Call) -> int | None:
         """Return a key's TTL, 0 if it has none, or None if the key does not exist.
 
-        Checks first that the stores have TTL (`client.regions.store_config`).
+        Each store is first asked whether it has TTL (`client.regions.store_config`).
         """
         key = self._prefix + key
         body = kvrpcpb.RawGetKeyTTLRequest(key=key, cf=self.config.cf).SerializeToString()
-        while True:
-            region = await self._map.find(key, call)
-            if self.config.api_version != 2:
-                stores = [route.store.id for route in region.routes]
-                await self._cluster.store_configs.require_ttl(stores, self.config.ttl, call.backoffer.deadline)
-            try:
-                data = await self._sender.send(rpcs.RAW_GET_KEY_TTL, region, body, call)
-                break
-            except RegionStale:
-                continue
+        if self.config.api_version != 2:
+            call.prepare = self._require_ttl
+        data = await self._send_with_care(rpcs.RAW_GET_KEY_TTL, key, body, call)
         answer = rpcs.RAW_GET_KEY_TTL.read(data)
         if answer.error:
             raise raw_error(answer.error)
         return None if answer.not_found else int(answer.ttl)
 
+    async def _require_ttl(self, store_id: int, deadline: float) -> bytes:
+        """See `Call.prepare`."""
+        await self._cluster.store_configs.require_ttl(store_id, self.config.ttl, deadline)
+        return b""
+
     async def compare_and_swap(
-        self, key: bytes, expected: bytes | None, value: bytes | None, ttl: int
+        self, key: bytes, expected: bytes | None, value: bytes | None, ttl: Ttl
     ) -> CompareAndSwap:
         self._check_writable()
         request = kvrpcpb.RawCASRequest(
@@ -150,14 +149,17 @@ class RemoteRaw(RemoteView):
             previous_not_exist=expected is None,
             previous_value=expected or b"",
             cf=self.config.cf,
-            ttl=ttl,
+            ttl=0 if callable(ttl) else ttl,
             delete=value is None,
         )
         if value is None:
             CAS_DELETE.require(self._cluster.stores)
             if not self.config.cas_delete:
                 return await self._delete_carefully(key, request)
-        return await self._swap(request, self._call())
+        call = self._call()
+        if callable(ttl):
+            call.prepare = partial(_ttl_field, ttl)
+        return await self._swap(request, call)
 
     async def _swap(self, request: kvrpcpb.RawCASRequest, call: Call) -> CompareAndSwap:
         data = await self._send_with_care(rpcs.RAW_COMPARE_AND_SWAP, request.key, request.SerializeToString(), call)
@@ -192,7 +194,7 @@ class RemoteRaw(RemoteView):
         batch = GetBatch(self.config, keys, wire, self.prefix_size, self._get_size)
         failed = await self._run(batch, wire)
         if failed:
-            raise next(iter(failed.values()))
+            raise to_raise(next(iter(failed.values())))
         return batch.found
 
     async def batch_put(self, writes: Sequence[Write]) -> dict[bytes, TikvError]:
@@ -375,6 +377,11 @@ class RemoteRaw(RemoteView):
         low, high = self._codec.encode_range(start, end)
         limit = self.config.batch_concurrency
         await over_range(self._cluster.rt, self._map, low, high, self._call(), send, limit)
+
+
+async def _ttl_field(ttl: Callable[[], int], store_id: int, deadline: float) -> bytes:
+    """See `Call.prepare`."""
+    return kvrpcpb.RawCASRequest(ttl=ttl()).SerializeToString()
 
 
 def _read_get(data: bytes) -> bytes | None:

@@ -6,23 +6,27 @@ response never leads to a second write.
 The calls of one client for the same key take turns. If they competed, only one swap of each round would succeed, and n
 calls would send requests in proportion to n squared.
 
-A swap compares only the value, and always replaces the expiry (TiKV src/storage/txn/commands/compare_and_swap.rs). To
-keep an expiry, `increment` reads it and sets it again.
+A swap always replaces the expiry, so `increment` reads it and sets it again (`client.raw.expiries`).
 """
 
 from __future__ import annotations
 
-import contextlib
 import re
-from typing import Final, Self
+from collections.abc import Awaitable, Callable
+from typing import Final, TypeVar
 
 from pytikv.calls.current import deadline, end_of_call
 from pytikv.client.lifetime import Connection
 from pytikv.client.raw.backend import RawBackend
-from pytikv.errors import DeadlineExceeded, InvalidArgument, UnsupportedByServer, format_key
+from pytikv.client.raw.expiries import ttl_to_keep
+from pytikv.errors import DeadlineExceeded, InvalidArgument, format_key
 from pytikv.rt.interface import Runtime
+from pytikv.rt.interrupts import ignore_timeout
+from pytikv.rt.turns import Turn
 
 __all__ = ["MAX_INTEGER", "MIN_INTEGER", "expire", "increment"]
+
+T = TypeVar("T")
 
 MIN_INTEGER: Final = -(1 << 63)
 MAX_INTEGER: Final = (1 << 63) - 1
@@ -33,28 +37,57 @@ _LONGEST_WAIT_S: Final = 0.128
 
 async def increment(connection: Connection, backend: RawBackend, key: bytes, by: int, ttl: int) -> int:
     """See `AsyncRawClient.increment`. `ttl` is 0 for no expiry."""
-    with _Tries(connection, backend, key) as tries, tries.deadline:
-        await tries.wait_for_turn()
+
+    async def add(tries: _Tries) -> int:
         while True:
             seen = await backend.get(key)
             total = _add(key, seen, by)
-            left = 0 if seen is None else await _ttl_to_keep(connection.rt, backend, key)
+            left = 0 if seen is None else await ttl_to_keep(connection, backend, key)
             if left is None:
                 seen, total = None, by
             if (await backend.compare_and_swap(key, seen, b"%d" % total, left or ttl)).swapped:
                 return total
             await tries.wait()
 
+    return await _in_turn(connection, backend, key, add)
+
 
 async def expire(connection: Connection, backend: RawBackend, key: bytes, ttl: int) -> bool:
     """See `AsyncRawClient.expire`. `ttl` is 0 for no expiry."""
-    with _Tries(connection, backend, key) as tries, tries.deadline:
-        await tries.wait_for_turn()
+
+    async def renew(tries: _Tries) -> bool:
+        connection.expiries.pop(key, None)
         while (seen := await backend.get(key)) is not None:
             if (await backend.compare_and_swap(key, seen, seen, ttl)).swapped:
                 return True
             await tries.wait()
-    return False
+        return False
+
+    return await _in_turn(connection, backend, key, renew)
+
+
+async def _in_turn(
+    connection: Connection, backend: RawBackend, key: bytes, update: Callable[[_Tries], Awaitable[T]]
+) -> T:
+    """Run `update` when it is the call's turn. All its requests share one deadline."""
+    rt, turns, turn = connection.rt, connection.turns, Turn((key,))
+    began = rt.now()
+    until = end_of_call(began, backend.config)
+    try:
+        try:
+            with deadline(max(0.0, until - began)):
+                turns.enter(turn)
+                # The swap is correct without a turn too, so earlier calls get at most half of the time.
+                if turn.come is not None:
+                    with ignore_timeout():
+                        await rt.wait(turn.come, (began + until) / 2)
+                return await update(_Tries(rt, key, until))
+        finally:
+            turns.leave(turn)
+    except BaseException:
+        # Ctrl-C may have interrupted that `leave`.
+        turns.leave(turn)
+        raise
 
 
 def _add(key: bytes, stored: bytes | None, by: int) -> int:
@@ -69,48 +102,14 @@ def _add(key: bytes, stored: bytes | None, by: int) -> int:
     return total
 
 
-async def _ttl_to_keep(rt: Runtime, backend: RawBackend, key: bytes) -> int | None:
-    """Return the TTL with which a swap that is sent now keeps the key's expiry: 0 for none, None if the key is gone."""
-    sent = rt.time()
-    try:
-        left = (await backend.batch_get_ttl([key])).get(key)
-    except UnsupportedByServer:
-        # The store has no TTL.
-        return 0
-    if not left:
-        return left
-    # Stores count whole seconds. If a new second begins between the read and the swap, the same TTL would move the
-    # expiry by a second, and a key that is incremented all the time would never expire. If the store's clock differs
-    # from ours, the second is subtracted at another moment, but just as often.
-    now = rt.time()
-    one_way_s = (now - sent) / 2
-    return max(1, left - (int(now + one_way_s) - int(now - one_way_s)))
-
-
 class _Tries:
-    """A call's turn, the deadline that all its requests share, and the random, growing waits between its swaps."""
+    """The random, growing waits between the swaps of a call that ends at `until`."""
 
-    def __init__(self, connection: Connection, backend: RawBackend, key: bytes) -> None:
-        self._rt, self._turns, self._key = connection.rt, connection.turns, key
-        self._began = self._rt.now()
-        self._until = end_of_call(self._began, backend.config)
+    def __init__(self, rt: Runtime, key: bytes, until: float) -> None:
+        self._rt, self._key, self._until = rt, key, until
+        self._began = rt.now()
         self._longest_s = _FIRST_WAIT_S
         self._made = 0
-        self.deadline = deadline(max(0.0, self._until - self._began))
-
-    def __enter__(self) -> Self:
-        self._turn = self._turns.join((self._key,))
-        return self
-
-    def __exit__(self, *error: object) -> None:
-        self._turns.leave(self._turn)
-
-    async def wait_for_turn(self) -> None:
-        """Wait for earlier calls, for at most half of the time. The swap is correct without a turn too."""
-        if self._turn.come is not None:
-            with contextlib.suppress(TimeoutError):
-                await self._rt.wait(self._turn.come, (self._began + self._until) / 2)
-            self._began = self._rt.now()
 
     async def wait(self) -> None:
         """Wait after a refused swap. Raises DeadlineExceeded if the time is too short for another attempt.

@@ -66,15 +66,17 @@ class Route:
 
 
 class CachedRegion:
-    """A region in the cache. Only `leader` and `valid` change; a new epoch is a new object."""
+    """A region in the cache. Its borders and peers do not change; a new epoch is a new object."""
 
     __slots__ = (
+        "checked_at",
         "end_key",
         "expires_at",
         "guard_until",
         "id",
         "leader",
         "meta",
+        "named",
         "renew_at",
         "routes",
         "start_key",
@@ -95,6 +97,10 @@ class CachedRegion:
         self.expires_at = _NEVER
         self.renew_at = _NEVER
         self.guard_until = _NEVER
+        self.checked_at = _NEVER
+        """When PD was last asked for the leader (`RegionLoader.check_leader_soon`)."""
+        self.named: tuple[float, int] | None = None
+        """The time of the last such question that PD answered with a leader, and that leader's store."""
 
     def contains(self, key: bytes) -> bool:
         """Return whether `key` (region form) is in the region."""

@@ -9,10 +9,13 @@ present regions.
 Callers that need the same region share a request: that of the outdated entry for the key, or, with an empty cache, the
 first request. A caller for whom this did not help makes its own request. If a caller continues to other keys (`until`),
 one response brings up to `_AHEAD` regions.
+
+A store that does not respond cannot say that it has lost a region, so `check_leader_soon` asks PD.
 """
 
 from __future__ import annotations
 
+import contextlib
 from typing import Final
 
 from pytikv.client.connections import backoff
@@ -20,7 +23,8 @@ from pytikv.client.connections.backoff import Backoffer, RetryRules
 from pytikv.client.connections.shared_loads import SharedLoads
 from pytikv.client.pd.client import PdClient
 from pytikv.client.regions.cache import CachedRegion, RegionCache
-from pytikv.observe.telemetry import as_step
+from pytikv.errors import ClientClosed, TikvError
+from pytikv.observe.telemetry import as_step, forget_record
 from pytikv.rt.interface import Runtime
 from pytikv.types import Region
 
@@ -28,6 +32,10 @@ __all__ = ["RegionLoader"]
 
 _AHEAD: Final = 128
 _HIGH_KEY: Final = b"\xff" * 256
+_CHECK_EVERY_S: Final = 1.0
+_CHECK_TIMEOUT_S: Final = 3.0
+_MAX_CHECKS: Final = 8
+"""How many checks of leaders run at once. When stores are overloaded, their clients must not overload PD too."""
 
 
 class RegionLoader:
@@ -47,6 +55,7 @@ class RegionLoader:
         self._pd = pd
         self._regions = regions
         self._loads = loads or SharedLoads(rt)
+        self._checks: list[None] = []  # one entry for each running check; append and pop are atomic
 
     async def locate(self, key: bytes, deadline: float, until: bytes | None = None) -> CachedRegion:
         """Return the region that holds `key`. `until`: the caller continues up to this key (`b""`: to the end).
@@ -103,11 +112,40 @@ class RegionLoader:
             await backoffer.backoff(backoff.REGION_MISS, "PD does not know the region yet")
 
     async def leading_store(self, region: CachedRegion, deadline: float) -> int | None:
-        """Return the store that leads a region according to PD, or None if PD knows no such region or leader."""
+        """Return the store that leads the first key of a region according to PD, or None if PD knows no leader."""
         meta = await self._pd.get_region(region.start_key, deadline)
-        if meta is None or meta.id != region.id or meta.leader is None:
-            return None
-        return meta.leader.store_id
+        return None if meta is None or meta.leader is None else meta.leader.store_id
+
+    def check_leader_soon(self, region: CachedRegion) -> None:
+        """Ask PD for a region's leader in the background, at most once a second, and set `region.named`.
+
+        If the leader has moved, the region is loaded again when it is next needed.
+        """
+        now = self._rt.now()
+        if now - region.checked_at >= _CHECK_EVERY_S and len(self._checks) < _MAX_CHECKS:
+            region.checked_at = now
+            with contextlib.suppress(ClientClosed):
+                self._rt.spawn(self._check_leader(region, now), name=f"check the leader of region {region.id}")
+
+    async def _check_leader(self, region: CachedRegion, began: float) -> None:
+        # Several tasks may have been spawned before the first one began.
+        if len(self._checks) >= _MAX_CHECKS:
+            region.checked_at -= _CHECK_EVERY_S
+            return
+        forget_record()
+        leader = region.leader
+        self._checks.append(None)
+        try:
+            store_id = await self.leading_store(region, began + _CHECK_TIMEOUT_S)
+        except TikvError:
+            # PD is down, so nobody knows a better leader.
+            return
+        finally:
+            self._checks.pop()
+        if store_id is not None:
+            region.named = began, store_id
+            if region.valid and region.leader is leader and store_id != leader.store.id:
+                self._regions.invalidate(region, self._rt.now())
 
     async def _below(self, key: bytes, deadline: float) -> Region | None:
         region = await self._pd.get_region(key, deadline)

@@ -15,15 +15,15 @@ from __future__ import annotations
 
 import enum
 import re
-from collections.abc import Iterable
 from typing import Final
 
 from pytikv.client.connections.pool import ConnectionPool
+from pytikv.client.connections.rpc_errors import is_transient
 from pytikv.client.connections.rpcs import RAW_GET
 from pytikv.client.regions.replica_selector import is_tiflash
 from pytikv.client.regions.stores import CachedStore, StoreCache
 from pytikv.codec.hot_raw import context_field
-from pytikv.errors import ConfigError, ConnectionFailed, Overloaded, TikvError, UnsupportedByServer
+from pytikv.errors import ConfigError, ConnectionFailed, TikvError, UnsupportedByServer
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig
@@ -34,7 +34,6 @@ __all__ = ["Storage", "StoreConfigs", "agreed_version"]
 _QUICK_S: Final = 1.0
 _PATIENCE_S: Final = 5.0
 """When connecting, the last store that is asked gets more time, because it may only be busy."""
-_TIMEOUT_S: Final = 2.0
 _QUESTION: Final = context_field(kvrpcpb.Context(api_version=kvrpcpb.V1TTL).SerializeToString())
 _ANSWER: Final = re.compile(r"storage: (V1ttl|V1|V2)\b")
 
@@ -100,35 +99,26 @@ class StoreConfigs:
                 continue
         return None
 
-    async def require_ttl(self, store_ids: Iterable[int], declared: bool | None, deadline: float) -> None:
-        """Check that every store has TTL, because RawGetKeyTTL crashes a TiKV without TTL.
+    async def require_ttl(self, store_id: int, declared: bool | None, deadline: float) -> None:
+        """Check that a store has TTL, because RawGetKeyTTL crashes a TiKV without TTL.
 
-        `declared` is the option `ttl`, which replaces the check. Raises UnsupportedByServer if a store has no TTL, and
-        otherwise ConfigError if a store does not respond.
+        `declared` is the option `ttl`, which replaces the check. Raises UnsupportedByServer if the store has no TTL,
+        and ConfigError if it does not say. If the store is down, raises the error of the connection or the RPC.
         """
         if declared:
             return
-        unknown: ConfigError | None = None
-        for store_id in sorted(store_ids, key=lambda store_id: store_id not in self._known):
-            try:
-                if declared is False or await self._of(store_id, deadline) is Storage.V1:
-                    raise UnsupportedByServer("the store has no TTL (storage.enable-ttl is off)")
-            except ConfigError as error:
-                unknown = error
-        if unknown is not None:
-            raise unknown
+        if declared is False or (self._known.get(store_id) or await self._of(store_id, deadline)) is Storage.V1:
+            raise UnsupportedByServer("the store has no TTL (storage.enable-ttl is off)")
 
     async def _of(self, store_id: int, deadline: float) -> Storage:
-        known = self._known.get(store_id)
-        if known is not None:
-            return known
-        until = min(deadline, self._rt.now() + _TIMEOUT_S)
         try:
-            store = await self._stores.resolve(store_id, until)
+            store = await self._stores.resolve(store_id, deadline)
             if not store.address:
-                raise ValueError("it has left the cluster")
-            return await self._ask(store, until)
-        except (RpcError, ConnectionFailed, Overloaded, ValueError) as error:
+                raise ConnectionFailed(f"store {store_id} has left the cluster")
+            return await self._ask(store, deadline)
+        except (RpcError, ValueError) as error:
+            if isinstance(error, RpcError) and is_transient(error):
+                raise
             raise ConfigError(
                 f"could not find out whether store {store_id} has TTL: {error}. If storage.enable-ttl is on, pass "
                 "ttl=True"

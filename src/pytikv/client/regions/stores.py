@@ -23,7 +23,6 @@ Sources: client-go internal/locate/store_cache.go for the 15 s and the 1 s.
 
 from __future__ import annotations
 
-import contextlib
 from typing import Final, NamedTuple
 
 from pytikv.client.connections.pool import ConnectionPool
@@ -32,6 +31,7 @@ from pytikv.client.pd.client import PdClient
 from pytikv.errors import RegionUnavailable, TikvError
 from pytikv.observe.state import StoreStats
 from pytikv.rt.interface import Runtime
+from pytikv.rt.interrupts import ignore_timeout
 from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
 from pytikv.types import Store
@@ -175,7 +175,7 @@ class StoreCache:
         elif age_s >= (_FAILED_TTL_S if store.failures else RE_RESOLVE_S):
             refresh = self._refresh_soon(store_id)
             if store.failures and not refresh.done.done():
-                with contextlib.suppress(TimeoutError):
+                with ignore_timeout():
                     await self._rt.wait(refresh.done, min(deadline, refresh.began + _MAX_WAIT_S))
         return store
 

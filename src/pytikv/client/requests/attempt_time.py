@@ -2,9 +2,8 @@
 
 Most requests first get `rpc_timeout`, so that a call soon leaves a frozen store. These get the time of their call:
 
-* A request whose work grows with a range of keys, because it is often slow on a healthy store. If its store is frozen,
-  keepalive pings end the request earlier. A smaller page instead would not help on a slow network: that page would
-  arrive behind the large page.
+* A request whose work grows with a range of keys, because it is often slow on a healthy store. The sender ends the
+  request earlier if the region gets another leader, and keepalive pings do so if the store is frozen.
 * A request to a store that was already late in this call, because the store may need longer however often the request
   is repeated. The sender ends the request earlier if the store falls silent, or the region gets another leader.
 * A compare-and-swap, because it is never repeated.
@@ -19,7 +18,7 @@ from typing import Final
 from pytikv.client.connections import rpcs
 from pytikv.client.requests.call import Request
 
-__all__ = ["attempt_deadline", "second_replica_delay_s"]
+__all__ = ["LONG_AND_REPEATABLE", "attempt_deadline", "second_replica_delay_s"]
 
 _OVER_A_RANGE: Final = frozenset(
     rpc.name
@@ -36,6 +35,8 @@ _OVER_A_RANGE: Final = frozenset(
     )
 )
 _NEVER_CUT_SHORT: Final = _OVER_A_RANGE | {rpcs.RAW_COMPARE_AND_SWAP.name}
+LONG_AND_REPEATABLE: Final = _OVER_A_RANGE - {rpcs.RAW_COPROCESSOR.name}
+"""The RPCs whose first attempt may outlast `rpc_timeout`, and that another leader could take over."""
 _SHARE_WHEN_LATE: Final = 0.9
 """The rest is kept for another attempt, in case the store has dropped the request."""
 

@@ -23,6 +23,7 @@ from pytikv.client.requests.call import Call, RegionStale
 from pytikv.codec.api import KeyCodec
 from pytikv.errors import ConfigError, InvalidArgument, TikvError
 from pytikv.rt.interface import Runtime
+from pytikv.rt.tracebacks import to_keep, to_raise
 
 if TYPE_CHECKING:
     from pytikv.client.regions.cache import CachedRegion, RegionCache
@@ -207,7 +208,7 @@ async def _finish(run: _Run[PartT], region: Any, part: PartT, call: Call, depth:
                 call.settle(error)
                 if stops:
                     raise
-                failed.append((part, error))
+                failed.append((part, to_keep(error)))
         else:
             if parts and depth < _MAX_DEPTH:
                 await run_bounded(rt, _jobs(run, parts, call, depth + 1), limit)
@@ -302,4 +303,4 @@ async def over_range(
 
     whole = Piece(None, start_key, end_key)
     for _, error in await run_by_region(rt, whole, call, divide, one, limit=limit, stops=False):
-        raise error
+        raise to_raise(error)

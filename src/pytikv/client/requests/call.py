@@ -7,30 +7,37 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from typing import TYPE_CHECKING
 
 from pytikv.calls.context import CallContext
 from pytikv.calls.outcome import count_writes, settle
+from pytikv.client.connections.rpcs import LAST_REFUSAL, Rpc
 from pytikv.errors import ConnectionFailed, Outcome, TikvError
 from pytikv.types import Peer
 from pytikv.wire.errors import RpcError
 
 if TYPE_CHECKING:
     from pytikv.client.connections.backoff import Backoffer
-    from pytikv.client.connections.rpcs import Rpc
     from pytikv.client.regions.cache import CachedRegion
     from pytikv.client.regions.replica_selector import ReplicaSelector
     from pytikv.client.requests.contexts import Extra
     from pytikv.wire.channel import Metadata
 
-__all__ = ["Asked", "Call", "RegionStale", "Request", "RpcResult"]
+__all__ = ["Asked", "Call", "RegionStale", "Request", "RpcResult", "response_in"]
 
 RpcResult = bytes | RpcError | ConnectionFailed
 """The result of asking a replica: the response's bytes, or the failure."""
 
 Asked = tuple[Peer, RpcResult | None]
 """A replica and the result of asking it. The result is None if the replica cannot be used."""
+
+
+def response_in(rpc: Rpc, result: RpcResult | None) -> bytes | None:
+    """Return the response if the replica has executed the request, otherwise None."""
+    if type(result) is bytes and (not result or result[0] > LAST_REFUSAL or not rpc.is_refused(result)):
+        return result
+    return None
 
 
 class RegionStale(Exception):
@@ -57,6 +64,9 @@ class Call:
     """A limit below `max_message_bytes`; see `limit_response`."""
     late_stores: tuple[int, ...] = ()
     """The stores at which an attempt has timed out (`attempt_time`)."""
+    prepare: Callable[[int, float], Awaitable[bytes]] | None = None
+    """Runs before each attempt, with the store's id and the attempt's deadline. Returns serialized fields that are
+    added to the request. If it raises RpcError or ConnectionFailed, the attempt has failed."""
 
     @property
     def metadata(self) -> Metadata:
@@ -113,5 +123,7 @@ class Request:
     """Whether only the leader may serve the request."""
     may_be_too_large: bool = False
     """Whether an attempt counts as lost because a message that was too large ended the shared stream."""
+    waited_s: float = 0.0
+    """How long the last failed attempt of the sender took."""
     selector: ReplicaSelector = dataclasses.field(init=False)
     """Chooses the replicas after the first attempt."""

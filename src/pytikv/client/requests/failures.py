@@ -32,14 +32,16 @@ from pytikv.client.connections.rpc_errors import (
 )
 from pytikv.client.connections.rpcs import KV_BATCH_GET, KV_SCAN, RAW_BATCH_GET, RAW_SCAN, Kind
 from pytikv.client.pd.messages import region_of
-from pytikv.client.regions.cache import RegionCache
+from pytikv.client.regions.cache import CachedRegion, RegionCache
 from pytikv.client.regions.errors import NO_TIMESTAMP, Action, Verdict, classify
+from pytikv.client.regions.loader import RegionLoader
 from pytikv.client.regions.stores import CachedStore, StoreCache
 from pytikv.client.requests.call import Call, RegionStale, Request, RpcResult
 from pytikv.client.resilience.guard import Guards, Refused
 from pytikv.errors import CircuitOpen, ConnectionFailed, DeadlineExceeded, InvalidArgument, Outcome
 from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.rt.interface import Runtime
+from pytikv.rt.tracebacks import to_raise
 from pytikv.settings.client_config import ClientConfig
 from pytikv.types import Peer
 from pytikv.wire.errors import ConnectFailed, ConnectionLost, RpcError, Status
@@ -64,6 +66,7 @@ class FailureHandler:
         pool: AnyPool,
         regions: RegionCache,
         stores: StoreCache,
+        loader: RegionLoader,
         guards: Guards | None,
     ) -> None:
         self._rt = rt
@@ -71,7 +74,17 @@ class FailureHandler:
         self._pool = pool
         self._regions = regions
         self._stores = stores
+        self._loader = loader
         self._guards = guards
+
+    def on_given_up(self, region: CachedRegion, store: CachedStore) -> None:
+        """Note that an attempt has ended without a response, by a timeout or a cancellation.
+
+        The store may have frozen, which a health check shows. It may also be stuck and have lost the region.
+        """
+        store.doubt()
+        if store is region.leader.store and len(region.routes) > 1:
+            self._loader.check_leader_soon(region)
 
     async def _on_failure(self, request: Request, peer: Peer, result: RpcResult | None) -> None:
         """Update the caches and wait after a failed attempt, or a region error. None: the replica cannot be used.
@@ -109,8 +122,11 @@ class FailureHandler:
         is_timeout = error.status == Status.DEADLINE_EXCEEDED
         # The store is doubted first, because the call may end below.
         if is_timeout:
-            store.doubt()
+            self.on_given_up(request.region, store)
             call.late_stores += (store.id,)
+            # An attempt that its call has cut short had too little time to blame the store.
+            if self._rt.now() < call.backoffer.deadline or request.waited_s >= self._config.rpc_timeout:
+                self._stores.mark_unreachable(store.id, self._rt.now())
         if not error.not_processed:
             self._on_lost_answer(request, cause, is_timeout=is_timeout)
         if self._rt.now() >= call.backoffer.deadline:
@@ -119,11 +135,11 @@ class FailureHandler:
             call.backoffer.note(cause)
             return
         is_in_trouble = is_timeout or not is_first
-        if is_in_trouble:
-            self._stores.mark_unreachable(store.id, self._rt.now())
-        # The store may be cut off from the leaders, which its health check does not show.
         if is_timeout:
+            # The store may be cut off from the leaders, which its health check does not show.
             self._stores.mark_slow(store.id, self._rt.now(), _LATE_AVOIDED_S)
+        elif not is_first:
+            self._stores.mark_unreachable(store.id, self._rt.now())
         # All requests on a connection fail together when it breaks, which would empty the budget of a healthy client.
         is_free = is_first and isinstance(error, ConnectionLost)
         await call.backoffer.backoff(backoff.TIKV_RPC, cause, is_free=is_free)
@@ -149,7 +165,7 @@ class FailureHandler:
         if isinstance(ending, InvalidArgument) and request.may_be_too_large:
             # The attempt on the shared stream was refused for the same reason.
             call.lost -= 1
-        raise ending
+        raise to_raise(ending)
 
     async def _on_unreachable(self, request: Request, peer: Peer, error: ConnectionFailed) -> None:
         backoffer = request.call.backoffer
@@ -158,7 +174,7 @@ class FailureHandler:
             if self._asks_for_address(request, peer):
                 return
             # A retry cannot help.
-            raise error
+            raise to_raise(error)
         # An attempt that ended at the deadline had too little time to blame the store.
         if self._rt.now() >= backoffer.deadline:
             self._stores.entry(peer.store_id).doubt()
@@ -192,7 +208,7 @@ class FailureHandler:
         if is_open and self._guards is not None and self._guards.may_look_up(region.id, self._rt.now()):
             self._regions.invalidate(region, self._rt.now())
             raise RegionStale
-        raise refused.error
+        raise to_raise(refused.error)
 
     def _on_lost_answer(self, request: Request, cause: str, *, is_timeout: bool = False) -> None:
         """Note that a write may have been applied. Raises if the write must not be repeated."""

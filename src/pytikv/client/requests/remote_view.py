@@ -16,17 +16,18 @@ from typing import Any, Final, TypeVar
 
 from pytikv.calls.current import Ambient, current_ambient, end_of_call
 from pytikv.client.connections.middleware import AnyChannel, AnyPool
-from pytikv.client.connections.rpcs import LAST_REFUSAL, Rpc
+from pytikv.client.connections.rpcs import Rpc
 from pytikv.client.connections.slots import NoFreeConnection
 from pytikv.client.regions.cache import CachedRegion
 from pytikv.client.requests.by_region import RegionMap
-from pytikv.client.requests.call import Asked, Call, RegionStale, RpcResult
+from pytikv.client.requests.call import Asked, Call, RegionStale, RpcResult, response_in
 from pytikv.client.requests.cluster import Cluster
 from pytikv.client.requests.contexts import NO_EXTRA, ContextMaker, Extra, rpc_timeout_s
 from pytikv.client.requests.sender import RequestSender
 from pytikv.codec.api import KeyCodec
 from pytikv.errors import ConnectionFailed, TikvError
 from pytikv.observe.state import ClusterStats
+from pytikv.rt.tracebacks import to_keep
 from pytikv.settings.client_config import ClientConfig
 from pytikv.wire.errors import RpcError
 
@@ -131,24 +132,24 @@ class RemoteView:
                     channel = await self._channel(route.store.address, deadline)
                     result = await channel.batch(rpc.slot, context + body, deadline)
                 except (RpcError, ConnectionFailed) as error:
-                    result = error
+                    result = to_keep(error)
                 except NoFreeConnection:
                     call = self._call(now)
                     if self._now() >= call.backoffer.deadline:
                         raise
                     return read(await self._send_with_care(rpc, key, body, call, extra))
                 except self._cluster.rt.Cancelled:
-                    route.store.doubt()
+                    self._sender.on_given_up(region, route.store)
                     raise
-                if type(result) is bytes and (not result or result[0] > LAST_REFUSAL or not rpc.is_refused(result)):
-                    return read(result)
+                if (data := response_in(rpc, result)) is not None:
+                    return read(data)
                 asked = region, (route.peer, result)
         return read(await self._send_with_care(rpc, key, body, self._call(now), extra, asked))
 
     def _ambient_context(self, region: CachedRegion, now: float, ambient: Ambient, extra: Extra) -> tuple[bytes, float]:
         """Return the context and the deadline of a call with ambient settings.
 
-        The context is None if the call has a user token.
+        The context is empty if the call has no time left or a user token.
         """
         deadline = min(now + self.config.rpc_timeout, end_of_call(now, self.config))
         whose = ambient.context

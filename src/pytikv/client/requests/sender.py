@@ -9,28 +9,31 @@ A read may be hedged (`hedge_after_ms`): if the first replica takes long, a seco
 
 `send` raises `RegionStale` if the caller must locate its keys again; the wait for this is already over.
 
+Every request follows a moved leader, even if the old leader never responds. PD is asked for the leader while a long
+attempt waits (`_ask_patiently`, `_ask_again`), and after a call has given up (`on_given_up`).
+
 Limits: `MAX_ATTEMPTS` attempts per replica, the call's deadline, and `attempt_time` for each RPC. Requests of
 background jobs also wait for a slot (`background_limits`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, Final
 
 from pytikv.calls.current import current_context
 from pytikv.client.connections.backoff import Backoffer, RetryRules
 from pytikv.client.connections.middleware import AnyPool
-from pytikv.client.connections.rpcs import LAST_REFUSAL, Kind, Rpc
+from pytikv.client.connections.rpcs import Kind, Rpc
 from pytikv.client.connections.slots import NoFreeConnection
 from pytikv.client.regions.cache import CachedRegion, RegionCache, Route
 from pytikv.client.regions.loader import RegionLoader
 from pytikv.client.regions.replica_selector import Choice, Health, ReplicaSelector, StoreView, is_tiflash
 from pytikv.client.regions.stores import StoreCache
-from pytikv.client.requests.attempt_time import attempt_deadline, second_replica_delay_s
+from pytikv.client.requests.attempt_time import LONG_AND_REPEATABLE, attempt_deadline, second_replica_delay_s
 from pytikv.client.requests.background_limits import current_limits
-from pytikv.client.requests.call import Asked, Call, RegionStale, Request, RpcResult
+from pytikv.client.requests.call import Asked, Call, RegionStale, Request, RpcResult, response_in
 from pytikv.client.requests.contexts import NO_EXTRA, ContextMaker, Extra, ReadAs
 from pytikv.client.requests.failures import FailureHandler
 from pytikv.client.resilience.guard import Guards
@@ -38,6 +41,8 @@ from pytikv.client.resilience.hedging import Hedger, race
 from pytikv.errors import ConnectionFailed, TikvError
 from pytikv.observe.telemetry import current_record
 from pytikv.rt.interface import Runtime
+from pytikv.rt.interrupts import is_interrupt
+from pytikv.rt.tracebacks import to_keep
 from pytikv.settings.client_config import ClientConfig, ReplicaRead
 from pytikv.wire.batch_commands import Tell
 from pytikv.wire.errors import RpcError, Status
@@ -45,6 +50,8 @@ from pytikv.wire.errors import RpcError, Status
 __all__ = ["Call", "RegionStale", "RequestSender"]
 
 _LATE_AVOIDED_S: Final = 2.0
+_LOOK_EVERY_S: Final = 0.1
+_MOVED: Final = "no response, and PD names another leader"
 # Each request needs these. Looking up a member of an enum is slow.
 _READ: Final = Kind.READ
 _TXN: Final = Kind.TXN
@@ -64,7 +71,7 @@ class RequestSender(FailureHandler):
         loader: RegionLoader,
         guards: Guards | None = None,
     ) -> None:
-        super().__init__(rt, config, pool, regions, stores, guards)
+        super().__init__(rt, config, pool, regions, stores, loader, guards)
         self._rules = RetryRules.of(config.retry, guards.budget if guards is not None else None)
         after = config.hedge_after_ms
         self._hedger = Hedger(after, config.hedge_ratio) if after is not None else None
@@ -72,7 +79,6 @@ class RequestSender(FailureHandler):
         is_hedged = after is not None and config.replica_read == "leader"
         self._usual_policy: ReplicaRead = "prefer_leader" if is_hedged else config.replica_read
         self._contexts = contexts
-        self._loader = loader
 
     def use_pool(self, pool: AnyPool) -> None:
         """See `PoolUser`."""
@@ -106,7 +112,7 @@ class RequestSender(FailureHandler):
             if asked is None and request.is_for_leader and self._rt.now() < leader.store.sound_until:
                 # In the usual case the leader is known and healthy, so no replica has to be chosen.
                 asked = leader.peer, await self._ask(request, leader)
-            data = None if asked is None else _answer(rpc, asked[1])
+            data = None if asked is None else response_in(rpc, asked[1])
             if data is None:
                 data = await self._persist(request, asked)
         except TikvError as error:
@@ -141,7 +147,7 @@ class RequestSender(FailureHandler):
             if asked is not None:
                 await self._on_failure(request, *asked)
             asked = await self._ask_next(request)
-            data = _answer(request.rpc, asked[1])
+            data = response_in(request.rpc, asked[1])
             if data is not None:
                 return data
 
@@ -179,7 +185,7 @@ class RequestSender(FailureHandler):
         region = request.region
         is_news = read_as is ReadAs.LEADER and (route is not region.leader or not region.valid)
         # Only the leader serves such a request, so a response confirms the leader.
-        if is_news and _answer(request.rpc, result) is not None:
+        if is_news and response_in(request.rpc, result) is not None:
             self._regions.confirm_leader(region, choice.peer, self._rt.now())
         return result
 
@@ -187,7 +193,11 @@ class RequestSender(FailureHandler):
         self, request: Request, route: Route, read_as: ReadAs = ReadAs.LEADER, is_dedicated: bool = False
     ) -> Coroutine[Any, Any, RpcResult]:
         """Send a request to one replica once. `is_dedicated`: over a dedicated connection."""
-        ask = self._ask_again if route.store.id in request.call.late_stores else self._ask_now
+        ask: Callable[[Request, Route, ReadAs, bool], Coroutine[Any, Any, RpcResult]] = self._ask_now
+        if route.store.id in request.call.late_stores:
+            ask = self._ask_again
+        elif request.rpc.name in LONG_AND_REPEATABLE and read_as is ReadAs.LEADER:
+            ask = self._ask_patiently
         limits = current_limits.get()
         if limits is None:
             return ask(request, route, read_as, is_dedicated)
@@ -207,6 +217,8 @@ class RequestSender(FailureHandler):
         )
         data = context + request.body
         try:
+            if call.prepare is not None:
+                data += await call.prepare(store.id, deadline)
             if is_dedicated:
                 return await self._ask_alone(request, store.address, data, deadline)
             channel = await self._pool.channel(store.address, deadline)
@@ -215,17 +227,37 @@ class RequestSender(FailureHandler):
             else:
                 answer = await _unary(channel, request, data, deadline)
         except (RpcError, ConnectionFailed) as error:
-            return error
+            request.waited_s = self._rt.now() - now
+            return to_keep(error)
         except NoFreeConnection:
             if is_queueing or self._rt.now() >= call.backoffer.deadline:
                 raise
             return await self._ask_when_free(request, route, read_as, is_dedicated)
         except self._rt.Cancelled:
-            store.doubt()
+            self.on_given_up(request.region, store)
             raise
         if store.failures:
             self._stores.mark_alive(store.id)
         return answer
+
+    async def _ask_patiently(self, request: Request, route: Route, read_as: ReadAs, is_dedicated: bool) -> RpcResult:
+        """Ask the leader, and wait beyond `rpc_timeout` unless PD names another leader."""
+        rt, region = self._rt, request.region
+        began = rt.now()
+
+        def extend() -> float | None:
+            if region.named is not None and region.named[0] >= began and region.named[1] != route.store.id:
+                return None
+            self._loader.check_leader_soon(region)
+            return rt.now() + _LOOK_EVERY_S
+
+        attempt = self._ask_now(request, route, read_as, is_dedicated)
+        try:
+            return await rt.with_deadline(attempt, began + self._config.rpc_timeout, extend)
+        except TimeoutError as error:
+            if isinstance(error, TikvError) or is_interrupt(error):
+                raise
+            return RpcError(Status.DEADLINE_EXCEEDED, _MOVED)
 
     async def _ask_again(self, request: Request, route: Route, read_as: ReadAs, is_dedicated: bool) -> RpcResult:
         """Ask a store that was late before, and wait for as long as it is alive and leads the region."""
@@ -242,7 +274,7 @@ class RequestSender(FailureHandler):
             if not is_alive:
                 return RpcError(Status.DEADLINE_EXCEEDED, "no response, not even to a health check")
             if not await self._still_leads(region, store_id, address):
-                return RpcError(Status.DEADLINE_EXCEEDED, "no response, and PD names another leader")
+                return RpcError(Status.DEADLINE_EXCEEDED, _MOVED)
 
     async def _still_leads(self, region: CachedRegion, store_id: int, address: str) -> bool:
         """Return whether the store at `address` leads the region. True while PD is down, because nobody knows more."""
@@ -250,7 +282,7 @@ class RequestSender(FailureHandler):
         try:
             if (await self._stores.resolve(store_id, deadline)).address != address:
                 return False
-            return await self._loader.leading_store(region, deadline) == store_id
+            return await self._loader.leading_store(region, deadline) in (store_id, None)
         except TikvError:
             return True
 
@@ -284,7 +316,7 @@ class RequestSender(FailureHandler):
             return None if other is None else ask(other)
 
         def is_served(asked: Asked) -> bool:
-            return _answer(request.rpc, asked[1]) is not None
+            return response_in(request.rpc, asked[1]) is not None
 
         return (await race(self._rt, ask(choice), second, delay_s, is_served))[0]
 
@@ -315,7 +347,7 @@ class RequestSender(FailureHandler):
             result, is_second = await first, False
         else:
             result, is_second = await race(
-                self._rt, first, second, delay_s, lambda met: _answer(request.rpc, met) is not None
+                self._rt, first, second, delay_s, lambda met: response_in(request.rpc, met) is not None
             )
         now = self._rt.now()
         hedger.note(address, method, now - began, delay_s)
@@ -387,13 +419,6 @@ def _unary(channel: Any, request: Request, data: bytes, deadline: float) -> Coro
         request.rpc.path, data, deadline=deadline, metadata=call.metadata, max_bytes=call.max_response_bytes
     )
     return response
-
-
-def _answer(rpc: Rpc, result: RpcResult | None) -> bytes | None:
-    """Return the response if the replica has executed the request, otherwise None."""
-    if type(result) is bytes and (not result or result[0] > LAST_REFUSAL or not rpc.is_refused(result)):
-        return result
-    return None
 
 
 def _read_as(choice: Choice) -> ReadAs:

@@ -18,6 +18,7 @@ from __future__ import annotations
 from collections import OrderedDict
 
 from pytikv.rt.interface import Runtime
+from pytikv.rt.interrupts import is_interrupt
 from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
 
@@ -87,7 +88,7 @@ class Bulkhead:
             refusal = await self._rt.wait(turn, until)
         except BaseException as error:
             self._withdraw(turn)
-            if isinstance(error, TimeoutError):
+            if isinstance(error, TimeoutError) and not is_interrupt(error):
                 raise QueueTimeout from None
             raise
         if refusal is not None:

@@ -38,6 +38,7 @@ from pytikv.observe.telemetry import current_record
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import resource_manager_pb2 as rmpb
 from pytikv.rt.interface import Runtime
+from pytikv.rt.interrupts import pass_interrupt
 from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
 from pytikv.wire.errors import RpcError, Status
@@ -133,6 +134,7 @@ class ResourceControl:
             try:
                 await rt.wait(granted, patience)
             except TimeoutError:
+                pass_interrupt()
                 raise Overloaded(
                     f"{rpc.name} was not sent, because resource group {name!r} has no request units left: raise the "
                     "group's fill rate, or send fewer requests"
@@ -240,6 +242,7 @@ class ResourceControl:
                 try:
                     await rt.wait(wake_up, rt.now() + _CLOCK_S)
                 except TimeoutError:
+                    pass_interrupt()
                     continue
         finally:
             self._is_reporting = False

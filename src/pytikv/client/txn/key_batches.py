@@ -15,6 +15,7 @@ from pytikv.client.requests.by_region import run_by_region
 from pytikv.client.requests.call import Call, RegionStale
 from pytikv.client.txn.backend import DEFAULT_CONTEXT, RequestContext, TxnBackend
 from pytikv.client.txn.plan import BATCH_BYTES, batches
+from pytikv.rt.tracebacks import to_raise
 
 COMMITTER_CONCURRENCY: Final = 128
 
@@ -60,4 +61,4 @@ async def for_each_batch(
     if items:
         failed = await run_by_region(backend.rt, items, call, divide, send, limit=COMMITTER_CONCURRENCY, stops=stops)
         if failed:
-            raise failed[0][1]
+            raise to_raise(failed[0][1])

@@ -18,6 +18,7 @@ from typing import Final
 import hpack
 
 from pytikv.codec.envelope import varint
+from pytikv.rt.interrupts import pass_interrupt
 from pytikv.wire.http2.frames import ErrorCode, ProtocolError
 
 __all__ = [
@@ -88,6 +89,7 @@ class HeaderDecoder:
         except hpack.OversizedHeaderListError:
             raise ProtocolError(ErrorCode.ENHANCE_YOUR_CALM, "the header list exceeds the limit") from None
         except Exception:
+            pass_interrupt()
             # The library's messages quote the block, which may hold a credential. Its older releases also raise
             # IndexError and others for truncated blocks.
             raise ProtocolError(ErrorCode.COMPRESSION_ERROR, "a header block cannot be decoded") from None

@@ -44,14 +44,14 @@ _MAX_PIPELINED_S: Final = 24 * 3600.0
 
 logger: Final = logging.getLogger("pytikv")
 
+_Send = Callable[[], Coroutine[Any, Any, None]]
+"""Sends one heartbeat in the context of the transaction's caller."""
+
 
 class Beat:
     """The heartbeat of one transaction. `failure`: why the heartbeat ended before its transaction, or None."""
 
-    __slots__ = ("begun_s", "due_s", "failed", "failure", "is_pipelined", "is_sending", "primary", "start_ts", "work")
-
-    work: Callable[[], Coroutine[Any, Any, None]]
-    """Sends one heartbeat in the context of the transaction's caller."""
+    __slots__ = ("begun_s", "due_s", "failed", "failure", "is_pipelined", "is_sending", "primary", "start_ts")
 
     def __init__(self, primary: bytes, start_ts: int, *, is_pipelined: bool = False) -> None:
         self.primary = primary
@@ -69,7 +69,7 @@ class Heartbeats:
     def __init__(self, backend: TxnBackend) -> None:
         self._backend = backend
         self._lock = mutex()
-        self._beats: dict[Beat, None] = {}
+        self._beats: dict[Beat, _Send] = {}
         self._keeper: Task[None] | None = None
         self._rounds: list[Task[None]] = []
 
@@ -82,9 +82,9 @@ class Heartbeats:
         """Start a heartbeat."""
         beat.begun_s = self._backend.rt.now()
         beat.due_s = beat.begun_s + PERIOD_S
-        beat.work = on_behalf(partial(self._one, beat))
+        send = on_behalf(partial(self._one, beat))
         with self._lock:
-            self._beats[beat] = None
+            self._beats[beat] = send
             if self._keeper is None:
                 self._keeper = self._backend.rt.spawn(self._keep(), name="heartbeats")
 
@@ -130,13 +130,13 @@ class Heartbeats:
             due = [beat for beat in self._beats if beat.due_s <= now_s]
             for beat in due:
                 beat.due_s = now_s + PERIOD_S
-            due = [beat for beat in due if not beat.is_sending]
-            if due:
+            sends = [self._beats[beat] for beat in due if not beat.is_sending]
+            if sends:
                 self._rounds = [task for task in self._rounds if not task.done()]
-                self._rounds.append(self._backend.rt.spawn(self._round(due), name="heartbeats"))
+                self._rounds.append(self._backend.rt.spawn(self._round(sends), name="heartbeats"))
 
-    async def _round(self, due: list[Beat]) -> None:
-        await self._backend.rt.gather(*(beat.work() for beat in due))
+    async def _round(self, sends: list[_Send]) -> None:
+        await self._backend.rt.gather(*(send() for send in sends))
 
     async def _one(self, beat: Beat) -> None:
         """Send a heartbeat until a response arrives or the heartbeat has ended."""

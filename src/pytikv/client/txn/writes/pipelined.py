@@ -55,6 +55,7 @@ from pytikv.client.txn.writes.heartbeat import Beat, Heartbeats
 from pytikv.client.txn.writes.prewrite import settle_locks
 from pytikv.errors import InvalidArgument, Outcome, TikvError, TransactionAborted
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+from pytikv.rt.tracebacks import to_raise
 
 _FORCED: Final = 8
 
@@ -118,9 +119,12 @@ class Pipeline:
             if mutations:
                 await self._flush_all(mutations, call)
         except BaseException as error:
-            self._failure = error if isinstance(error, TikvError) else TransactionAborted("the flush was cancelled")
             if isinstance(error, TikvError):
                 error.outcome = Outcome.NOT_APPLIED
+            # The error itself references this object by its traceback.
+            self._failure = (
+                to_raise(error) if isinstance(error, TikvError) else TransactionAborted("the flush was cancelled")
+            )
             raise
         self._buffer.clear()
 

@@ -159,7 +159,8 @@ class _Prewrite:
             )
         except KeyIsLocked as error:
             if not self._is_committed(mutation.key):
-                self._locks.append(error)
+                # The traceback references this object, and would form a cycle.
+                self._locks.append(error.with_traceback(None))
         except WriteConflictError as error:
             if error.conflict_commit_ts <= error.start_ts or not self._is_committed(mutation.key):
                 raise

@@ -1,0 +1,32 @@
+"""Keeps exceptions from forming reference cycles.
+
+An exception references the frames that it has passed, and these reference their variables. If one of the variables
+leads back to the exception, all of them, with pages and values, stay in memory until the cycle collector runs.
+"""
+
+from __future__ import annotations
+
+import copy
+from typing import TypeVar
+
+__all__ = ["to_keep", "to_raise"]
+
+E = TypeVar("E", bound=BaseException)
+
+
+def to_keep(error: E) -> E:
+    """Return a caught exception without its traceback and those of its causes, so that it can be kept as a value."""
+    left: list[BaseException | None] = [error]
+    while left:
+        one = left.pop()
+        if one is not None and (one is error or one.__traceback__ is not None):
+            one.__traceback__ = None
+            left += [other for other in (one.__cause__, one.__context__) if other is not error]
+    return error
+
+
+def to_raise(kept: E) -> E:
+    """Return a copy of a kept exception, which can be raised in a frame that references the original."""
+    error = copy.copy(kept)
+    error.__cause__ = kept.__cause__
+    return error

@@ -1,0 +1,176 @@
+"""The exception of a signal handler reaches a blocking caller wherever it arrives, and harms no later call."""
+
+from __future__ import annotations
+
+import contextvars
+import gc
+import os
+import signal
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import pytikv
+from pytikv.observe import telemetry
+from pytikv.rt.interrupts import is_interrupt
+from tests.support.every_call import CALLS, Clients, prepare, run_now
+from tests.support.interrupts import Interrupt
+from tests.support.waiting import until
+
+pytestmark = [
+    # An interrupt may come between the making of a coroutine, socket or stream and its first use.
+    pytest.mark.filterwarnings("ignore:coroutine", "ignore::ResourceWarning"),
+    pytest.mark.breaks_protocol,
+    pytest.mark.breaks_connections,
+]
+
+PACKAGE = os.path.dirname(pytikv.__file__)
+
+
+class TimeLimit(Exception):
+    """Like the soft time limit of Celery."""
+
+
+KINDS = [TimeLimit, TimeoutError, KeyboardInterrupt]
+
+
+class Busy(telemetry.Sink):
+    """A sink that spends its time in the library's code, where interrupts arrive."""
+
+    def on_begin(self, record):
+        telemetry.sinks()
+
+    on_end = on_begin
+
+    def on_step(self, record, step):
+        telemetry.sinks()
+
+
+@pytest.fixture(params=["embedded", "served v2", "observed"])
+def clients(request, new_place):
+    place = new_place("served v2" if request.param == "observed" else request.param)
+    with place.connect_raw() as kv, place.connect() as db:
+        run_now(prepare(made := Clients(kv, db)))
+        sink = Busy()
+        if request.param == "observed":
+            telemetry.install(sink)
+        yield made
+        telemetry.remove(sink)
+    gc.collect()
+
+
+def settings():
+    return {variable.name: value for variable, value in contextvars.copy_context().items() if value is not None}
+
+
+def problems_of(clients, use, kinds, first, step, monkeypatch):
+    """Interrupt `use` at every `step`th point. Return what went wrong, and where."""
+    problems, in_destructors = set(), []
+    # Python itself drops the exceptions of destructors.
+    monkeypatch.setattr(sys, "unraisablehook", lambda failure: in_destructors.append(failure.exc_type))
+    before = settings()
+    for count, number in enumerate(range(first, 10**6, step)):
+        kind, raised = kinds[count % len(kinds)], None
+        in_destructors.clear()
+        try:
+            with Interrupt(number, kind, within=PACKAGE) as interrupt:
+                run_now(use(clients))
+        except BaseException as error:
+            raised = type(error)
+        if not interrupt.has_come:
+            assert raised is None
+            return problems
+        if raised is not kind and kind not in in_destructors:
+            problems.add(f"{kind.__name__} became {raised} at {interrupt.place}")
+        if settings() != before:
+            problems.add(f"{settings()} is left at {interrupt.place}")
+            before = settings()
+        if clients.kv._core._connection.turns._queues:
+            problems.add(f"a turn is left at {interrupt.place}")
+            clients.kv._core._connection.turns._queues.clear()
+    raise AssertionError("the call does not end")
+
+
+def check(clients, names, kinds, step, monkeypatch):
+    problems = set()
+    for first, name in enumerate(names):
+        run_now(CALLS[name](clients))
+        problems |= problems_of(clients, CALLS[name], kinds, first % step, step, monkeypatch)
+    if problems:
+        pytest.fail("\n".join(sorted(problems)), pytrace=False)
+
+
+@pytest.mark.parametrize("clients", ["served v2"], indirect=True)
+def test_at_every_point_of_a_get(clients, monkeypatch):
+    check(clients, ["RawClient.get"], [TimeoutError], 1, monkeypatch)
+
+
+@pytest.mark.parametrize("clients", ["embedded"], indirect=True)
+def test_at_every_point_of_an_increment(clients, monkeypatch):
+    check(clients, ["RawClient.increment", "RawClient.increment refused"], KINDS, 1, monkeypatch)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_in_every_call(clients, monkeypatch):
+    # The `with` statement of that deadline is the user's code, which no library can protect.
+    names = [name for name in CALLS if not name.endswith("too late")]
+    check(clients, names, KINDS, int(os.environ.get("STEP", "61")), monkeypatch)
+
+
+# --- real signals -----------------------------------------------------------------------------------------------------
+
+
+def plain(number, frame):
+    raise TimeoutError
+
+
+def without_arguments(number, frame):
+    del number, frame
+    raise TimeoutError
+
+
+class Limit:
+    def __call__(self, *arguments):
+        self.fail()
+
+    def fail(self):
+        raise TimeoutError
+
+
+@pytest.fixture(params=[plain, without_arguments, Limit()], ids=["plain", "without arguments", "object"])
+def handler(request):
+    before = signal.signal(signal.SIGUSR1, request.param)
+    yield
+    signal.signal(signal.SIGUSR1, before)
+
+
+def test_a_handler_is_told_from_other_code(handler):
+    for cause, expected in [(lambda: signal.raise_signal(signal.SIGUSR1), True), (Limit().fail, False)]:
+        with pytest.raises(TimeoutError) as caught:
+            cause()
+        assert is_interrupt(caught.value) is expected
+
+
+@pytest.mark.own_server("it stops the loop of the server")
+def test_a_timeout_error_while_a_call_waits_for_its_response(handler, new_place):
+    """It is an OSError too, like those of a broken connection."""
+    place, received = new_place("served v2"), threading.Event()
+    with place.connect_raw() as kv:
+        kv.get(b"k")
+        place.server._loop.call_soon_threadsafe(received.wait, 30)
+        main = threading.main_thread().ident
+
+        def interrupt():
+            until(lambda: sys._current_frames()[main].f_code.co_name == "take")
+            signal.pthread_kill(main, signal.SIGUSR1)
+
+        with ThreadPoolExecutor(1) as pool:
+            pool.submit(interrupt)
+            with pytest.raises(TimeoutError) as caught:
+                kv.get(b"k")
+        received.set()
+        assert type(caught.value) is TimeoutError
+        assert kv.get(b"k") is None

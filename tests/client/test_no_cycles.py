@@ -1,0 +1,153 @@
+"""No call leaves a reference cycle: its pages and values are freed at once, whatever the collector's settings are."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import gc
+import logging
+
+import pytest
+
+import pytikv
+from pytikv.observe import telemetry
+from pytikv.testing import ServerProcess
+from pytikv.wire.errors import ConnectionLost, RpcError, Status
+from tests.support.every_call import CALLS, LEFT_OUT, Clients, inside, prepare, run_now
+
+TWINS = {
+    "blocking": (pytikv.RawClient, pytikv.TransactionClient),
+    "asyncio": (pytikv.AsyncRawClient, pytikv.AsyncTransactionClient),
+}
+NOT_RETRIED = ("RawClient.", "Snapshot.", "Transaction.")
+"""The calls that do not begin again after a failure, which would take all of their time."""
+FAULTS = {
+    "refused": lambda: RpcError(Status.PERMISSION_DENIED, "refused"),
+    "lost": lambda: RpcError(Status.DEADLINE_EXCEEDED, "no response"),
+}
+
+
+@pytest.mark.parametrize(
+    "public",
+    [pytikv.RawClient, pytikv.TransactionClient, pytikv.Transaction, pytikv.Snapshot],
+    ids=lambda public: public.__name__,
+)
+def test_every_public_method_is_used(public):
+    used = {word.partition(".")[2] for name in CALLS for word in name.split() if word.startswith(f"{public.__name__}.")}
+    methods = {name for name in dir(public) if not name.startswith("_")}
+    assert not methods - used - LEFT_OUT, "add a use to tests/support/every_call.py"
+
+
+@pytest.fixture(scope="module")
+def server_url():
+    """A server in another process, because the collector would see its objects too."""
+    with ServerProcess(api_version="2") as server:
+        yield server.url
+
+
+def garbage():
+    """Collect, and name the objects of the cycles that only the collector could free."""
+    gc.set_debug(gc.DEBUG_SAVEALL)
+    gc.collect()
+    gc.set_debug(0)
+    left = {id(item): item for item in gc.garbage}
+    gc.garbage.clear()
+    while ends := [key for key, item in left.items() if not any(id(to) in left for to in gc.get_referents(item))]:
+        for key in ends:
+            del left[key]
+    names = {getattr(getattr(item, "f_code", None), "co_qualname", type(item).__name__) for item in left.values()}
+    del left
+    gc.collect()
+    return " ".join(sorted(names))
+
+
+async def cycles_of_calls(twin, url, failing=None, **options):
+    """Return the garbage of each call that leaves some. Requests fail while the list `failing` has an item."""
+    raw, transactional = TWINS[twin]
+    async with inside(raw.connect(url, **options)) as kv, inside(transactional.connect(url, **options)) as db:
+        clients, found = Clients(kv, db), {}
+        await prepare(clients)
+        # The first uses import modules, and classes are cycles.
+        for use in CALLS.values():
+            await use(clients)
+        gc.collect()
+        gc.freeze()
+        for name, use in CALLS.items():
+            if failing is not None and not name.startswith(NOT_RETRIED):
+                continue
+            with contextlib.suppress(() if failing is None else pytikv.TikvError), switched_on(failing):
+                await use(clients)
+            if twin == "asyncio":
+                await asyncio.sleep(0)
+            found[name] = garbage()
+        return "\n".join(f"{name}: {kinds}" for name, kinds in found.items() if kinds)
+
+
+@contextlib.contextmanager
+def switched_on(flag):
+    flag = [] if flag is None else flag
+    flag.append(True)
+    try:
+        yield
+    finally:
+        flag.clear()
+
+
+@contextlib.contextmanager
+def no_collector():
+    gc.disable()
+    try:
+        yield
+    finally:
+        gc.enable()
+
+
+def check(twin, url, **options):
+    with no_collector():
+        found = (asyncio.run if twin == "asyncio" else run_now)(cycles_of_calls(twin, url, **options))
+    if found:
+        pytest.fail(found, pytrace=False)
+
+
+@pytest.mark.parametrize("twin", TWINS)
+def test_embedded(twin):
+    check(twin, f"embedded://:memory:cycles-{twin}")
+
+
+@pytest.mark.parametrize("twin", TWINS)
+def test_served(twin, server_url):
+    check(twin, server_url)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("twin", TWINS)
+def test_observed_hedged_and_retried(twin, server_url):
+    seen = set()
+
+    async def lose_once(rpc, proceed):
+        seen.symmetric_difference_update({rpc.name})
+        if rpc.name in seen:
+            raise ConnectionLost("the connection is closed", not_processed=True)
+        return await proceed(rpc)
+
+    telemetry.install(sink := telemetry.Sink())
+    try:
+        check(twin, server_url, interceptors=lose_once, hedge_after_ms=1000)
+    finally:
+        telemetry.remove(sink)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("twin", TWINS)
+@pytest.mark.parametrize("fault", FAULTS)
+def test_calls_that_fail(twin, fault, server_url, caplog):
+    # The records of the log would keep errors alive.
+    caplog.set_level(logging.CRITICAL, "pytikv")
+    is_failing = []
+
+    async def fail(rpc, proceed):
+        if is_failing:
+            raise FAULTS[fault]()
+        return await proceed(rpc)
+
+    check(twin, server_url, interceptors=fail, retry=pytikv.RetryPolicy(max_attempts=1), failing=is_failing)

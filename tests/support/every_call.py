@@ -1,0 +1,301 @@
+"""A use of every public call of the clients, written once for both twins, for tests of rules that all calls obey.
+
+Each entry of `CALLS` is a coroutine function that takes `Clients`. With blocking clients it never waits, so `run_now`
+runs it without a loop. The entries can run in any order, and any number of times.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import inspect
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from typing import Any
+
+import pytikv
+from pytikv.client.pages import Paging
+from pytikv.model import Table
+from pytikv.model.patterns import Adaptive, Counter, Lease, Sequence
+
+KEYS = [b"a", b"k", b"u"]
+BORDERS = [b"h", b"p"]
+MANY = {b"s%02d" % number: bytes(1 if number < 20 else 500) for number in range(30)}
+LONG = Paging(first=2, long_after=2, most=8, page_bytes=600, max_bytes=1500)
+"""A scan of `MANY` with these pages reads ahead, and one of its pages is refused."""
+
+
+@dataclasses.dataclass
+class Item:
+    id: int
+    size: int
+
+
+ITEMS = Table("item", Item, key="id", index=["size"], prefix=b"every call/")
+
+
+@dataclasses.dataclass
+class Clients:
+    kv: Any
+    db: Any
+
+
+async def done(result: Any) -> Any:
+    """Return the value of a call of either twin. An iterator becomes a list."""
+    if inspect.isawaitable(result):
+        return await result
+    if hasattr(result, "__aiter__"):
+        return [item async for item in result]
+    return list(result) if hasattr(result, "__next__") else result
+
+
+@contextlib.asynccontextmanager
+async def inside(block: Any) -> AsyncIterator[Any]:
+    """Enter a context manager of either twin."""
+    if hasattr(block, "__aenter__"):
+        async with block as value:
+            yield value
+    else:
+        with block as value:
+            yield value
+
+
+def run_now(coroutine: Coroutine[Any, Any, Any]) -> Any:
+    try:
+        coroutine.send(None)
+    except StopIteration as stop:
+        return stop.value
+    raise AssertionError("a blocking call has returned an awaitable")
+
+
+async def prepare(clients: Clients) -> None:
+    """Write what the calls read, in three regions of each kind."""
+    pairs = dict.fromkeys(KEYS, b"1") | MANY
+    await done(clients.kv.batch_put(pairs))
+    async with inside(clients.db.begin()) as txn:
+        for key, value in pairs.items():
+            await done(txn.put(key, value))
+        await done(ITEMS.put_many(txn, [Item(number, number % 3) for number in range(6)]))
+    for client in (clients.kv, clients.db):
+        await done(client.split(BORDERS))
+
+
+Use = Callable[[Clients], Awaitable[Any]]
+
+
+def raw(name: str, *args: Any, **options: Any) -> tuple[str, Use]:
+    return f"RawClient.{name}", lambda clients: done(getattr(clients.kv, name)(*args, **options))
+
+
+def admin(name: str, *args: Any, **options: Any) -> tuple[str, Use]:
+    return f"TransactionClient.{name}", lambda clients: done(getattr(clients.db, name)(*args, **options))
+
+
+def snapshot(name: str, *args: Any, **options: Any) -> tuple[str, Use]:
+    return f"Snapshot.{name}", lambda clients: done(getattr(clients.db.snapshot(), name)(*args, **options))
+
+
+def in_transaction(step: Callable[[Any], Any], **options: Any) -> Use:
+    async def use(clients: Clients) -> None:
+        async with inside(clients.db.begin(**options)) as txn:
+            await done(step(txn))
+
+    return use
+
+
+def txn(name: str, *args: Any, locks: bool = False, **options: Any) -> tuple[str, Use]:
+    return f"Transaction.{name}", in_transaction(lambda txn: getattr(txn, name)(*args, **options), pessimistic=locks)
+
+
+def rows(name: str, *args: Any, locks: bool = False, **options: Any) -> tuple[str, Use]:
+    return f"Table.{name}", in_transaction(lambda txn: getattr(ITEMS, name)(txn, *args, **options), pessimistic=locks)
+
+
+def commit(**options: Any) -> Use:
+    async def use(clients: Clients) -> None:
+        async with inside(clients.db.begin(**options)) as txn:
+            for key in KEYS:
+                await done(txn.put(key, b"1"))
+
+    return use
+
+
+def failing(kind: type[Exception], use: Use) -> Use:
+    async def fail(clients: Clients) -> None:
+        # pytest.raises would keep the error in a reference cycle.
+        with contextlib.suppress(kind):
+            await use(clients)
+            raise AssertionError(f"{kind.__name__} was not raised")
+
+    return fail
+
+
+async def raw_batch(clients: Clients) -> None:
+    async with inside(clients.kv.batch()) as batch:
+        await done(batch.put(b"a", b"1"))
+        await done(batch.delete(b"z"))
+
+
+async def row_batch(clients: Clients) -> None:
+    async with inside(clients.db.batch()) as batch:
+        await done(batch.put(ITEMS, Item(1, 1)))
+
+
+async def dropped_scan(clients: Clients) -> None:
+    scan = clients.kv.scan_prefix(b"s", batch_size=LONG)
+    for _ in range(5):
+        await done(anext(scan) if hasattr(scan, "__anext__") else next(scan))
+
+
+async def conflict(clients: Clients) -> None:
+    async with inside(clients.db.begin()) as txn:
+        await done(txn.put(b"a", b"1"))
+        await commit()(clients)
+
+
+async def savepoint(clients: Clients) -> None:
+    async with inside(clients.db.begin()) as txn, inside(txn.savepoint()):
+        await done(txn.put(b"a", b"1"))
+
+
+async def assertions(clients: Clients) -> None:
+    async with inside(clients.db.begin(assertions="strict")) as txn:
+        await done(txn.put(b"a", b"1"))
+        await done(txn.assert_exists(b"a"))
+        await done(txn.delete(b"z"))
+        await done(txn.assert_not_exists(b"z"))
+
+
+async def insert(clients: Clients) -> None:
+    async with inside(clients.db.begin()) as txn:
+        await done(txn.insert(b"new", b"1"))
+        await done(ITEMS.insert(txn, Item(77, 1)))
+        await done(ITEMS.insert_many(txn, [Item(78, 1)]))
+        await done(txn.rollback())
+
+
+async def attempts(clients: Clients) -> None:
+    tries = clients.db.attempts()
+    if hasattr(tries, "__aiter__"):
+        async for attempt in tries:
+            async with attempt as txn:
+                await txn.put(b"a", b"1")
+    else:
+        for attempt in tries:
+            with attempt as txn:
+                txn.put(b"a", b"1")
+
+
+async def too_late(clients: Clients) -> None:
+    with pytikv.deadline(0):
+        await done(clients.kv.batch_get(KEYS))
+
+
+async def barrier(clients: Clients) -> None:
+    await done(clients.db.set_gc_barrier("every call", await done(clients.db.current_timestamp()), 60))
+    await done(clients.db.delete_gc_barrier("every call"))
+
+
+async def lease(clients: Clients) -> None:
+    held = Lease("every call", ttl_s=60)
+    if await done(held.acquire(clients.db)):
+        await done(held.renew(clients.db))
+        await done(held.release(clients.db))
+
+
+def put_a(txn: Any) -> Any:
+    return txn.put(b"a", b"1")
+
+
+CALLS: dict[str, Use] = dict(
+    [
+        *(raw(name, b"a") for name in ("get", "exists", "get_ttl")),
+        *(raw(name, KEYS) for name in ("batch_get", "batch_get_ttl")),
+        *(raw(name, b"z") for name in ("delete", "delete_prefix")),
+        *(raw(name) for name in ("checksum", "region_ranges")),
+        raw("put", b"a", b"1"),
+        raw("put_if_absent", b"a", b"1"),
+        raw("compare_and_swap", b"a", b"1", b"1", pytikv.KEEP),
+        raw("increment", b"n", ttl=1000),
+        raw("expire", b"n", 1000),
+        raw("batch_put", dict.fromkeys(KEYS, b"1")),
+        raw("batch_delete", [b"b", b"z"]),
+        raw("delete_range", b"b", b"j"),
+        raw("scan", limit=5),
+        raw("scan_prefix", b"s", batch_size=LONG),
+        raw("batch_scan", [(b"a", b"l"), (b"k", None)], each_limit=2),
+        raw("split", BORDERS),
+        ("RawClient.batch", raw_batch),
+        ("RawClient.with_options", lambda clients: done(clients.kv.with_options(timeout=20).get(b"a"))),
+        ("RawClient.scan dropped", dropped_scan),
+        ("RawClient.increment refused", failing(pytikv.InvalidArgument, raw("increment", b"s25")[1])),
+        ("RawClient.put refused", failing(pytikv.InvalidArgument, raw("put", bytes(9000), b"")[1])),
+        (
+            "RawClient.batch_put refused",
+            failing(pytikv.BatchError, raw("batch_put", {b"a": b"1", bytes(9000): b""})[1]),
+        ),
+        ("RawClient.batch_get too late", failing(pytikv.DeadlineExceeded, too_late)),
+        *(snapshot(name, b"a") for name in ("get", "get_with_commit_ts")),
+        snapshot("batch_get", KEYS),
+        snapshot("scan", limit=5),
+        snapshot("scan_prefix", b"s", batch_size=LONG),
+        txn("get", b"a"),
+        txn("delete", b"z"),
+        ("Transaction.assert_exists Transaction.assert_not_exists", assertions),
+        *(txn(name, b"a", locks=True) for name in ("get_for_update", "exists_for_update")),
+        *(txn(name, KEYS, locks=True) for name in ("batch_get_for_update", "lock_keys")),
+        txn("put", b"a", b"1"),
+        txn("batch_get", KEYS),
+        txn("batch_put", dict.fromkeys(KEYS, b"1")),
+        txn("batch_delete", [b"b", b"z"]),
+        txn("scan", limit=5),
+        txn("scan_prefix", b"s", batch_size=LONG),
+        ("Transaction.insert Transaction.rollback Table.insert Table.insert_many", insert),
+        ("Transaction.insert refused", failing(pytikv.TikvError, txn("insert", b"a", b"1")[1])),
+        ("Transaction.insert refused by a lock", failing(pytikv.TikvError, txn("insert", b"a", b"1", locks=True)[1])),
+        ("Transaction.savepoint", savepoint),
+        ("Transaction.commit TransactionClient.begin", commit()),
+        ("Transaction.commit in two phases", commit(async_commit=False, one_pc=False)),
+        ("Transaction.commit pipelined", commit(pipelined=True, flush_keys=1, flush_bytes=1)),
+        ("Transaction.commit refused", failing(pytikv.WriteConflict, conflict)),
+        *(admin(name) for name in ("current_timestamp", "gc_state", "list_locks", "region_ranges")),
+        *(admin(name, b"v", b"w") for name in ("delete_range", "resolve_locks")),
+        admin("run", put_a),
+        admin("mvcc", b"k"),
+        admin("mvcc_by_start_ts", 1),
+        admin("split", BORDERS),
+        admin("scatter", []),
+        ("TransactionClient.attempts", attempts),
+        ("TransactionClient.batch", row_batch),
+        ("TransactionClient.set_gc_barrier TransactionClient.delete_gc_barrier", barrier),
+        (
+            "TransactionClient.with_options TransactionClient.snapshot",
+            lambda clients: done(clients.db.with_options(timeout=20).snapshot().get(b"a")),
+        ),
+        *(rows(name, 1) for name in ("get", "exists")),
+        *(rows(name, size=1) for name in ("query", "count", "first")),
+        rows("page", size=1, limit=1),
+        rows("get_many", [1, 2]),
+        rows("get_for_update", 1, locks=True),
+        rows("get_many_for_update", [1, 2], locks=True),
+        rows("put", Item(1, 1)),
+        rows("put_many", [Item(1, 1), Item(2, 2)]),
+        rows("update", 1, size=1),
+        rows("delete", 99),
+        rows("delete_many", [98, 99]),
+        ("Table.check", lambda clients: done(ITEMS.check(clients.db))),
+        ("Table.delete_where", lambda clients: done(ITEMS.delete_where(clients.db, size=99))),
+        ("Counter.add_now", lambda clients: done(Counter("every call").add_now(clients.db, 1))),
+        ("Sequence.next", lambda clients: done(Sequence("every call").next(clients.db))),
+        ("Lease.acquire", lease),
+        ("Adaptive.run", lambda clients: done(Adaptive(clients.db).run(put_a, keys=[b"a"]))),
+    ]
+)
+"""By the names of the methods that they use, and words that describe a variant."""
+
+LEFT_OUT = {
+    # These are no calls, or begin and end a client.
+    *("cluster_id", "config", "is_owner", "sla", "url", "connect", "close", "serve_metrics"),
+    *("commit_ts", "start_ts", "ts", "is_open", "is_pessimistic", "is_pipelined", "outcome"),
+    # These need a certain kind of store, disturb the other calls, or do not end.
+    *("coprocessor", "check_consistency", "gc", "unsafe_destroy_range", "watch"),
+}
