@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 import dataclasses
-import datetime
-import decimal
 import enum
 import functools
 import inspect
 import types
 import typing
-import uuid
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.records.hints import unstored_fields
+from pytikv.model.records.scalars import BY_CLASS, PYDANTIC_TYPES
 
 __all__ = ["Field", "classes_of", "declared_fields", "is_flat", "property_of"]
 
@@ -39,21 +37,6 @@ class Field(NamedTuple):
     def is_required(self) -> bool:
         """Whether no record can be created without a value for the field."""
         return self.default is None and self.is_argument
-
-
-_FLAT: Final = frozenset(
-    {
-        *(type(None), bool, int, float, str, bytes, uuid.UUID, decimal.Decimal),
-        *(datetime.datetime, datetime.date, datetime.time, datetime.timedelta),
-    }
-)
-
-_PYDANTIC: Final[dict[str, type]] = {
-    **dict.fromkeys(("AwareDatetime", "NaiveDatetime", "PastDatetime", "FutureDatetime"), datetime.datetime),
-    **dict.fromkeys(("PastDate", "FutureDate"), datetime.date),
-    "EmailStr": str,
-}
-"""Types of pydantic whose values are instances of another class, each with that class."""
 
 
 def declared_fields(cls: Any, table: str) -> tuple[str, tuple[Field, ...]]:
@@ -155,7 +138,7 @@ def classes_of(hint: Any) -> tuple[type, ...] | None:
         return (float, int)
     if isinstance(hint, type) and not isinstance(hint, types.GenericAlias):
         if hint.__module__ in ("pydantic.types", "pydantic.networks"):
-            return None if hint.__name__ == "Json" else (_PYDANTIC.get(hint.__name__, hint),)
+            return None if hint.__name__ == "Json" else (PYDANTIC_TYPES.get(hint.__name__, hint),)
         is_open = hint in (Any, object) or hasattr(hint, "__required_keys__") or getattr(hint, "_is_protocol", False)
         return None if is_open else (hint,)
     alias = getattr(hint, "__supertype__", None) or getattr(hint, "__value__", None)  # NewType; a `type` statement
@@ -177,7 +160,7 @@ def is_flat(hint: Any) -> bool:
     if hint is None:
         return True
     if isinstance(hint, type) and not isinstance(hint, types.GenericAlias):
-        return hint in _FLAT or issubclass(hint, enum.Enum)
+        return hint in BY_CLASS or hint is type(None) or issubclass(hint, enum.Enum)
     if typing.get_origin(hint) in (typing.Union, types.UnionType):
         return all(is_flat(part) for part in typing.get_args(hint))
     return False

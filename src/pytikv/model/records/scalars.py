@@ -1,0 +1,147 @@
+"""The scalar types that a field can have, one entry each. No I/O.
+
+The description of a table, its keys, conditions, text files and Arrow columns all take their facts from `SCALARS`.
+Names and key forms are stored, so those of an entry never change.
+"""
+
+from __future__ import annotations
+
+import datetime
+import decimal
+import uuid
+from collections.abc import Callable, Mapping
+from typing import Any, Final, NamedTuple
+
+__all__ = ["BY_CLASS", "BY_NAME", "DECIMAL_DIGITS", "PYDANTIC_TYPES", "SCALARS", "Scalar", "TextKey", "scalar_of"]
+
+DECIMAL_DIGITS: Final = (38, 9)
+"""The precision and scale in Arrow of a Decimal whose field declares none."""
+
+
+class TextKey(NamedTuple):
+    """The form of a type in text keys. `is_sorted`: the texts sort like the values, whatever follows them."""
+
+    write: Callable[[Any], str]
+    read: Callable[[str], Any]
+    is_sorted: bool = False
+
+
+class Scalar(NamedTuple):
+    """One scalar type."""
+
+    cls: type
+    name: str
+    """The name in a table's description."""
+    schema: Mapping[str, str]
+    """The JSON Schema of a value as the codec JSON stores it. No two types have the same one."""
+    arrow: str
+    """The name of the Arrow type of a column."""
+    key_name: str = ""
+    """The name in the catalog's form of a key or an index. Empty: a key cannot contain the type."""
+    is_kept_by_keys: bool = False
+    """Whether a key returns the value as it was given. Times and Decimals come back equal, but in another form."""
+    text_key: TextKey | None = None
+    is_number: bool = False
+    """Whether values can be equal to those of other such types, and are written with a country's separators."""
+    pydantic_names: tuple[str, ...] = ()
+    """The types of pydantic whose values are instances of `cls`."""
+
+
+def _instant_text(value: datetime.datetime) -> str:
+    if value.tzinfo is None:
+        raise ValueError("the datetime has no time zone: add one, such as tzinfo=UTC")
+    return value.astimezone(datetime.UTC).replace(tzinfo=None).isoformat(timespec="microseconds") + "Z"
+
+
+SCALARS: Final = (
+    Scalar(
+        bool,
+        "bool",
+        {"type": "boolean"},
+        arrow="bool",
+        key_name="boolean",
+        is_kept_by_keys=True,
+        text_key=TextKey(lambda value: "true" if value else "false", {"true": True, "false": False}.__getitem__, True),
+    ),
+    Scalar(
+        int,
+        "int",
+        {"type": "integer"},
+        arrow="int64",
+        key_name="integer",
+        is_kept_by_keys=True,
+        text_key=TextKey(int.__repr__, int),
+        is_number=True,
+    ),
+    Scalar(float, "float", {"type": "number"}, arrow="float64", key_name="float", is_kept_by_keys=True, is_number=True),
+    Scalar(
+        str,
+        "str",
+        {"type": "string"},
+        arrow="string",
+        key_name="text",
+        is_kept_by_keys=True,
+        text_key=TextKey(str, str),
+        pydantic_names=("EmailStr",),
+    ),
+    Scalar(
+        bytes,
+        "bytes",
+        {"type": "string", "contentEncoding": "base64"},
+        arrow="binary",
+        key_name="bytes",
+        is_kept_by_keys=True,
+    ),
+    Scalar(
+        uuid.UUID,
+        "UUID",
+        {"type": "string", "format": "uuid"},
+        arrow="string",
+        key_name="UUID",
+        is_kept_by_keys=True,
+        text_key=TextKey(str, uuid.UUID, True),
+    ),
+    Scalar(
+        decimal.Decimal,
+        "Decimal",
+        {"type": "string", "format": "decimal"},
+        arrow=f"decimal{DECIMAL_DIGITS}",
+        key_name="decimal",
+        is_number=True,
+    ),
+    Scalar(
+        datetime.datetime,
+        "datetime",
+        {"type": "string", "format": "date-time"},
+        arrow="timestamp[us, tz=UTC]",
+        key_name="instant",
+        text_key=TextKey(_instant_text, datetime.datetime.fromisoformat, True),
+        pydantic_names=("AwareDatetime", "NaiveDatetime", "PastDatetime", "FutureDatetime"),
+    ),
+    Scalar(
+        datetime.date,
+        "date",
+        {"type": "string", "format": "date"},
+        arrow="date32",
+        key_name="date",
+        text_key=TextKey(datetime.date.isoformat, datetime.date.fromisoformat, True),
+        pydantic_names=("PastDate", "FutureDate"),
+    ),
+    Scalar(datetime.time, "time", {"type": "string", "format": "time"}, arrow="time64[us]"),
+    Scalar(datetime.timedelta, "timedelta", {"type": "string", "format": "duration"}, arrow="duration[us]"),
+)
+"""A class comes before its base class: bool before int, and datetime before date."""
+
+BY_CLASS: Final[Mapping[type, Scalar]] = {scalar.cls: scalar for scalar in SCALARS}
+BY_NAME: Final[Mapping[str, Scalar]] = {scalar.name: scalar for scalar in SCALARS}
+PYDANTIC_TYPES: Final[Mapping[str, type]] = {name: scalar.cls for scalar in SCALARS for name in scalar.pydantic_names}
+"""The class of the values of pydantic's own types, by their names."""
+
+
+def scalar_of(cls: type) -> Scalar | None:
+    """Return the entry of a class or of its nearest base class, or None.
+
+    >>> scalar_of(bool).name, scalar_of(type("Email", (str,), {})).name, scalar_of(list)
+    ('bool', 'str', None)
+    """
+    return next((scalar for scalar in SCALARS if issubclass(cls, scalar.cls)), None)
