@@ -13,8 +13,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import pytikv
+from pytikv._interrupts import is_interrupt
 from pytikv.observe import telemetry
-from pytikv.rt.interrupts import is_interrupt
 from tests.support.every_call import CALLS, Clients, prepare, run_now
 from tests.support.interrupts import Interrupt
 from tests.support.waiting import until
@@ -117,7 +117,7 @@ def test_at_every_point_of_an_increment(clients, monkeypatch):
 def test_in_every_call(clients, monkeypatch):
     # The `with` statement of that deadline is the user's code, which no library can protect.
     names = [name for name in CALLS if not name.endswith("too late")]
-    check(clients, names, KINDS, int(os.environ.get("STEP", "61")), monkeypatch)
+    check(clients, names, KINDS, 97, monkeypatch)
 
 
 # --- real signals -----------------------------------------------------------------------------------------------------

@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 import fsspec  # type: ignore[import-untyped]  # it has no annotations
 from fsspec.implementations.local import LocalFileSystem  # type: ignore[import-untyped]
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.backup import local_files
 from pytikv.backup.errors import BackupDamaged, BackupError
 from pytikv.backup.locations import path_mistake, url_mistake, without_secrets
@@ -70,6 +71,7 @@ class Folder:
         try:
             fs, root = fsspec.core.url_to_fs(url, **(options or {}))
         except Exception as error:
+            pass_interrupt()
             if isinstance(error, ImportError) and url.startswith("s3"):
                 raise ConfigError('backups on S3 need s3fs: run pip install "pytikv[s3]"') from None
             raise BackupError(f"cannot open {self}: {self._reason(error)}") from None
@@ -184,6 +186,7 @@ class Folder:
         except BackupError:
             raise
         except Exception as error:
+            pass_interrupt()
             # File systems raise their libraries' errors, which may quote the URL. So the cause is not kept.
             raise BackupError(f"cannot {verb} {what}: {self._reason(error)}") from None
 

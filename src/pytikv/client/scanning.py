@@ -23,12 +23,12 @@ from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from typing import Any, Final, Protocol
 
+from pytikv._interrupts import ignore_timeout, pass_interrupt
 from pytikv.calls.current import Ambient, current_ambient, deadline, end_of_call, seconds_of_call
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.pages import Page, Paging, Pair, Span
 from pytikv.errors import DeadlineExceeded, TikvError
 from pytikv.rt.interface import Runtime
-from pytikv.rt.interrupts import ignore_timeout, pass_interrupt
 from pytikv.rt.shared import SharedFuture
 from pytikv.rt.tracebacks import to_keep, to_raise
 from pytikv.settings.client_config import ClientConfig

@@ -33,11 +33,11 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any, Final
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.errors import format_key
 from pytikv.observe.rpc_facts import is_store_rpc, region_of_step
 from pytikv.observe.tables import operation_around, query_facts, table_of
 from pytikv.observe.telemetry import CallRecord, span_id_of, trace_id_of
-from pytikv.rt.interrupts import pass_interrupt
 from pytikv.settings.kinds import is_secret
 
 MAX_LINE: Final = 16 << 10

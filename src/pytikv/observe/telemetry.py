@@ -30,10 +30,10 @@ from contextvars import ContextVar
 from types import CoroutineType
 from typing import Any, Final, NamedTuple, TypeVar
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.calls.context import CallContext
 from pytikv.calls.current import current_ambient
 from pytikv.errors import TikvError
-from pytikv.rt.interrupts import pass_interrupt
 
 T = TypeVar("T")
 

@@ -13,7 +13,7 @@ Then the callbacks of `at_call_end` run, and the housekeeper takes over the conn
   A second Ctrl-C ends the wait. An interrupted `poll` keeps all connections. An interrupted direct receive may have
   lost bytes, so that transport is aborted. If Python code was interrupted, all transports of the call are aborted. The
   thread's context variables are as before the call. The same applies to exceptions of signal handlers
-  (`rt.interrupts`). `gevent.Timeout` also cancels the call.
+  (`pytikv._interrupts`). `gevent.Timeout` also cancels the call.
 * Fork: in the child every use raises ClientClosed, because sockets and housekeeper belong to the parent.
 * Threads: any number may call at the same time. Each has its own loop, and they share the idle transports.
 * gevent: with `monkey.patch_all()` each greenlet counts as a thread. Its loop waits in gevent's `poll`, never in a
@@ -34,11 +34,11 @@ from collections.abc import Callable, Coroutine
 from contextvars import Context, copy_context
 from typing import Any, Final, NoReturn, TypeVar, cast
 
+from pytikv._interrupts import is_interrupt
 from pytikv.errors import ClientClosed, InvalidArgument, TikvError
 from pytikv.rt.connecting import open_connection
 from pytikv.rt.housekeeper import BackgroundTask, Housekeeper, HousekeeperLoop
 from pytikv.rt.interface import Extend, Future, SharedFutureLike, StreamProtocol
-from pytikv.rt.interrupts import is_interrupt
 from pytikv.rt.polling import CallScope, SocketLoop
 from pytikv.rt.sockets import SocketTransport
 from pytikv.rt.tasks import Cancelled, LoopFuture, LoopTask, LoopTimer

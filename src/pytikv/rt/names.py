@@ -20,7 +20,7 @@ import time
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, TypeVar
 
-from pytikv.rt.interrupts import pass_interrupt
+from pytikv._interrupts import pass_interrupt
 from pytikv.rt.shared import SharedFuture
 
 __all__ = ["connect_to_name"]

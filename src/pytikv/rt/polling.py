@@ -23,8 +23,8 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final, Protocol
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.errors import ClientClosed
-from pytikv.rt.interrupts import pass_interrupt
 from pytikv.rt.sockets import DIRECT_FROM_S, SocketTransport
 from pytikv.rt.tasks import Loop, LoopFuture
 

@@ -29,8 +29,8 @@ from functools import partial
 from operator import itemgetter
 from typing import Any, Final, Generic, TypeVar, cast
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.rt.interface import Runtime
-from pytikv.rt.interrupts import pass_interrupt
 from pytikv.rt.timers import LazyTimer
 
 __all__ = ["Combiner", "SharedFuture", "SingleFlight"]

@@ -25,8 +25,8 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final, Protocol
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.rt.interface import StreamProtocol
-from pytikv.rt.interrupts import pass_interrupt
 
 __all__ = ["DIRECT_FROM_S", "READ_BYTES", "SocketTransport", "TransportOwner"]
 

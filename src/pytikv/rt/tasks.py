@@ -23,7 +23,7 @@ from contextvars import Context, copy_context
 from functools import partial
 from typing import Any, Final, Generic, TypeVar
 
-from pytikv.rt.interrupts import pass_interrupt
+from pytikv._interrupts import pass_interrupt
 
 __all__ = [
     "Cancelled",

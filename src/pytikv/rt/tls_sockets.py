@@ -6,8 +6,8 @@ import socket
 import ssl
 from collections.abc import Callable
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.rt.interface import StreamProtocol
-from pytikv.rt.interrupts import pass_interrupt
 from pytikv.rt.sockets import READ_BYTES, SocketTransport
 
 __all__ = ["TlsSocketTransport"]

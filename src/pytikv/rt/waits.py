@@ -13,8 +13,8 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.rt.interface import Extend, SharedFutureLike
-from pytikv.rt.interrupts import pass_interrupt
 from pytikv.rt.tasks import Cancelled, Loop, LoopFuture, LoopTask
 
 __all__ = ["gather", "wait_shared", "with_deadline"]

@@ -15,8 +15,8 @@ from __future__ import annotations
 from collections import deque
 from typing import Final, Protocol
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.rt.interface import Future, Runtime, Transport
-from pytikv.rt.interrupts import pass_interrupt
 from pytikv.wire import grpc
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.http2.connection import Connection

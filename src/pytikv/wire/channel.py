@@ -15,8 +15,8 @@ from __future__ import annotations
 import math
 from typing import Final
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.rt.interface import Future
-from pytikv.rt.interrupts import pass_interrupt
 from pytikv.wire import grpc
 from pytikv.wire.batch_commands import BATCH_COMMANDS_PATH, BatchStream, Tell
 from pytikv.wire.calls import ClientStream, UnaryCall

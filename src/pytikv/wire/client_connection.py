@@ -18,9 +18,9 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
+from pytikv._interrupts import pass_interrupt
 from pytikv._version import __version__
 from pytikv.rt.interface import Runtime, Transport
-from pytikv.rt.interrupts import pass_interrupt
 from pytikv.rt.timers import LazyTimer
 from pytikv.rt.tls import TlsContext
 from pytikv.wire import grpc

@@ -21,11 +21,11 @@ import weakref
 from collections.abc import Callable, Iterable
 from typing import Any, Final
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.client.connections.slots import NoFreeConnection, Slots, Waiter
 from pytikv.errors import ClientClosed, ConnectionFailed
 from pytikv.observe.telemetry import as_step
 from pytikv.rt.interface import Runtime
-from pytikv.rt.interrupts import pass_interrupt
 from pytikv.rt.locks import mutex
 from pytikv.rt.tls import TlsContext
 from pytikv.settings.url import split_endpoint

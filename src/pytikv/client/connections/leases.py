@@ -18,10 +18,10 @@ from __future__ import annotations
 import contextlib
 from typing import Any
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.client.connections.connector import Address, Connector, PoolSettings
 from pytikv.errors import ConnectionFailed
 from pytikv.rt.interface import Future, Runtime
-from pytikv.rt.interrupts import pass_interrupt
 from pytikv.rt.locks import mutex
 from pytikv.rt.tls import TlsContext
 from pytikv.wire.channel import ClientChannel

@@ -26,6 +26,7 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, Protocol
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.calls.interceptors import Interceptor, Proceed, RpcInfo
 from pytikv.client.connections.pool import ConnectionPool
 from pytikv.client.connections.rpcs import (
@@ -40,7 +41,6 @@ from pytikv.client.connections.rpcs import (
 from pytikv.client.resilience.guard import Guard, Guards
 from pytikv.errors import ConnectionFailed, Outcome, TikvError, WrongType
 from pytikv.observe.telemetry import CallRecord, current_record, status_of
-from pytikv.rt.interrupts import pass_interrupt
 from pytikv.wire.batch_commands import Tell
 from pytikv.wire.channel import ClientChannel, Metadata
 from pytikv.wire.errors import ConnectionLost, MessageTooLarge, RpcError, Status

@@ -12,9 +12,9 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Hashable
 from typing import Any, Final, TypeVar
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.errors import DeadlineExceeded, InvalidArgument, TikvError
 from pytikv.rt.interface import Runtime
-from pytikv.rt.interrupts import pass_interrupt
 from pytikv.rt.shared import SingleFlight
 from pytikv.rt.tracebacks import to_raise
 

@@ -31,12 +31,12 @@ import math
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.calls.context import Secret, bearer, check_token
 from pytikv.calls.current import forget_ambient
 from pytikv.client.connections.pool import ConnectionPool, PoolSettings
 from pytikv.errors import ConfigError, DeadlineExceeded, InvalidArgument
 from pytikv.rt.interface import Runtime
-from pytikv.rt.interrupts import pass_interrupt
 from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
 from pytikv.rt.tls import TlsContext

@@ -29,6 +29,7 @@ from typing import Any, Final, Protocol, TypeVar
 
 from google.protobuf.message import DecodeError
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.calls.current import current_context
 from pytikv.calls.outcome import count_writes
 from pytikv.client.connections import backoff
@@ -56,7 +57,6 @@ from pytikv.errors import (
 from pytikv.proto import keyspacepb_pb2 as keyspacepb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.interface import Runtime
-from pytikv.rt.interrupts import pass_interrupt
 from pytikv.rt.tracebacks import to_keep
 from pytikv.types import Region, Store
 from pytikv.wire.errors import RpcError, Status

@@ -14,6 +14,7 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
+from pytikv._interrupts import ignore_timeout, pass_interrupt
 from pytikv.client.connections.middleware import AnyPool
 from pytikv.client.pd.members import Answer, read_answer
 from pytikv.client.pd.status import fatal_status
@@ -21,7 +22,6 @@ from pytikv.client.resilience.guard import Refused
 from pytikv.errors import ConfigError, ConnectionFailed, Overloaded, TikvError
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.interface import Future, Runtime
-from pytikv.rt.interrupts import ignore_timeout, pass_interrupt
 from pytikv.wire.errors import ConnectFailed, ConnectionLost, RpcError, Status
 
 __all__ = ["Round", "ask_members"]

@@ -28,6 +28,7 @@ from typing import Any, Final, Protocol
 
 from google.protobuf.message import DecodeError
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.client.connections import backoff
 from pytikv.client.connections.backoff import Backoffer, BackoffKind, RetryRules
 from pytikv.client.connections.pool import ConnectionPool
@@ -46,7 +47,6 @@ from pytikv.errors import (
 from pytikv.observe.telemetry import as_step
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.interface import Runtime
-from pytikv.rt.interrupts import pass_interrupt
 from pytikv.rt.shared import Combiner
 from pytikv.rt.tracebacks import to_keep
 from pytikv.types import LOGICAL_BITS, MAX_TIMESTAMP, Timestamp

@@ -73,8 +73,9 @@ class RemoteRaw(RemoteView):
     def _txn_backend(self) -> TxnBackend:
         # The import is here because most raw programs never need transactions.
         from pytikv.client.txn.remote import RemoteTxn
+        from pytikv.client.txn.shared_state import new_shared
 
-        return RemoteTxn(self._cluster, self.config, self._codec.for_transactions(), {})
+        return RemoteTxn(self._cluster, self.config, self._codec.for_transactions(), new_shared())
 
     def with_config(self, config: ClientConfig) -> RemoteRaw:
         return RemoteRaw(self._cluster, config, self._codec)

@@ -15,13 +15,13 @@ import re
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
+from pytikv._interrupts import ignore_timeout
 from pytikv.calls.current import deadline, end_of_call
 from pytikv.client.lifetime import Connection
 from pytikv.client.raw.backend import RawBackend
 from pytikv.client.raw.expiries import ttl_to_keep
 from pytikv.errors import DeadlineExceeded, InvalidArgument, format_key
 from pytikv.rt.interface import Runtime
-from pytikv.rt.interrupts import ignore_timeout
 from pytikv.rt.turns import Turn
 
 __all__ = ["MAX_INTEGER", "MIN_INTEGER", "expire", "increment"]

@@ -25,13 +25,13 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
+from pytikv._interrupts import ignore_timeout
 from pytikv.client.connections.pool import ConnectionPool
 from pytikv.client.connections.shared_loads import SharedLoads
 from pytikv.client.pd.client import PdClient
 from pytikv.errors import RegionUnavailable, TikvError
 from pytikv.observe.state import StoreStats
 from pytikv.rt.interface import Runtime
-from pytikv.rt.interrupts import ignore_timeout
 from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
 from pytikv.types import Store

@@ -22,6 +22,7 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, Final
 
+from pytikv._interrupts import is_interrupt
 from pytikv.calls.current import current_context
 from pytikv.client.connections.backoff import Backoffer, RetryRules
 from pytikv.client.connections.middleware import AnyPool
@@ -41,7 +42,6 @@ from pytikv.client.resilience.hedging import Hedger, race
 from pytikv.errors import ConnectionFailed, TikvError
 from pytikv.observe.telemetry import current_record
 from pytikv.rt.interface import Runtime
-from pytikv.rt.interrupts import is_interrupt
 from pytikv.rt.tracebacks import to_keep
 from pytikv.settings.client_config import ClientConfig, ReplicaRead
 from pytikv.wire.batch_commands import Tell

@@ -26,6 +26,7 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.calls.interceptors import Proceed, RpcInfo
 from pytikv.client.connections.pool import ConnectionPool
 from pytikv.client.pd.stream import LeaderSource, PdStream
@@ -38,7 +39,6 @@ from pytikv.observe.telemetry import current_record
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import resource_manager_pb2 as rmpb
 from pytikv.rt.interface import Runtime
-from pytikv.rt.interrupts import pass_interrupt
 from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
 from pytikv.wire.errors import RpcError, Status

@@ -25,6 +25,7 @@ import logging
 from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.calls.current import forget_ambient, on_behalf
 from pytikv.client.requests.background_limits import BackgroundLimits, current_limits
 from pytikv.client.txn.backend import TxnBackend, shared_service
@@ -167,6 +168,7 @@ class Background:
         try:
             await self._rt.wait(idle, deadline)
         except TimeoutError:
+            pass_interrupt()
             with self._lock:
                 left = self._running + len(self._queue)
             logger.warning("%d background jobs were dropped at the close: readers resolve the locks that remain", left)

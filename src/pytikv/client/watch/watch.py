@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import contextlib
 import warnings
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator
 from types import TracebackType
 from typing import Any, Final, Generic, Protocol, cast
 
+from pytikv._interrupts import ignore_timeout
 from pytikv.calls.current import current_deadline
 from pytikv.client.arguments import check_seconds
 from pytikv.client.lifetime import Connection
@@ -206,7 +206,7 @@ class AsyncWatch(Generic[C]):
             if ambient is not None and rt.now() >= ambient:
                 raise DeadlineExceeded("no change came before the deadline; the watch goes on")
             if (arrival := inbox.arrival()) is not None:
-                with contextlib.suppress(TimeoutError):
+                with ignore_timeout():
                     await rt.wait(arrival, min(until, rt.now() + _MAX_WAIT_S, ambient or until))
         return False
 

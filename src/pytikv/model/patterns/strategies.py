@@ -21,11 +21,11 @@ one begins after that has ended, so it neither conflicts nor locks. Two cases ne
 
 from __future__ import annotations
 
-import contextlib
 import zlib
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from typing import Any, Final, Self, TypeVar, cast, overload
 
+from pytikv._interrupts import ignore_timeout
 from pytikv.calls.current import end_of_call
 from pytikv.client.arguments import check_count
 from pytikv.client.txn.access import backend_of, core_of, refuse_fields_as_options, run_with_options, runtime_of
@@ -189,7 +189,7 @@ class _Work:
         before: set[Turn] = set()
         while (running := self._turns.running_before(self._turn)) != before and rt.now() < end_s:
             before = running
-            with contextlib.suppress(TimeoutError):
+            with ignore_timeout():
                 return await rt.wait(come, min(rt.now() + patience_s, end_s))
 
     def options(self) -> TxnOptions:

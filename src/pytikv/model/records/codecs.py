@@ -22,6 +22,7 @@ import warnings
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.model.errors import RowError, SchemaError, explained, shown
 from pytikv.model.records.bodies import REFUSALS, body_of
 from pytikv.model.records.classes import Records
@@ -114,7 +115,8 @@ class RowCodec(Framing[R]):
                 body = self._encode_whole(record)
                 return self._whole(body), body
             except Exception:  # msgspec.EncodeError, or one of REFUSALS
-                pass  # the steps below raise an error that names the field
+                # The steps below raise an error that names the field.
+                pass_interrupt()
         body = self._encoded(record, None, False)
         try:
             return self.body.decode([body], self.renamed if self._records.has_extras else {}), body
@@ -150,7 +152,8 @@ class RowCodec(Framing[R]):
             try:
                 return self.frame_head + self._encode_whole(record)
             except Exception:  # msgspec.EncodeError, or an error of a property
-                pass  # `_encoded` raises an error that names the field
+                # `_encoded` raises an error that names the field.
+                pass_interrupt()
         return self.closed(self._with_old_names(self._encoded(record, names, is_group)), self.version)
 
     def _with_old_names(self, body: bytes) -> bytes:

@@ -23,6 +23,7 @@ from typing import Any, Final
 
 import msgspec
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.model.records.equality import is_kept
 from pytikv.model.records.hints import aliases_of, member_hints, per_class
 from pytikv.model.records.pydantic_revivers import Convert, reviver, with_members
@@ -87,6 +88,7 @@ class ModelForm:
             found = self.revived(msgspec.to_builtins(form, enc_hook=to_plain), True)
             return form if is_kept(record, self.validate(found, **BY_NAME)) else None
         except Exception:  # the program's serializer and validators may raise anything
+            pass_interrupt()
             return None
 
     def values(self, record: Any, names: Iterable[str], to_plain: Convert) -> dict[str, Any]:
@@ -127,6 +129,7 @@ class ModelForm:
             found = msgspec.to_builtins(form, enc_hook=to_plain)
             return is_kept(value, self.read_field(name, found, is_json=True), self._hints[name])
         except Exception:  # validators may raise anything for a form that they do not expect
+            pass_interrupt()
             return False
 
     def _reads_in_record(self, model: Any, name: str, to_plain: Convert) -> bool:
@@ -139,6 +142,7 @@ class ModelForm:
             back = self.validate(found, **BY_NAME)
             return is_kept(model.__dict__[name], back.__dict__[name], self._hints[name])
         except Exception:  # as above
+            pass_interrupt()
             return False
 
     def _serialized(self, model: Any, name: str, mode: str) -> list[Any]:
@@ -200,6 +204,7 @@ class ModelForm:
                 value = self.revivers(is_json).get(name, lambda same: same)(found[name])
                 pydantic_core.SchemaValidator(schema).validate_python(value, **BY_NAME)
             except Exception:  # whatever the program's validator raises
+                pass_interrupt()
                 return name
         return ""
 

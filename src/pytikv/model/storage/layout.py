@@ -27,6 +27,7 @@ import zlib
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError, shown
 from pytikv.model.records.classes import Records
@@ -264,6 +265,7 @@ class Layout:
         try:
             return bool(index.where(record))
         except Exception as error:
+            pass_interrupt()
             hint = " (it sees no methods and no fields of groups)" if self.schema.groups else ""
             raise self._records.error(
                 f"cannot evaluate where= of index {index.name!r} for {shown(record)}{hint}: {error!r}"

@@ -12,6 +12,7 @@ import copy
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.model.errors import RowError, SchemaError, explained, shown
 from pytikv.model.records.bodies import REFUSALS
 from pytikv.model.records.classes import Records
@@ -100,6 +101,7 @@ class Upgrades:
             try:
                 row = function(row)
             except Exception as error:
+                pass_interrupt()
                 text = f"has a stored row for which upgrade[{version}], given a {kind.__name__}, raised"
                 raise self._records.error(f"{text} {type(error).__name__}: {explained(error)}") from error
             if not isinstance(row, kind):

@@ -17,8 +17,8 @@ from typing import Final
 
 import hpack
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.codec.envelope import varint
-from pytikv.rt.interrupts import pass_interrupt
 from pytikv.wire.http2.frames import ErrorCode, ProtocolError
 
 __all__ = [

@@ -13,11 +13,11 @@ Safe for threads and tasks. There are at most two rounds per region.
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import Any
 
+from pytikv._interrupts import ignore_timeout
 from pytikv.client.connections.shared_loads import SharedLoads
 from pytikv.client.requests.call import Call
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
@@ -69,7 +69,7 @@ class JointResolve:
             await self._rt.sleep(0)
             if own.before is not None:
                 # `_send` then raises the proper error.
-                with contextlib.suppress(TimeoutError):
+                with ignore_timeout():
                     await self._rt.wait(own.before.over, call.backoffer.deadline)
                 own.before = None
             with self._mutex:

@@ -54,10 +54,13 @@ class ignore_timeout:
 def _is_handler(frame: FrameType, interrupted: FrameType) -> bool:
     if frame.f_globals.get("__name__", "").startswith(_OWN_MODULES):
         return False
-    for value in frame.f_locals.values():
+    code, variables = frame.f_code, dict(frame.f_locals)
+    for value in variables.values():
         if value is interrupted or (type(value) is tuple and any(item is interrupted for item in value[:3])):
             return True
     # A handler may have deleted its arguments.
+    if all(name in variables for name in code.co_varnames[: code.co_argcount]):
+        return False
     signal: Any = sys.modules.get("signal")
     handlers = () if signal is None else map(signal.getsignal, signal.valid_signals())
-    return any(getattr(handler, "__code__", None) is frame.f_code for handler in handlers)
+    return any(getattr(handler, "__code__", None) is code for handler in handlers)
