@@ -17,6 +17,7 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import WrongType
 from pytikv.model.dispatch import AsyncReadable, BlockingReader, Readable, on_whole_table, reader_of, reading
+from pytikv.model.errors import shown
 from pytikv.model.queries.columns import Columns
 from pytikv.model.queries.conditions import Condition
 from pytikv.model.queries.explaining import Explanation, explain_plan, explain_run
@@ -313,7 +314,7 @@ class TableQueries(Generic[R]):
         RowError), the transactions before its own stay committed.
         """
         if not isinstance(changes, Mapping):
-            raise WrongType(f"update_where takes a dict of changes before its conditions, not {type(changes).__name__}")
+            raise WrongType(f"update_where takes a dict of changes before its conditions, not {shown(changes)}")
         if not changes:
             raise self.rows.records.error("needs at least one change for update_where")
         self.rows.check_changes(changes)

@@ -138,8 +138,7 @@ class FieldTypes(Generic[R]):
         if found is None:
             records, field = self.records, self.records.part(name)
             if field is None:
-                text = f"table {records.table!r} has no field {name!r}; it has {', '.join(records.fields)}"
-                raise _NoSuchField(text, table=records.table)
+                raise records.error(f"has no field {name!r}; it has {', '.join(records.fields)}")
             # Keys cannot hold a time without a zone.
             needs_zone = name in self._in_keys or "AwareDatetime" in repr(field.hint)
             subject = Subject(records.table, records.cls, name)
@@ -173,12 +172,17 @@ class Columns:
         self.__names = list(names)
 
     def __getitem__(self, name: str) -> Column:
+        if not isinstance(name, str):
+            raise WrongType(f"the name of a field must be a str, not {type(name).__name__}")
         return self.__column(name)
 
     def __getattr__(self, name: str) -> Column:
         if name.startswith(("__", "_Columns__")):
             raise AttributeError(name)
-        found = vars(self)[name] = self.__column(name)
+        try:
+            found = vars(self)[name] = self.__column(name)
+        except RowError as error:
+            raise _NoSuchField(str(error), table=error.table) from None
         return found
 
     def __iter__(self) -> Iterator[Column]:

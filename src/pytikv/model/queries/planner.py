@@ -22,7 +22,7 @@ from pytikv.model.queries.key_ranges import PartRanges
 from pytikv.model.queries.paths import AccessPath, Shape, choose_path
 from pytikv.model.queries.plans import IndexFacts, Plan
 from pytikv.model.queries.query import Query
-from pytikv.model.queries.searches import FILTER, Search, searches_of
+from pytikv.model.queries.searches import FILTER, Kind, Search, searches_of
 from pytikv.model.storage.layout import Layout, Range
 from pytikv.model.storage.table_schema import MAX_SHARDS, IndexSchema
 
@@ -89,9 +89,9 @@ class Planner(Generic[R]):
             yield from _with_fewer_indexes(earlier)
 
     def _shape(self, query: Query, searches: Mapping[str, Search]) -> Shape:
-        kinds = tuple([(field, search.kind) for field, search in searches.items()])
+        kinds: list[tuple[str, Kind]] = [(field, search.kind) for field, search in searches.items()]
         may_be_none = self._may_be_none(searches) if self._is_text else _NOTHING
-        return Shape(kinds, query.order, query.named, query.scan, _NOTHING, may_be_none)
+        return Shape(tuple(kinds), query.order, query.named, query.scan, _NOTHING, may_be_none)
 
     def _may_be_none(self, searches: Mapping[str, Search]) -> frozenset[str]:
         types = self._types
