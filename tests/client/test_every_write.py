@@ -273,6 +273,9 @@ WRITES: dict[str, list[Write]] = {
     "Table.truncate": [Write(lambda db: ROWS.truncate(db, batch=1), rows_of(ROWS))],
     "Table.sweep": [Write(lambda db: LOGINS.sweep(db, batch=1), lambda db: db.run(LOGINS.put, Login(1, "a", PAST)))],
     "Table.delete_where": [Write(lambda db: ROWS.delete_where(db, age=(0, 99), batch=1), rows_of(ROWS))],
+    "Table.update_where": [
+        Write(lambda db: ROWS.update_where(db, {"age": 99}, ROWS.c.age < 99, batch=1), rows_of(ROWS))
+    ],
     "Counter.add_now": [Write(lambda db: Counter("visits", shards=1).add_now(db, 1))],
     "Sequence.next": [Write(lambda db: Sequence("ids").next(db))],
     "Sequence.next_many": [Write(lambda db: Sequence("ids").next_many(db, 3))],
@@ -341,8 +344,9 @@ WRITES_NOTHING = {
     "Transaction": "assert_exists assert_not_exists batch_delete batch_get batch_get_for_update batch_put commit_ts "
     "delete exists_for_update get get_for_update insert is_open is_pessimistic is_pipelined lock_keys outcome put "
     "rollback savepoint scan scan_prefix start_ts",
-    "Table": "arrow by count delete delete_many exists explain first get get_for_update get_many get_many_for_update "
-    "index_report index_states insert insert_many name needs_migration page put put_many query update watch",
+    "Table": "arrow by c count delete delete_many exists explain first get get_for_update get_many "
+    "get_many_for_update index_report index_states insert insert_many name needs_migration page put put_many query "
+    "update watch",
     "Counter": "add value",
     "Sequence": "",
     "Lease": "guard",

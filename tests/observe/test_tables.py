@@ -68,6 +68,7 @@ WITH_CLIENT = {
     "needs_migration": ([], {}),
     "index_states": ([], {}),
     "index_report": ([], {}),
+    "update_where": ([{"state": "moved"}], {"id": 1}),
     "delete_where": ([], {"id": 1}),
     "truncate": ([], {}),
     "drop_index": (["gone"], {}),

@@ -54,6 +54,12 @@ def test_a_row_that_stops_matching_meanwhile_is_spared(new_place, call, by, batc
         assert [job for job in table.query(db) if job.rank == 0] == [Job(2, "new")]
 
 
+def test_a_partial_index_is_a_condition(db, jobs):
+    jobs.update(db, 3, state="new")
+    assert jobs.delete_where(db, index="old").changed == 9
+    assert [job.id for job in jobs.query(db)] == [3]
+
+
 def test_a_refused_row_ends_the_call_and_keeps_the_earlier_steps(db, jobs):
     with pytest.raises(UniqueViolation):
         jobs.update_where(db, {"name": "one"}, jobs.c.id < 5, batch=1)

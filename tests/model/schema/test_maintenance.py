@@ -521,7 +521,7 @@ def test_truncate_and_drop(db: pytikv.TransactionClient, prefix: bytes, caplog: 
             {"id": (5, 20), "where": {"age": 2}, "reverse": True, "batch": 1},
             lambda row: 5 <= row.id < 20 and row.age == 2,
         ),
-        ({"index": "age", "batch": 7}, lambda row: True),
+        ({"index": "age", "age": (0, None), "batch": 7}, lambda row: True),
         ({"age": 9}, lambda row: False),
     ],
 )
