@@ -12,7 +12,6 @@ import decimal
 import json
 import threading
 import typing
-import uuid
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
@@ -26,6 +25,7 @@ from pytikv.model.files.typed_cells import allows_none
 from pytikv.model.records.classes import Records
 from pytikv.model.records.framing import CODECS
 from pytikv.model.records.hints import arms, member_hints
+from pytikv.model.records.scalars import SCALARS
 from pytikv.model.rows.by_key import Rows
 
 __all__ = ["JsonPages", "json_pages"]
@@ -40,7 +40,6 @@ _JSON_HEADS: Final = (bytes((CODECS["json"],)), b"")
 """The values of a table with text keys have no head."""
 _YEAR_ONE: Final = (datetime.date.min - datetime.date(1970, 1, 1)).days
 _MOMENT: Final = r"[1-8]\d{3}-\d\d-\d\dT[0-2]\d:[0-5]\d:[0-5]\d(\.\d{1,6})?"
-_UUID: Final = "[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}"
 
 
 class _Unusual(Exception):
@@ -199,7 +198,7 @@ def _pattern(arm: Any, kind: Any) -> str | None:
         return _MOMENT + (r"(Z|[+-][01]\d:[0-5]\d)" if kind.tz else "")
     if arm is decimal.Decimal and kind.precision > kind.scale >= 0:
         return rf"-?\d{{1,{kind.precision - kind.scale}}}" + (rf"(\.\d{{1,{kind.scale}}})?" if kind.scale else "")
-    return _UUID if arm is uuid.UUID else None
+    return next((scalar.pattern for scalar in SCALARS if arm is scalar.cls), None)
 
 
 def _where_all(array: Any, marks: Any) -> Any:

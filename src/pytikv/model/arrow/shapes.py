@@ -12,38 +12,20 @@ import decimal
 import enum
 import re
 import typing
-import uuid
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 import msgspec
 import pyarrow as pa
 
-from pytikv.model.files.arrow_input import DECIMAL_DIGITS
 from pytikv.model.records.hints import arms, class_of, is_model, is_record, member_hints
 from pytikv.model.records.pydantic_values import model_form
+from pytikv.model.records.scalars import DECIMAL_DIGITS, PYDANTIC_TYPES, SCALARS
 
 __all__ = ["INSTANT", "NO_ZONE", "Shape", "arrow_type", "choices_of", "hint_shape", "message_shape", "scalar_shape"]
 
 INSTANT: Final = pa.timestamp("us", "UTC")
 NO_ZONE: Final = "it has no time zone"
-_TYPES: Final[dict[type, Any]] = {
-    bool: pa.bool_(),
-    int: pa.int64(),
-    float: pa.float64(),
-    str: pa.string(),
-    bytes: pa.binary(),
-    uuid.UUID: pa.string(),
-    decimal.Decimal: pa.decimal128(*DECIMAL_DIGITS),
-    datetime.datetime: INSTANT,
-    datetime.date: pa.date32(),
-    datetime.time: pa.time64("us"),
-    datetime.timedelta: pa.duration("us"),
-}
-_OF_PYDANTIC: Final[dict[str, type]] = {
-    **dict.fromkeys(("AwareDatetime", "NaiveDatetime", "PastDatetime", "FutureDatetime"), datetime.datetime),
-    **dict.fromkeys(("PastDate", "FutureDate"), datetime.date),
-}
 _HAS_ZONE: Final = {"AwareDatetime": True, "NaiveDatetime": False}
 _DECIMAL: Final = re.compile(r"decimal(?:128|256)?\((\d+), ?(\d+)\)")
 _ZONED: Final = re.compile(r"timestamp\[(\w+), ?tz=(.+)\]")
@@ -80,6 +62,8 @@ def arrow_type(given: Any) -> Any:
 
 # --- scalars ----------------------------------------------------------------------------------------------------------
 
+_TYPES: Final = {scalar.cls: arrow_type(scalar.arrow) for scalar in SCALARS}
+
 
 def scalar_shape(cls: Any, kind: Any) -> Shape | None:
     """Return the shape that stores the values of a class in an Arrow type, or None if that type would change them."""
@@ -89,8 +73,11 @@ def scalar_shape(cls: Any, kind: Any) -> Shape | None:
         return Shape(kind, _decimal if cls is decimal.Decimal else _checked(int), cls, cls is int)
     if _TYPES.get(cls) != kind:
         return None
-    special: dict[type, Callable[[Any], Any]] = {float: _float, uuid.UUID: str, datetime.time: _time_of_day}
-    return Shape(kind, special.get(cls) or _checked(cls), cls, cls not in (uuid.UUID, datetime.time))
+    if kind == pa.string() and cls is not str:
+        return Shape(kind, str, cls)
+    if cls is datetime.time:
+        return Shape(kind, _time_of_day, cls)
+    return Shape(kind, _float if cls is float else _checked(cls), cls, True)
 
 
 def _require(value: Any, cls: Any) -> Any:
@@ -180,7 +167,7 @@ def hint_shape(hint: Any, notes: Sequence[Any], within: tuple[Any, ...], usual: 
         return _choice_shape(choices)
     cls = class_of(arm)
     if cls is not None and cls.__module__ == "pydantic.types":
-        cls = _OF_PYDANTIC.get(cls.__name__)
+        cls = PYDANTIC_TYPES.get(cls.__name__)
     if cls in _TYPES:
         declared = _declared_type(cls, [arm, *notes, *_annotations(hint)])
         return scalar_shape(cls, usual.get(cls, _TYPES[cls]) if declared is None else declared)

@@ -11,15 +11,13 @@ of it is not noticed.
 
 from __future__ import annotations
 
-import datetime
-import decimal
 import enum
-import uuid
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from pytikv.model.records.classes import Records
 from pytikv.model.records.fields import is_flat
+from pytikv.model.records.scalars import SCALARS
 from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema
 
 __all__ = ["Form", "described_index", "difference", "index_form", "row_form", "widened"]
@@ -27,18 +25,7 @@ __all__ = ["Form", "described_index", "difference", "index_form", "row_form", "w
 Form = Mapping[str, Any]
 """JSON values by name. Those of the default are left out: false, 0 and empty lists."""
 
-_TYPES: Final = {
-    bool: "boolean",
-    int: "integer",
-    float: "float",
-    str: "text",
-    bytes: "bytes",
-    uuid.UUID: "UUID",
-    datetime.datetime: "instant",
-    datetime.date: "date",
-    decimal.Decimal: "decimal",
-    tuple: "tuple",
-}
+_TYPES: Final = {scalar.cls: scalar.key_name for scalar in SCALARS} | {tuple: "tuple"}
 """The types of a tuple's parts. A class comes before its base class."""
 
 

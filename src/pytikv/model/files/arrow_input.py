@@ -15,12 +15,11 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from pytikv.errors import ConfigError, InvalidArgument
+from pytikv.model.records.scalars import DECIMAL_DIGITS
 from pytikv.transfer.cells import Unreadable
 
-__all__ = ["DECIMAL_DIGITS", "Frame", "is_frame", "open_frame", "open_parquet", "require_pyarrow"]
+__all__ = ["Frame", "is_frame", "open_frame", "open_parquet", "require_pyarrow"]
 
-DECIMAL_DIGITS: Final = (38, 9)
-"""The precision and scale of a Decimal whose field declares none."""
 _PIECE_ROWS: Final = 1024
 _BUFFER_BYTES: Final = 1 << 20
 _NANOSECONDS: Final = "Python's times have no nanoseconds: round the column to microseconds"

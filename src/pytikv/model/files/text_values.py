@@ -17,12 +17,10 @@
 
 from __future__ import annotations
 
-import base64
 import datetime
 import decimal
 import enum
 import json
-import uuid
 from collections.abc import Callable, Collection, Sequence
 from typing import Any, Final
 
@@ -40,6 +38,7 @@ from pytikv.model.files.notations import (
 )
 from pytikv.model.records.fields import Field
 from pytikv.model.records.hints import arms, class_of, is_record
+from pytikv.model.records.scalars import BY_CLASS, SCALARS
 from pytikv.transfer.csv_rows import FILE_NULLS
 
 __all__ = [
@@ -67,32 +66,22 @@ def _decimal(text: str, form: Form) -> decimal.Decimal:
         raise
 
 
-def _bytes(text: str, form: Form) -> bytes:
-    try:
-        return base64.b64decode(text, validate=True)
-    except ValueError:
-        raise ValueError("write bytes in base64") from None
+def _in_any_form(read: Reader) -> Callable[[str, Form], Any]:
+    return lambda text, form: read(text)
 
 
-def _uuid(text: str, form: Form) -> uuid.UUID:
-    try:
-        return uuid.UUID(text.strip())
-    except ValueError:
-        raise ValueError("write a UUID as 32 hexadecimal digits, with or without hyphens") from None
-
-
+# Numbers and times depend on the form of their column. A type without a reader is read as JSON.
 _READERS: Final[dict[type, Callable[[str, Form], Any]]] = {
-    bool: lambda text, form: read_bool(text),
+    bool: _in_any_form(read_bool),
     int: read_int,
     float: read_float,
     decimal.Decimal: _decimal,
     datetime.datetime: read_datetime,
     datetime.date: read_date,
     datetime.time: read_time,
-    uuid.UUID: _uuid,
-    bytes: _bytes,
+    **{scalar.cls: _in_any_form(scalar.read_text) for scalar in SCALARS if scalar.read_text},
 }
-_NUMBERS: Final = frozenset((int, float, decimal.Decimal))
+_NUMBERS: Final = frozenset(scalar.cls for scalar in SCALARS if scalar.is_number)
 _DATES: Final = frozenset((datetime.date, datetime.datetime))
 
 
@@ -132,7 +121,7 @@ def has_texts(field: Field) -> bool:
     cls = _value_class(field)
     if cls is not None and issubclass(cls, enum.Enum):
         return any(member.value in FILE_NULLS for member in cls if isinstance(member.value, str))
-    return cls is not None and not is_nested(field) and (cls is bytes or cls not in (*_READERS, datetime.timedelta))
+    return cls is not None and not is_nested(field) and (cls in (str, bytes) or cls not in BY_CLASS)
 
 
 def is_ambiguous(field: Field) -> bool:

@@ -18,6 +18,7 @@ from pytikv.model.files.text_rows import AS_JSON, TextRows
 from pytikv.model.records.classes import Records, fits
 from pytikv.model.records.fields import Field
 from pytikv.model.records.hints import arms, class_of, reachable
+from pytikv.model.records.scalars import BY_CLASS
 from pytikv.transfer.cells import Unreadable, cell_text, check_digits
 from pytikv.transfer.csv_rows import QuotedText
 
@@ -25,7 +26,8 @@ __all__ = ["allows_none", "null_is_none", "typed_reader"]
 
 R = TypeVar("R")
 
-_PLAIN: Final = frozenset((bool, int, float, bytes, decimal.Decimal, datetime.date, datetime.time, datetime.timedelta))
+_PLAIN: Final = BY_CLASS.keys() - {str, datetime.datetime}
+"""The classes whose values no option of a load changes."""
 _NESTED: Final = (list, tuple, set, frozenset, dict)
 _DAY: Final = datetime.timedelta(days=1)
 

@@ -12,7 +12,6 @@ from __future__ import annotations
 import contextlib
 import functools
 import itertools
-import uuid
 from collections.abc import Iterator, Mapping
 from typing import Final, Generic, TypeVar
 
@@ -23,6 +22,7 @@ from pytikv.model.queries.paths import AccessPath, Shape, choose_path
 from pytikv.model.queries.plans import IndexFacts, Plan
 from pytikv.model.queries.query import Query
 from pytikv.model.queries.searches import FILTER, Kind, Search, searches_of
+from pytikv.model.records.scalars import SCALARS
 from pytikv.model.storage.layout import Layout, Range
 from pytikv.model.storage.table_schema import MAX_SHARDS, IndexSchema
 
@@ -33,8 +33,7 @@ R = TypeVar("R")
 MAX_RANGES: Final = 1024
 MAX_SHAPES: Final = 256
 """The number of shapes of queries whose paths a table remembers."""
-_KEPT_BY_KEYS: Final = frozenset({int, float, str, bytes, bool, uuid.UUID, type(None)})
-"""Enums, times and Decimals come back from a key in an equal but different form."""
+_KEPT_BY_KEYS: Final = frozenset({type(None), *(scalar.cls for scalar in SCALARS if scalar.is_kept_by_keys)})
 _NOTHING: Final = frozenset[str]()
 
 

@@ -6,16 +6,45 @@ Names and key forms are stored, so those of an entry never change.
 
 from __future__ import annotations
 
+import base64
 import datetime
 import decimal
 import uuid
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
-__all__ = ["BY_CLASS", "BY_NAME", "DECIMAL_DIGITS", "PYDANTIC_TYPES", "SCALARS", "Scalar", "TextKey", "scalar_of"]
+from pytikv.errors import InvalidArgument
+
+__all__ = [
+    "BY_CLASS",
+    "BY_NAME",
+    "DECIMAL_DIGITS",
+    "PYDANTIC_TYPES",
+    "SCALARS",
+    "FixedKey",
+    "Scalar",
+    "TextKey",
+    "scalar_of",
+]
 
 DECIMAL_DIGITS: Final = (38, 9)
 """The precision and scale in Arrow of a Decimal whose field declares none."""
+
+_EPOCH: Final = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
+_EPOCH_DAY: Final = _EPOCH.toordinal()
+_MICROSECOND: Final = datetime.timedelta(microseconds=1)
+
+
+class FixedKey(NamedTuple):
+    """The form of a type in tuple keys: a type code and a body of `size` bytes that sorts like the values.
+
+    `write` returns both, and `read` takes the body. `storage.tuples` lists the codes, and encodes numbers and texts.
+    """
+
+    code: int
+    size: int
+    write: Callable[[Any], bytes]
+    read: Callable[[bytes], Any]
 
 
 class TextKey(NamedTuple):
@@ -40,11 +69,51 @@ class Scalar(NamedTuple):
     """The name in the catalog's form of a key or an index. Empty: a key cannot contain the type."""
     is_kept_by_keys: bool = False
     """Whether a key returns the value as it was given. Times and Decimals come back equal, but in another form."""
+    fixed_key: FixedKey | None = None
     text_key: TextKey | None = None
+    read_text: Callable[[str], Any] | None = None
+    """Converts the cell of a text file. Raises ValueError. None: see `files.text_values`."""
+    pattern: str | None = None
+    """A regular expression for stored texts that an Arrow column of texts can take without a conversion."""
     is_number: bool = False
     """Whether values can be equal to those of other such types, and are written with a country's separators."""
     pydantic_names: tuple[str, ...] = ()
     """The types of pydantic whose values are instances of `cls`."""
+
+
+def _bytes_of_text(text: str) -> bytes:
+    try:
+        return base64.b64decode(text, validate=True)
+    except ValueError:
+        raise ValueError("write bytes in base64") from None
+
+
+def _uuid_of_text(text: str) -> uuid.UUID:
+    try:
+        return uuid.UUID(text.strip())
+    except ValueError:
+        raise ValueError("write a UUID as 32 hexadecimal digits, with or without hyphens") from None
+
+
+def _instant_key(value: datetime.datetime) -> bytes:
+    if value.tzinfo is None or value.utcoffset() is None:
+        raise InvalidArgument(
+            "a key cannot contain a datetime without a time zone: add one, such as tzinfo=UTC or +00:00 (for all times "
+            "of a file: time_zone='UTC')"
+        )
+    return b"\x40" + ((value - _EPOCH) // _MICROSECOND + (1 << 63)).to_bytes(8)
+
+
+def _instant_of_key(body: bytes) -> datetime.datetime:
+    return _EPOCH + (int.from_bytes(body) - (1 << 63)) * _MICROSECOND
+
+
+def _date_key(value: datetime.date) -> bytes:
+    return b"\x41" + (value.toordinal() - _EPOCH_DAY + (1 << 31)).to_bytes(4)
+
+
+def _date_of_key(body: bytes) -> datetime.date:
+    return datetime.date.fromordinal(int.from_bytes(body) - (1 << 31) + _EPOCH_DAY)
 
 
 def _instant_text(value: datetime.datetime) -> str:
@@ -91,6 +160,7 @@ SCALARS: Final = (
         arrow="binary",
         key_name="bytes",
         is_kept_by_keys=True,
+        read_text=_bytes_of_text,
     ),
     Scalar(
         uuid.UUID,
@@ -99,7 +169,10 @@ SCALARS: Final = (
         arrow="string",
         key_name="UUID",
         is_kept_by_keys=True,
+        fixed_key=FixedKey(0x30, 16, lambda value: b"\x30" + value.bytes, lambda body: uuid.UUID(bytes=body)),
         text_key=TextKey(str, uuid.UUID, True),
+        read_text=_uuid_of_text,
+        pattern="[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}",
     ),
     Scalar(
         decimal.Decimal,
@@ -115,6 +188,7 @@ SCALARS: Final = (
         {"type": "string", "format": "date-time"},
         arrow="timestamp[us, tz=UTC]",
         key_name="instant",
+        fixed_key=FixedKey(0x40, 8, _instant_key, _instant_of_key),
         text_key=TextKey(_instant_text, datetime.datetime.fromisoformat, True),
         pydantic_names=("AwareDatetime", "NaiveDatetime", "PastDatetime", "FutureDatetime"),
     ),
@@ -124,6 +198,7 @@ SCALARS: Final = (
         {"type": "string", "format": "date"},
         arrow="date32",
         key_name="date",
+        fixed_key=FixedKey(0x41, 4, _date_key, _date_of_key),
         text_key=TextKey(datetime.date.isoformat, datetime.date.fromisoformat, True),
         pydantic_names=("PastDate", "FutureDate"),
     ),

@@ -15,9 +15,7 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
-import decimal
 import re
-import uuid
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from enum import Enum
 from typing import Any, Final, NamedTuple
@@ -25,6 +23,7 @@ from typing import Any, Final, NamedTuple
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.classes import Records
 from pytikv.model.records.hints import arms
+from pytikv.model.records.scalars import SCALARS
 from pytikv.model.storage.digests import sha256
 from pytikv.model.storage.tuples import Desc
 
@@ -52,19 +51,7 @@ _UNFIT_FOR_EXPIRY: Final = {
     "NaiveDatetime": "because the time needs a zone",
 }
 """Types of pydantic, each with the reason."""
-_KEY_CLASSES: Final = (
-    type(None),
-    bool,
-    int,
-    float,
-    str,
-    bytes,
-    tuple,
-    uuid.UUID,
-    datetime.date,
-    decimal.Decimal,
-    Enum,
-)
+_KEY_CLASSES: Final = (type(None), tuple, Enum, *(scalar.cls for scalar in SCALARS if scalar.key_name))
 
 
 class Part(NamedTuple):

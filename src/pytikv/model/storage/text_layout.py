@@ -28,15 +28,14 @@ All tables of a program with the same prefix share `idx_`, so their indexes need
 
 from __future__ import annotations
 
-import datetime
 import enum
-import uuid
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Any, Final
 
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
+from pytikv.model.records.scalars import SCALARS
 from pytikv.model.storage.layout import Entry, Layout, Range
 from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema
 
@@ -46,27 +45,8 @@ _INDEX: Final = "idx"
 _CATALOG: Final = "catalog"
 _END: Final = b"\xff"  # sorts after all UTF-8
 
-
-def _datetime(value: datetime.datetime) -> str:
-    if value.tzinfo is None:
-        raise ValueError("the datetime has no time zone: add one, such as tzinfo=UTC")
-    return value.astimezone(datetime.UTC).replace(tzinfo=None).isoformat(timespec="microseconds") + "Z"
-
-
-def _parsed_bool(text: str) -> bool:
-    return {"true": True, "false": False}[text]
-
-
-_Form = tuple[Callable[[Any], str], Callable[[str], Any]]
-_FORMS: Final[dict[type, _Form]] = {
-    int: (int.__repr__, int),
-    str: (str, str),
-    bool: (lambda value: "true" if value else "false", _parsed_bool),
-    uuid.UUID: (str, uuid.UUID),
-    datetime.datetime: (_datetime, datetime.datetime.fromisoformat),
-    datetime.date: (datetime.date.isoformat, datetime.date.fromisoformat),
-}
-_SORTED: Final = (bool, uuid.UUID, datetime.date)
+_FORMS: Final = {scalar.cls: scalar.text_key for scalar in SCALARS if scalar.text_key}
+_TYPE_NAMES: Final = ", ".join(cls.__name__ for cls in _FORMS)
 
 
 def _text_class(records: Records[Any], field: str, *, is_each: bool = False) -> type | None:
@@ -111,8 +91,7 @@ def check_text(schema: TableSchema, records: Records[Any]) -> None:
                 raise error(f"{what} cannot use Desc: text keys only sort in ascending order")
             if _text_class(records, part.field, is_each=part.field == each) is None:
                 raise error(
-                    f"{what} cannot contain {part.field!r}: its type must be int, str, bool, UUID, "
-                    "date, datetime, or an Enum of ints or strs"
+                    f"{what} cannot contain {part.field!r}: its type must be {_TYPE_NAMES}, or an Enum of ints or strs"
                 )
     if schema.shards:
         raise error("text keys do not support shards")
@@ -153,10 +132,10 @@ class TextLayout(Layout):
 
     def _text(self, part: Part, value: Any, what: str) -> str:
         plain = value.value if isinstance(value, enum.Enum) else value
-        for kind, (form, _) in _FORMS.items():
+        for kind, form in _FORMS.items():
             if type(plain) is kind or (kind is not int and isinstance(plain, kind)):
                 try:
-                    return form(plain)
+                    return form.write(plain)
                 except ValueError as error:
                     raise self._records.error(f"cannot be {shown(value)} in {what}: {error}", part.field) from error
         raise self._records.error(f"cannot be {shown(value)} in {what}: it has no text form", part.field)
@@ -173,9 +152,9 @@ class TextLayout(Layout):
         try:
             if issubclass(kind, enum.Enum):
                 return next(member.value for member in kind if str(member.value) == text)
-            form, parse = _FORMS[kind]
-            value = parse(text)
-            if form(value) != text:  # `01` is another key than `1`
+            form = _FORMS[kind]
+            value = form.read(text)
+            if form.write(value) != text:  # `01` is another key than `1`
                 raise ValueError
         except (ValueError, KeyError, StopIteration):
             raise self._records.error(f"has {shown(text)} in a key, not a valid {kind.__name__}", part.field) from None
@@ -265,7 +244,7 @@ class TextLayout(Layout):
         kind = _text_class(self._records, part.field, is_each=index is not None and part.field == index.each)
         if kind is str:
             return self._is_last(index, part)
-        return kind is not None and issubclass(kind, _SORTED)
+        return kind in _FORMS and _FORMS[kind].is_sorted
 
     def serves_prefix(self, index: IndexSchema | None, part: Part) -> bool:
         """Implements `Layout.serves_prefix`."""

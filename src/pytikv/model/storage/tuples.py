@@ -39,23 +39,19 @@ Source: FoundationDB design/tuple.md, for the codes below 40.
 
 from __future__ import annotations
 
-import datetime
 import decimal
 import enum
 import struct
-import uuid
 from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 from pytikv.errors import InvalidArgument, WrongType
+from pytikv.model.records.scalars import SCALARS
 
 __all__ = ["PART_SIZES", "Desc", "decode", "encode", "part_ends", "prefix_range"]
 
-_EPOCH: Final = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
-_EPOCH_DAY: Final = datetime.date(1970, 1, 1).toordinal()
-_MICROSECOND: Final = datetime.timedelta(microseconds=1)
 _INVERT: Final = bytes(range(255, -1, -1))
-_BYTES, _STR, _NESTED, _ZERO, _FLOAT, _UUID, _DATETIME, _DATE, _DECIMAL = 1, 2, 5, 0x14, 0x21, 0x30, 0x40, 0x41, 0x42
+_BYTES, _STR, _NESTED, _ZERO, _FLOAT, _DECIMAL = 1, 2, 5, 0x14, 0x21, 0x42
 _SMALL: Final = tuple(b"\x14" if n == 0 else b"\x15" + bytes((n,)) for n in range(256))
 _POSITIVE: Final = tuple(bytes((_ZERO + size,)) for size in range(9))
 _LONGEST: Final = 255
@@ -175,19 +171,6 @@ def _encode_float(part: float) -> bytes:
     return b"\x21" + _int64.pack(bits ^ (0xFFFFFFFFFFFFFFFF if bits >> 63 else 1 << 63))
 
 
-def _encode_datetime(part: datetime.datetime) -> bytes:
-    if part.tzinfo is None or part.utcoffset() is None:
-        raise InvalidArgument(
-            "a key cannot contain a datetime without a time zone: add one, such as tzinfo=UTC or +00:00 (for all times "
-            "of a file: time_zone='UTC')"
-        )
-    return b"\x40" + _int64.pack((part - _EPOCH) // _MICROSECOND + (1 << 63))
-
-
-def _encode_date(part: datetime.date) -> bytes:
-    return b"\x41" + (part.toordinal() - _EPOCH_DAY + (1 << 31)).to_bytes(4, "big")
-
-
 def _encode_decimal(part: decimal.Decimal) -> bytes:
     """Encode the sign, exponent and digits of a number.
 
@@ -214,10 +197,8 @@ _ENCODERS: Final[dict[type, Callable[[Any], bytes]]] = {
     bool: lambda part: b"\x27" if part else b"\x26",
     int: _encode_int,
     float: _encode_float,
-    uuid.UUID: lambda part: b"\x30" + part.bytes,
-    datetime.datetime: _encode_datetime,  # before date, its base class
-    datetime.date: _encode_date,
     decimal.Decimal: _encode_decimal,
+    **{scalar.cls: scalar.fixed_key.write for scalar in SCALARS if scalar.fixed_key},
 }
 
 
@@ -355,9 +336,7 @@ _DECIMAL_CONSTANTS: Final = {
 }
 _FIXED: Final[dict[int, tuple[int, Callable[[bytes], Any]]]] = {
     _FLOAT: (8, _decode_float),
-    _UUID: (16, lambda body: uuid.UUID(bytes=body)),
-    _DATETIME: (8, lambda body: _EPOCH + (int.from_bytes(body, "big") - (1 << 63)) * _MICROSECOND),
-    _DATE: (4, lambda body: datetime.date.fromordinal(int.from_bytes(body, "big") - (1 << 31) + _EPOCH_DAY)),
+    **{key.code: (key.size, key.read) for scalar in SCALARS if (key := scalar.fixed_key)},
 }
 _BODY_SIZES: Final = (
     dict.fromkeys(_CONSTANTS, 0)
