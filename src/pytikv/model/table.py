@@ -25,6 +25,7 @@ of its own, with retries.
 from __future__ import annotations
 
 import contextlib
+import functools
 import inspect
 from collections.abc import Collection, Coroutine, Iterable, Mapping, Sequence
 from typing import Any, Final, TypeVar, overload
@@ -33,6 +34,8 @@ from pytikv.client.txn.access import TakesFields
 from pytikv.client.txn.blocking import Transaction
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
+from pytikv.model.description.declared import describe
+from pytikv.model.description.value import Description
 from pytikv.model.dispatch import (
     AsyncReadable,
     AsyncReader,
@@ -167,6 +170,11 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
             self.rows.ids = Ids(ids, self.schema, records)
         if revision is not None:
             self.rows.revisions = Revisions.declared(revision, self.schema, records)
+        sequence = None if ids is None else ids.blocks.name
+        options: dict[str, Any] = {"compress": bool(compress), "upgrades": tuple(upgrade or ())}
+        self.rows.catalog.describe = functools.cache(
+            functools.partial(describe, self.schema, records, row_codec, revision=revision, ids=sequence, **options)
+        )
         self.version = version
         self.queries = Queries(self.rows, bytes(secret))
         self._registration = register(self.schema)
@@ -191,6 +199,11 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
     def name(self) -> str:
         """The table's name."""
         return self.schema.name
+
+    @property
+    def description(self) -> Description:
+        """The declaration as data, in the form that the store keeps it."""
+        return self.rows.catalog.describe()
 
     def _field_names(self) -> Collection[str]:
         return self.rows.records.fields

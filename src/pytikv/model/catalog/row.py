@@ -20,13 +20,19 @@ import json
 from typing import Any, Final
 
 from pytikv.model.catalog.index_forms import Form
+from pytikv.model.storage import tuples
 
-__all__ = ["BUILDING", "LEAVING", "MISSING", "READY", "CatalogRow", "marked_version", "version_mark"]
+__all__ = ["BUILDING", "LEAVING", "MISSING", "READY", "CatalogRow", "catalog_key", "marked_version", "version_mark"]
 
 READY: Final = "ready"
 BUILDING: Final = "building"
 LEAVING: Final = "leaving"
 MISSING: Final = "missing"
+
+
+def catalog_key(name: str, prefix: bytes, keys: str) -> bytes:
+    """Return the key of a table's catalog row. `keys` is "tuple" or "text"."""
+    return prefix + (f"catalog_{name}".encode() if keys == "text" else tuples.encode((name, 2)))
 
 
 def version_mark(version: int) -> str:
@@ -55,6 +61,7 @@ class CatalogRow:
         renamed: The old names that a release has declared, each with the stored name that replaced it.
         noted: The versions below which writers leave notes (see `upgrade_proofs`), each with the timestamp from which
             on all writers do, or 0 if that is not known yet.
+        description: The digest of the stored description (see `descriptions`), or empty.
         unknown: Members that a later release wrote.
     """
 
@@ -68,6 +75,7 @@ class CatalogRow:
     upgraded: dict[str, int] = dataclasses.field(default_factory=dict)
     renamed: dict[str, str] = dataclasses.field(default_factory=dict)
     noted: dict[str, int] = dataclasses.field(default_factory=dict)
+    description: str = ""
     unknown: dict[str, Any] = dataclasses.field(default_factory=dict)
 
     @staticmethod
@@ -79,7 +87,7 @@ class CatalogRow:
         work = {name: bytes.fromhex(at) for name, at in held.pop("work", {}).items()}
         names = ("since", "rows", "forms", "began", "outdated", "upgraded", "renamed", "noted")
         others = {name: held.pop(name, {}) for name in names}
-        return CatalogRow(indexes, work, **others, unknown=held)
+        return CatalogRow(indexes, work, **others, description=held.pop("description", ""), unknown=held)
 
     def encode(self) -> bytes:
         """Return the value to store."""
@@ -98,6 +106,7 @@ class CatalogRow:
             "upgraded": self.upgraded,
             "renamed": self.renamed,
             "noted": self.noted,
+            "description": self.description,
         }
         return json.dumps(held | {name: one for name, one in optional.items() if one} | self.unknown).encode()
 

@@ -15,6 +15,7 @@ lease for each connection, so it causes no conflicts.
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 from typing import Any, Final
 
 from pytikv.client.txn.access import (
@@ -35,6 +36,7 @@ from pytikv.model.catalog.leases import Leases, View
 from pytikv.model.catalog.row import BUILDING, MISSING, READY, CatalogRow, marked_version
 from pytikv.model.catalog.transitions import Transitions, is_empty
 from pytikv.model.catalog.upgrade_proofs import UpgradeProofs
+from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.stored_rows import StoredRows
 from pytikv.types import MAX_TIMESTAMP
@@ -48,6 +50,9 @@ _UNMIGRATED: Final = IndexStatus("unmigrated", "an upgrade changes its values in
 
 class Catalog:
     """The catalog of one declared table. Threads and tasks may share it."""
+
+    describe: Callable[[], Description]
+    """Returns the description of the declaration. `Table` sets it."""
 
     def __init__(self, declaration: Declaration, stored: StoredRows[Any]) -> None:
         self.declaration = declaration

@@ -1,0 +1,69 @@
+"""Describe the fields of a protobuf message, and rebuild its class from a stored descriptor. No I/O."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
+
+from pytikv.model.description.field_types import NULL, REFERENCE, Schema, union
+from pytikv.model.description.stored_form import object_schema
+from pytikv.model.description.value import FieldDescription
+from pytikv.model.records.scalars import BY_CLASS
+
+__all__ = ["MessageTypes", "descriptor_set", "message_class"]
+
+
+class MessageTypes:
+    """Describes the fields of messages, and collects the `definitions` of the nested ones."""
+
+    def __init__(self) -> None:
+        self.definitions: dict[str, Schema] = {}
+
+    def fields(self, message: Any) -> list[FieldDescription]:
+        """Describe the fields of a message's descriptor."""
+        return [FieldDescription(one.name, one.name, self._schema(one), number=one.number) for one in message.fields]
+
+    def _schema(self, field: Any) -> Schema:
+        entry = field.message_type
+        if entry is not None and entry.GetOptions().map_entry:
+            keys, values = map(self._element, entry.fields)
+            return {"type": "object", "additionalProperties": values, "propertyNames": keys}
+        if field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED:
+            return {"type": "array", "items": self._element(field)}
+        return union([self._element(field), NULL]) if field.has_presence else self._element(field)
+
+    def _element(self, field: Any) -> Schema:
+        if field.message_type is None:
+            classes = {field.TYPE_BYTES: bytes, field.TYPE_STRING: str, field.TYPE_BOOL: bool}
+            classes |= {field.TYPE_DOUBLE: float, field.TYPE_FLOAT: float}
+            wire_type = descriptor_pb2.FieldDescriptorProto.Type.Name(field.type).removeprefix("TYPE_").lower()
+            return {**BY_CLASS[classes.get(field.type, int)].schema, "x-protobuf": wire_type}
+        name = field.message_type.full_name
+        if name not in self.definitions:
+            self.definitions[name] = {}  # takes the name, since the message may contain itself
+            self.definitions[name] = object_schema(self.fields(field.message_type))
+        return {"$ref": REFERENCE + name}
+
+
+def descriptor_set(message: Any) -> bytes:
+    """Return the file of a message's descriptor as a `FileDescriptorSet`. Each file follows those that it imports."""
+    files: dict[str, descriptor_pb2.FileDescriptorProto] = {}
+
+    def add(file: Any) -> None:
+        if file.name not in files:
+            for imported in file.dependencies:
+                add(imported)
+            files[file.name] = descriptor_pb2.FileDescriptorProto.FromString(file.serialized_pb)
+
+    add(message.file)
+    return descriptor_pb2.FileDescriptorSet(file=files.values()).SerializeToString(deterministic=True)
+
+
+def message_class(name: str, descriptor: bytes) -> type:
+    """Return a class for a message in a result of `descriptor_set`. It does not affect the program's own messages."""
+    pool = descriptor_pool.DescriptorPool()
+    for file in descriptor_pb2.FileDescriptorSet.FromString(descriptor).file:
+        pool.AddSerializedFile(file.SerializeToString())
+    cls: type = message_factory.GetMessageClass(pool.FindMessageTypeByName(name))
+    return cls

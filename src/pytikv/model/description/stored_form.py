@@ -1,0 +1,164 @@
+"""A description as the store has it: its key, and the JSON of its value. No I/O.
+
+The value does not contain the table's name and prefix, so a copy of the table can use it as it is.
+docs/reference/table-format.md describes it.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import Iterable, Sequence
+from typing import Any, Final, NamedTuple
+
+from pytikv.model.description.field_types import Schema
+from pytikv.model.description.value import Description, FieldDescription, IndexDescription
+from pytikv.model.errors import SchemaError
+from pytikv.model.storage.digests import sha256
+from pytikv.model.storage.table_schema import Part
+from pytikv.model.storage.tuples import encode as encode_tuple
+
+__all__ = ["Stored", "decode", "description_key", "digest_of", "encode", "fields_in", "object_schema"]
+
+FORMAT: Final = 1
+
+_DESCRIPTION: Final = 5
+_OF_FIELD: Final = ("default", "x-name", "x-number")
+
+
+class Stored(NamedTuple):
+    """A stored description, with the digests of those that it replaced, the latest last."""
+
+    description: Description
+    earlier: tuple[str, ...] = ()
+
+
+def description_key(name: str, prefix: bytes, keys: str) -> bytes:
+    """Return the key of a table's description. `keys` is "tuple" or "text"."""
+    # No index has '@' in its name, so this text key is not the position of a sweep.
+    return prefix + (f"catalog_{name}_@description".encode() if keys == "text" else encode_tuple((name, _DESCRIPTION)))
+
+
+def digest_of(description: Description) -> str:
+    """Return 16 hex digits that identify a description."""
+    return sha256(encode(description))[:8].hex()
+
+
+def object_schema(fields: Iterable[FieldDescription]) -> dict[str, Any]:
+    """Return the JSON Schema of a record with these fields."""
+    members: dict[str, Any] = {}
+    required = []
+    for field in fields:
+        member = members[field.stored_name] = dict(field.schema)
+        if field.default:
+            member["default"] = field.default[0]
+        if field.name != field.stored_name:
+            member["x-name"] = field.name
+        if field.number:
+            member["x-number"] = field.number
+        if field.is_required:
+            required.append(field.stored_name)
+    return {"type": "object", "properties": members, "required": required}
+
+
+def fields_in(record: Schema) -> list[FieldDescription]:
+    """Return the fields of a result of `object_schema`."""
+    required = set(record.get("required", ()))
+    return [
+        FieldDescription(
+            member.get("x-name", name),
+            name,
+            {word: value for word, value in member.items() if word not in _OF_FIELD},
+            name in required,
+            (member["default"],) if "default" in member else (),
+            member.get("x-number", 0),
+        )
+        for name, member in record["properties"].items()
+    ]
+
+
+def encode(description: Description, earlier: Sequence[str] = ()) -> bytes:
+    """Return the value to store. Members that are false, 0 or empty are left out."""
+    one = description
+    fields = object_schema(one.fields.values()) | _given({"additionalProperties": one.has_extras})
+    held = {
+        "format": FORMAT,
+        "key": _texts(one.key),
+        "shards": one.shards,
+        "codec": one.codec,
+        "compress": one.compress,
+        "version": one.version,
+        "upgrades": one.upgrades,
+        "fields": fields | _given({"$defs": dict(one.definitions)}),
+        "properties": dict(one.properties),
+        "indexes": {name: _index_form(index) for name, index in sorted(one.indexes.items())},
+        "groups": dict(one.groups),
+        "renamed": dict(one.renamed),
+        "expires": one.expires,
+        "revision": one.revision,
+        "ids": one.ids,
+        "message": one.message,
+        "descriptor": base64.b64encode(one.descriptor).decode(),
+        "earlier": earlier,
+    }
+    return json.dumps(_given(held), separators=(",", ":")).encode()
+
+
+def decode(value: bytes, name: str, prefix: bytes, keys: str) -> Stored:
+    """Decode the stored value of a table. Raises SchemaError if it is damaged, or has a later format."""
+    try:
+        held = json.loads(value)
+        if held["format"] == FORMAT:
+            return Stored(_description(held, name, prefix, keys), tuple(held.get("earlier", ())))
+    except (ValueError, TypeError, LookupError, AttributeError, RecursionError) as error:
+        raise SchemaError(f"table {name!r} has a damaged description ({error!r}): run pytikv table apply") from error
+    raise SchemaError(f"table {name!r} has a description of format {held['format']!r}: upgrade pytikv")
+
+
+def _description(held: Any, name: str, prefix: bytes, keys: str) -> Description:
+    return Description(
+        name=name,
+        prefix=prefix,
+        keys=keys,
+        key=_parts(held["key"]),
+        shards=int(held.get("shards", 0)),
+        codec=held["codec"],
+        compress=bool(held.get("compress")),
+        fields={field.name: field for field in fields_in(held["fields"])},
+        properties=dict(held.get("properties", {})),
+        definitions=dict(held["fields"].get("$defs", {})),
+        has_extras=bool(held["fields"].get("additionalProperties")),
+        indexes={index: _index(index, form) for index, form in held.get("indexes", {}).items()},
+        groups={group: tuple(fields) for group, fields in held.get("groups", {}).items()},
+        expires=held.get("expires"),
+        version=int(held.get("version", 0)),
+        upgrades=tuple(map(int, held.get("upgrades", ()))),
+        renamed=dict(held.get("renamed", {})),
+        revision=held.get("revision"),
+        ids=held.get("ids"),
+        message=held.get("message", ""),
+        descriptor=base64.b64decode(held.get("descriptor", "")),
+    )
+
+
+def _index_form(index: IndexDescription) -> dict[str, Any]:
+    form = {"fields": _texts(index.parts), "unique": index.is_unique, "covers": index.covering, "each": index.each}
+    return _given(form | {"partial": index.is_partial})
+
+
+def _index(name: str, form: Any) -> IndexDescription:
+    is_unique, is_partial = bool(form.get("unique")), bool(form.get("partial"))
+    covering = tuple(form.get("covers", ()))
+    return IndexDescription(name, _parts(form["fields"]), is_unique, covering, form.get("each"), is_partial)
+
+
+def _texts(parts: Iterable[Part]) -> list[str]:
+    return [f"-{part.field}" if part.is_descending else part.field for part in parts]
+
+
+def _parts(texts: Iterable[str]) -> tuple[Part, ...]:
+    return tuple(Part(text.removeprefix("-"), text.startswith("-")) for text in texts)
+
+
+def _given(members: dict[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in members.items() if value}

@@ -1,0 +1,120 @@
+"""A declaration becomes a description, which the store keeps as JSON."""
+
+import dataclasses
+import datetime
+import json
+import uuid
+
+import pytest
+
+from pytikv.model import Desc, Index, SchemaError, Sequence, Table
+from pytikv.model.description.stored_form import decode, digest_of, encode
+from pytikv.proto import metapb_pb2
+from tests.model.description.classes import FIELDS, KINDS
+
+
+def stored_again(description):
+    return decode(encode(description), description.name, description.prefix, description.keys).description
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_every_kind_of_class_has_the_same_types(kind):
+    description = Table("described", KINDS[kind], key="id").description
+    assert {name: description.type_text(field.schema) for name, field in description.fields.items()} == {
+        name: one[1] for name, one in FIELDS.items()
+    }
+    assert stored_again(description) == description
+
+
+@dataclasses.dataclass
+class Order:
+    shop: str
+    id: int | None
+    until: datetime.datetime | None = None
+    token: uuid.UUID = dataclasses.field(default_factory=uuid.uuid4)
+    tags: list[str] = dataclasses.field(default_factory=list)
+    photo: bytes = b"\xff"
+    rev: int = 0
+
+    @property
+    def initial(self) -> str:
+        return self.shop[:1]
+
+
+def orders():
+    return Table(
+        "described-order",
+        Order,
+        key=(Desc("shop"), "id"),
+        unique=[Index("token", covering=["rev"])],
+        index=[Index("tags", each="tags", where=bool), "initial"],
+        groups={"large": ["photo"]},
+        shards=4,
+        codec="msgpack",
+        compress=True,
+        version=3,
+        upgrade={1: dict},
+        renamed={"labels": "tags"},
+        expires="until",
+        revision="rev",
+        ids=Sequence("order"),
+    )
+
+
+def test_the_stored_form_has_every_option():
+    description = orders().description
+    assert stored_again(description) == description
+    assert json.loads(encode(description)) == {
+        "format": 1,
+        "key": ["-shop", "id"],
+        "shards": 4,
+        "codec": "msgpack",
+        "compress": True,
+        "version": 3,
+        "upgrades": [1],
+        "fields": {
+            "type": "object",
+            "properties": {
+                "shop": {"type": "string"},
+                "id": {"anyOf": [{"type": "integer"}, {"type": "null"}]},
+                "until": {"anyOf": [{"type": "string", "format": "date-time"}, {"type": "null"}], "default": None},
+                "token": {"type": "string", "format": "uuid"},
+                "tags": {"type": "array", "items": {"type": "string"}, "default": []},
+                "photo": {"type": "string", "contentEncoding": "base64", "default": "/w=="},
+                "rev": {"type": "integer", "default": 0},
+            },
+            "required": ["shop", "id"],
+        },
+        "properties": {"initial": {"type": "string"}},
+        "indexes": {
+            "initial": {"fields": ["initial"]},
+            "tags": {"fields": ["tags"], "each": "tags", "partial": True},
+            "token": {"fields": ["token"], "unique": True, "covers": ["rev"]},
+            "until": {"fields": ["until"]},
+        },
+        "groups": {"large": ["photo"]},
+        "renamed": {"labels": "tags"},
+        "expires": "until",
+        "revision": "rev",
+        "ids": "order",
+    }
+
+
+def test_one_declaration_has_one_digest():
+    assert digest_of(orders().description) == digest_of(stored_again(orders().description))
+
+
+def test_a_message_is_described_with_its_descriptor():
+    description = Table("described-region", metapb_pb2.Region, key="id").description
+    assert description.type_text(description.fields["peers"].schema) == "list[pytikv.metapb.Peer]"
+    assert (description.message, description.fields["peers"].number) == ("pytikv.metapb.Region", 5)
+    assert stored_again(description) == description
+
+
+@pytest.mark.parametrize(
+    ("value", "text"),
+    [(b"\xff", "damaged"), (b"[]", "damaged"), (b'{"format":1}', "damaged"), (b'{"format":2}', "upgrade pytikv")],
+)
+def test_an_unreadable_description_is_named(value, text):
+    with pytest.raises(SchemaError, match=f"table 'user' .*{text}"):
+        decode(value, "user", b"", "tuple")
