@@ -20,7 +20,7 @@ from pytikv.server.toml_file import read_toml
 STORE_KEYS = {
     *("storage.api-version", "storage.enable-ttl", "storage.reserve-space", "storage.reserve-raft-space"),
     *("storage.block-cache.capacity", "rocksdb.max-open-files", "raftdb.max-open-files", "log.level"),
-    *("server.graceful-shutdown-timeout", "cdc.min-ts-interval"),
+    *("server.graceful-shutdown-timeout", "cdc.min-ts-interval", "raftstore.pd-store-heartbeat-tick-interval"),
 }
 
 

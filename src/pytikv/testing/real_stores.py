@@ -20,6 +20,8 @@ __all__ = ["RealStores", "real_cluster"]
 _MAX_KEYSPACES: Final = 100
 """Each keyspace adds regions, and PD needs longer for the next one."""
 _CREATE_S: Final = 60.0
+_FIRST_BORDERS: Final = {"", *(f"{mode}00000{number}00000000FB" for mode in ("72", "78") for number in (0, 1))}
+"""Where regions begin in a new cluster of any API version: PD splits off the default keyspace."""
 # With TiKV's interval, an ordered watch would wait up to a second for each change.
 _STORE_CONFIG: Final = {"cdc": {"min-ts-interval": "50ms"}}
 
@@ -79,6 +81,7 @@ class RealStores:
         cluster = real_cluster(self.binaries, api_version, stores)
         cluster.start()
         self._pool.append(_Pooled(cluster, api_version, stores))
+        cluster.launcher.wait(lambda: _missing_first_splits(cluster))
         return self._pool[-1]
 
     def _put_back(self, pooled: _Pooled) -> None:
@@ -107,16 +110,16 @@ def _new_keyspace(pooled: _Pooled) -> str:
 
 def _reset(pooled: _Pooled) -> bool:
     """Prepare a cluster for the next test. Return False if that test could notice the earlier ones."""
-    pd = pooled.cluster.launcher.pd
-    if _has_safe_points(pd("gc/safepoint")):
+    cluster = pooled.cluster
+    if _has_safe_points(cluster.launcher.pd("gc/safepoint")):
         return False
     if pooled.api_version == "2":
         return pooled.keyspaces < _MAX_KEYSPACES
-    if _was_split(pd("regions")):
+    if _borders(cluster) != _FIRST_BORDERS:
         return False
-    wipe(pooled.cluster.url, pooled.api_version)
+    wipe(cluster.url, pooled.api_version)
     # PD learns of a split a moment after the store has made it.
-    return not _was_split(pd("regions"))
+    return _borders(cluster) == _FIRST_BORDERS
 
 
 def _has_safe_points(shown: Any) -> bool:
@@ -124,7 +127,9 @@ def _has_safe_points(shown: Any) -> bool:
     return bool(shown.get("gc_safe_point")) or any(service["safe_point"] for service in services)
 
 
-def _was_split(shown: Any) -> bool:
-    # PD splits every new cluster at the borders of the default keyspace.
-    borders = {"", *(f"{mode}00000{number}00000000FB" for mode in ("72", "78") for number in (0, 1))}
-    return any(region["start_key"] not in borders for region in shown["regions"])
+def _borders(cluster: LocalCluster) -> set[str]:
+    return {region["start_key"] for region in cluster.launcher.pd("regions")["regions"]}
+
+
+def _missing_first_splits(cluster: LocalCluster) -> str | None:
+    return None if _borders(cluster) >= _FIRST_BORDERS else "PD has not split off the default keyspace yet"
