@@ -7,13 +7,15 @@ import contextlib
 
 import pytest
 
-from pytikv.testing.real_stores import real_cluster
+from pytikv.cluster import LocalCluster
 from tests.conformance.conformance_clusters import ShiftedRuntime, external
 from tests.conformance.conformance_runner import Runner, load
 
 pytestmark = pytest.mark.real_server
 
 RECORDED = [scenario for area, scenario in load() if area != "from_source"]
+# At these intervals a store raises its largest served timestamp by itself, which changes the results of async commit.
+QUIET = {"cdc": {"min-ts-interval": "1h"}, "resolved-ts": {"advance-ts-interval": "1h"}}
 SINCE_9 = {}
 """The scenarios that were recorded on 9.0 and have another result before, with the reason."""
 
@@ -31,7 +33,8 @@ def cluster_of(real_binaries):
 
         def of(api):
             if api not in clusters:
-                clusters[api] = stack.enter_context(real_cluster(real_binaries, api.removeprefix("v"), 1))
+                cluster = LocalCluster(1, api.removeprefix("v"), real_binaries, store_config=QUIET)
+                clusters[api] = stack.enter_context(cluster)
             return clusters[api]
 
         yield of
@@ -53,7 +56,7 @@ def test_on_real_tikv(cluster_of, scenario, transport):
         try:
             async with external(rt, addresses, batch=transport == "batch") as wire:
                 runner = Runner(wire)
-                # A store may raise its largest served timestamp at any time, which spoils a scenario at the present.
+                # A split or an election also raises that timestamp, which spoils a scenario at the present.
                 for _ in range(3 if scenario.get("clock") == "now" else 1):
                     if not (differences := await runner.play(scenario)):
                         break
