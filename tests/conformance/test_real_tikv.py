@@ -16,8 +16,17 @@ pytestmark = pytest.mark.real_server
 RECORDED = [scenario for area, scenario in load() if area != "from_source"]
 # At these intervals a store raises its largest served timestamp by itself, which changes the results of async commit.
 QUIET = {"cdc": {"min-ts-interval": "1h"}, "resolved-ts": {"advance-ts-interval": "1h"}}
-SINCE_9 = {}
-"""The scenarios that were recorded on 9.0 and have another result before, with the reason."""
+FIELDS_SINCE_9 = [
+    "error.txn_lock_not_found",
+    *(f"info.writes.*.{name}" for name in ("has_overlapped_rollback", "has_gc_fence", "gc_fence")),
+]
+"""The scenarios were recorded on 9.0. Earlier versions lack these fields of responses."""
+RULES_SINCE_9 = {"pd-gc-order": "an older PD lets the GC safe point pass that of transactions"}
+CASES = [
+    pytest.param(scenario, transport, id=f"{scenario['name']}-{transport}")
+    for scenario in RECORDED
+    for transport in (["unary"] if "pd" in scenario["requires"] else ["unary", "batch"])
+]
 
 
 @pytest.fixture(autouse=True)
@@ -45,11 +54,13 @@ def is_before_9(cluster):
     return int(store["store"]["version"].partition(".")[0]) < 9
 
 
-@pytest.mark.parametrize("transport", ["unary", "batch"])
-@pytest.mark.parametrize("scenario", RECORDED, ids=[scenario["name"] for scenario in RECORDED])
+@pytest.mark.parametrize(("scenario", "transport"), CASES)
 def test_on_real_tikv(cluster_of, scenario, transport):
     cluster = cluster_of(scenario["api"])
     addresses = cluster.pd.address, cluster.stores[0].address
+    is_older = is_before_9(cluster)
+    if is_older:
+        scenario = scenario | {"ignore": [*scenario.get("ignore", []), *FIELDS_SINCE_9]}
 
     async def main():
         rt = ShiftedRuntime()
@@ -66,7 +77,7 @@ def test_on_real_tikv(cluster_of, scenario, transport):
 
     differences = asyncio.run(asyncio.wait_for(main(), 60))
     assert cluster.watch() == []
-    if scenario["name"] in SINCE_9 and is_before_9(cluster):
+    if scenario["name"] in RULES_SINCE_9 and is_older:
         assert differences, "this version has the recorded result too"
-        pytest.xfail(SINCE_9[scenario["name"]])
+        pytest.xfail(RULES_SINCE_9[scenario["name"]])
     assert differences == []
