@@ -8,7 +8,7 @@ import uuid
 import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule, run_state_machine_as_test
+from hypothesis.stateful import RuleBasedStateMachine, initialize, rule, run_state_machine_as_test
 
 import pytikv
 from pytikv.backup import BackupError, backup, copy, occupancy, restore, unfinished
@@ -115,7 +115,9 @@ class Restores(RuleBasedStateMachine):
 
     choices = st.tuples(st.sampled_from([restore, copy]), st.sampled_from([0, 1]), st.sampled_from([b"", b"", b"b"]))
     flags = st.sampled_from(["", "", "start_over", "replace", "start_over replace"])
-    steps = st.sampled_from([1, 2, 3, 5, 6, 8, 9, 12, 13, 16, 21, 200])
+    kinds = st.sampled_from(["txn", "raw"])
+    keys = st.sampled_from([*KEYS, b"a9", b"c"])
+    steps = st.sampled_from([*range(1, 20), 200, 200, 200])
 
     @initialize(choice=choices, flag=flags, steps=steps)
     def begin(self, choice, flag, steps):
@@ -129,19 +131,25 @@ class Restores(RuleBasedStateMachine):
     def run_the_same_again(self, flag, steps):
         self.launch(self.last_choice, flag, steps)
 
-    @precondition(lambda self: self.runs)
+    # Preconditions would make the choice of rules depend on timestamps, which decide whether a transaction is repeated.
     @rule(which=st.integers(0, 5), steps=steps)
     def wake(self, which, steps):
-        self.advance(self.runs[which % len(self.runs)], steps)
+        if self.runs:
+            self.advance(self.runs[which % len(self.runs)], steps)
 
-    @precondition(lambda self: self.runs)
     @rule(which=st.integers(0, 5))
     def kill(self, which):
-        run = self.runs[which % len(self.runs)]
-        run.is_killed = True
-        self.advance(run, 1)
+        if self.runs:
+            run = self.runs[which % len(self.runs)]
+            run.is_killed = True
+            self.advance(run, 1)
 
-    @rule(kind=st.sampled_from(["txn", "raw"]), key=st.sampled_from([*KEYS, b"a9", b"c"]), deletes=st.booleans())
+    @rule(kind=kinds, key=keys, continues=st.booleans())
+    def write_and_let_a_run_finish(self, kind, key, continues):
+        self.write(kind, key, deletes=False)
+        self.launch(self.last_choice, "", 200) if continues else self.wake(-1, 200)
+
+    @rule(kind=kinds, key=keys, deletes=st.booleans())
     def write(self, kind, key, deletes):
         def change(target):
             target.delete(key) if deletes else target.put(key, value)
@@ -154,8 +162,9 @@ class Restores(RuleBasedStateMachine):
     def teardown(self):
         try:
             # Whatever has happened, the advice to start over works, and the runs that wake up later change nothing.
+            # The last source shares no key with the others, so no conflict over a pair stops them by chance.
             waiting = list(self.runs)
-            assert self.launch((restore, 0, b""), "start_over replace", 500).error is None
+            assert self.launch((restore, 2, b""), "start_over replace", 500).error is None
             self.write("txn", KEYS[-1], deletes=False)
             self.write("raw", KEYS[-1], deletes=True)
             for run in waiting:
@@ -182,7 +191,7 @@ def test_each_run_fails_or_its_result_equals_the_model(data, tmp_path, monkeypat
     before(monkeypatch, Markers, "guard", Run.pause)
     before(monkeypatch, occupancy, "refuse_changes", lambda run: run.later.clear())
     sources = []
-    for number, keys in enumerate([KEYS, KEYS[1:5]]):
+    for number, keys in enumerate([KEYS, KEYS[1:5], [b"z"]]):
         url, pairs = data.new(), dict.fromkeys(keys, b"source %d" % number)
         data.put(url, pairs)
         with pytikv.RawClient.connect(url) as kv:
