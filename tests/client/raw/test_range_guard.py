@@ -7,6 +7,7 @@ import pytest
 import pytikv
 
 KEY, VALUE = b"customers/1", b"x" * 400
+writes_other_families = pytest.mark.own_server("only an embedded store takes raw writes to the family write")
 
 
 @pytest.fixture
@@ -25,6 +26,7 @@ def test_a_range_with_transactional_data_is_refused(clients, prefix):
     assert db.snapshot().get(KEY) == VALUE
 
 
+@pytest.mark.own_server("TiKV keeps pessimistic locks in memory")
 def test_a_key_that_is_only_locked_counts(clients):
     kv, db = clients
     with db.begin(pessimistic=True) as txn:
@@ -33,6 +35,7 @@ def test_a_key_that_is_only_locked_counts(clients):
             kv.delete_prefix(b"o")
 
 
+@writes_other_families
 def test_raw_keys_beside_it_and_in_other_families_are_no_obstacle(clients):
     kv, db = clients
     kv.batch_put({b"cache": b"", b"cups": b""})
@@ -42,6 +45,7 @@ def test_raw_keys_beside_it_and_in_other_families_are_no_obstacle(clients):
     assert (kv.batch_get([b"cache", b"cups"]), db.snapshot().get(KEY)) == ({}, VALUE)
 
 
+@writes_other_families
 def test_a_client_that_names_its_family_may_wipe_it(clients):
     kv, db = clients
     for cf in ("write", "default"):
