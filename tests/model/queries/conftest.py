@@ -18,6 +18,8 @@ _prefixes = itertools.count()
 @pytest.fixture(scope="module")
 def db(new_module_place) -> Iterator[pytikv.TransactionClient]:
     with pytikv.TransactionClient.connect(new_module_place().url) as client:
+        # The first request opens the connection to the store, which would count as a leak of the first test.
+        client.snapshot().get(b"key")
         yield client
 
 
