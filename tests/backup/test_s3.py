@@ -111,6 +111,7 @@ def test_a_missing_bucket_is_not_created(s3, keyspaces):
     assert done.stderr == "error: cannot write s3://typo/night/backup-plan.json: The specified bucket does not exist\n"
 
 
+@pytest.mark.long
 def test_a_password_in_the_url_is_not_shown(s3):
     done = s3.run("verify", "s3://me:hunter2@backups/night")
     assert done.returncode == 1
@@ -118,6 +119,7 @@ def test_a_password_in_the_url_is_not_shown(s3):
     assert "hunter2" not in done.stderr
 
 
+@pytest.mark.long
 def test_wrong_credentials(s3, keyspaces):
     # From now on the server checks credentials, and knows none.
     s3.request("POST", "/moto-api/reset-auth", b"0")

@@ -41,6 +41,7 @@ def transfer(txn, rng):
     accounts.put(txn, Account(payee.id, payee.balance + amount))
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("small_parts")
 def test_the_sum_is_exact_despite_transfers_a_dead_leader_splits_and_gc(folder, tmp_path, monkeypatch):
     monkeypatch.setattr(Visibility, "notice_s", 0.0)
@@ -140,6 +141,7 @@ def run_with_kills(words, rng, kills):
     assert "continued an interrupted run" in done.stdout
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("served", [False, True], ids=["embedded", "served"])
 def test_killed_commands_end_with_an_equal_store(data, keyspaces, folder, tmp_path, served):
     rng = random.Random(served)

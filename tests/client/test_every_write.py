@@ -483,6 +483,7 @@ def quiet(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.ERROR, "pytikv")
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(("name", "write"), CASES.values(), ids=CASES)
 def test_not_applied_means_that_nothing_was_written(name: str, write: Write) -> None:
     complete = run(name, write, NO_FAULT)
@@ -539,6 +540,7 @@ def run_blocking(call: Callable[[Blocking], Any], clients: Blocking, network: Ne
     return Run(network.names, error, items, changed)
 
 
+@pytest.mark.long(after=2)
 @pytest.mark.parametrize("name", BLOCKING_WRITES)
 def test_not_applied_means_that_a_blocking_call_wrote_nothing(name: str, served: tuple[str, str]) -> None:
     url, folder = served

@@ -171,6 +171,7 @@ def main(arguments: list[str]) -> int:
     return 0
 
 
+@pytest.mark.long
 def test_no_call_fails_while_the_server_moves(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["2"]) == 0
     assert "blocking: " in capsys.readouterr().out

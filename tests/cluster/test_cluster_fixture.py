@@ -58,6 +58,7 @@ def test_stores_learn_their_faults_when_they_run_again(tikv_cluster):
     ] * 3
 
 
+@pytest.mark.long
 def test_all_stores_are_killed_and_restarted_one_after_the_other(tikv_cluster):
     first = tikv_cluster.leader()
     first.kill()

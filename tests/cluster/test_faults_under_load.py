@@ -107,6 +107,7 @@ def under_load(**options):
         load.check_marks()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", ["kill", "pause"])
 def test_each_role_fails(real_binaries, fault):
     with under_load(binaries=real_binaries) as (cluster, load):
@@ -120,6 +121,7 @@ def test_each_role_fails(real_binaries, fault):
         cluster.heal()
 
 
+@pytest.mark.long
 def test_a_partition_and_then_a_crash_of_everything_with_torn_logs():
     with under_load() as (cluster, load):
         cluster.leader().isolate()
@@ -133,6 +135,7 @@ def test_a_partition_and_then_a_crash_of_everything_with_torn_logs():
         cluster.heal()
 
 
+@pytest.mark.long
 def test_full_disks():
     with under_load() as (cluster, load):
         for store in cluster.stores:
@@ -149,6 +152,7 @@ def test_full_disks():
             cluster.heal()
 
 
+@pytest.mark.long
 def test_all_stores_are_replaced():
     """PD replaces the replicas of a dead store by itself. The other stores are removed."""
     with under_load(pd_config={"schedule": {"max-store-down-time": "8s"}}) as (cluster, load):

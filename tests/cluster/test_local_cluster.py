@@ -50,6 +50,7 @@ def test_a_cluster_survives_the_loss_of_servers(binaries, home_of_clusters):
         cluster.url  # noqa: B018
 
 
+@pytest.mark.long
 def test_leaders_are_found_while_a_restarted_pd_does_not_know_them(binaries, home_of_clusters):
     def doctor():
         command = [sys.executable, "-m", "pytikv", "doctor", "--url", cluster.url, "--json"]
@@ -74,6 +75,7 @@ def test_leaders_are_found_while_a_restarted_pd_does_not_know_them(binaries, hom
         assert "1 region without a leader" in doctor()[1]
 
 
+@pytest.mark.long
 def test_a_copy_runs_beside_its_original_and_commands_do_not_mix_them_up(home_of_clusters):
     with LocalCluster(1, name="shop", tls=True) as cluster, cluster.client() as client:
         client.put(b"k", b"old")
@@ -97,6 +99,7 @@ def test_the_demo_runs_the_binaries_that_it_is_given(tmp_path):
     assert "needs --cluster" in said("--binaries")
 
 
+@pytest.mark.long
 def test_three_pds(binaries, home_of_clusters, monkeypatch):
     with LocalCluster(1, binaries=str(binaries), pds=3) as cluster:
         first, second, _ = cluster.pds
@@ -115,6 +118,7 @@ def test_three_pds(binaries, home_of_clusters, monkeypatch):
         assert set(asked) == {second.address}
 
 
+@pytest.mark.long
 def test_a_store_deletes_a_replica_whose_group_has_moved_away_completely(home_of_clusters):
     """All members that the replica knows are gone, so nobody tells the replica of its removal."""
     with LocalCluster(6, timeout=30) as cluster:
@@ -132,6 +136,7 @@ def test_a_store_deletes_a_replica_whose_group_has_moved_away_completely(home_of
         assert "deleting the replica" in launcher.log_tail(late._member)
 
 
+@pytest.mark.long
 def test_clients_find_out_the_api_version(home_of_clusters, monkeypatch):
     taken = []
 
@@ -201,6 +206,7 @@ def cli(*words: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, capture_output=True, text=True, timeout=100, check=False)
 
 
+@pytest.mark.long
 def test_a_named_cluster_from_the_command_line(binaries, home_of_clusters, tmp_path):
     config = tmp_path / "store.toml"
     config.write_text("log.level = 'warn'")
@@ -228,6 +234,7 @@ def test_a_named_cluster_from_the_command_line(binaries, home_of_clusters, tmp_p
     assert not cli("ps").stdout
 
 
+@pytest.mark.long
 def test_binaries_without_a_folder_are_searched_and_commands_print_json(binaries, tmp_path, monkeypatch):
     up = "up", "--json", "--background", "--port-offset", "7100", "--stores", "1", "--binaries"
     with monkeypatch.context() as patch:
@@ -255,6 +262,7 @@ def test_an_unknown_option_is_named_with_its_file_and_line(home_of_clusters, tmp
     assert f"{config}:3: there is no option 'log.levl'" in json.loads(refused.stderr)["error"]["message"]
 
 
+@pytest.mark.long
 def test_status_lists_simulated_faults(home_of_clusters):
     def problems():
         return json.loads(cli("status", "--json").stdout)["problems"]

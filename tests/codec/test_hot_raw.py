@@ -93,6 +93,7 @@ def test_borders_of_lengths(size: int) -> None:
     assert encode_put(b"k" * size, value) == kvrpcpb.RawPutRequest(key=b"k" * size, value=value).SerializeToString()
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(keys, st.one_of(keys, st.binary(min_size=16_380, max_size=16_390))), max_size=8), ttls, cfs)
 def test_pairs_are_encoded(pairs: list[tuple[bytes, bytes]], ttl: int, cf: str) -> None:
     rest = kvrpcpb.RawBatchPutRequest(cf=cf, for_cas=True, ttls=[ttl])

@@ -31,6 +31,7 @@ def field(tag: int, data: bytes) -> bytes:
     return bytes((tag,)) + varint(len(data)) + data
 
 
+@pytest.mark.long
 @given(st.one_of(st.none(), values), st.one_of(st.none(), details))
 def test_responses_with_and_without_details_are_read(value: bytes | None, cost: bytes | None) -> None:
     answer = kvrpcpb.GetResponse(not_found=True) if value is None else kvrpcpb.GetResponse(value=value)

@@ -51,6 +51,7 @@ def test_in_memory(scenario: Tree) -> None:
     run(scenario, "none", MemoryEngine())
 
 
+@pytest.mark.long(after=32)
 @each_scenario
 def test_on_rocksdb(scenario: Tree, tmp_path: Path) -> None:
     engine = RocksEngine(str(tmp_path / "db"))
@@ -60,6 +61,7 @@ def test_on_rocksdb(scenario: Tree, tmp_path: Path) -> None:
         engine.close()
 
 
+@pytest.mark.long(after=48)
 @each_scenario
 def test_by_unary_calls(scenario: Tree) -> None:
     run(scenario, "unary")
@@ -70,6 +72,7 @@ def test_by_batch_commands(scenario: Tree) -> None:
     run(scenario, "batch")
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("api", VERSIONS)
 def test_with_raft(api: str, tmp_path: Path) -> None:
     """All scenarios of a version run on the same store, because it takes longer to start."""

@@ -86,6 +86,7 @@ def run(code: str, url: str) -> str:
     return program.stdout
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["raw", "transactions", "tasks"])
 def test_daemon_threads_at_the_end(tmp_path: Path, kind: str) -> None:
     for _ in range(3):

@@ -236,6 +236,7 @@ def play(driver: Any, kind: str, codec: str, options: dict[str, Any], transactio
     Player(driver, make_table(kind, codec, prefix=prefix, **options)).play(transactions)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("way", DRIVERS)
 @pytest.mark.parametrize(("kind", "codec"), KINDS)
 @settings(max_examples=40)
@@ -321,6 +322,7 @@ class ExpiringPlayer(Player):
             super().check_stored(rows)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("way", DRIVERS)
 @settings(max_examples=50)
 @given(
@@ -382,6 +384,7 @@ FAULTS = st.lists(
 )
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("kind", CLASSES)
 @settings(max_examples=40)
 @given(options=OPTIONS, transactions=TRANSACTIONS, faults=FAULTS, borders=st.sets(IDS, max_size=2))
@@ -395,6 +398,7 @@ def test_a_table_with_lost_requests_behaves_like_a_dictionary(
         Player(driver, make_table(kind, prefix=prefix, **options)).play(transactions)
 
 
+@pytest.mark.long(after=3)
 @pytest.mark.process
 @pytest.mark.parametrize(("kind", "codec"), [("dataclass", "json"), ("struct", "msgpack"), ("protobuf", "protobuf")])
 def test_a_table_on_a_server_behaves_like_a_dictionary(remote_driver: Any, kind: str, codec: str) -> None:

@@ -94,6 +94,7 @@ class Batches(Work):
         assert (await things.check(db)).is_sound
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("expect_new", [False, True])
 def test_the_result_tells_the_truth(seed: int, expect_new: bool) -> None:
@@ -102,6 +103,7 @@ def test_the_result_tells_the_truth(seed: int, expect_new: bool) -> None:
     assert work.kinds["written"] > 50, work.kinds
 
 
+@pytest.mark.long
 def test_the_result_of_a_writer_with_few_retries_tells_the_truth(monkeypatch: pytest.MonkeyPatch, seeds: Any) -> None:
     monkeypatch.setattr(batches, "_LOST_COMMITS", 1)
     kinds: dict[str, int] = {}

@@ -146,6 +146,7 @@ class Changing(Seats):
             pass  # the transaction continues
 
 
+@pytest.mark.long(after=3)
 @pytest.mark.parametrize("pessimistic", [False, True])
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_unique_value_is_given_only_once(seed: int, pessimistic: bool) -> None:
@@ -155,6 +156,7 @@ def test_a_unique_value_is_given_only_once(seed: int, pessimistic: bool) -> None
     assert work.refused >= 3
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_rows_match_their_entries(seed: int) -> None:
     work = Changing(shards=seed % 2 * 3)

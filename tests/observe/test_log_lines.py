@@ -165,6 +165,7 @@ anything = st.recursive(
 )
 
 
+@pytest.mark.long
 @given(st.text(), st.dictionaries(st.text(min_size=1), anything, max_size=40), anything)
 def test_every_input_gives_valid_short_lines(message: str, extra: dict[str, Any], argument: Any) -> None:
     made = record("%s", message)

@@ -76,6 +76,7 @@ class Writer:
             self.possible[key] = {value}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("api_version", ["1", "2"])
 def test_everything_acknowledged_is_there(start_server, tmp_path, api_version):
     seed = random.randrange(1 << 30)

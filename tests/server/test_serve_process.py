@@ -82,6 +82,7 @@ def test_the_server_stops_while_clients_are_busy(start_server):
     assert server.wait() == 0
 
 
+@pytest.mark.long
 def test_timestamps_never_go_back_over_kill_9(start_server, tmp_path):
     path, last = str(tmp_path / "data"), 0
     for _ in range(3):
@@ -104,6 +105,7 @@ def test_timestamps_never_go_back_over_kill_9(start_server, tmp_path):
     # 2000 blocks of 200,000 timestamps take more than 1.5 s of logical time, so the server saved a new bound meanwhile.
 
 
+@pytest.mark.long
 def test_taken_ports(start_server):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         address = f"127.0.0.1:{taken.getsockname()[1]}"
@@ -114,6 +116,7 @@ def test_taken_ports(start_server):
             assert server.process.stdout.read() == b""
 
 
+@pytest.mark.long
 def test_invalid_paths(start_server, tmp_path, as_nobody):
     a_file = tmp_path / "file"
     a_file.write_text("x")
@@ -145,6 +148,7 @@ def test_a_read_only_file_system(tmp_path):
     assert "Traceback" not in ended.stderr
 
 
+@pytest.mark.long
 def test_a_second_server_names_the_first(start_server, tmp_path):
     first = start_server(path=str(tmp_path))
     second = start_server(ready=False, path=str(tmp_path))

@@ -76,6 +76,7 @@ def test_a_signal_ends_the_wait_for_pd() -> None:
             assert store.wait(15) == 0
 
 
+@pytest.mark.long
 def test_a_pd_that_takes_no_stores() -> None:
     with ServerProcess() as server, tikv_server(server.pd_address) as store:
         _, errors = store.communicate(timeout=20)

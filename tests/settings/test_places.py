@@ -279,6 +279,7 @@ def as_toml(value: Any) -> str:
     return f'"{value}"' if isinstance(value, str) else repr(value)
 
 
+@pytest.mark.long
 @given(st.dictionaries(NAMES, ANYTHING, max_size=3))
 def test_anything_is_a_configuration_or_a_config_error(options: dict[str, Any]) -> None:
     text = "".join(f'"{name}" = {as_toml(value)}\n' for name, value in options.items())

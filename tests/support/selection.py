@@ -7,10 +7,12 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 import pytest
 
 _MARKS = {
-    "long": "a fault run, a simulation or another slow test; it needs --long",
+    "long(after=0)": "a fault run, a simulation or another slow test. Without --long, only the first `after` cases run",
     "own_server(reason)": "reaches into pytikv's own store or would crash TiKV, so it does not run on real TiKV",
     "real_server": "runs only on real TiKV",
 }
@@ -25,18 +27,29 @@ def pytest_configure(config: pytest.Config) -> None:
         config.addinivalue_line("markers", f"{name}: {meaning}")
 
 
+@pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    wanted = {item: _is_wanted(item, config) for item in items}
+    too_long = set() if config.getoption("--long") else _long_cases(items)
+    wanted = {item: item not in too_long and _suits_the_servers(item, config) for item in items}
     config.hook.pytest_deselected(items=[item for item in items if not wanted[item]])
     items[:] = [item for item in items if wanted[item]]
 
 
-def _is_wanted(item: pytest.Item, config: pytest.Config) -> bool:
+def _long_cases(items: list[pytest.Item]) -> set[pytest.Item]:
+    seen, found = Counter[str](), set()
+    for item in items:
+        function = item.nodeid.partition("[")[0]
+        seen[function] += 1
+        mark = item.get_closest_marker("long")
+        if mark is not None and seen[function] > mark.kwargs.get("after", 0):
+            found.add(item)
+    return found
+
+
+def _suits_the_servers(item: pytest.Item, config: pytest.Config) -> bool:
     own_server = item.get_closest_marker("own_server")
     if own_server is not None and not own_server.args:
         raise pytest.UsageError(f"{item.nodeid}: the mark own_server needs a reason")
-    if item.get_closest_marker("long") and not config.getoption("--long"):
-        return False
     if config.getoption("--pytikv-binaries") is None:
         return item.get_closest_marker("real_server") is None
     parameters = item.callspec.params if hasattr(item, "callspec") else {}

@@ -106,6 +106,7 @@ def test_cluster(tikv_cluster):
 """
 
 
+@pytest.mark.long
 @pytest.mark.process
 @pytest.mark.parametrize(("version", "said"), [("1ttl", "3 passed"), ("3", "must be 1, 1ttl or 2, not '3'")])
 def test_fixtures_take_the_api_version_from_the_ini_file(tmp_path, monkeypatch, version, said):
@@ -137,6 +138,7 @@ def test_plugin_imports_nothing_early() -> None:
     assert "rocksdict" not in done.stdout
 
 
+@pytest.mark.long
 @pytest.mark.process
 def test_server_process_keeps_its_data_and_its_address(tmp_path: Path) -> None:
     with ServerProcess(str(tmp_path / "data")) as server:

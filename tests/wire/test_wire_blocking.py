@@ -601,6 +601,7 @@ answers = st.one_of(
 )
 
 
+@pytest.mark.long
 @settings(max_examples=400, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(answers, min_size=1, max_size=3))
 @pytest.mark.breaks_protocol

@@ -8,6 +8,7 @@ import h2.config
 import h2.connection
 import h2.events
 import h2.settings
+import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
@@ -95,6 +96,7 @@ steps = st.lists(
 )
 
 
+@pytest.mark.long
 @settings(max_examples=150)
 @given(first_ids, st.sampled_from([20_000, 1 << 20]), commands, steps)
 @example(16_383, 1 << 20, [(RAW_GET.slot, 1)], [("now", 0, 2), ("queue", 0, 2), ("now", 0, 2)])

@@ -82,6 +82,7 @@ async def slow(message: bytes, info: Any) -> bytes:
 ROUTES = {b"/t/echo": Unary(lambda message, info: message), b"/t/slow": Unary(slow), b"/t/stream": Streaming(Echo)}
 
 
+@pytest.mark.long
 @settings(max_examples=200, deadline=None)
 @given(streams, st.integers(1, 80))
 @pytest.mark.breaks_protocol

@@ -71,6 +71,7 @@ def regions(draw) -> Region:
     return region(draw(st.integers(1, 12)), start, end, draw(st.integers(1, 6)), draw(st.integers(1, 3)))
 
 
+@pytest.mark.long
 @settings(max_examples=300, deadline=None)
 @given(st.lists(regions(), max_size=60), st.lists(keys, max_size=10), st.integers(2, 6))
 def test_the_cache_behaves_like_a_list(inserted, asked, chunk) -> None:

@@ -100,6 +100,7 @@ def test_late_responses_after_a_pause_of_the_client_do_not_open_the_breaker() ->
     assert breaker.state == "closed"
 
 
+@pytest.mark.long
 @settings(max_examples=300, deadline=None)
 @given(st.data())
 def test_invariants_hold_for_any_order_of_events(data: st.DataObject) -> None:

@@ -26,6 +26,7 @@ def assert_unchanged(others: Phases) -> None:
         assert phase.p99 <= 1.25 * others.before.p99
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", [StoreFault.SLOW, StoreFault.SILENT, StoreFault.DEAD, StoreFault.FLAPPING])
 def test_without_protection_only_the_regions_of_the_failed_store_suffer(fault: StoreFault) -> None:
     outage = run_outage(1, fault)
@@ -35,6 +36,7 @@ def test_without_protection_only_the_regions_of_the_failed_store_suffer(fault: S
     assert outage.own.after.good_share == 1.0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", [StoreFault.SLOW, StoreFault.SILENT, StoreFault.DEAD, StoreFault.FLAPPING])
 @pytest.mark.parametrize("after", [20.0, "p95"])
 def test_hedging_limits_the_latency_of_a_failed_store(fault: StoreFault, after: float | str) -> None:
@@ -68,6 +70,7 @@ def broken(fault: StoreFault, **options: Any) -> Outage:
     return run_outage(1, fault, {"breaker": BREAKER} | options, FREQUENT)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", [StoreFault.SLOW, StoreFault.SILENT, StoreFault.DEAD])
 def test_a_breaker_fails_fast(fault: StoreFault) -> None:
     """Everything except a few test requests is refused immediately. After the fault, all is as before."""
@@ -88,6 +91,7 @@ def test_a_breaker_sends_reads_to_replicas() -> None:
     assert_unchanged(outage.others)
 
 
+@pytest.mark.long
 def test_a_flapping_store_costs_only_its_downtime() -> None:
     """The store is silent for 40 % of the time.
 
@@ -152,6 +156,7 @@ def test_many_calls_at_half_open_breakers() -> None:
     assert good[:6] == [0] * 6
 
 
+@pytest.mark.long
 def test_outages_replay_exactly() -> None:
     assert run_outage(4, StoreFault.SLOW, {"breaker": True}) == run_outage(4, StoreFault.SLOW, {"breaker": True})
 
@@ -159,6 +164,7 @@ def test_outages_replay_exactly() -> None:
 # --- the storm ---
 
 
+@pytest.mark.long
 def test_a_thousand_clients_with_a_retry_budget() -> None:
     """Each client makes a call every fourteen seconds, so its budget is small: at most two attempts for each call."""
     storm = run_storm(1, {"retry_budget": {"burst": 2}})
@@ -168,6 +174,7 @@ def test_a_thousand_clients_with_a_retry_budget() -> None:
     assert storm.good[-2:] == storm.offered[-2:]
 
 
+@pytest.mark.long
 def test_a_thousand_clients_without_a_retry_budget() -> None:
     """The store gets more requests, but it recovers, too: while its health is unknown, followers are asked first."""
     storm = run_storm(1)

@@ -79,6 +79,7 @@ def test_the_breaker_closes_after_the_store_recovers(play):
     play(script)
 
 
+@pytest.mark.long
 def test_a_silent_store_is_probed_less_and_less_often(play):
     async def script(scene):
         client = await scene.connect(breaker=QUICK, timeout=1.0, rpc_timeout=0.3)
@@ -98,6 +99,7 @@ def test_a_silent_store_is_probed_less_and_less_often(play):
     play(script)
 
 
+@pytest.mark.long
 def test_an_unstable_store_is_avoided_longer_each_time(play):
     waited = {}
 

@@ -123,7 +123,7 @@ class BufferMachine(RuleBasedStateMachine):
             assert seen + drain(view, 2) == wanted
 
 
-TestBuffer = BufferMachine.TestCase
+TestBuffer = pytest.mark.long(BufferMachine.TestCase)
 
 
 def test_a_view_is_not_disturbed_by_sorting_many_new_keys() -> None:

@@ -130,6 +130,7 @@ def check_all_or_nothing(url: str, old: bytes, new: bytes, *, must_be_new: bool)
                 txn.put(key, new)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("kind", "server_dies"), [*((kind, False) for kind in KINDS), ("2PC", True), ("async commit", True)]
 )
@@ -202,6 +203,7 @@ class Buyer:
         await txn.put(receipt, b"paid")
 
 
+@pytest.mark.long
 def test_outcomes_hold_when_the_server_is_killed(start_server: Callable[..., Any], tmp_path: Path) -> None:
     seed = random.randrange(1 << 30)
     print(f"seed {seed}")

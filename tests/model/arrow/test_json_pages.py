@@ -100,6 +100,7 @@ def test_every_odd_member_in_every_type(kind):
     assert taken > 50
 
 
+@pytest.mark.long
 @settings(max_examples=100, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
 @given(data=st.data())
 def test_generated_classes_and_pages(data):

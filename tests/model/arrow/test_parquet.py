@@ -34,6 +34,7 @@ def loosely(value):
     return list(map(loosely, value)) if isinstance(value, (list, tuple)) else float if value is int else value
 
 
+@pytest.mark.long
 @settings(max_examples=60, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
 @given(data=st.data())
 def test_generated_records_come_back_equal(shared_db, tmp_path_factory, data):

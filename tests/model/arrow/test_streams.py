@@ -138,6 +138,7 @@ reader.read_next_batch()
 """
 
 
+@pytest.mark.long
 @pytest.mark.process
 def test_a_program_exits_while_a_library_reads_ahead_in_its_own_thread():
     done = subprocess.run([sys.executable, "-c", READING_AT_EXIT], capture_output=True, timeout=60, check=False)
@@ -173,6 +174,7 @@ assert os.wait()[1] == 0
 """
 
 
+@pytest.mark.long
 @pytest.mark.process
 def test_a_stream_can_be_read_inside_and_outside_of_pyarrows_only_thread_also_after_a_fork():
     subprocess.run([sys.executable, "-c", SHARING_ONE_THREAD], timeout=60, check=True)

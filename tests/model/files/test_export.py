@@ -152,6 +152,7 @@ def read_parts(url: str, parts: list[TablePart]) -> list[int]:
         return [row.number for part in parts for row in scan_part(db, flights, part)]
 
 
+@pytest.mark.long
 def test_processes_read_in_parallel_at_one_timestamp(remote: Any, server_url: str) -> None:
     parts = regions(remote, flights)
     assert len(parts) >= 5

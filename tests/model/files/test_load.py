@@ -144,6 +144,7 @@ class Killed(Exception):
     """The process is killed here."""
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("after", [1, 3, 7])
 def test_a_killed_load_is_resumed_from_its_checkpoint(driver: Any, tmp_path: Path, after: int) -> None:
     path, state = tmp_path / "rows.jsonl", tmp_path / "state"

@@ -223,6 +223,7 @@ class Leased(Work):
 WORKS = [Counting, Numbering, Updating, Versioned, Leased]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("work", WORKS)
 def test_guarantees_hold_under_faults(work: type[Work], seeds: Any) -> None:
     faults: dict[str, int] = {}
@@ -287,6 +288,7 @@ def block_taken_again(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(IdBlocks, "_reserve", fetch)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("plant", "work"),
     [

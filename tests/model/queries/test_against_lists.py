@@ -6,6 +6,7 @@ import dataclasses
 from collections.abc import Callable
 from typing import Any
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -171,6 +172,7 @@ def served_by(index: Any, conditions: dict[str, Any]) -> int:
 # --- the test ---
 
 
+@pytest.mark.long
 @settings(max_examples=400)
 @given(
     declared=tables(),

@@ -23,6 +23,7 @@ def db(new_module_place):
         yield client
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("codec", ["json", "msgpack"])
 @settings(max_examples=75, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
 @given(data=st.data())

@@ -299,6 +299,7 @@ def played(seed):
     return work
 
 
+@pytest.mark.long
 def test_indexes_are_right_or_refused_under_faults():
     runs = [played(seed) for seed in (1, 3, 5)]
     assert any(work.achieved for work in runs)

@@ -119,6 +119,7 @@ class Release:
                         row["email"] = None
 
 
+@pytest.mark.long(after=5)
 @pytest.mark.parametrize("seed", range(20))
 def test_releases(new_place, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     rng = random.Random(seed)

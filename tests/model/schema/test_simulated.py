@@ -307,6 +307,7 @@ class Sweeping(Work):
         assert (await self.newer.check(db)).problems == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("work", [Building, Rebuilding, Repairing, Migrating, Sweeping])
 def test_nothing_is_lost_under_faults(work: type[Work], seeds: Any) -> None:
     achieved = 0
@@ -355,6 +356,7 @@ def writers_that_do_not_keep_the_index(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Rows, "new_row", new)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     "plant",
     [builder_that_reads_the_past, writers_that_take_others_entries, writers_that_do_not_keep_the_index],

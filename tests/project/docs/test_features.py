@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import re
 import tomllib
 from pathlib import Path
@@ -22,6 +23,16 @@ def features() -> dict[tuple[str, str], str]:
     return found
 
 
+def is_quick(test: str) -> bool:
+    """Return whether `make test` runs a test of this file whose name begins as given."""
+    file, _, function = test.partition("::")
+    text = (ROOT / file).read_text()
+    if re.search(r"^pytestmark = .*mark\.long", text, re.MULTILINE):
+        return False
+    named = [node for node in ast.parse(text).body if getattr(node, "name", "").startswith(function or "test_")]
+    return not named or any("pytest.mark.long" not in map(ast.unparse, node.decorator_list) for node in named)
+
+
 def test_every_feature_has_tests() -> None:
     tests = {
         (section, name): found
@@ -37,3 +48,4 @@ def test_every_feature_has_tests() -> None:
             file, _, function = test.partition("::")
             assert (ROOT / file).exists(), f"{row}: {file} does not exist"
             assert f"def {function}" in (ROOT / file).read_text(), f"{row}: there is no {test}"
+        assert any(map(is_quick, names)), f"{row}: all its tests are marked long"

@@ -24,6 +24,7 @@ def test_public_api_types(tmp_path: pathlib.Path) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.long
 @pytest.mark.timeout(300)
 def test_types_under_pyright(tmp_path: pathlib.Path) -> None:
     pytest.importorskip("pyright")

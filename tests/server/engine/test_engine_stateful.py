@@ -7,6 +7,7 @@ import shutil
 import tempfile
 from typing import ClassVar
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import Bundle, RuleBasedStateMachine, consumes, initialize, rule
@@ -137,9 +138,9 @@ class SmallChunks(MemoryMachine):
         sorted_table._CHUNK = self.chunk  # type: ignore[misc]
 
 
-TestMemory = MemoryMachine.TestCase
+TestMemory = pytest.mark.long(MemoryMachine.TestCase)
 TestMemory.settings = settings(max_examples=60, stateful_step_count=40, deadline=None)
-TestSmallChunks = SmallChunks.TestCase
+TestSmallChunks = pytest.mark.long(SmallChunks.TestCase)
 TestSmallChunks.settings = settings(max_examples=150, stateful_step_count=40, deadline=None)
-TestRocks = RocksMachine.TestCase
+TestRocks = pytest.mark.long(RocksMachine.TestCase)
 TestRocks.settings = settings(max_examples=60, stateful_step_count=30, deadline=None)

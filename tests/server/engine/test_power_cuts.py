@@ -101,6 +101,7 @@ def damage_log(log: Path, start: int, how: Callable[[bytearray, int], None], at:
     log.write_bytes(data[:start] + rest)
 
 
+@pytest.mark.long(after=2)
 @pytest.mark.parametrize("sync", [True, False])
 @pytest.mark.parametrize("how", SPOILS)
 def test_a_power_cut_loses_only_the_last_writes(
@@ -184,6 +185,7 @@ def two_logs(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return root / "image"
 
 
+@pytest.mark.long
 def test_a_truncated_first_log_of_two(two_logs: Path, tmp_path: Path) -> None:
     assert survivors(shutil.copytree(two_logs, tmp_path / "whole"), sync=False) == 1000
     for at in (20, 5000, min(two_logs.glob("*.log")).stat().st_size - 3):

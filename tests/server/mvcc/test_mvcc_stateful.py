@@ -8,6 +8,7 @@ import tempfile
 from collections.abc import Callable
 from typing import ClassVar
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
@@ -231,5 +232,5 @@ class OnRocks(MvccMachine):
 
 OnMemory.TestCase.settings = settings(max_examples=120, stateful_step_count=40)
 OnRocks.TestCase.settings = settings(max_examples=40, stateful_step_count=40)
-TestMemory = OnMemory.TestCase
-TestRocks = OnRocks.TestCase
+TestMemory = pytest.mark.long(OnMemory.TestCase)
+TestRocks = pytest.mark.long(OnRocks.TestCase)

@@ -244,6 +244,7 @@ def test_an_outdated_client_gets_all_parts_of_a_split_region(tmp_path: Path) -> 
     run(test, tmp_path)
 
 
+@pytest.mark.long
 def test_stale_reads_see_one_snapshot_under_faults(monkeypatch: pytest.MonkeyPatch) -> None:
     snapshot = pytikv.AsyncTransactionClient.snapshot
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from random import Random
 
+import pytest
+
 from pytikv.proto import eraftpb_pb2 as eraftpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
@@ -122,6 +124,7 @@ async def live(fleet: Fleet, wire: Wire) -> None:
     assert data == [dict.fromkeys(sorted(fleet.confirmed), b"")] * len(STORES)
 
 
+@pytest.mark.long
 def test_nothing_is_lost_by_a_power_cut(seeds: Callable[..., Iterator[int]]) -> None:
     cuts = 0
     # 121: a store that returns is updated by hibernating groups. 122: a leader that removes itself is replaced.

@@ -210,6 +210,7 @@ def test_a_follower_reads_after_the_commits_below_its_timestamp() -> None:
         world.run(scenario(), process="store")
 
 
+@pytest.mark.long
 def test_simulations_notice_a_command_that_finishes_before_its_write_is_applied(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -287,4 +287,4 @@ class Life(RuleBasedStateMachine):
 
 
 Life.TestCase.settings = settings(max_examples=150, stateful_step_count=40, deadline=None)
-TestLife = Life.TestCase
+TestLife = pytest.mark.long(Life.TestCase)

@@ -7,6 +7,7 @@ import random
 from collections.abc import Iterator
 from typing import Any
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -143,6 +144,7 @@ def is_serializable(made: TxnHistory) -> bool:
 histories = st.builds(random_history, st.integers(0, 2**40), st.integers(1, 4), broken=st.sampled_from([0.0, 0.2, 0.5]))
 
 
+@pytest.mark.long
 @given(histories)
 @settings(max_examples=1500, deadline=None)
 def test_snapshot_isolation_agrees_with_every_interleaving(made: TxnHistory) -> None:
@@ -150,6 +152,7 @@ def test_snapshot_isolation_agrees_with_every_interleaving(made: TxnHistory) -> 
     assert report.ok == is_snapshot_isolated(made), report.describe()
 
 
+@pytest.mark.long
 @given(histories)
 @settings(max_examples=1500, deadline=None)
 def test_serializability_agrees_with_every_order(made: TxnHistory) -> None:
@@ -201,6 +204,7 @@ def is_right(made: TxnHistory) -> bool:
     return True
 
 
+@pytest.mark.long
 @given(st.builds(stamped_history, st.integers(0, 2**40), broken=st.sampled_from([0.0, 0.1])))
 @settings(max_examples=1500, deadline=None)
 def test_timestamps_agree_with_a_recomputation(made: TxnHistory) -> None:

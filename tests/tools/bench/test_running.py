@@ -39,6 +39,7 @@ def everything(url: str) -> list[bytes]:
         return [key for key, _ in raw.scan()] + [key for key, _ in db.snapshot().scan()]
 
 
+@pytest.mark.long(after=6)
 @pytest.mark.parametrize("use_asyncio", RUNTIMES)
 @pytest.mark.parametrize("api", APIS)
 @pytest.mark.parametrize("letter", sorted(YCSB))
@@ -257,6 +258,7 @@ def test_invalid_options_are_refused(make: Any) -> None:
         make()
 
 
+@pytest.mark.long
 @pytest.mark.process
 def test_ctrl_c_on_the_command_line_cleans_up(tmp_path: Path) -> None:
     report = tmp_path / "r.json"

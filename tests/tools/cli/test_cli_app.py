@@ -123,6 +123,7 @@ def test_missing_extra_is_one_line(tmp_path: Path) -> None:
     assert done.stderr == 'error: the command line needs typer: run pip install "pytikv[cli]"\n'
 
 
+@pytest.mark.long
 def test_real_process_and_no_traceback(tmp_path: Path) -> None:
     url = f"embedded://{tmp_path}/store"
     assert pytikv("put", "k", "é", "--url", url).returncode == 0
@@ -138,6 +139,7 @@ def test_a_real_process_can_load_every_command() -> None:
     assert (done.returncode, done.stderr) == (0, "")
 
 
+@pytest.mark.long
 def test_closed_output_pipe(tmp_path: Path) -> None:
     url = f"embedded://{tmp_path}/store"
     rows = "key,value\n" + "".join(f"k{n:06},{'v' * 100}\n" for n in range(5000))

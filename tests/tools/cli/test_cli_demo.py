@@ -47,6 +47,7 @@ def test_demo(run: Run, tmp_path: Path) -> None:
         assert tables.flights.first(snapshot, carrier="UA") is not None
 
 
+@pytest.mark.long
 @needs_data
 def test_demo_json_and_again_with_fewer_rows(run: Run, tmp_path: Path) -> None:
     assert run("demo", str(tmp_path / "demo"), "--rows", "400", "--buyers", "0").code == 0
@@ -74,6 +75,7 @@ def test_demo_json_and_again_with_fewer_rows(run: Run, tmp_path: Path) -> None:
         assert sale["audits"] >= 1
 
 
+@pytest.mark.long
 @needs_data
 def test_demo_of_some_days(run: Run) -> None:
     record = run("demo", "--days", "1", "--rows", "900", "--buyers", "0", "--json").json()
@@ -334,6 +336,7 @@ def test_levels_of_contention() -> None:
 # --- the data ---------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long
 @needs_data
 def test_data_is_complete_and_keys_are_unique() -> None:
     airports = list(dataset.read(dataset.AIRPORTS))

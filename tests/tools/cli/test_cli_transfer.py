@@ -118,6 +118,7 @@ def test_import_from_standard_input_and_tabs(run: Run) -> None:
     assert run("scan").out == "a\t1\nb\t2\n"
 
 
+@pytest.mark.long
 @pytest.mark.process
 def test_ctrl_c_prints_where_to_resume(clean_tikv_server: ServerProcess) -> None:
     url = clean_tikv_server.url

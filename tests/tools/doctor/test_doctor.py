@@ -147,6 +147,7 @@ def test_garbage_collection(server: ServerProcess) -> None:
     assert "GC safe point" in seen.words("gc")
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("api_version", "has_transactions", "severity"),
     [("2", False, "warning"), ("1", True, "warning"), ("1", False, "info")],
@@ -264,6 +265,7 @@ def certificate(directory: Path, days: float) -> tuple[Path, Path]:
     return cert_path, key_path
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("days", "severity", "words"),
     [(90, "ok", "good for"), (10.5, "warning", "expires soon"), (1, "critical", "about to expire")],

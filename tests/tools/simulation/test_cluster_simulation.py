@@ -25,6 +25,7 @@ from pytikv.tools.simulation.raw_simulation import RawOptions
 from tests.support.seed_order import starting_at
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("first", [0, 4])
 def test_raw_histories_are_linearizable(first: int) -> None:
     for seed in range(first, first + 4):
@@ -33,6 +34,7 @@ def test_raw_histories_are_linearizable(first: int) -> None:
         assert outcome.counts()["ok"] > outcome.options.keys
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     "fault", ["_disorder_messages", "_turn_clock", "_slow_disk", "_fill_disk", "_drop_replica", "_slow_network"]
 )
@@ -43,6 +45,7 @@ def test_each_fault_that_only_some_runs_have(fault: str, monkeypatch: pytest.Mon
     assert outcome.faults.keys() - {"leader moved"}
 
 
+@pytest.mark.long
 def test_replicas_move_between_five_stores() -> None:
     outcome = run_cluster_raw(4, RawOptions.draw(4, fault_every_seconds=0.1, storm_seconds=10.0, pause_seconds=0.2))
     assert outcome.ok, outcome.describe()
@@ -55,6 +58,7 @@ def test_a_learner_whose_connection_broke_is_promoted() -> None:
     assert outcome.ok, outcome.describe()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(6))
 def test_transactions_keep_snapshot_isolation(seed: int) -> None:
     outcome = run_cluster_txn(seed)
@@ -92,6 +96,7 @@ def test_a_response_before_the_group_commits_is_found(monkeypatch: pytest.Monkey
     assert found("confirmed writes are lost", fault_every_seconds=3.0, max_delay_seconds=0.002)
 
 
+@pytest.mark.long
 def test_two_votes_in_a_term_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
     answer = election.answer_vote
 

@@ -21,6 +21,7 @@ outcome_of = functools.cache(run_fleet)
 """For tests without planted mistakes, which use the same runs."""
 
 
+@pytest.mark.long
 def test_histories_are_linearizable(seeds: Any) -> None:
     for seed in seeds(40, least=20, seconds=15):
         outcome = outcome_of(seed)

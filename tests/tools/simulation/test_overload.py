@@ -24,6 +24,7 @@ def test_with_protection_goodput_stays_high() -> None:
     assert curve.peak >= 0.95 * OverloadOptions().per_second
 
 
+@pytest.mark.long
 def test_without_protection_goodput_falls_to_zero() -> None:
     """The stores work at full capacity, but for calls that have already timed out."""
     curve = run_curve("without", 1, loads=(1.0, 1.25, 2.0), options=OverloadOptions(seconds=5))
@@ -34,12 +35,14 @@ def test_without_protection_goodput_falls_to_zero() -> None:
         assert curve.at(load).sent >= 0.99 * curve.at(load).offered
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("guard", [{"adaptive_limit": True}, {"bulkhead": 4}])
 def test_each_limit_alone_is_enough(guard: dict[str, object]) -> None:
     point = run_point(2, 2.0, guard)
     assert point.goodput >= 0.9 * OverloadOptions().per_second
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("clients", "share"), [(1, 0.9), (16, 0.7)])
 def test_the_limits_work_for_any_number_of_clients(clients: int, share: float) -> None:
     """Each client finds its own limit. Sixteen begin with 512 requests to each store, which executes 200 a second."""
@@ -47,12 +50,14 @@ def test_the_limits_work_for_any_number_of_clients(clients: int, share: float) -
     assert run_point(1, 2.0, GUARDS, options).goodput >= share * options.per_second
 
 
+@pytest.mark.long
 def test_many_clients_recover_from_an_initial_overload() -> None:
     """Each of 64 clients sends at most three requests at a time, and needs some seconds to learn the limit."""
     options = OverloadOptions(clients=64, warm_seconds=13, seconds=16)
     assert run_point(1, 2.0, GUARDS, options).goodput >= 0.8 * options.per_second
 
 
+@pytest.mark.long
 def test_points_are_reproducible() -> None:
     options = OverloadOptions(seconds=2, warm_seconds=1)
     assert run_point(5, 1.5, GUARDS, options) == run_point(5, 1.5, GUARDS, options)
@@ -92,6 +97,7 @@ def test_chart_in_a_file(tmp_path: pathlib.Path) -> None:
     assert "<script" not in text
 
 
+@pytest.mark.long
 def test_command(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(overload_report, "LOADS", (1.0, 2.0))
     monkeypatch.setattr(overload_report, "OverloadOptions", lambda: OverloadOptions(seconds=4))

@@ -36,12 +36,14 @@ def checked_run(seed: int) -> RawOutcome:
     return outcome
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("first", range(20, 60, SEEDS_A_TEST))
 def test_histories_are_linearizable(first: int) -> None:
     for seed in range(first, first + SEEDS_A_TEST):
         checked_run(seed)
 
 
+@pytest.mark.long
 def test_histories_are_linearizable_although_enough_faults_occur() -> None:
     """All kinds of faults occur, responses are lost, and still most operations succeed."""
     outcomes = [checked_run(seed) for seed in range(20)]
@@ -61,6 +63,7 @@ def test_a_seed_replays_exactly(seed: int) -> None:
     assert run_raw(seed + 1).digest != first.digest
 
 
+@pytest.mark.long
 @pytest.mark.process
 def test_a_seed_replays_in_another_process() -> None:
     """The run does not depend on the addresses of objects or the order of sets."""
@@ -160,6 +163,7 @@ def test_client_that_reports_a_lost_write_as_not_applied_is_found(monkeypatch: p
 # --- the command ---
 
 
+@pytest.mark.long
 def test_command_passes(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(simulate, "_LOG_EVERY_S", 0.0)
     assert simulate.main(["--kind", "raw", "--seeds", "4", "--jobs", "1", "--json"]) == 0

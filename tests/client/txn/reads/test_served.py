@@ -363,6 +363,7 @@ def _infos(db: Db) -> list[Any]:
     return infos
 
 
+@pytest.mark.long(after=15)
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("case", CASES.values(), ids=CASES.keys())
 def test_readers_see_all_or_nothing(db: Db, case: Case, way: str) -> None:

@@ -316,6 +316,7 @@ def test_a_waiter_continues_when_the_lock_is_released(store: Store, fair: bool, 
     store.run(run(), node)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("others", [(), (b"m",), (b"a", b"m", b"z")], ids=["alone", "one more", "several"])
 @pytest.mark.parametrize("border", [None, b"n"], ids=["one region", "two regions"])
 def test_writers_of_a_hot_key_take_turns(store: Store, others: tuple[bytes, ...], border: bytes | None) -> None:
@@ -346,6 +347,7 @@ def test_writers_of_a_hot_key_take_turns(store: Store, others: tuple[bytes, ...]
     store.run(run(), nodes[0])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["insert", "only_if_exists"])
 def test_conditional_locks_on_a_hot_key_take_turns(store: Store, kind: str) -> None:
     nodes = [store.node() for _ in range(4)]

@@ -235,6 +235,7 @@ def test_a_lock_is_handed_over_between_threads(place: Place) -> None:
     assert db.snapshot().get(b"a") == b"2"
 
 
+@pytest.mark.long(after=3)
 @pytest.mark.parametrize("options", [{}, {"pessimistic": True}, {"pessimistic": True, "fair_locking": True}], ids=str)
 def test_transfers_keep_the_total(place: Place, options: dict[str, Any]) -> None:
     place.split(b"account 3")
@@ -268,6 +269,7 @@ def test_transfers_keep_the_total(place: Place, options: dict[str, Any]) -> None
     assert sum(int(value) for _, value in db.snapshot().scan()) == 600
 
 
+@pytest.mark.long
 def test_large_transactions(place: Place) -> None:
     place.split(b"k02000")
     db = place.client()

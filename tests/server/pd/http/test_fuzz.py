@@ -122,6 +122,7 @@ def refuse_constant(text: str) -> None:
     raise AssertionError(f"{text} is not JSON")
 
 
+@pytest.mark.long
 @settings(max_examples=200, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(
     requests=st.lists(

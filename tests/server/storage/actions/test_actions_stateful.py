@@ -506,7 +506,7 @@ class Transactions(RuleBasedStateMachine):
             assert MvccReader(self.store.engine).get(key, TS_MAX) == self.model.value(key, TS_MAX)
 
 
-TestTransactions = Transactions.TestCase
+TestTransactions = pytest.mark.long(Transactions.TestCase)
 TestTransactions.settings = settings(max_examples=60, stateful_step_count=60)
 
 
