@@ -98,7 +98,8 @@ def test_a_cluster_is_reused_until_a_test_changes_it_for_good(folder):
             return stores._pool[0].cluster
 
     def split(db):
-        (made,) = db.split([b"k"])
+        with stores._pool[0].cluster.client() as kv:
+            (made,) = kv.split([b"k"])
         stores._pool[0].cluster.launcher.region(made)
 
     stores = RealStores(folder)

@@ -1,5 +1,11 @@
 """The fixtures that the tests in this folder use."""
 
-from tests.support.table_fixtures import driver, remote_driver, server, tables_of_others_are_unknown
+from tests.support.table_fixtures import (
+    driver,
+    remote_driver,
+    server,
+    short_leases_on_real_tikv,
+    tables_of_others_are_unknown,
+)
 
-__all__ = ["driver", "remote_driver", "server", "tables_of_others_are_unknown"]
+__all__ = ["driver", "remote_driver", "server", "short_leases_on_real_tikv", "tables_of_others_are_unknown"]

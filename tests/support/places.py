@@ -4,10 +4,9 @@ A test that takes its store from here also runs on real TiKV, in `make test-tikv
 
 | kind | in `make test` | on real TiKV |
 |---|---|---|
-| `embedded` | in memory, API v2 | a new keyspace on one store |
-| `served v2` | a server in a thread | a new keyspace on three stores |
-| `embedded v1`, `served v1` | the same with API v1 | a wiped cluster of one store |
-| `embedded v1ttl`, `served v1ttl` | the same with TTL | the same with TTL |
+| `embedded`, `served v2` | in memory, or a server in a thread | a new keyspace |
+| `embedded v1`, `served v1` | the same with API v1 | a wiped cluster |
+| `embedded v1ttl`, `served v1ttl` | the same with TTL | a wiped cluster with TTL |
 """
 
 from __future__ import annotations
@@ -28,6 +27,7 @@ from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.testing.real_stores import RealStores
 from tests.support.serving import Serving
 
+EMBEDDED = pytest.mark.own_server("the embedded store; another case of this test uses a server")
 _EMBEDDED_QUERIES = {"1": "?api_version=1", "1ttl": "?api_version=1&ttl=on", "2": ""}
 
 
@@ -73,7 +73,9 @@ NewPlace = Callable[..., Place]
 
 
 @contextlib.contextmanager
-def _opened(real: RealStores | None, kind: str, server_options: dict[str, Any]) -> Iterator[Place]:
+def _opened(
+    real: RealStores | None, kind: str = "embedded", *, stores: int = 1, unsplit: bool = False, **server_options: Any
+) -> Iterator[Place]:
     where, _, version = kind.partition(" v")
     assert where in ("embedded", "served"), kind
     mode = version or "2"
@@ -82,7 +84,7 @@ def _opened(real: RealStores | None, kind: str, server_options: dict[str, Any]) 
         with contextlib.ExitStack() as stack:
 
             def new_url() -> str:
-                return stack.enter_context(real.empty(mode, stores=3 if kind == "served v2" else 1))
+                return stack.enter_context(real.empty(mode, stores=stores, unsplit=unsplit))
 
             yield Place(new_url(), options, neighbour=new_url)
     elif where == "served":
@@ -96,9 +98,12 @@ def _opened(real: RealStores | None, kind: str, server_options: dict[str, Any]) 
 
 
 def _places(_real_stores: RealStores | None) -> Iterator[NewPlace]:
-    """`new_place(kind="embedded")` returns an empty store. Keywords are options of our own server's `ServeConfig`."""
+    """`new_place(kind="embedded")` returns an empty store.
+
+    `stores` and `unsplit` apply to real TiKV; see `RealStores.empty`. Other keywords apply to our own server.
+    """
     with contextlib.ExitStack() as stack:
-        yield lambda kind="embedded", **options: stack.enter_context(_opened(_real_stores, kind, options))
+        yield lambda *kind, **options: stack.enter_context(_opened(_real_stores, *kind, **options))
 
 
 new_place = pytest.fixture(_places, name="new_place")
@@ -118,11 +123,11 @@ def db(new_place: NewPlace) -> Iterator[pytikv.TransactionClient]:
         yield client
 
 
-@pytest.fixture(params=["embedded", "served v1", "served v2"])
+@pytest.fixture(params=[pytest.param("embedded", marks=EMBEDDED), "served v1", "served v2"])
 def place(request: pytest.FixtureRequest, new_place: NewPlace, monkeypatch: pytest.MonkeyPatch) -> Place:
     """A store of each kind. Garbage collection does not wait for other readers here; `test_gc` tests that."""
     monkeypatch.setattr(Visibility, "notice_s", 0.0)
-    return new_place(request.param)
+    return new_place(request.param, unsplit=True)
 
 
 @pytest.fixture(scope="session")

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from pytikv.model.catalog import leases
 from pytikv.model.storage import registry
 from tests.support.model_drivers import DRIVERS
 from tests.support.places import NewPlace, Place
@@ -17,6 +18,13 @@ from tests.support.places import NewPlace, Place
 def tables_of_others_are_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
     """Allow a test to reuse the table names of other tests."""
     monkeypatch.setattr(registry, "_registered", weakref.WeakValueDictionary())
+
+
+@pytest.fixture(autouse=True)
+def short_leases_on_real_tikv(pytestconfig: pytest.Config, monkeypatch: pytest.MonkeyPatch) -> None:
+    """On a cluster, each change of an index waits for a lease to end. Tests were written for a store without that."""
+    if pytestconfig.getoption("--pytikv-binaries"):
+        monkeypatch.setattr(leases, "LEASE_S", 0.2)
 
 
 @pytest.fixture(params=DRIVERS)
@@ -30,7 +38,7 @@ def driver(request: pytest.FixtureRequest, new_place: NewPlace) -> Iterator[Any]
 @pytest.fixture(params=["1", "2"])
 def server(request: pytest.FixtureRequest, new_place: NewPlace) -> Place:
     """An empty store on a server."""
-    return new_place(f"served v{request.param}")
+    return new_place(f"served v{request.param}", stores=3 if request.param == "2" else 1)
 
 
 @pytest.fixture(params=DRIVERS)

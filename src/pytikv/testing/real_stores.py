@@ -13,17 +13,18 @@ from typing import Any, Final
 
 from pytikv.cluster import ClusterError, LocalCluster
 from pytikv.cluster.binaries import find_binaries
+from pytikv.codec import memcomparable
 from pytikv.testing.wiping import wipe
 
 __all__ = ["RealStores", "real_cluster"]
 
-_MAX_KEYSPACES: Final = 100
+_MAX_KEYSPACES: Final = 150
 """Each keyspace adds regions, and PD needs longer for the next one."""
 _CREATE_S: Final = 60.0
 _FIRST_BORDERS: Final = {"", *(f"{mode}00000{number}00000000FB" for mode in ("72", "78") for number in (0, 1))}
 """Where regions begin in a new cluster of any API version: PD splits off the default keyspace."""
 # With TiKV's interval, an ordered watch would wait up to a second for each change.
-_STORE_CONFIG: Final = {"cdc": {"min-ts-interval": "50ms"}}
+_STORE_CONFIG: Final = {"cdc": {"min-ts-interval": "100ms"}}
 
 
 def real_cluster(binaries: str, api_version: str, stores: int) -> LocalCluster:
@@ -57,9 +58,12 @@ class RealStores:
         self._pool: list[_Pooled] = []
 
     @contextlib.contextmanager
-    def empty(self, api_version: str = "2", *, stores: int = 1) -> Generator[str]:
-        """Yield the URL of an empty store with API version "1", "1ttl" or "2", on a cluster of `stores` stores."""
-        pooled = self._find(api_version, stores)
+    def empty(self, api_version: str = "2", *, stores: int = 1, unsplit: bool = False) -> Generator[str]:
+        """Yield the URL of an empty store with API version "1", "1ttl" or "2", on a cluster of `stores` stores.
+
+        With API v1, the regions that earlier tests have split remain, unless `unsplit` is true.
+        """
+        pooled = self._find(api_version, stores, unsplit)
         pooled.users += 1
         try:
             yield _new_keyspace(pooled) if api_version == "2" else pooled.cluster.url
@@ -74,10 +78,13 @@ class RealStores:
             while self._pool:
                 stack.callback(self._pool.pop().cluster.close)
 
-    def _find(self, api_version: str, stores: int) -> _Pooled:
-        for pooled in self._pool:
-            if pooled.can_serve(api_version, stores):
-                return pooled
+    def _find(self, api_version: str, stores: int, unsplit: bool) -> _Pooled:
+        found = next((pooled for pooled in self._pool if pooled.can_serve(api_version, stores)), None)
+        if found is not None:
+            if api_version == "2" or not unsplit or _borders(found.cluster) == _FIRST_BORDERS:
+                return found
+            self._pool.remove(found)
+            found.cluster.close()
         cluster = real_cluster(self.binaries, api_version, stores)
         cluster.start()
         self._pool.append(_Pooled(cluster, api_version, stores))
@@ -115,11 +122,11 @@ def _reset(pooled: _Pooled) -> bool:
         return False
     if pooled.api_version == "2":
         return pooled.keyspaces < _MAX_KEYSPACES
-    if _borders(cluster) != _FIRST_BORDERS:
+    if _has_raw_borders(cluster):
         return False
     wipe(cluster.url, pooled.api_version)
     # PD learns of a split a moment after the store has made it.
-    return _borders(cluster) == _FIRST_BORDERS
+    return not _has_raw_borders(cluster)
 
 
 def _has_safe_points(shown: Any) -> bool:
@@ -129,6 +136,15 @@ def _has_safe_points(shown: Any) -> bool:
 
 def _borders(cluster: LocalCluster) -> set[str]:
     return {region["start_key"] for region in cluster.launcher.pd("regions")["regions"]}
+
+
+def _has_raw_borders(cluster: LocalCluster) -> bool:
+    """Return whether a region was split at a raw key. With API v1, transactions cannot use such a region."""
+    borders = [bytes.fromhex(border) for border in _borders(cluster) if border]
+    try:
+        return any(memcomparable.encode(memcomparable.decode_border(border)) != border for border in borders)
+    except ValueError:
+        return True
 
 
 def _missing_first_splits(cluster: LocalCluster) -> str | None:

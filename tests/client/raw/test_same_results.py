@@ -9,10 +9,10 @@ import pytest
 
 import pytikv
 from pytikv import BatchError, InvalidArgument, Outcome, UnsupportedByServer
+from tests.support.places import EMBEDDED
 
-ON_DISK = pytest.mark.own_server("the embedded store on disk")
 BACKENDS = [
-    pytest.param((backend, mode), id=f"{backend}-{mode}", marks=[ON_DISK] if backend == "disk" else [])
+    pytest.param((backend, mode), id=f"{backend}-{mode}", marks=[] if backend == "served" else [EMBEDDED])
     for mode in ("1", "1ttl", "2")
     for backend in ("memory", "disk", "served")
 ]

@@ -33,7 +33,7 @@ def quick(monkeypatch):
 
 @pytest.fixture(params=["embedded", "served"])
 def place(request, new_place, quick):
-    return new_place("served v2", feed=QUICK) if request.param == "served" else new_place()
+    return new_place("served v2", stores=3, feed=QUICK) if request.param == "served" else new_place()
 
 
 @pytest.fixture

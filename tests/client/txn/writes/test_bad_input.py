@@ -15,6 +15,7 @@ import pytest
 
 import pytikv
 from pytikv import InvalidArgument, Outcome, TransactionTooLarge
+from tests.support.places import EMBEDDED
 
 MIB = 1 << 20
 TWO_PC = {"async_commit": False, "one_pc": False}
@@ -27,7 +28,7 @@ KINDS: dict[str, dict[str, Any]] = {
 }
 
 
-@pytest.fixture(params=["memory", "server v1", "server v2"])
+@pytest.fixture(params=[pytest.param("memory", marks=EMBEDDED), "server v1", "server v2"])
 def target(request: pytest.FixtureRequest, new_place: Any) -> tuple[str, dict[str, Any]]:
     place = new_place("embedded" if request.param == "memory" else f"served v{request.param[-1]}")
     return place.url, place.options

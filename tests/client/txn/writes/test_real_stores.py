@@ -36,12 +36,7 @@ from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.types import MAX_TIMESTAMP
 from tests.support import places
 
-PLACES = [
-    "memory",
-    pytest.param("disk", marks=pytest.mark.own_server("the embedded store on disk")),
-    "server v1",
-    "server v2",
-]
+PLACES = [*(pytest.param(kind, marks=places.EMBEDDED) for kind in ("memory", "disk")), "server v1", "server v2"]
 TWO_PC = {"async_commit": False, "one_pc": False}
 KINDS: dict[str, dict[str, Any]] = {
     "2PC": TWO_PC,
@@ -78,7 +73,9 @@ def place(request: pytest.FixtureRequest, new_place: places.NewPlace, tmp_path: 
     if kind == "disk":
         store = places.Place(f"embedded://{tmp_path}/db", {})
     else:
-        store = new_place("embedded" if kind == "memory" else f"served v{kind[-1]}")
+        store = new_place(
+            "embedded" if kind == "memory" else f"served v{kind[-1]}", stores=3 if kind == "server v2" else 1
+        )
     with contextlib.closing(Place(store)) as made:
         # This client keeps an embedded store open.
         first = made.client()
