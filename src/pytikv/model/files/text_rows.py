@@ -240,7 +240,7 @@ class TextRows(Generic[R]):
     def _scalar(self, hint: Any, text: str) -> Any:
         if text[:1] in ("[", "{"):
             with contextlib.suppress(ValueError):
-                return self._plain.decoder(hint)(text)
+                return self._plain.decoder(hint)(str(text))
         return self._plain.convert(str(text), hint, strict=False)
 
     def json_reader(self, field: Field) -> Callable[[str], Any]:
@@ -250,7 +250,8 @@ class TextRows(Generic[R]):
         if self.records.kind == "protobuf":
             return functools.partial(message_part, self.records.cls, field.name)
         exact, loose = (self._plain.decoder(field.hint, strict=strict) for strict in (True, False))
-        return lambda text: (loose if _NAN.search(text) else exact)(text)
+        # msgspec refuses a subclass of str, such as QuotedText.
+        return lambda text: (loose if _NAN.search(text) else exact)(str(text))
 
     @functools.cached_property
     def _json_columns(self) -> dict[str, Cells]:

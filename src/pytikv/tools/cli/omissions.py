@@ -16,6 +16,8 @@ if TYPE_CHECKING:
     from pytikv.client.pages import Pair
 
 _LOOK_S: Final = 2.0
+_TABLE_KEY: Final = r"\x02"
+"""In the keys of a table, this byte comes before its name."""
 _KEYS_ASKED: Final = 5000
 """A TTL takes a request for each key, which would make a large export many times slower."""
 
@@ -41,8 +43,10 @@ def note_transactional_data(kv: pytikv.RawClient, prefix: str, start: str, end: 
     if has_transactional_data(kv, prefix, start, end):
         output.note(
             "the store also has transactional data, such as tables, which this command does not show; "
-            "`pytikv backup` saves everything"
+            "`pytikv table ls` lists the tables, and `pytikv backup` saves everything"
         )
+    elif prefix and has_transactional_data(kv, _TABLE_KEY + prefix, "", ""):
+        output.note("the store has a table with such a name, which this command does not show; see `pytikv table ls`")
 
 
 def noting_expiry(kv: pytikv.RawClient, pairs: Iterable[Pair]) -> Iterator[Pair]:

@@ -101,15 +101,30 @@ def amount(number: int, what: str) -> str:
     return f"{number:,} {what}" if number == 1 else f"{number:,} {what}s"
 
 
+def number(value: int) -> str:
+    """Format a number for a cell: with separators on a terminal, and plain for other programs."""
+    return f"{value:,}" if sys.stdout.isatty() else str(value)
+
+
 def time_text(ts: Timestamp) -> str:
     """Format the time of a timestamp in UTC, with milliseconds."""
     return ts.datetime.isoformat(sep=" ", timespec="milliseconds").removesuffix("+00:00")
 
 
 def table(
-    columns: Sequence[str], rows: Sequence[Sequence[object]], *, title: str = "", right: int = 99, always: bool = False
+    columns: Sequence[str],
+    rows: Sequence[Sequence[object]],
+    *,
+    title: str = "",
+    right: int = 99,
+    always: bool = False,
+    records: bool = False,
 ) -> None:
-    """Print a table on a terminal or if `always`, otherwise lines with tabs. `right`: first right-aligned column."""
+    """Print a table on a terminal or if `always`, otherwise lines with tabs. `right`: first right-aligned column.
+
+    With `records`, cells wrap only at spaces, so that values such as UUIDs can be copied. If the table is then too wide
+    for the terminal, each row is printed with one field per line.
+    """
     if not sys.stdout.isatty() and not always:
         for row in rows:
             line("\t".join(_one_line(str(cell)) for cell in row))
@@ -118,13 +133,48 @@ def table(
     from rich.table import Table
     from rich.text import Text
 
+    console = Console()
+    widths = _widths([columns, *rows], console.width) if records else None
+    if widths is None and records:
+        _print_records(columns, rows)
+        return
     grid = Table(title=title or None, title_justify="left", header_style="bold")
     for index, column in enumerate(columns):
-        grid.add_column(column, justify="right" if index >= right else "left", overflow="fold")
+        width = widths[index] if widths else None
+        grid.add_column(column, justify="right" if index >= right else "left", overflow="fold", width=width)
     for row in rows:
         # `Text` keeps cells from being parsed as markup.
         grid.add_row(*(Text(str(cell)) for cell in row))
-    Console().print(grid)
+    console.print(grid)
+
+
+def _widths(rows: Sequence[Sequence[object]], available: int) -> list[int] | None:
+    """Return widths of the columns that split no word, or None if a table of them is wider than `available`."""
+    from rich.cells import cell_len
+
+    columns = [list(map(str, column)) for column in zip(*rows, strict=True)]
+    least = [max((cell_len(word) for text in column for word in text.split()), default=1) for column in columns]
+    wanted = [max(map(cell_len, column)) for column in columns]
+    # Each column has a border and a space on both sides.
+    spare = available - sum(least) - 3 * len(columns) - 1
+    if spare < 0:
+        return None
+    widths = list(least)
+    by_need = sorted(range(len(columns)), key=lambda at: wanted[at] - least[at])
+    for done, at in enumerate(by_need):
+        extra = min(max(wanted[at] - least[at], 0), spare // (len(columns) - done))
+        widths[at] += extra
+        spare -= extra
+    return widths
+
+
+def _print_records(columns: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
+    width = max(map(len, columns))
+    for at, row in enumerate(rows):
+        if at:
+            line("")
+        for name, cell in zip(columns, row, strict=True):
+            line(f"{name:{width}}  {_one_line(str(cell))}".rstrip())
 
 
 _BREAKS = re.compile(r"[\t\r\n\v\f\x1c-\x1e\x85\u2028\u2029]")

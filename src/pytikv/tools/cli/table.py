@@ -1,4 +1,4 @@
-"""`table`: query, check, load and export tables of typed records that a Python module declares."""
+"""The group `table`, and its commands `get` and `query`."""
 
 from __future__ import annotations
 
@@ -9,146 +9,24 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from pytikv.tools.cli import output
-from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, add_command, add_group
 from pytikv.tools.cli.session import transaction_client
+from pytikv.tools.cli.table_cells import KeyArgument, cell, check_fields, key_of, no_row, show_row, texts_of
+from pytikv.tools.cli.table_changes import delete, drop, put, truncate, update
 from pytikv.tools.cli.table_files import export, load
-from pytikv.tools.cli.table_modules import NameArgument, TablesOption, find_table, find_tables
+from pytikv.tools.cli.table_listing import ls, show
+from pytikv.tools.cli.table_modules import NameArgument, TablesOption, find_table
 from pytikv.tools.cli.table_plan import apply, plan
 from pytikv.tools.cli.table_upkeep import build_index, check, drop_index, migrate, sweep
-from pytikv.transfer.escape import escape, unescape
 
 if TYPE_CHECKING:
-    from pytikv import Transaction
-    from pytikv.model import Explanation, Table
-    from pytikv.model.files.text_rows import TextRows
+    from pytikv.model import Explanation
 
 __all__ = ["register"]
 
 FieldsOption = Annotated[
     list[str] | None, typer.Option("--field", metavar="NAME", help="Print only this field. Can be repeated.")
 ]
-KeyArgument = Annotated[list[str], typer.Argument(metavar="KEY", help="One value for each field of the key.")]
-
-
-# --- declarations -----------------------------------------------------------------------------------------------------
-
-
-def ls(
-    prefix: Annotated[
-        str, typer.Option(metavar="BYTES", help="Without --tables: search only the keys that begin like this.")
-    ] = "",
-    tables: TablesOption = None,
-    url: UrlOption = DEFAULT_URL,
-    as_json: JsonOption = False,
-) -> None:
-    """List the tables of a module, or without --tables those that the store has."""
-    if not tables:
-        _list_stored(url, unescape(prefix), as_json=as_json)
-        return
-    found = find_tables(tables)
-    if as_json:
-        for table in found.values():
-            output.print_json(_declaration(table))
-        return
-    rows = [
-        [table.name, table.cls.__name__, _parts(table.schema.key), ", ".join(table.schema.indexes)]
-        for table in found.values()
-    ]
-    output.table(["table", "class", "key", "indexes"], rows)
-
-
-def _list_stored(url: str, prefix: bytes, *, as_json: bool) -> None:
-    from pytikv.model.dispatch import in_client
-    from pytikv.model.schema.discovery import MAX_OTHER_KEYS, stored_tables
-
-    with transaction_client(url, reads=True) as db:
-        found, is_complete = in_client(db, stored_tables, prefix)
-    rows = []
-    for name, head, keys, key, indexes in found:
-        if as_json:
-            output.print_json({"table": name, "prefix": escape(head), "keys": keys, "key": key, "indexes": indexes})
-        else:
-            states = (index if state == "ready" else f"{index} ({state})" for index, state in indexes.items())
-            rows.append([name, escape(head), ", ".join(key), ", ".join(states)])
-    if rows:
-        output.table(["table", "prefix", "key", "indexes"], rows)
-    if not is_complete:
-        output.note(f"the search ended after {MAX_OTHER_KEYS:,} keys of no table: use --prefix to find further tables")
-    elif not found:
-        output.note("the store has no tables")
-
-
-def _parts(parts: Iterable[Any]) -> str:
-    return ", ".join(f"{part.field} descending" if part.is_descending else part.field for part in parts)
-
-
-def _declaration(table: Table[Any]) -> dict[str, Any]:
-    schema = table.schema
-    indexes = [
-        {
-            "name": index.name,
-            "parts": _parts(index.parts),
-            "unique": index.is_unique,
-            "covering": list(index.covering),
-            "partial": index.where is not None,
-            "each": index.each,
-        }
-        for index in schema.indexes.values()
-    ]
-    return {
-        "table": table.name,
-        "class": table.cls.__name__,
-        "key": _parts(schema.key),
-        "indexes": indexes,
-        "groups": {name: list(fields) for name, fields in schema.groups.items()},
-        "shards": schema.shards,
-        "keys": "text" if schema.is_text else "tuple",
-        "version": table.version,
-        "expires": schema.expires,
-        "fields": {name: _type_name(field.hint) for name, field in table.rows.records.fields.items()},
-    }
-
-
-def _type_name(hint: Any) -> str:
-    if hint is None:
-        return ""
-    return hint.__name__ if isinstance(hint, type) else str(hint).replace("typing.", "")
-
-
-def show(
-    name: NameArgument, tables: TablesOption = None, url: UrlOption = DEFAULT_URL, as_json: JsonOption = False
-) -> None:
-    """Show the fields, key and indexes of a table, and the state of the indexes in the store."""
-    table = find_table(tables, name)
-    with transaction_client(url, reads=True) as db:
-        states = table.index_states(db)
-    described = _declaration(table)
-    for index in described["indexes"]:
-        index["state"] = states[index["name"]]
-    if as_json:
-        output.print_json(described)
-        return
-    for what in ("table", "class", "key", "keys", "version", "shards"):
-        output.line(f"{what}\t{described[what]}")
-    if described["expires"]:
-        output.line(f"expires\t{described['expires']}")
-    for group, fields in described["groups"].items():
-        output.line(f"group {group}\t{', '.join(fields)}")
-    for field, kind in described["fields"].items():
-        output.line(f"field {field}\t{kind}")
-    for index in described["indexes"]:
-        words = [index["parts"], "unique" if index["unique"] else "", "partial" if index["partial"] else ""]
-        output.line(f"index {index['name']}\t{' '.join(filter(None, words))}\t{index['state']}")
-
-
-# --- rows -------------------------------------------------------------------------------------------------------------
-
-
-def _texts(table: Table[Any], null: str = "") -> TextRows[Any]:
-    from pytikv.model.files.text_rows import TextRows
-
-    return TextRows(table.rows.records, null=null)
 
 
 def get(
@@ -161,99 +39,17 @@ def get(
 ) -> None:
     """Print a row, one field per line. The exit code is 1 if the row does not exist."""
     table = find_table(tables, name)
-    wanted = _key(table, key)
+    check_fields(table, field or ())
+    wanted = key_of(table, key)
     with transaction_client(url, reads=True) as db:
         row = table.get(db.snapshot(), wanted)
     if row is None:
-        raise Failure(f"table {name!r} has no row {', '.join(key)}")
-    _show_row(_chosen(_texts(table).to_builtins(row), table, field), as_json=as_json)
+        raise no_row(table, key)
+    show_row(_chosen(texts_of(table).to_builtins(row), field), as_json=as_json)
 
 
-def put(
-    name: NameArgument,
-    row: Annotated[str, typer.Argument(metavar="JSON", help="The whole row, as `table get --json` prints it.")],
-    tables: TablesOption = None,
-    url: UrlOption = DEFAULT_URL,
-    as_json: JsonOption = False,
-) -> None:
-    """Write a row and its index entries. This replaces the row with the same key, even if that row cannot be read."""
-    from pytikv.model.files.json_objects import ObjectReader
-    from pytikv.model.storage.layout import given_key
-
-    table = find_table(tables, name)
-    texts, unknown = _texts(table), list[str]()
-    record = ObjectReader(texts, table.rows.records, unknown.append)(row)
-    if unknown:
-        raise Failure(unknown[0].removesuffix(" and is ignored"), advice="nothing was written", code=USAGE)
-
-    def replace(txn: Transaction) -> bool:
-        existed = table.exists(txn, given_key(table.rows.layout.key_of(record)))
-        table.put(txn, record)
-        return existed
-
-    with transaction_client(url) as db:
-        existed = db.run(replace)
-    if as_json:
-        output.print_json({"table": name, "replaced": existed})
-    else:
-        output.line("1 row replaced" if existed else "1 row added")
-
-
-def delete(
-    name: NameArgument,
-    key: KeyArgument,
-    tables: TablesOption = None,
-    url: UrlOption = DEFAULT_URL,
-    as_json: JsonOption = False,
-) -> None:
-    """Delete a row and its index entries, even if the row cannot be read.
-
-    The exit code is 1 if the row does not exist.
-    """
-    table = find_table(tables, name)
-    wanted = _key(table, key)
-    with transaction_client(url, reads=True) as db:
-        if not db.run(table.delete, wanted):
-            raise Failure(f"table {name!r} has no row {', '.join(key)}")
-    if as_json:
-        output.print_json({"table": name, "deleted": 1})
-    else:
-        output.line("1 row deleted")
-
-
-def _key(table: Table[Any], words: Sequence[str]) -> Any:
-    """Convert the words of a command line to a row's key."""
-    texts, fields = _texts(table), table.schema.key_fields
-    if len(words) != len(fields):
-        raise Failure(
-            f"table {table.name!r} needs one value for each field of its key: {', '.join(fields)}", code=USAGE
-        )
-    values = [texts.value(part, text) for part, text in zip(fields, words, strict=True)]
-    return tuple(values) if len(values) > 1 else values[0]
-
-
-def _chosen(row: dict[str, Any], table: Table[Any], fields: Sequence[str] | None) -> dict[str, Any]:
-    for field in fields or ():
-        if field not in table.rows.records.fields:
-            known = ", ".join(table.rows.records.fields)
-            raise Failure(f"table {table.name!r} has no field {field!r}; it has {known}", code=USAGE)
+def _chosen(row: dict[str, Any], fields: Sequence[str] | None) -> dict[str, Any]:
     return {field: row.get(field) for field in fields} if fields else row
-
-
-def _show_row(row: dict[str, Any], *, as_json: bool) -> None:
-    if as_json:
-        output.print_json(row)
-        return
-    for name, value in row.items():
-        output.line(f"{name}\t{_cell(value)}")
-
-
-def _cell(value: Any) -> str:
-    import json
-
-    if value is None:
-        return ""
-    return value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
 
 
 def query(
@@ -290,7 +86,8 @@ def query(
     from pytikv.tools.cli.table_conditions import conditions_of
 
     table = find_table(tables, name)
-    texts = _texts(table)
+    check_fields(table, field or ())
+    texts = texts_of(table)
     wanted = conditions_of(table, texts, conditions or [])
     options: dict[str, Any] = {"reverse": reverse, "scan": scan, "index": index}
     if order_by:
@@ -308,7 +105,7 @@ def query(
                 output.line(str(table.count(db, *wanted, **options)))
             else:
                 found = table.query(db, *wanted, limit=limit or None, **options)
-                rows = (_chosen(texts.to_builtins(row), table, field) for row in found)
+                rows = (_chosen(texts.to_builtins(row), field) for row in found)
                 _show_rows(rows, field or list(table.rows.records.fields), as_json=as_json)
 
 
@@ -325,7 +122,7 @@ def _show_rows(rows: Iterable[dict[str, Any]], fields: Sequence[str], *, as_json
         for row in rows:
             output.print_json(row)
         return
-    output.table(fields, [[_cell(row.get(name)) for name in fields] for row in rows])
+    output.table(fields, [[cell(row.get(name)) for name in fields] for row in rows], records=True)
 
 
 def tables_group(ctx: typer.Context) -> None:
@@ -341,12 +138,17 @@ def register(app: typer.Typer) -> None:
     """Add the commands of this module."""
     group: Any = typer.Typer()
     panel = "Tables"
-    add_command(group, ls, "pytikv table ls --tables shop.tables", "pytikv table ls --url tikv://pd1:2379", panel=panel)
+    add_command(
+        group, ls, "pytikv table ls --tables shop.tables", "pytikv table ls --sizes --url tikv://pd1:2379", panel=panel
+    )
     add_command(group, show, "pytikv table show user --tables tables.py", panel=panel)
     add_command(group, get, "pytikv table get flight UA 15 --tables shop.tables --json", panel=panel)
     add_command(group, put, """pytikv table put user '{"id": 7, "email": "ann@example.com"}'""", panel=panel)
+    add_command(group, update, "pytikv table update user 7 --set city=Oslo --set age=37", panel=panel)
     add_command(group, delete, "pytikv table delete flight UA 15", panel=panel)
     add_command(group, query, "pytikv table query user 'age>=18' city=Rome city=Oslo --limit 10", panel=panel)
+    add_command(group, truncate, "pytikv table truncate user --tables shop.tables", panel=panel)
+    add_command(group, drop, "pytikv table drop user --tables shop.tables --yes", panel=panel)
     add_command(group, plan, "pytikv table plan --tables shop.tables", panel=panel)
     add_command(group, apply, "pytikv table apply --tables shop.tables", panel=panel)
     add_command(group, check, "pytikv table check user --repair", panel=panel)

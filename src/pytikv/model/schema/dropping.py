@@ -1,0 +1,128 @@
+"""Delete a table as a whole: rows, indexes, description and catalog row. Its name is free afterwards.
+
+It works on stored keys, so the declaration need not fit the rows any more. The order keeps every step safe for programs
+that still run, and after an interruption:
+
+1. Take all indexes out of use, so that no query trusts entries whose rows are gone.
+2. Delete the rows in ordinary transactions. Watches and older snapshots see them as any other deletes.
+3. Delete groups, entries and notes. Each transaction first checks that there is no row that could own them.
+4. Delete the description and the catalog row, and wait until no program trusts its copy of that row.
+
+A table is created by its first use, so a program that goes on using it creates it again. That is reported.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from pytikv.client.txn.access import backend_of
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.catalog.leases import Leases
+from pytikv.model.catalog.row import CatalogRow, marked_version
+from pytikv.model.catalog.transitions import Transitions, is_empty
+from pytikv.model.description.stored_form import description_key
+from pytikv.model.errors import SchemaError
+from pytikv.model.rows.by_key import Rows
+from pytikv.model.schema.footprint import TEXT_CATALOGS, Footprint, Place, footprint, is_catalog
+from pytikv.model.storage.text_layout import overlap
+from pytikv.model.storage.tuples import prefix_range
+from pytikv.model.storage.walk import Found, OnProgress, repeatable, walk
+
+__all__ = ["drop_table"]
+
+
+async def drop_table(db: AsyncTransactionClient, rows: Rows[Any], on_progress: OnProgress | None = None) -> int | None:
+    """Drop a table. Return the number of its rows, or None if the store has no such table.
+
+    Raises SchemaError if a program uses the table meanwhile. The sequence of its ids stays, since others may share it.
+    """
+    return await _Drop(db, rows).run(on_progress)
+
+
+def _live_indexes(row: CatalogRow) -> dict[str, str]:
+    return {name: "" for name in row.live() if not marked_version(name)}
+
+
+class _Drop:
+    def __init__(self, db: AsyncTransactionClient, rows: Rows[Any]) -> None:
+        schema = rows.schema
+        self._db = db
+        self._place = Place(schema.name, schema.prefix, schema.is_text)
+        self._catalog_key = self._place.catalog_key
+        self._description_key = description_key(schema.name, schema.prefix, "text" if schema.is_text else "tuple")
+        self._row_ranges = rows.layout.everything()[:1]
+        self._declared = list(schema.indexes)
+        self._transitions = Transitions(rows.catalog.declaration, backend_of(db))
+
+    async def run(self, on_progress: OnProgress | None) -> int | None:
+        if await self._is_gone():
+            return None
+        await self._refuse_shared_entries()
+        await self._transitions.retire(_live_indexes)
+        deleted = await walk(self._db, self._row_ranges, self._delete_rows, on_progress=on_progress)
+
+        stored = await self._footprint()
+        await walk(self._db, sorted([*stored.data, *stored.notes]), self._delete_leftovers)
+        removed: dict[bytes, bytes] = {}
+        await repeatable(self._db, self._delete_catalog, removed)
+        leases = Leases.of(backend_of(self._db), self._catalog_key)
+        await leases.outwait(backend_of(self._db))
+        if not await self._is_gone():
+            await repeatable(self._db, self._restore_catalog, removed)
+            raise self._in_use()
+        leases.last_value = None
+        return deleted.rows
+
+    async def _footprint(self) -> Footprint:
+        return footprint(self._place, await (await self._db.snapshot()).get(self._catalog_key))
+
+    async def _is_gone(self) -> bool:
+        stored = await self._footprint()
+        return stored.catalog is None and await is_empty(await self._db.snapshot(), [*stored.data, *stored.notes])
+
+    async def _refuse_shared_entries(self) -> None:
+        """Raise SchemaError if the entries of a table with text keys lie among those of another table."""
+        if not self._place.is_text:
+            return
+        catalog, head = (await self._footprint()).catalog, self._place.prefix + TEXT_CATALOGS
+        own = self._declared if catalog is None else CatalogRow.decode(catalog).indexes
+        async for key, value in (await self._db.snapshot()).scan(*prefix_range(head)):
+            others = CatalogRow.decode(value).indexes if key != self._catalog_key and is_catalog(value) else {}
+            for index in own:
+                if not marked_version(index) and any(overlap(index, other) for other in others):
+                    raise SchemaError(
+                        f"table {self._place.name!r} was not dropped: text keys cannot distinguish its index {index!r} "
+                        f"from one of table {key.removeprefix(head).decode()!r}. truncate deletes its rows"
+                    )
+
+    async def _delete_rows(self, txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
+        for key, _ in found:
+            await txn.delete(key)
+        return len(found)
+
+    async def _delete_leftovers(self, txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
+        await self._require_no_rows(txn)
+        return await self._delete_rows(txn, [pair for pair in found if pair[0] != self._description_key], position)
+
+    async def _delete_catalog(self, txn: AsyncTransaction, removed: dict[bytes, bytes]) -> None:
+        await self._require_no_rows(txn)
+        removed.update(await txn.batch_get([self._catalog_key, self._description_key]))
+        await txn.delete(self._catalog_key)
+        await txn.delete(self._description_key)
+
+    async def _restore_catalog(self, txn: AsyncTransaction, removed: dict[bytes, bytes]) -> None:
+        """Give rows that were written under a lease on the deleted catalog row that row back."""
+        if await txn.get(self._catalog_key) is None:
+            await txn.batch_put(removed)
+
+    async def _require_no_rows(self, txn: AsyncTransaction) -> None:
+        if not await is_empty(txn, self._row_ranges):
+            raise self._in_use()
+
+    def _in_use(self) -> SchemaError:
+        return SchemaError(
+            f"the rows of table {self._place.name!r} were deleted, but the table still exists, because a program used "
+            "it meanwhile: stop that program and drop the table again. To keep it, build its indexes again"
+        )

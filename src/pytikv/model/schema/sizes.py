@@ -1,0 +1,68 @@
+"""Count the rows of a stored table and the entries of its indexes, with their bytes. This reads all of them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Final, NamedTuple
+
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.model.catalog.row import CatalogRow, marked_version
+from pytikv.model.schema.footprint import ROWS, Place
+from pytikv.model.storage.tuples import encode, prefix_range
+
+__all__ = ["Size", "TableSizes", "measure"]
+
+_GROUPS: Final = encode((1,))
+_PAIRS_IN_SNAPSHOT: Final = 20_000
+"""Then the count goes on in a new snapshot, so that garbage collection cannot end it."""
+
+
+class Size(NamedTuple):
+    """A number of rows or entries, and the bytes of their keys and values."""
+
+    pairs: int
+    size_bytes: int
+
+
+class TableSizes(NamedTuple):
+    """The bytes of `rows` include their field groups. Expired rows count until they are swept."""
+
+    rows: Size
+    indexes: dict[str, Size]
+
+
+OnSize = Callable[[str | None, Size], None]
+"""Takes the name of an index, or None for the rows, and what was counted so far."""
+
+
+async def measure(db: AsyncTransactionClient, place: Place, declared: Iterable[str], on_progress: OnSize) -> TableSizes:
+    """Return the sizes of a table's rows, and of the indexes that are `declared` or in its catalog."""
+
+    async def size_of(head: bytes, index: str | None) -> Size:
+        return await _size(db, head, lambda size: on_progress(index, size))
+
+    catalog = CatalogRow.decode(await (await db.snapshot()).get(place.catalog_key))
+    names = sorted({*declared, *(name for name in catalog.indexes if not marked_version(name))})
+    if place.is_text:
+        rows = await size_of(place.head, None)
+    else:
+        main, groups = await size_of(place.head + ROWS, None), await size_of(place.head + _GROUPS, None)
+        rows = Size(main.pairs, main.size_bytes + groups.size_bytes)
+    return TableSizes(rows, {name: await size_of(_index_head(place, name), name) for name in names})
+
+
+def _index_head(place: Place, name: str) -> bytes:
+    return place.prefix + f"idx_{name}_".encode() if place.is_text else place.head + encode((name,))
+
+
+async def _size(db: AsyncTransactionClient, head: bytes, tell: Callable[[Size], None]) -> Size:
+    (start, end), pairs, size_bytes = prefix_range(head), 0, 0
+    while True:
+        key, before = b"", pairs
+        async for key, value in (await db.snapshot()).scan(start, end, limit=_PAIRS_IN_SNAPSHOT):
+            pairs += 1
+            size_bytes += len(key) + len(value)
+        tell(Size(pairs, size_bytes))
+        if pairs - before < _PAIRS_IN_SNAPSHOT:
+            return Size(pairs, size_bytes)
+        start = key + b"\0"

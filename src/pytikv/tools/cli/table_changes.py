@@ -1,0 +1,170 @@
+"""`table put`, `update`, `delete`, `truncate` and `drop`: the commands that change rows."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from pytikv.tools.cli import output
+from pytikv.tools.cli.confirmation import YesOption, confirm_deletion
+from pytikv.tools.cli.failures import USAGE, Failure
+from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
+from pytikv.tools.cli.session import transaction_client
+from pytikv.tools.cli.table_cells import KeyArgument, check_fields, key_of, no_row, show_row, texts_of
+from pytikv.tools.cli.table_modules import NameArgument, TablesOption, find_table
+
+if TYPE_CHECKING:
+    from pytikv import Transaction
+
+__all__ = ["delete", "drop", "put", "truncate", "update"]
+
+
+def put(
+    name: NameArgument,
+    row: Annotated[str, typer.Argument(metavar="JSON", help="The whole row, as `table get --json` prints it.")],
+    tables: TablesOption = None,
+    url: UrlOption = DEFAULT_URL,
+    as_json: JsonOption = False,
+) -> None:
+    """Write a row and its index entries. This replaces the row with the same key, even if that row cannot be read."""
+    from pytikv.model.files.json_objects import ObjectReader
+    from pytikv.model.storage.layout import given_key
+
+    table = find_table(tables, name)
+    texts, unknown = texts_of(table), list[str]()
+    record = ObjectReader(texts, table.rows.records, unknown.append)(row)
+    if unknown:
+        raise Failure(unknown[0].removesuffix(" and is ignored"), advice="nothing was written", code=USAGE)
+
+    def replace(txn: Transaction) -> bool:
+        existed = table.exists(txn, given_key(table.rows.layout.key_of(record)))
+        table.put(txn, record)
+        return existed
+
+    with transaction_client(url) as db:
+        existed = db.run(replace)
+    if as_json:
+        output.print_json({"table": name, "replaced": existed})
+    else:
+        output.line("1 row replaced" if existed else "1 row added")
+
+
+def update(
+    name: NameArgument,
+    key: KeyArgument,
+    changes: Annotated[
+        list[str],
+        typer.Option(
+            "--set", metavar="FIELD=VALUE", help="A new value, as in a CSV file. Empty means None. Can be repeated."
+        ),
+    ],
+    tables: TablesOption = None,
+    url: UrlOption = DEFAULT_URL,
+    as_json: JsonOption = False,
+) -> None:
+    """Change fields of a row and its index entries, and print the new row.
+
+    The exit code is 1 if the row does not exist.
+    """
+    table = find_table(tables, name)
+    texts, given = texts_of(table), _assignments(changes)
+    check_fields(table, list(given))
+    wanted, values = key_of(table, key), {field: texts.value(field, text) for field, text in given.items()}
+    with transaction_client(url, reads=True) as db:
+        row = table.update(db, wanted, **values)
+    if row is None:
+        raise no_row(table, key)
+    show_row(texts.to_builtins(row), as_json=as_json)
+
+
+def _assignments(words: Sequence[str]) -> dict[str, str]:
+    found: dict[str, str] = {}
+    for word in words:
+        field, sign, text = word.partition("=")
+        if not sign:
+            raise Failure(f"--set takes a field and a value, as in --set city=Oslo, not {word!r}", code=USAGE)
+        if field in found:
+            raise Failure(f"--set names the field {field!r} twice", code=USAGE)
+        found[field] = text
+    return found
+
+
+def delete(
+    name: NameArgument,
+    key: KeyArgument,
+    tables: TablesOption = None,
+    url: UrlOption = DEFAULT_URL,
+    as_json: JsonOption = False,
+) -> None:
+    """Delete a row and its index entries, even if the row cannot be read.
+
+    The exit code is 1 if the row does not exist.
+    """
+    table = find_table(tables, name)
+    wanted = key_of(table, key)
+    with transaction_client(url, reads=True) as db:
+        if not db.run(table.delete, wanted):
+            raise no_row(table, key)
+    if as_json:
+        output.print_json({"table": name, "deleted": 1})
+    else:
+        output.line("1 row deleted")
+
+
+def truncate(
+    name: NameArgument,
+    yes: YesOption = False,
+    tables: TablesOption = None,
+    url: UrlOption = DEFAULT_URL,
+    as_json: JsonOption = False,
+) -> None:
+    """Delete all rows of a table and their index entries. The table and its indexes stay usable.
+
+    It takes many transactions, so rows that are written meanwhile may remain. After an interruption, run it again.
+    """
+    table = find_table(tables, name)
+    if not yes:
+        confirm_deletion(f"all rows of table {name!r}", url)
+    with transaction_client(url, reads=True) as db, output.progress(known=False) as bar:
+        task = bar.add_task(f"truncate {name}", total=None, detail="")
+        done = table.truncate(db, on_progress=lambda at: bar.update(task, detail=output.amount(at.rows, "row")))
+    if as_json:
+        output.print_json({"table": name, "deleted": done.rows})
+    else:
+        output.line(f"{output.amount(done.rows, 'row')} deleted")
+
+
+def drop(
+    name: NameArgument,
+    yes: YesOption = False,
+    tables: TablesOption = None,
+    url: UrlOption = DEFAULT_URL,
+    as_json: JsonOption = False,
+) -> None:
+    """Delete a table with its rows, indexes and description, so that another table can have its name.
+
+    Stop the programs that use it first, or they create it again. Watches get a delete for each row. After an
+    interruption, run it again. The exit code is 1 if the store has no such table.
+    """
+    from pytikv.model.dispatch import on_whole_table
+    from pytikv.model.schema.dropping import drop_table
+    from pytikv.model.storage.walk import Progress
+
+    table = find_table(tables, name)
+    if not yes:
+        confirm_deletion(f"table {name!r} with all its rows", url)
+    with transaction_client(url, reads=True) as db, output.progress(known=False) as bar:
+        task = bar.add_task(f"drop {name}", total=None, detail="")
+
+        def tell(at: Progress) -> None:
+            bar.update(task, detail=output.amount(at.rows, "row"))
+
+        deleted = on_whole_table(table.schema, "drop", db, drop_table, table.rows, tell)
+    if deleted is None:
+        raise Failure(f"the store has no table {name!r}", advice="`pytikv table ls` without --tables lists its tables")
+    if as_json:
+        output.print_json({"table": name, "deleted": deleted})
+    else:
+        output.line(f"table {name} dropped, {output.amount(deleted, 'row')} deleted")

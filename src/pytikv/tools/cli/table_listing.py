@@ -1,0 +1,185 @@
+"""`table ls` and `table show`: which tables there are, how large they are, and what they hold."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from pytikv.tools.cli import output
+from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
+from pytikv.tools.cli.session import transaction_client
+from pytikv.tools.cli.table_modules import NameArgument, TablesOption, find_table, find_tables
+from pytikv.transfer.escape import escape, unescape
+
+if TYPE_CHECKING:
+    from pytikv import TransactionClient
+    from pytikv.model import Table
+    from pytikv.model.schema.footprint import Place
+    from pytikv.model.schema.sizes import Size, TableSizes
+
+__all__ = ["ls", "show"]
+
+
+def ls(
+    prefix: Annotated[
+        str, typer.Option(metavar="BYTES", help="Without --tables: search only the keys that begin like this.")
+    ] = "",
+    sizes: Annotated[
+        bool, typer.Option("--sizes", help="Count the rows and bytes of each table and index. This reads them all.")
+    ] = False,
+    tables: TablesOption = None,
+    url: UrlOption = DEFAULT_URL,
+    as_json: JsonOption = False,
+) -> None:
+    """List the tables of a module, or without --tables those that the store has.
+
+    Sizes are those of the current keys and values, without replicas, older versions and the store's compression.
+    """
+    if tables:
+        _list_declared(url, list(find_tables(tables).values()), sizes=sizes, as_json=as_json)
+    else:
+        _list_stored(url, unescape(prefix), sizes=sizes, as_json=as_json)
+
+
+def _list_declared(url: str, tables: Sequence[Table[Any]], *, sizes: bool, as_json: bool) -> None:
+    if sizes:
+        from pytikv.model.schema.footprint import Place
+
+        with transaction_client(url, reads=True) as db:
+            places = [Place(table.name, table.schema.prefix, table.schema.is_text) for table in tables]
+            found = [_measure(db, place, table.schema.indexes) for place, table in zip(places, tables, strict=True)]
+        _show_sizes(places, found, list(map(_declaration, tables)), as_json=as_json)
+    elif as_json:
+        for table in tables:
+            output.print_json(_declaration(table))
+    else:
+        rows = [[one.name, one.cls.__name__, _parts(one.schema.key), ", ".join(one.schema.indexes)] for one in tables]
+        output.table(["table", "class", "key", "indexes"], rows)
+
+
+def _list_stored(url: str, prefix: bytes, *, sizes: bool, as_json: bool) -> None:
+    from pytikv.model.dispatch import in_client
+    from pytikv.model.schema.discovery import MAX_OTHER_KEYS, stored_tables
+    from pytikv.model.schema.footprint import Place
+
+    with transaction_client(url, reads=True) as db:
+        found, is_complete = in_client(db, stored_tables, prefix)
+        places = [Place(one.name, one.prefix, one.keys == "text") for one in found]
+        measured = [_measure(db, place, ()) for place in places if sizes]
+    objects = [
+        {"table": one.name, "prefix": escape(one.prefix), "keys": one.keys, "key": one.key, "indexes": one.indexes}
+        for one in found
+    ]
+    if measured:
+        _show_sizes(places, measured, objects, as_json=as_json)
+    elif as_json:
+        for one in objects:
+            output.print_json(one)
+    elif found:
+        rows = [[one.name, escape(one.prefix), ", ".join(one.key), _states(one.indexes)] for one in found]
+        output.table(["table", "prefix", "key", "indexes"], rows)
+    if not is_complete:
+        output.note(f"the search ended after {MAX_OTHER_KEYS:,} keys of no table: use --prefix to find further tables")
+    elif not found:
+        output.note("the store has no tables")
+
+
+def _states(indexes: dict[str, str]) -> str:
+    return ", ".join(index if state == "ready" else f"{index} ({state})" for index, state in indexes.items())
+
+
+def _measure(db: TransactionClient, place: Place, declared: Iterable[str]) -> TableSizes:
+    from pytikv.model.dispatch import in_client
+    from pytikv.model.schema.sizes import measure
+
+    with output.progress(known=False) as bar:
+        task = bar.add_task(f"measure {place.name}", total=None, detail="")
+
+        def tell(index: str | None, size: Size) -> None:
+            what = "rows" if index is None else f"index {index}"
+            bar.update(task, detail=f"{what}: {size.pairs:,} keys, {size.size_bytes:,} bytes")
+
+        found: TableSizes = in_client(db, measure, place, declared, tell)
+    return found
+
+
+def _show_sizes(
+    places: Sequence[Place], sizes: Sequence[TableSizes], objects: Sequence[dict[str, Any]], *, as_json: bool
+) -> None:
+    """Print a line for the rows of each table and one for each index, or the tables' JSON `objects` with the sizes."""
+    if as_json:
+        for one, (rows, indexes) in zip(objects, sizes, strict=True):
+            entries = {name: {"entries": size.pairs, "bytes": size.size_bytes} for name, size in indexes.items()}
+            output.print_json(one | {"rows": rows.pairs, "bytes": rows.size_bytes, "index_sizes": entries})
+        return
+    lines = [
+        [place.name, escape(place.prefix), index, *map(output.number, size)]
+        for place, (rows, indexes) in zip(places, sizes, strict=True)
+        for index, size in {"": rows, **indexes}.items()
+    ]
+    output.table(["table", "prefix", "index", "rows", "bytes"], lines, right=3)
+
+
+def _parts(parts: Iterable[Any]) -> str:
+    return ", ".join(f"{part.field} descending" if part.is_descending else part.field for part in parts)
+
+
+def _declaration(table: Table[Any]) -> dict[str, Any]:
+    schema = table.schema
+    indexes = [
+        {
+            "name": index.name,
+            "parts": _parts(index.parts),
+            "unique": index.is_unique,
+            "covering": list(index.covering),
+            "partial": index.where is not None,
+            "each": index.each,
+        }
+        for index in schema.indexes.values()
+    ]
+    return {
+        "table": table.name,
+        "class": table.cls.__name__,
+        "key": _parts(schema.key),
+        "indexes": indexes,
+        "groups": {name: list(fields) for name, fields in schema.groups.items()},
+        "shards": schema.shards,
+        "keys": "text" if schema.is_text else "tuple",
+        "version": table.version,
+        "expires": schema.expires,
+        "fields": {name: _type_name(field.hint) for name, field in table.rows.records.fields.items()},
+    }
+
+
+def _type_name(hint: Any) -> str:
+    if hint is None:
+        return ""
+    return hint.__name__ if isinstance(hint, type) else str(hint).replace("typing.", "")
+
+
+def show(
+    name: NameArgument, tables: TablesOption = None, url: UrlOption = DEFAULT_URL, as_json: JsonOption = False
+) -> None:
+    """Show the fields, key and indexes of a table, and the state of the indexes in the store."""
+    table = find_table(tables, name)
+    with transaction_client(url, reads=True) as db:
+        states = table.index_states(db)
+    described = _declaration(table)
+    for index in described["indexes"]:
+        index["state"] = states[index["name"]]
+    if as_json:
+        output.print_json(described)
+        return
+    for what in ("table", "class", "key", "keys", "version", "shards"):
+        output.line(f"{what}\t{described[what]}")
+    if described["expires"]:
+        output.line(f"expires\t{described['expires']}")
+    for group, fields in described["groups"].items():
+        output.line(f"group {group}\t{', '.join(fields)}")
+    for field, kind in described["fields"].items():
+        output.line(f"field {field}\t{kind}")
+    for index in described["indexes"]:
+        words = [index["parts"], "unique" if index["unique"] else "", "partial" if index["partial"] else ""]
+        output.line(f"index {index['name']}\t{' '.join(filter(None, words))}\t{index['state']}")

@@ -1,0 +1,217 @@
+"""`table update`, `truncate`, `drop` and `ls --sizes`, and how rows fit a terminal."""
+
+import dataclasses
+import gc
+import sys
+import uuid
+
+import pytest
+
+import pytikv
+from pytikv.client.txn.access import core_of
+from pytikv.model import SchemaError, Table
+from pytikv.model.catalog import leases
+from pytikv.model.dispatch import in_client
+from pytikv.model.schema import sizes
+from pytikv.model.schema.dropping import drop_table
+from pytikv.tools.cli import output
+from tests.support.table_fixtures import tables_of_others_are_unknown
+
+__all__ = ["tables_of_others_are_unknown"]
+
+MODULE = """
+import dataclasses
+from pytikv.model import Table
+
+@dataclasses.dataclass
+class User:
+    id: int
+    email: str
+    age: int | None = None
+    bio: str = ""
+    tags: list[str] = dataclasses.field(default_factory=list)
+
+users = Table("user", User, key="id", unique=["email"], index=["age"], groups={"bio": ["bio"]}, shards=2)
+texts = Table("text", User, key="id", unique=["email"], keys="text", prefix=b"app/")
+others = Table("user2", User, key="id", index=["age"])
+"""
+
+
+@dataclasses.dataclass
+class Person:
+    id: int
+    email: str
+
+
+@pytest.fixture
+def shop(tmp_path, monkeypatch, run):
+    """Three tables of five rows."""
+    (tmp_path / "changed_tables.py").write_text(MODULE)
+    monkeypatch.setenv("PYTIKV_TABLES", str(tmp_path / "changed_tables.py"))
+    monkeypatch.syspath_prepend(tmp_path)
+    lines = "".join(f'{{"id": {n}, "email": "{n}@x", "age": 30, "bio": "long"}}\n' for n in range(5))
+    for name in ("user", "text", "user2"):
+        assert run("table", "load", name, "-", "--format", "jsonl", stdin=lines).code == 0
+    yield run
+    del sys.modules["changed_tables"]
+    gc.collect()
+
+
+def stored(url):
+    with pytikv.TransactionClient.connect(url) as db:
+        return dict(db.snapshot().scan())
+
+
+def test_update_converts_values_and_keeps_the_indexes(shop):
+    done = shop("table", "update", "user", "1", "--set", "age=41", "--set", 'tags=["a=b"]', "--set", "bio=", "--json")
+    assert done.json() == {"id": 1, "email": "1@x", "age": 41, "bio": "", "tags": ["a=b"]}
+    assert shop("table", "query", "user", "age=41", "--field", "id").out == "1\n"
+    assert "age\t\n" in shop("table", "update", "user", "1", "--set", "age=").out
+    assert shop("table", "check", "user").code == 0
+
+
+@pytest.mark.parametrize(
+    ("words", "says"),
+    [
+        (["9", "--set", "age=1"], "has no row 9"),
+        (["1", "--set", "age"], "a field and a value"),
+        (["1", "--set", "age=1", "--set", "age=2"], "twice"),
+        (["1", "--set", "aeg=1"], "has no field 'aeg'"),
+        (["1", "--set", "age=old"], "'old'"),
+        (["1", "--set", "id=7"], "key"),
+        (["1", "--set", "email=2@x"], "2@x"),
+    ],
+)
+def test_a_refused_update_changes_nothing(shop, url, words, says):
+    before = stored(url)
+    done = shop("table", "update", "user", *words)
+    assert done.code in (1, 2)
+    assert says in done.err
+    assert stored(url) == before
+
+
+@pytest.mark.parametrize("command", ["truncate", "drop"])
+def test_deleting_everything_needs_a_confirmation_and_the_module(shop, url, command):
+    before = stored(url)
+    assert "add --yes" in shop("table", command, "user").err
+    assert "--tables" in shop("table", command, "user", "--yes", env={"PYTIKV_TABLES": ""}).err
+    assert stored(url) == before
+
+
+def test_truncate_leaves_a_usable_table(shop):
+    assert shop("table", "truncate", "user", "--yes", "--json").json() == {"table": "user", "deleted": 5}
+    assert shop("table", "query", "user", "age=30", "--count").out == "0\n"
+    assert shop("table", "query", "user2", "--count").out == "5\n"
+
+
+@pytest.mark.parametrize(("name", "head"), [("user", b"\x02user\0"), ("text", b"app/")])
+def test_drop_deletes_every_key_of_the_table_and_no_other(shop, url, name, head):
+    others = {key: value for key, value in stored(url).items() if not key.startswith(head)}
+    assert shop("table", "drop", name, "--yes").out == f"table {name} dropped, 5 rows deleted\n"
+    again = shop("table", "drop", name, "--yes")
+    assert (again.code, stored(url)) == (1, others)
+    assert "has no table" in again.err
+
+
+def test_drop_frees_the_name_for_a_declaration_that_does_not_fit_the_rows(shop, tmp_path):
+    later = tmp_path / "changed_tables.py"
+    later.write_text(MODULE.replace('Table("user", User, key="id"', 'Table("user", User, key=("email", "id")'))
+    row = '{"id": 1, "email": "a"}'
+    assert "another key" in shop("table", "put", "user", row).err
+    assert shop("table", "drop", "user", "--yes", "--json").json() == {"table": "user", "deleted": 5}
+    assert shop("table", "put", "user", row).code == 0
+    assert shop("table", "query", "user", "email=a", "--count").out == "1\n"
+
+
+def test_a_watch_sees_each_row_of_a_dropped_table_deleted(db):
+    people = Table("person", Person, key="id", groups={"mail": ["email"]})
+    people.put_many(db, [Person(1, "a"), Person(2, "b")])
+    with people.watch(db) as changes:
+        assert in_client(db, drop_table, people.rows) == 2
+        people.put(db, Person(3, "c"))
+        seen = [changes.poll(10) for _ in range(3)]
+    pairs = [(change.old_record, change.record) for change in seen]
+    assert pairs == [(Person(1, "a"), None), (Person(2, "b"), None), (None, Person(3, "c"))]
+
+
+@pytest.mark.parametrize("wait", [1, 2], ids=["before the rows", "after the catalog"])
+def test_a_program_that_writes_during_a_drop_never_gets_a_wrong_index(new_place, monkeypatch, wait):
+    monkeypatch.setattr(leases, "LEASE_S", 0.2)
+    people, place = Table("person", Person, key="id", unique=["email"]), new_place("served v2")
+    outwait, waits = leases.Leases.outwait, []
+
+    async def write_meanwhile(self, backend, step=None):
+        waits.append(step)
+        if len(waits) == wait:
+            await people.put(core_of(db), Person(2, "b"))
+        await outwait(self, backend, step)
+
+    with pytikv.TransactionClient.connect(place.url, **place.options) as db:
+        people.put(db, Person(1, "a"))
+        monkeypatch.setattr(leases.Leases, "outwait", write_meanwhile)
+        if wait == 1:
+            assert in_client(db, drop_table, people.rows) == 2
+            assert list(db.snapshot().scan()) == []
+        else:
+            with pytest.raises(SchemaError, match="a program used it meanwhile"):
+                in_client(db, drop_table, people.rows)
+            people.build_index(db, "email")
+            assert list(people.query(db, email="b")) == [Person(2, "b")]
+            assert people.check(db).is_sound
+
+
+def test_an_interrupted_drop_leaves_no_index_in_use_and_can_be_repeated(db):
+    people = Table("person", Person, key="id", unique=["email"])
+    people.put_many(db, [Person(n, str(n)) for n in range(300)])
+
+    def interrupt(_):
+        raise InterruptedError
+
+    with pytest.raises(InterruptedError):
+        in_client(db, drop_table, people.rows, interrupt)
+    with pytest.raises(SchemaError, match="build"):
+        people.first(db, email="299")
+    assert 0 < in_client(db, drop_table, people.rows) < 300
+    assert list(db.snapshot().scan()) == []
+
+
+def test_drop_refuses_text_entries_that_another_table_shares(db):
+    people = Table("person", Person, key="id", unique=["email"], keys="text")
+    people.put(db, Person(1, "a"))
+    with db.begin() as txn:
+        txn.put(b"catalog_shop", b'{"indexes": {"email_city": "ready"}}')
+    with pytest.raises(SchemaError, match=r"was not dropped.*'shop'"):
+        in_client(db, drop_table, people.rows)
+    assert people.first(db, email="a") == Person(1, "a")
+
+
+@pytest.mark.parametrize("env", [{}, {"PYTIKV_TABLES": ""}], ids=["declared", "stored"])
+def test_sizes_are_those_of_the_stored_pairs(shop, url, monkeypatch, env):
+    monkeypatch.setattr(sizes, "_PAIRS_IN_SNAPSHOT", 2)
+    pairs = stored(url)
+
+    def size(*heads):
+        return sum(len(key) + len(value) for key, value in pairs.items() if key.startswith(heads))
+
+    found = {one["table"]: one for one in shop("table", "ls", "--sizes", "--json", env=env).json_lines()}
+    assert (found["user"]["rows"], found["user"]["bytes"]) == (5, size(b"\x02user\0\x14", b"\x02user\0\x15\x01"))
+    assert found["user"]["index_sizes"]["age"] == {"entries": 5, "bytes": size(b"\x02user\0\x02age\0")}
+    lines = shop("table", "ls", "--sizes", env=env).out.splitlines()
+    assert f"text\tapp/\t\t5\t{size(b'app/text_')}" in lines
+    assert f"text\tapp/\temail\t5\t{size(b'app/idx_email_')}" in lines
+
+
+@pytest.mark.parametrize("words", [[], ["user"]])
+def test_scan_points_to_the_tables(shop, words):
+    assert "`pytikv table ls`" in shop("scan", *words).err
+
+
+@pytest.mark.parametrize("width", range(45, 130, 7))
+def test_a_uuid_stays_on_one_line_of_any_terminal(capsys, monkeypatch, width):
+    monkeypatch.setenv("COLUMNS", str(width))
+    ids = [str(uuid.UUID(int=n)) for n in (1, 2)]
+    output.table(["id", "note", "owner"], [[ids[0], "some words " * 3, ids[1]]], always=True, records=True)
+    text = capsys.readouterr().out
+    assert all(one in text for one in ids)
+    assert text.count("words") == 3
+    assert max(map(len, text.splitlines())) <= width
