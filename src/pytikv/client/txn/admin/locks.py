@@ -26,6 +26,7 @@ from pytikv.client.txn.key_errors import key_error, user_key
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.codec.api import KeyCodec
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+from pytikv.rt.tracebacks import to_raise
 from pytikv.types import Timestamp
 
 PAGE: Final = 1024
@@ -89,7 +90,7 @@ async def scan_page(
                 return list(response.locks)
             error = key_error(response.error, backend.codec, max_version)
             if not response.error.HasField("locked"):
-                raise error
+                raise to_raise(error)
             # The store lists no locks while it writes a 1PC or async commit that began by `max_version`.
             await call.backoffer.backoff(backoff.TXN_LOCK_FAST, str(error))
 

@@ -33,6 +33,7 @@ from pytikv.client.txn.key_batches import for_each_batch, send_to_key
 from pytikv.client.txn.key_errors import key_error
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+from pytikv.rt.tracebacks import to_raise
 from pytikv.types import MAX_TIMESTAMP
 
 _RESOLVE_S: Final = 41.0
@@ -137,4 +138,4 @@ async def resolve_range(
     for _, error in await run_by_region(
         backend.rt, whole, new_call(), divide, send, limit=_RESOLVE_CONCURRENCY, stops=False
     ):
-        raise error
+        raise to_raise(error)
