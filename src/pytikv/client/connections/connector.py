@@ -69,7 +69,8 @@ class Address:
         self.growing = False
         self.idle: list[Any] = []
         self.generation = 0
-        self.every: weakref.WeakSet[ClientChannel] = weakref.WeakSet()
+        # A WeakSet would run callbacks, in which Python drops the exceptions of signal handlers.
+        self.every: list[weakref.ref[ClientChannel]] = []
         self.keepalive_s = 0.0  # the minimum; the settings may have more
         self.failures = 0
         self.retry_at = float("-inf")
@@ -110,7 +111,7 @@ class Connector:
     def channels_of(self, state: Address) -> list[ClientChannel]:
         """Return all channels to an address that still exist, including closed channels."""
         with self._lock:
-            return list(state.every)
+            return [channel for known in state.every if (channel := known()) is not None]
 
     # --- opening ------------------------------------------------------------------------------------------------------
 
@@ -153,7 +154,7 @@ class Connector:
             raise ConnectionFailed(error.details) from error
         state.failures = 0
         with self._lock:
-            state.every.add(channel)
+            state.every = [*(known for known in state.every if known() is not None), weakref.ref(channel)]
         return channel
 
     def _on_failure(self, state: Address, error: ConnectFailed, took_s: float) -> None:
