@@ -6,6 +6,8 @@ import dataclasses
 import datetime
 from typing import Any
 
+import pytest
+
 from pytikv.model import Table
 from pytikv.model.storage.tuples import prefix_range
 
@@ -20,6 +22,11 @@ class Clock:
 
     def __call__(self, seconds: float | None) -> datetime.datetime | None:
         return None if seconds is None else self._start + datetime.timedelta(seconds=seconds)
+
+
+@pytest.fixture(params=[pytest.param(None, id=pytest.HIDDEN_PARAM, marks=pytest.mark.own_server("moves PD's clock"))])
+def at(db: Any) -> Clock:
+    return Clock(db)
 
 
 @dataclasses.dataclass

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import time
 from collections.abc import Generator
 from typing import Any, Final
 
@@ -20,6 +21,8 @@ __all__ = ["RealStores", "real_cluster"]
 
 _MAX_KEYSPACES: Final = 150
 """Each keyspace adds regions, and PD needs longer for the next one."""
+_MAX_IDLE_S: Final = 45.0
+"""Even an idle store takes some percent of a core."""
 _CREATE_S: Final = 60.0
 _FIRST_BORDERS: Final = {"", *(f"{mode}00000{number}00000000FB" for mode in ("72", "78") for number in (0, 1))}
 """Where regions begin in a new cluster of any API version: PD splits off the default keyspace."""
@@ -39,6 +42,7 @@ class _Pooled:
     stores: int
     users: int = 0
     keyspaces: int = 0
+    last_used: float = 0.0
 
     def can_serve(self, api_version: str, stores: int) -> bool:
         has_room = self.api_version == "2" or not self.users
@@ -65,10 +69,12 @@ class RealStores:
         """
         pooled = self._find(api_version, stores, unsplit)
         pooled.users += 1
+        self._stop_idle_clusters()
         try:
             yield _new_keyspace(pooled) if api_version == "2" else pooled.cluster.url
         finally:
             pooled.users -= 1
+            pooled.last_used = time.monotonic()
             if not pooled.users:
                 self._put_back(pooled)
 
@@ -90,6 +96,12 @@ class RealStores:
         self._pool.append(_Pooled(cluster, api_version, stores))
         cluster.launcher.wait(lambda: _missing_first_splits(cluster))
         return self._pool[-1]
+
+    def _stop_idle_clusters(self) -> None:
+        since = time.monotonic() - _MAX_IDLE_S
+        for pooled in [one for one in self._pool if not one.users and one.last_used < since]:
+            self._pool.remove(pooled)
+            pooled.cluster.close()
 
     def _put_back(self, pooled: _Pooled) -> None:
         """Keep a cluster for the next test, or stop it. Raises ClusterError if one of its servers has crashed."""
@@ -140,11 +152,12 @@ def _borders(cluster: LocalCluster) -> set[str]:
 
 def _has_raw_borders(cluster: LocalCluster) -> bool:
     """Return whether a region was split at a raw key. With API v1, transactions cannot use such a region."""
-    borders = [bytes.fromhex(border) for border in _borders(cluster) if border]
     try:
-        return any(memcomparable.encode(memcomparable.decode_border(border)) != border for border in borders)
+        for border in _borders(cluster):
+            memcomparable.decode_border(bytes.fromhex(border))
     except ValueError:
         return True
+    return False
 
 
 def _missing_first_splits(cluster: LocalCluster) -> str | None:

@@ -270,8 +270,8 @@ def test_an_increment_keeps_an_expiry_that_another_call_has_changed(kv):
 
 
 def test_an_update_is_recorded_as_one_call(new_place):
-    stream = io.StringIO()
-    with pytikv.logging.json(stream, calls="all"), pytikv.RawClient.connect(new_place("embedded v1").url) as kv:
+    stream, place = io.StringIO(), new_place("embedded v1")
+    with pytikv.logging.json(stream, calls="all"), place.connect_raw() as kv:
         kv.increment(b"n")
         kv.increment(b"n")
         kv.expire(b"n", None)

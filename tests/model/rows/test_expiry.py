@@ -15,17 +15,14 @@ from pytikv.model.export import export
 from pytikv.model.patterns import StaleRow, put_version
 from pytikv.model.regions import regions, scan_part
 from pytikv.types import MAX_TIMESTAMP
-from tests.support.expiry import Clock, Login, logins, stored_ids
+from tests.support.expiry import Login, at, logins, stored_ids
 from tests.support.model_tables import MessageUser
+
+__all__ = ["at"]
 
 LAYOUTS = pytest.mark.parametrize(
     "options", [{}, {"shards": 3}, {"keys": "text"}, {"groups": {"user": ["user"]}}], ids=str
 )
-
-
-@pytest.fixture
-def at(db):
-    return Clock(db)
 
 
 def ids(rows):

@@ -19,15 +19,13 @@ from pytikv.server.config import ServeConfig
 from pytikv.server.serve import Server
 from pytikv.testing.sim import World
 from pytikv.types import Timestamp
-from tests.support.expiry import Clock, Login, logins, stored_ids, sweep_keys
+from tests.support.expiry import Login, at, logins, stored_ids, sweep_keys
+from tests.support.waiting import until
+
+__all__ = ["at"]
 
 HOUR = 3600
 LAYOUTS = pytest.mark.parametrize("options", [{}, {"shards": 3}, {"keys": "text"}], ids=str)
-
-
-@pytest.fixture
-def at(db):
-    return Clock(db)
 
 
 @LAYOUTS
@@ -40,6 +38,19 @@ def test_a_sweep_deletes_the_expired_rows_in_batches(db, at, options):
     assert stored_ids(db, table) == [5, 6, 7, 8, 9]
     at.now = 25
     assert [table.sweep(db).changed, table.sweep(db).changed] == [1, 0]
+    assert table.check(db).is_sound
+
+
+@LAYOUTS
+def test_rows_expire_by_the_running_clock_of_pd(db, options):
+    table, now = logins(**options), datetime.datetime.now(datetime.UTC)
+    soon, later = now + datetime.timedelta(seconds=0.05), now + datetime.timedelta(days=1)
+    db.run(table.put_many, [Login(1, "a", soon), Login(2, "b", soon), Login(3, "c", later)])
+    until(lambda: table.get(db.snapshot(), 1) is None)
+    db.run(table.insert, Login(4, "a", later))
+    assert [row.id for row in table.query(db.snapshot())] in ([3, 4], [4, 3])
+    table.sweep(db)
+    assert stored_ids(db, table) == [3, 4]
     assert table.check(db).is_sound
 
 
