@@ -12,7 +12,8 @@ import dataclasses
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from pytikv.model.catalog.index_forms import Form, described_index, difference, index_form, row_form, widened
+from pytikv.model.catalog import groups
+from pytikv.model.catalog.index_forms import Form, described_index, difference, index_form, names_of, row_form, widened
 from pytikv.model.catalog.row import BUILDING, MISSING, READY, CatalogRow, marked_version
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.classes import Records
@@ -55,6 +56,10 @@ class Duty(NamedTuple):
     """The renames that only other releases declare. An update must keep their old names current."""
     leaves_notes: bool
     """Whether a release with upgrades needs a note of each row that the writer stores; see `upgrade_proofs`."""
+    new_groups: frozenset[str]
+    """The declared groups that the writer must announce before it writes; see `groups`."""
+    other_groups: frozenset[str]
+    """The groups that only other releases declare. Their values must be deleted with a row."""
 
     def covers(self, later: Duty) -> bool:
         """Tell whether writes that were made for this duty also fulfil a later one."""
@@ -62,6 +67,7 @@ class Duty(NamedTuple):
         return (
             not later.blocked
             and not later.moved
+            and later.other_groups <= self.other_groups
             and self.leaves_notes >= later.leaves_notes
             and all(mine.get(name) == wanted[name] for name in later.live)
             and later.unsettled & later.live <= self.unsettled
@@ -77,7 +83,10 @@ class Declaration:
         self.version = codec.version
         self.upgrades_to = upgrades_to
         """The version that upgrades lead to, or 0 if there are none."""
-        self.rows = row_form(schema, records)
+        self.rows = row_form(schema, records, codec.renamed)
+        names = {field: names_of(field, records, codec.renamed) for field in records.fields}
+        self.groups = {group: {one for field in held for one in names[field]} for group, held in schema.groups.items()}
+        self._all_names = {one for of_field in names.values() for one in of_field}
         self.forms: dict[str, Form] = {
             name: index_form(schema, one, records, codec.renamed) for name, one in schema.indexes.items()
         }
@@ -91,12 +100,15 @@ class Declaration:
 
     def moved(self, row: CatalogRow) -> str:
         """Describe why the rows are not where this declaration expects them. Empty if no difference is known."""
-        return difference(row.rows, self.rows, self._has_field) if row.rows else ""
+        if not row.rows:
+            return ""
+        change = difference(row.rows, self.rows, self._has_field, row.renamed)
+        return change or groups.lacking_group(row.rows, self.groups, self._all_names)
 
     def change(self, row: CatalogRow, name: str) -> str:
         """Describe the difference between a declared index and its stored entries. Empty if none is known."""
         held, declared = row.forms.get(name), self.forms.get(name)
-        return difference(held, declared, self._has_field) if held and declared else ""
+        return difference(held, declared, self._has_field, row.renamed) if held and declared else ""
 
     def state(self, row: CatalogRow, name: str) -> str:
         """Return READY, BUILDING or MISSING. An index is missing if its entries are for another declaration."""
@@ -157,7 +169,12 @@ class Declaration:
         renamed = {old: new for old, new in row.renamed.items() if old not in known}
         live = frozenset(indexes.keys() & row.live())
         leaves_notes = any(self.version < int(version) for version in row.noted)
-        return Duty(layout, live, ready, usable, unsettled, blocked, self.moved(row), renamed, leaves_notes)
+        new_groups = groups.unsettled(row.rows, self.groups)
+        other_groups = frozenset(row.rows.get("groups", {}).keys() - self.groups.keys())
+        moved = self.moved(row)
+        return Duty(
+            layout, live, ready, usable, unsettled, blocked, moved, renamed, leaves_notes, new_groups, other_groups
+        )
 
     def _described(self, name: str, form: Form | None) -> IndexSchema | str:
         """Return the index of a stored form, or the reason why this class cannot maintain it."""

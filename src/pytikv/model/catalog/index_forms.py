@@ -5,22 +5,24 @@ Decimal, the index keeps its name, but queries would not find the old entries. S
 rows and of each index, to compare them with later declarations.
 
 A field of another name is taken for the same one if the class does not have the old name any more, and if the two have
-a stored name in common where these are known: it was renamed. The condition of a partial index is unknown, so a change
-of it is not noticed.
+a stored name or a protobuf number in common where these are known: it was renamed. The condition of a partial index is
+unknown, so only the sample of `plan` notices a change of it.
 """
 
 from __future__ import annotations
 
 import enum
+import typing
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from pytikv.model.records.classes import Records
-from pytikv.model.records.fields import is_flat
+from pytikv.model.records.fields import classes_of, is_flat
+from pytikv.model.records.hints import arms, class_of
 from pytikv.model.records.scalars import SCALARS
 from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema
 
-__all__ = ["Form", "described_index", "difference", "index_form", "row_form", "widened"]
+__all__ = ["Form", "described_index", "difference", "index_form", "names_of", "row_form", "widened"]
 
 Form = Mapping[str, Any]
 """JSON values by name. Those of the default are left out: false, 0 and empty lists."""
@@ -29,30 +31,58 @@ _TYPES: Final = {scalar.cls: scalar.key_name for scalar in SCALARS} | {tuple: "t
 """The types of a tuple's parts. A class comes before its base class."""
 
 
-def row_form(schema: TableSchema, records: Records[Any]) -> Form:
-    """Return the form of a table's rows."""
-    return _given({**_parts(schema, schema.key, records), "shards": schema.shards})
+def row_form(schema: TableSchema, records: Records[Any], renamed: Mapping[str, str]) -> Form:
+    """Return the form of a table's rows. Writers add their groups to it (`groups`)."""
+    names = [names_of(field, records, renamed) for field in schema.key_fields]
+    return _given({**_parts(schema, schema.key, records), "shards": schema.shards, "names": names})
 
 
 def index_form(schema: TableSchema, index: IndexSchema, records: Records[Any], renamed: Mapping[str, str]) -> Form:
     """Return the form of an index."""
     is_computed = not records.fields.keys() >= set(index.fields)
-    names = [
-        sorted({field, records.wire_names.get(field, field), *(old for old, new in renamed.items() if new == field)})
-        for field in index.fields
-    ]
+    covers = sorted(index.covering)
     return _given(
         {
             **_parts(schema, index.parts, records),
             "unique": index.is_unique,
-            "covers": sorted(index.covering),
+            "covers": covers,
+            "cover_names": [names_of(field, records, renamed) for field in covers],
             "each": index.each is not None,
             "partial": index.where is not None,
             "elements": index.each is not None and index.fields.index(index.each) + 1,
+            "element_types": _element_types(schema, index.each, records),
             "computed": is_computed,
-            "names": not is_computed and records.kind != "protobuf" and names,
+            "names": not is_computed and [names_of(field, records, renamed) for field in index.fields],
         }
     )
+
+
+def names_of(field: str, records: Records[Any], renamed: Mapping[str, str]) -> list[str]:
+    """Return all names by which a declaration knows a field. For protobuf, one is its number, such as `#3`."""
+    names = {field, records.wire_names.get(field, field), *(old for old, new in renamed.items() if new == field)}
+    if records.kind == "protobuf":
+        names.add(f"#{_message_field(records, field).number}")
+    return sorted(names)
+
+
+def _message_field(records: Records[Any], name: str) -> Any:
+    return records.cls.DESCRIPTOR.fields_by_name[name]
+
+
+def _element_types(schema: TableSchema, each: str | None, records: Records[Any]) -> str:
+    """Return the types that the elements of a list have in keys. Empty: unknown."""
+    field = None if each is None or schema.is_text else records.part(each)
+    if field is None:
+        return ""
+    classes: list[type] = []
+    for arm in arms(field.hint):
+        if arm is type(None):
+            continue
+        hints = [hint for hint in typing.get_args(arm) if hint is not ...]
+        # The elements of a dict are its keys.
+        for hint in (hints[:1] if class_of(arm) is dict else hints) or [Any]:
+            classes += classes_of(hint) or [object]
+    return "|".join(_types(classes))
 
 
 def described_index(
@@ -78,6 +108,8 @@ def described_index(
     stored, own = form.get("types", []), _parts(schema, parts, records).get("types", [])
     if list(map(bool, stored)) != list(map(bool, own)) or not _fits("types", stored, own, records.fields.__contains__):
         return f"its types are {_shown(stored)}, and those in the writer's class {_shown(own)}"
+    if _have_no_common_type(form.get("element_types", ""), _element_types(schema, each, records)):
+        return f"its elements have the type {form['element_types']}, and another one in the writer's class"
     return index
 
 
@@ -105,35 +137,75 @@ def _types(classes: Iterable[type] | None) -> list[str]:
     return [] if "" in found else sorted(found)
 
 
-def difference(stored: Form, declared: Form, has_field: Callable[[str], bool]) -> str:
+def difference(stored: Form, declared: Form, has_field: Callable[[str], bool], renamed: Mapping[str, str]) -> str:
     """Describe how a declaration differs from a stored form. Empty: not at all.
 
-    `has_field` tells whether the class has a field or property of some name.
+    `has_field` tells whether the class has a field or property of some name. `renamed` has the renames that any release
+    has declared.
     """
     for name in ("fields", "types", "unique", "covers", "each", "partial", "shards"):
         old, new = stored.get(name), declared.get(name)
         if old != new and not _fits(name, old or [], new or [], has_field):
-            return f"{name}: {_shown(old)}, now {_shown(new)}"
-    if any(
-        set(one).isdisjoint(other)
-        for one, other in zip(stored.get("names", ()), declared.get("names", ()), strict=False)
-    ):
-        return f"fields: {_shown(stored['fields'])}, now {_shown(declared['fields'])}"
+            return _changed(name, stored, declared)
+    pairs = zip(stored.get("names", ()), declared.get("names", ()), strict=False)
+    if any(set(one).isdisjoint(other) for one, other in pairs):
+        return _changed("fields", stored, declared)
+    if _have_no_common_type(stored.get("element_types", ""), declared.get("element_types", "")):
+        return _changed("element_types", stored, declared)
+    if not _covers_the_same(stored, declared, renamed):
+        return _changed("covers", stored, declared)
     return ""
+
+
+def _changed(name: str, stored: Form, declared: Form) -> str:
+    return f"{name.replace('_', ' ')}: {_shown(stored.get(name))}, now {_shown(declared.get(name))}"
+
+
+def _covers_the_same(stored: Form, declared: Form, renamed: Mapping[str, str]) -> bool:
+    """Tell whether the stored entries hold each field that a declaration covers, under one of its names."""
+    wanted = declared.get("cover_names", ())
+    if "cover_names" not in stored and any(name.startswith("#") for names in wanted for name in names):
+        return True  # earlier versions noted no protobuf numbers
+    held = {name for names in _cover_names(stored) for name in names}
+    for _ in renamed:  # a field may have been renamed several times
+        held |= {new for old, new in renamed.items() if old in held}
+    return not any(map(held.isdisjoint, wanted))
+
+
+def _cover_names(stored: Form) -> list[list[str]]:
+    return stored.get("cover_names") or [[field] for field in stored.get("covers", ())]
 
 
 def widened(stored: Form, declared: Form) -> Form:
     """Return a stored form with the types of a declaration that fits it, and the members that older releases omit."""
-    stored = {**stored, **{name: declared[name] for name in ("elements", "computed") if name in declared}}
+    form = {**stored, **{name: declared[name] for name in ("elements", "computed") if name in declared}}
     if "names" in declared:
         known = stored.get("names") or [[field.lstrip("-")] for field in stored["fields"]]
-        stored["names"] = [sorted({*one, *other}) for one, other in zip(known, declared["names"], strict=True)]
+        # Without a common name, the field was only assumed to be the same.
+        if not any(set(one).isdisjoint(other) for one, other in zip(known, declared["names"], strict=True)):
+            form["names"] = [sorted({*one, *other}) for one, other in zip(known, declared["names"], strict=True)]
+    if "cover_names" in declared:
+        covered = [_with_other_names(names, declared["cover_names"]) for names in _cover_names(stored)]
+        if all(any(set(names) <= set(held) for held in covered) for names in declared["cover_names"]):
+            form["cover_names"] = covered
+    if elements := declared.get("element_types"):
+        form["element_types"] = _both_types(stored.get("element_types", elements), elements)
     old, new = stored.get("types"), declared.get("types")
-    if old == new or not old or not new:
-        return stored
-    pairs = zip(old, new, strict=True)
-    both = ["|".join(sorted({*one.split("|"), *other.split("|")})) if one and other else "" for one, other in pairs]
-    return {**stored, "types": both}
+    if old and new:
+        form["types"] = list(map(_both_types, old, new))
+    return form
+
+
+def _with_other_names(names: Sequence[str], fields: Iterable[Sequence[str]]) -> list[str]:
+    return sorted(set(names).union(*(other for other in fields if not set(other).isdisjoint(names))))
+
+
+def _both_types(one: str, other: str) -> str:
+    return "|".join(sorted({*one.split("|"), *other.split("|")})) if one and other else ""
+
+
+def _have_no_common_type(one: str, other: str) -> bool:
+    return bool(one and other) and set(one.split("|")).isdisjoint(other.split("|"))
 
 
 def _fits(name: str, old: Any, new: Any, has_field: Callable[[str], bool]) -> bool:
@@ -142,10 +214,9 @@ def _fits(name: str, old: Any, new: Any, has_field: Callable[[str], bool]) -> bo
         return False
     if name == "covers":
         return all(one in new or not has_field(one) for one in old)
-    pairs = zip(old, new, strict=True)
     if name == "types":
-        return all(not one or not other or set(one.split("|")) & set(other.split("|")) for one, other in pairs)
-    return all(one == other or _is_renamed(one, other, has_field) for one, other in pairs)
+        return not any(map(_have_no_common_type, old, new))
+    return all(one == other or _is_renamed(one, other, has_field) for one, other in zip(old, new, strict=True))
 
 
 def _is_renamed(old: str, new: str, has_field: Callable[[str], bool]) -> bool:

@@ -101,6 +101,11 @@ class Catalog:
         return view
 
     def _refuse_moved(self, change: str) -> None:
+        if change.startswith("groups"):
+            raise SchemaError(
+                f"table {self._schema.name!r} has rows that another release stored with other groups ({change}): "
+                "declare the group in this release too"
+            )
         if change:
             raise SchemaError(
                 f"table {self._schema.name!r} has rows that were stored with another key or other shards "
@@ -119,7 +124,7 @@ class Catalog:
         if self._identity not in leases.introduced:
             return None
         view, (value, duty) = leases.cached(txn.start_ts), self._last
-        if view is None or value is None or view.value != value or duty.blocked or duty.moved:
+        if view is None or value is None or view.value != value or duty.blocked or duty.moved or duty.new_groups:
             return None
         conditions[self] = _Guard(self, backend, leases, view, duty)
         return duty
@@ -130,6 +135,9 @@ class Catalog:
             return duty
         backend = backend_of(txn)
         view = await self._view(backend, txn.start_ts)
+        if self.duty_of(view).new_groups:
+            await Transitions(self.declaration, backend).add_groups()
+            view = await self.load(backend)
         while (duty := self.duty_of(view)).blocked:
             await Transitions(self.declaration, backend).retire(lambda row: self.declaration.duty(row).blocked)
             view = await self.load(backend)

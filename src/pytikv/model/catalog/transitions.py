@@ -13,6 +13,7 @@ from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, TransactionAborted, WriteConflict
+from pytikv.model.catalog import groups
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.leases import Leases, is_alone, lease
 from pytikv.model.catalog.row import BUILDING, LEAVING, MISSING, READY, CatalogRow, marked_version, version_mark
@@ -210,3 +211,20 @@ class Transitions:
         while not await self._change(forget):
             await self.retire(lambda row: {name: ""} if name in row.live() else {})
         await self._leases.outwait(self._backend)
+
+    async def add_groups(self) -> None:
+        """Note the declared groups, and wait until the programs that lack them are refused."""
+        declared = self._declaration.groups
+
+        async def announce(txn: AsyncTransaction, row: CatalogRow) -> frozenset[str]:
+            row.rows = groups.announced(row.rows, declared)
+            if await is_empty(txn, self._layout.everything()):
+                row.rows = groups.settled(row.rows, declared)
+            return groups.unsettled(row.rows, declared)
+
+        async def settle(txn: AsyncTransaction, row: CatalogRow) -> None:
+            row.rows = groups.settled(row.rows, new)
+
+        if new := await self._change(announce):
+            await self._leases.outwait(self._backend, ("groups", new))
+            await self._change(settle)

@@ -82,8 +82,13 @@ class Write:
 
     async def delete(self, old: Sequence[StoredRow]) -> None:
         """Delete rows that were read."""
-        before, places = await self._entries(old), self._stored.places
+        before, places = await self._entries(old), self._places
         await self._apply([removing(row.encoded_key, places(row.encoded_key), before[row.row_key]) for row in old])
+
+    def _places(self, encoded_key: bytes) -> list[bytes]:
+        """Return the stored keys of a row's values, also in the groups that only other releases declare."""
+        others = [self._layout.group_key(encoded_key, group) for group in self._duty.other_groups]
+        return self._stored.places(encoded_key) + others
 
     async def _read(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
         return await read_to_write(self._txn, keys)

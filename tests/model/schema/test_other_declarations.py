@@ -1,0 +1,112 @@
+"""A declaration that would misread the stored rows or entries is refused, and a mere rename is not."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import uuid
+
+import pytest
+
+from pytikv.model import Index, SchemaError, Table, apply
+
+
+@pytest.fixture(autouse=True)
+def releases_are_separate_programs(monkeypatch):
+    monkeypatch.setattr("pytikv.model.table.register", lambda schema: None)
+
+
+def release(*fields, **options):
+    cls = dataclasses.make_dataclass("Item", fields)
+    return Table("item", cls, **{"key": "id", **options})
+
+
+def rows(db, table, **conditions):
+    return [dataclasses.astuple(row) for row in table.query(db.snapshot(), **conditions)]
+
+
+def forget(db, table, *members):
+    """Make the catalog row look as earlier versions of pytikv wrote it."""
+    with db.begin() as txn:
+        row = json.loads(txn.get(table.rows.catalog.key))
+        for form in (row["rows"], *row["forms"].values()):
+            for member in members:
+                form.pop(member, None)
+        txn.put(table.rows.catalog.key, json.dumps(row).encode())
+
+
+ID, NAME, PHOTO = ("id", int), ("name", str), ("photo", str, "")
+GROUP = {"groups": {"large": ["photo"]}}
+
+
+def test_a_release_without_a_group_is_refused_after_the_first_write_to_it(db):
+    old, new = release(ID, NAME, PHOTO), release(ID, NAME, PHOTO, **GROUP)
+    old.put(db, old.cls(1, "ann", "first"))
+    assert rows(db, new) == rows(db, old) == [(1, "ann", "first")]
+
+    new.update(db, 1, name="anna")
+    for call in (lambda: rows(db, old), lambda: old.update(db, 1, photo="second"), lambda: old.delete(db, 1)):
+        with pytest.raises(SchemaError, match=r"the field 'photo' is in the group 'large'.*declare the group"):
+            call()
+    assert rows(db, new) == [(1, "anna", "first")]
+
+
+def test_a_write_that_began_before_the_group_does_not_commit(db):
+    old, new = release(ID, NAME, PHOTO), release(ID, NAME, PHOTO, **GROUP)
+    old.put(db, old.cls(1, "ann", "first"))
+    with pytest.raises(Exception, match="changed while the transaction ran"), db.begin() as txn:  # noqa: PT012
+        old.put(txn, old.cls(2, "bob", "late"))
+        new.update(db, 1, name="anna")
+
+
+def test_a_release_without_the_fields_of_a_group_deletes_them_with_the_row(db):
+    old, new = release(ID, NAME), release(ID, NAME, PHOTO, **GROUP)
+    new.put(db, new.cls(1, "ann", "private"))
+    old.update(db, 1, name="anna")
+    assert rows(db, new) == [(1, "anna", "private")]
+    old.delete(db, 1)
+    old.put(db, old.cls(1, "bob"))
+    assert rows(db, new) == [(1, "bob", "")]
+
+
+def test_another_key_field_is_no_rename(db):
+    old = release(ID, ("cents", int))
+    old.put(db, old.cls(1, 1250))
+    with pytest.raises(SchemaError, match="fields: id, now cents"):
+        rows(db, release(("cents", int), key="cents"))
+    assert rows(db, release(("number", int), key="number", renamed={"id": "number"})) == [(1,)]
+
+
+@pytest.mark.parametrize("is_earlier", [False, True])
+def test_another_covered_field_is_no_rename(db, is_earlier):
+    def covering(field, *fields, **options):
+        return release(ID, NAME, *fields, index=[Index("name", covering=[field])], **options)
+
+    old = covering("credit", ("credit", int), ("cents", int, 0))
+    old.put(db, old.cls(1, "ann", 12, 1250))
+    if is_earlier:
+        forget(db, old, "cover_names")
+    renamed = covering("balance", ("balance", int), renamed={"credit": "balance"})
+    assert renamed.first(db.snapshot(), name="ann", fields=["balance"]) == {"balance": 12}
+
+    other = covering("cents", ("cents", int, 0))
+    with pytest.raises(SchemaError, match=r"out of date|missing"):
+        other.first(db.snapshot(), name="ann", fields=["cents"])
+    apply(db, [other])
+    assert other.first(db.snapshot(), name="ann", fields=["cents"]) == {"cents": 1250}
+
+
+@pytest.mark.parametrize("hint", [list[uuid.UUID], set[uuid.UUID] | None, tuple[uuid.UUID, ...]])
+def test_an_index_over_elements_of_another_type_is_built_again(db, hint):
+    tag, index = uuid.UUID(int=7), [Index("tags", each="tags")]
+    old, new = release(ID, ("tags", list[str]), index=index), release(ID, ("tags", hint), index=index)
+    old.put(db, old.cls(1, [str(tag)]))
+    with pytest.raises(SchemaError, match="types: "):
+        rows(db, new, tags=tag)
+    apply(db, [new])
+    assert len(rows(db, new, tags=tag)) == 1
+
+    # The old release cannot write entries of the new type, so it takes the index out of use.
+    old.put(db, old.cls(2, [str(tag)]))
+    with pytest.raises(SchemaError, match="out of date"):
+        rows(db, new, tags=tag)
