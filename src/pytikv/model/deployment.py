@@ -5,25 +5,35 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+import logging
 from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Final, overload
 
 from pytikv.client.arguments import check_count
-from pytikv.client.txn.access import backend_of, now_ts
+from pytikv.client.txn.access import backend_of, now_ts, snapshot_at
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import WrongType
+from pytikv.model.catalog.descriptions import read_description, save_description
+from pytikv.model.catalog.transitions import is_empty
+from pytikv.model.description.changes import Change, Difference
+from pytikv.model.description.differences import GROUP_MOVE, differences
+from pytikv.model.description.misreads import misread
+from pytikv.model.description.value import Description
 from pytikv.model.dispatch import in_client
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.rows.expiry import time_at
-from pytikv.model.samples import Misfits, sample_rows
+from pytikv.model.samples import sample_pages
 from pytikv.model.schema.maintenance import Maintenance
-from pytikv.model.storage.walk import BATCH, Progress
+from pytikv.model.storage.walk import BATCH, OnProgress, Progress
 from pytikv.model.table import Table
+from pytikv.model.trial import History, Trial
 
 __all__ = ["SAMPLE", "Step", "apply", "checked_tables", "plan"]
 
 SAMPLE: Final = 10_000
+
+logger: Final = logging.getLogger("pytikv")
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -32,7 +42,7 @@ class Step:
 
     table: str
     action: str
-    """"migrate" and "build" are done by `apply`. "drop" is left to `drop_index`. "unsafe" needs a correction."""
+    """`apply` does "migrate", "build" and "repair". "drop" is left to `drop_index`. "unsafe" and "note" need you."""
     name: str
     """The index or field, or an empty text if the step concerns the whole table."""
     reason: str
@@ -54,8 +64,9 @@ def plan(
 def plan(db: Any, tables: Tables, *, sample: int | None = SAMPLE) -> Any:
     """Return what is due and what is unsafe if these declarations are deployed. Writes nothing.
 
-    Due are a migration, the build of an index, and the drop of an index that the table does not declare. Unsafe are a
-    changed key, stored rows that do not fit the class, and equal values in a new unique index.
+    Due are a migration, the build or repair of an index, and the drop of an index that the table does not declare.
+    Unsafe are stored rows that do not fit the declaration, and each difference from the stored description that is not
+    known to be safe while two releases run. A note points to what may be a mistake.
 
     About `sample` rows of each table are read, from all its regions. None reads all rows.
     """
@@ -83,12 +94,13 @@ def apply(
 def apply(
     db: Any, tables: Tables, *, sample: int | None = SAMPLE, batch: int = BATCH, on_progress: OnStep | None = None
 ) -> Any:
-    """Migrate the rows and build the indexes that `plan` lists. Return the steps that were done.
+    """Do the migrations, builds and repairs that `plan` lists, and store the descriptions. Return the steps done.
 
     The tables may be in use. After an interruption, call it again. Nothing is dropped: undeclared indexes stay, and so
     do stored fields that the class no longer has. `on_progress` is called after each transaction of `batch` rows.
 
-    Raises SchemaError if `plan` finds something unsafe. That table is left as it is, and the others are done first.
+    Raises SchemaError if the stored rows do not fit a declaration. That table is left as it is, and the others are done
+    first. A change that is unsafe only for the release before is logged and applied, so stop that release first.
     """
     check_count("batch", batch, low=1, high=10_240)
     return in_client(db, _apply, _checked(tables, sample), sample, batch, on_progress)
@@ -108,38 +120,99 @@ def checked_tables(tables: Any) -> list[Table[Any]]:
     return list(dict.fromkeys(listed))
 
 
+@dataclasses.dataclass(slots=True)
+class _Plan:
+    """The steps of one table."""
+
+    misfits: list[Step]
+    """The unsafe steps that `apply` refuses, because the stored rows do not fit."""
+    warnings: list[Step] = dataclasses.field(default_factory=list)
+    """The other unsafe steps, and the notes."""
+    due: list[Step] = dataclasses.field(default_factory=list)
+    """In the order in which they must be done."""
+
+
 async def _plan(db: AsyncTransactionClient, tables: list[Table[Any]], sample: int | None) -> list[Step]:
-    return [step for table in tables for step in await _steps(db, table, sample)]
+    plans = [await _plan_of(db, table, sample) for table in tables]
+    return [step for one in plans for step in (*one.misfits, *one.warnings, *one.due)]
 
 
-async def _steps(db: AsyncTransactionClient, table: Table[Any], sample: int | None) -> list[Step]:
-    """Return the steps of one table, in the order in which they must be done."""
-    step = functools.partial(Step, table.name)
+async def _plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | None) -> _Plan:
+    step, backend = functools.partial(Step, table.name), backend_of(db)
+    before = await _release_before(db, table)
     try:
-        report = await table.rows.catalog.report(backend_of(db), tries_upgrades=False)
+        report = await table.rows.catalog.report(backend, tries_upgrades=False)
+        await _refuse_misread(db, table, before)
     except SchemaError as error:
-        return [step("unsafe", "", str(error))]
-    unbuilt = [name for name, status in report.items() if status.state not in ("ready", "undeclared")]
-    unproven = await table.rows.catalog.unproven(backend_of(db))
-    # A build of the index on the time fails if a stored time has no zone.
-    indexes, by_time = table.schema.indexes, table.schema.expiry_index
-    unsure = [name for name in dict.fromkeys(unbuilt + unproven) if indexes[name].is_unique or name == by_time]
-    misfits = Misfits(table.rows, unsure, time_at(await now_ts(backend_of(db))))
-    async for row in sample_rows(db, table, sample):
-        misfits.look(row)
-    steps = [step("unsafe", name, reason) for name, reason in misfits.found()]
-    if not misfits.has_damage and (unproven or await _is_migration_due(db, table, report)):
+        return _Plan([step("unsafe", "", str(error))])
+    ready = {name for name, status in report.items() if status.state == "ready"}
+    trial = Trial(table, ready, time_at(await now_ts(backend)))
+    history = History(table, before, trial.misfits)
+    async for snapshot, rows in sample_pages(db, table, sample):
+        await trial.look(snapshot, rows)
+        history.look(rows)
+    misfits = [step("unsafe", name, reason) for name, reason in trial.misfits.found(trial.seen)]
+    named = {one.name for one in misfits}
+    found = [*(differences(before, table.description) if before else ()), *_found_in_sample(table, trial, history)]
+    reported = [one for one in found if one.change.verdict != "safe" and one.name not in named]
+    warnings = [step(one.change.verdict, one.name, one.reason) for one in reported]
+    return _Plan(misfits, warnings, await _due(db, table, report, trial))
+
+
+async def _release_before(db: AsyncTransactionClient, table: Table[Any]) -> Description | None:
+    """Return the stored description of a table, or else that of its namesake with the other style of keys."""
+    own, snapshot = table.description, snapshot_at(backend_of(db), None)
+    try:
+        found = await read_description(snapshot, own.name, own.prefix, own.keys)
+        other_style = "text" if own.keys == "tuple" else "tuple"
+        return found or await read_description(snapshot, own.name, own.prefix, other_style)
+    except SchemaError as error:
+        logger.warning("the declaration is compared only with the rows: %s", error)
+        return None
+
+
+async def _refuse_misread(db: AsyncTransactionClient, table: Table[Any], before: Description | None) -> None:
+    reason = misread(before, table.description) if before else ""
+    if reason and not await is_empty(snapshot_at(backend_of(db), None), table.rows.layout.ranges(None)):
+        raise SchemaError(f"table {table.name!r} would misread its stored rows ({reason}): declare it as before")
+
+
+def _found_in_sample(table: Table[Any], trial: Trial, history: History) -> Iterable[Difference]:
+    """Yield the changes that only the rows show."""
+    for name, reason in history.converted.found(trial.seen):
+        yield Difference(Change.CONVERTED_IN_PLACE, name, reason)
+    for name, group in history.moved_fields():
+        yield Difference(Change.FIELD_MOVED, name, f"moves into the group {group!r}: {GROUP_MOVE}")
+    for name, _ in trial.wrong_entries.found(trial.seen):
+        index = table.schema.indexes[name]
+        is_plain = index.where is None and table.rows.records.fields.keys() >= set(index.fields)
+        if not is_plain or not table.rows.has_exact_fields:
+            reason = (
+                "a validator, property or condition gives other entries than are stored, so each release misses rows "
+                "that the other one wrote" + (", and duplicates can get in" if index.is_unique else "")
+            )
+            yield Difference(Change.VALIDATOR_CHANGED, name, reason)
+
+
+async def _due(db: AsyncTransactionClient, table: Table[Any], report: dict[str, Any], trial: Trial) -> list[Step]:
+    step, steps = functools.partial(Step, table.name), []
+    if not trial.has_damage and await _is_migration_due(db, table, report):
         how = "" if table.rows.stored.upgrades else "; without an upgrade function their values stay as they are"
         steps.append(step("migrate", "", f"rows may be older than version {table.version}{how}"))
-    steps += [step("build", name, report[name].reason) for name in unbuilt if report[name].state != "unmigrated"]
-    undeclared = [name for name, status in report.items() if status.state == "undeclared"]
-    return steps + [
-        step("drop", name, "the store has this index, and the table does not declare it") for name in undeclared
-    ]
+    for name, status in report.items():
+        if status.state not in ("ready", "undeclared", "unmigrated"):
+            steps.append(step("build", name, status.reason))
+    steps += [step("repair", name, reason) for name, reason in trial.wrong_entries.found(trial.seen)]
+    for name, status in report.items():
+        if status.state == "undeclared":
+            steps.append(step("drop", name, "the store has this index, and the table does not declare it"))
+    return steps
 
 
 async def _is_migration_due(db: AsyncTransactionClient, table: Table[Any], report: dict[str, Any]) -> bool:
-    return any(status.state == "unmigrated" for status in report.values()) or await table.needs_migration(db)
+    if any(status.state == "unmigrated" for status in report.values()):
+        return True
+    return bool(await table.rows.catalog.unproven(backend_of(db))) or await table.needs_migration(db)
 
 
 async def _apply(
@@ -148,19 +221,47 @@ async def _apply(
     done: list[Step] = []
     unsafe: list[Step] = []
     for table in tables:
-        steps = await _steps(db, table, sample)
-        if found := [step for step in steps if step.action == "unsafe"]:
-            unsafe += found
-            continue
-        for step in steps:
-            report = None if on_progress is None else functools.partial(on_progress, step)
-            if step.action == "migrate":
-                await Maintenance(table.rows).migrate(db, keeps_unknown=True, batch=batch, on_progress=report)
-            elif step.action == "build":
-                await table.build_index(db, step.name, batch=batch, on_progress=report)
-            else:
-                continue
-            done.append(step)
+        planned = await _plan_of(db, table, sample)
+        unsafe += planned.misfits
+        if not planned.misfits:
+            done += await _carry_out(db, table, planned, {"batch": batch}, on_progress)
     if unsafe:
         raise SchemaError(f"a table with an unsafe change is left as it is: {'; '.join(map(str, unsafe))}")
     return done
+
+
+async def _carry_out(
+    db: AsyncTransactionClient, table: Table[Any], planned: _Plan, pace: dict[str, Any], on_progress: OnStep | None
+) -> list[Step]:
+    for step in planned.warnings:
+        logger.warning("applying a change that plan reports: %s", step)
+    # This makes the indexes of an empty table ready, before an older release writes the first row.
+    await table.rows.catalog.load(backend_of(db))
+    steps = [step for step in planned.due if step.action != "drop"]
+    repaired: Progress | None = None
+    for step in steps:
+        report = None if on_progress is None else functools.partial(on_progress, step)
+        if step.action == "migrate":
+            await Maintenance(table.rows).migrate(db, keeps_unknown=True, on_progress=report, **pace)
+        elif step.action == "build":
+            await table.build_index(db, step.name, on_progress=report, **pace)
+        else:
+            # One check repairs all indexes.
+            repaired = repaired or await _repair(db, table, pace, report)
+            if report is not None:
+                report(repaired)
+    # Last, so that `plan` compares with the release before until all is done.
+    await save_description(backend_of(db), table.description)
+    return steps
+
+
+async def _repair(
+    db: AsyncTransactionClient, table: Table[Any], pace: dict[str, Any], on_progress: OnProgress | None
+) -> Progress:
+    report = await table.check(db, repair=True, on_progress=on_progress, **pace)
+    if not report.is_sound:
+        raise SchemaError(
+            f"table {table.name!r}: {report.found - report.repaired:,} rows cannot be repaired, because they repeat a "
+            "unique value or do not fit the class. Correct those that table.check(db) lists, and apply again"
+        )
+    return Progress(report.rows, report.repaired, None)

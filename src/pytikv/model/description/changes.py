@@ -1,0 +1,96 @@
+"""The kinds of change between two releases of a table, and which of them are known to be safe. No I/O.
+
+A change is *safe* if both releases can run at once and after a rollback, and neither reads a wrong value. Whatever is
+not listed as safe is unsafe. docs/howto/change-a-table.md has the same list.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Mapping
+from typing import Final, NamedTuple
+
+__all__ = ["ARGUMENTS", "Change", "Difference"]
+
+
+class Change(enum.Enum):
+    """A kind of change. `verdict` is "safe", or the action of the step that `plan` lists: "note" or "unsafe"."""
+
+    FIELD_ADDED = "add a field with a default or an upgrade", "safe"
+    REQUIRED_ADDED = "add a field without either", "unsafe"
+    FIELD_REMOVED = "remove a field that has a default", "safe"
+    REQUIRED_REMOVED = "remove a field that has none", "unsafe"
+    FIELD_REPLACED = "remove a field and add another", "note"
+    FIELD_RENAMED = "rename a field", "safe"
+    RENAME_REMOVED = "remove a rename", "safe"
+    NUMBER_CHANGED = "change the number of a protobuf field", "unsafe"
+    TYPE_CHANGED = "change a type", "unsafe"
+    REQUIRED_CHANGED = "add or remove a default", "safe"
+    DEFAULT_CHANGED = "change a default", "unsafe"
+    EXTRAS_CHANGED = "allow or forbid extra fields", "safe"
+    VALIDATOR_CHANGED = "change code that computes indexed values", "unsafe"
+    VERSION_RAISED = "raise the version", "safe"
+    VERSION_LOWERED = "lower the version", "note"
+    UPGRADE_ADDED = "convert into a new field", "safe"
+    CONVERTED_IN_PLACE = "convert a field in place", "unsafe"
+    UPGRADE_REMOVED = "remove an upgrade", "safe"
+    INDEX_ADDED = "add an index", "safe"
+    INDEX_CHANGED = "change an index", "safe"
+    INDEX_REMOVED = "remove an index", "safe"
+    GROUP_CHANGED = "add or remove a group with its fields", "safe"
+    FIELD_MOVED = "move a field into or out of a group", "unsafe"
+    EXPIRY_CHANGED = "add or remove expiry", "safe"
+    EXPIRY_MOVED = "expire by another field", "unsafe"
+    REVISION_ADDED = "add a revision", "safe"
+    REVISION_REMOVED = "remove the revision", "note"
+    REVISION_MOVED = "count revisions in another field", "unsafe"
+    IDS_CHANGED = "add or remove a sequence of ids", "safe"
+    IDS_MOVED = "take ids from another sequence", "note"
+    COMPRESSION_CHANGED = "turn compression on or off", "safe"
+    SECRET_CHANGED = "change the secret", "safe"
+    CODEC_CHANGED = "change the codec", "unsafe"
+    KEY_CHANGED = "change the key", "unsafe"
+    SHARDS_CHANGED = "change the shards", "unsafe"
+    PLACE_CHANGED = "change the name, the prefix or the style of keys", "unsafe"
+    OTHER = "anything else", "unsafe"
+
+    def __init__(self, title: str, verdict: str) -> None:
+        self.title = title
+        self.verdict = verdict
+
+
+class Difference(NamedTuple):
+    """One change of a table. `name` is the field or index, or empty. Only a safe change may lack a `reason`."""
+
+    change: Change
+    name: str = ""
+    reason: str = ""
+
+
+ARGUMENTS: Final[Mapping[str, Change]] = {
+    "Table.name": Change.PLACE_CHANGED,
+    "Table.cls": Change.TYPE_CHANGED,
+    "Table.key": Change.KEY_CHANGED,
+    "Table.unique": Change.INDEX_ADDED,
+    "Table.index": Change.INDEX_ADDED,
+    "Table.codec": Change.CODEC_CHANGED,
+    "Table.groups": Change.FIELD_MOVED,
+    "Table.shards": Change.SHARDS_CHANGED,
+    "Table.keys": Change.PLACE_CHANGED,
+    "Table.version": Change.VERSION_RAISED,
+    "Table.renamed": Change.FIELD_RENAMED,
+    "Table.upgrade": Change.UPGRADE_ADDED,
+    "Table.expires": Change.EXPIRY_CHANGED,
+    "Table.compress": Change.COMPRESSION_CHANGED,
+    "Table.prefix": Change.PLACE_CHANGED,
+    "Table.secret": Change.SECRET_CHANGED,
+    "Table.ids": Change.IDS_CHANGED,
+    "Table.revision": Change.REVISION_ADDED,
+    "Index.parts": Change.INDEX_CHANGED,
+    "Index.unique": Change.INDEX_CHANGED,
+    "Index.covering": Change.INDEX_CHANGED,
+    "Index.where": Change.INDEX_CHANGED,
+    "Index.each": Change.INDEX_CHANGED,
+    "Index.name": Change.INDEX_ADDED,
+}
+"""Each argument of a declaration, with a kind of change that it can cause. A new argument must be judged here."""

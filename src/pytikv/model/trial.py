@@ -1,0 +1,225 @@
+"""Try a declaration on stored rows. This finds what no description shows: validators, conditions, upgrades, values."""
+
+from __future__ import annotations
+
+import datetime
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from typing import Any, Final
+
+from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.model.description.field_differences import same_fields
+from pytikv.model.description.value import Description
+from pytikv.model.errors import RowError
+from pytikv.model.rows.expiry import is_expired
+from pytikv.model.samples import Tally, shown_key
+from pytikv.model.schema.checks import Claims
+from pytikv.model.storage.layout import Entry
+from pytikv.model.storage.stored_rows import StoredRow
+from pytikv.model.storage.upgrades import plain_fields
+from pytikv.model.table import Table
+
+__all__ = ["History", "Trial"]
+
+_MAX_UNIQUE_VALUES: Final = 1_000_000
+
+
+class Trial:
+    """Reads rows as a table's program would, and computes their entries.
+
+    Those of the `ready` indexes are compared with the stored ones. Rows that are expired at `now` repeat no value.
+    """
+
+    def __init__(self, table: Table[Any], ready: Collection[str], now: datetime.datetime) -> None:
+        self._rows = table.rows
+        self._ready = ready
+        self._now = now
+        self._owners: dict[bytes, tuple[Any, ...]] = {}
+        self.seen = 0
+        self.misfits = Tally()
+        """The rows that the declaration cannot read or index."""
+        self.wrong_entries = Tally()
+        self.has_damage = False
+        """Whether a value is too damaged to tell its version."""
+
+    async def look(self, snapshot: AsyncSnapshot, rows: Sequence[StoredRow]) -> None:
+        """Check rows that were read from a snapshot with all their values."""
+        self.seen += len(rows)
+        wanted: list[tuple[StoredRow, str, dict[bytes, bytes | None]]] = []
+        for row in rows:
+            if (record := self._record(row)) is None:
+                continue
+            for name in self._rows.schema.indexes:
+                entries = self._entries(row, record, name)
+                # A row that waits for an upgrade has the entries of its old values, and a migration replaces them.
+                if entries is not None and name in self._ready and not self._rows.stored.is_old(row.values[0]):
+                    wanted.append((row, name, self._wanted(row, record, name, entries)))
+        keys = [key for _, _, values in wanted for key in values]
+        there = await snapshot.batch_get(keys) if keys else {}
+        for row, name, values in wanted:
+            if any(self._differs(snapshot, row, name, (key, there.get(key)), value) for key, value in values.items()):
+                self.wrong_entries.add(name, "have other entries than the table computes", _row(row))
+
+    def _record(self, row: StoredRow) -> Any:
+        """Return the record of a row, or count why there is none."""
+        layout = self._rows.layout
+        try:
+            record = self._rows.stored.record(row.row_key, row.values)
+            key = layout.key_of(record)
+            if layout.encoded_key(key) == row.encoded_key:
+                return record
+            self.misfits.add("", "get another key when they are read", f"{_row(row)} gets {shown_key(key)}")
+        except RowError as error:
+            for fault in list(self._unfit_fields(row)) or [(error.field, "cannot be read", str(error))]:
+                self.misfits.add(*fault)
+        return None
+
+    def _entries(self, row: StoredRow, record: Any, name: str) -> list[Entry] | None:
+        """Return the entries of a record in one index, or count why there are none."""
+        try:
+            entries = self._rows.layout.entries(record, row.encoded_key, row.key, [name])
+        except RowError as error:
+            example = str(self._rows.stored.named(error, row.row_key))
+            self.misfits.add(name, "have a value that this index cannot hold", example)
+            return None
+        self._count_duplicates(row, record, [entry for entry in entries if entry.is_exclusive])
+        return entries
+
+    def _count_duplicates(self, row: StoredRow, record: Any, entries: Sequence[Entry]) -> None:
+        field = self._rows.schema.expires
+        if not entries or (field and self._is_expired(getattr(record, field))):
+            return
+        for entry in entries:
+            if entry.key in self._owners:
+                rows = f"the rows {shown_key(self._owners[entry.key])} and {shown_key(row.key)}"
+                example = f"{rows} have {shown_key(entry.values)}"
+                self.misfits.add(entry.index_name, "repeat a value of this unique index", example)
+            elif len(self._owners) < _MAX_UNIQUE_VALUES:
+                self._owners[entry.key] = row.key
+
+    def _is_expired(self, time: datetime.datetime | None) -> bool:
+        return time is not None and time.tzinfo is not None and is_expired(time, self._now)
+
+    def _wanted(self, row: StoredRow, record: Any, name: str, entries: Sequence[Entry]) -> dict[bytes, bytes | None]:
+        """Return the values that some keys of an index should have. None: no entry of this row."""
+        if entries or self._rows.schema.indexes[name].where is None:
+            return {entry.key: entry.value for entry in entries}
+        try:
+            return dict.fromkeys(self._rows.layout.entry_keys(name, record, row.encoded_key, row.key))
+        except (RowError, AttributeError, TypeError):
+            return {}  # the condition keeps out the values that the index cannot hold
+
+    def _differs(
+        self,
+        snapshot: AsyncSnapshot,
+        row: StoredRow,
+        name: str,
+        found: tuple[bytes, bytes | None],
+        wanted: bytes | None,
+    ) -> bool:
+        key, value = found
+        if value is None or value == wanted:
+            return value != wanted
+        index, layout = self._rows.schema.indexes[name], self._rows.layout
+        is_own = Claims(self._rows, snapshot, name).owner(key, value) == row.row_key
+        if wanted is None or not is_own or not index.covering:
+            return is_own == (wanted is None)
+        # Releases store covered fields under different names if one has renamed them.
+        try:
+            covered = [layout.read_entry(index, key, one)[1] or b"" for one in (value, wanted)]
+            stored, computed = (self._rows.codec.decode_fields([one], index.covering) for one in covered)
+        except RowError:
+            return True
+        return stored != computed
+
+    def _unfit_fields(self, row: StoredRow) -> Iterator[tuple[str, str, str]]:
+        codec, stored = self._rows.codec, self._rows.stored
+        try:
+            codec.version_of(row.values[0])
+        except RowError:
+            self.has_damage = True
+            return
+        try:
+            values = stored.upgraded(row.values)
+            codec.stored_fields(values, ())
+        except RowError:
+            return
+        for name, field in self._rows.records.fields.items():
+            try:
+                if not codec.stored_fields(values, (name,)) and field.default is None:
+                    yield name, "lack this field, which has no default", _row(row)
+            except RowError as error:
+                yield name, "do not fit the type of this field", str(stored.named(error, row.row_key))
+
+
+class History:
+    """Compares rows with the release before, which has the description `before`. None: the store has none."""
+
+    def __init__(self, table: Table[Any], before: Description | None, misfits: Tally) -> None:
+        declared = table.description
+        self._rows = table.rows
+        self._before = before
+        self._misfits = misfits
+        self._shared: list[str] = []
+        self._lost_upgrades: list[int] = []
+        self._lost_names: dict[str, str] = {}
+        if before is not None:
+            self._shared = [new.name for _, new in same_fields(before, declared)]
+            self._lost_upgrades = [
+                old for old in before.upgrades if old not in declared.upgrades and old < table.version
+            ]
+            kept = {field.stored_name for field in declared.fields.values()}
+            names = {old: before.fields[new].stored_name for old, new in before.renamed.items()}
+            self._lost_names = {old: new for old, new in names.items() if new in kept and old not in declared.renamed}
+        self._in_main: set[str] = set()
+        self._in_groups: set[str] = set()
+        self.converted = Tally()
+        """The rows in which a new upgrade changes a field that the release before has too."""
+
+    def look(self, rows: Iterable[StoredRow]) -> None:
+        """Check rows that have all their values."""
+        for row in rows:
+            try:
+                self._look_at(row)
+            except RowError:
+                continue  # `Trial` reports it
+
+    def _look_at(self, row: StoredRow) -> None:
+        codec, records = self._rows.codec, self._rows.records
+        if self._before is None:
+            if self._rows.schema.groups:
+                self._in_main.update(self._values(row.values[:1]))
+                self._in_groups.update(self._values(row.values[1:]))
+            return
+        version = codec.version_of(row.values[0])
+        if any(version <= old for old in self._lost_upgrades):
+            self._misfits.add("", "still need an upgrade that is no longer declared", _row(row))
+        plain = plain_fields(codec, records, row.values) if self._lost_names else {}
+        for old, new in self._lost_names.items():
+            if old in plain and (new not in plain or plain[new] != plain[old]):
+                fault = f"have this field's value only under its old name {old!r}"
+                self._misfits.add(codec.body.present_name(new), fault, _row(row))
+        if self._rows.stored.is_old(row.values[0]) and version > max(self._before.upgrades, default=-1):
+            stored, upgraded = self._values(row.values), self._values(self._rows.stored.upgraded(row.values))
+            for name in self._shared:
+                if name in stored and repr(stored[name]) != repr(upgraded.get(name)):
+                    self.converted.add(name, "get another value, which the release before may misread", _row(row))
+
+    def _values(self, values: Sequence[bytes]) -> dict[str, Any]:
+        """Return the stored fields by their names in the class, without regard to their declared types."""
+        codec, records = self._rows.codec, self._rows.records
+        if records.kind == "protobuf":
+            return {field.name: value for field, value in codec.decode(values).ListFields()}
+        return plain_fields(codec, records, values, by_field=True)
+
+    def moved_fields(self) -> list[tuple[str, str]]:
+        """Return the fields that no row has in their group yet, each with the group. Only without a description."""
+        return [
+            (field, group)
+            for group, fields in self._rows.schema.groups.items()
+            for field in fields
+            if field in self._in_main and field not in self._in_groups
+        ]
+
+
+def _row(row: StoredRow) -> str:
+    return f"the row {shown_key(row.key)}"
