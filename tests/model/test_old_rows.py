@@ -120,7 +120,7 @@ def test_a_class_that_cannot_compute_an_index_marks_it(db, caplog, fields, reaso
 @pytest.mark.parametrize("kind", ["dataclass", "protobuf"])
 def test_an_undeclared_index_over_a_field_of_a_group(db, kind):
     cls = make_table(kind, prefix=b"class").cls
-    new = Table("user", cls, key="id", index=["age"])
+    new = Table("user", cls, key="id", index=["age"], groups={"cold": ["note"]})
     registry._registered.clear()  # the other table belongs to another program
     old = Table("user", cls, key="id", groups={"cold": ["age"]})
     db.run(new.put, cls(id=1, age=5))

@@ -183,15 +183,14 @@ def _found_in_sample(table: Table[Any], trial: Trial, history: History) -> Itera
         yield Difference(Change.CONVERTED_IN_PLACE, name, reason)
     for name, group in history.moved_fields():
         yield Difference(Change.FIELD_MOVED, name, f"moves into the group {group!r}: {GROUP_MOVE}")
-    for name, _ in trial.wrong_entries.found(trial.seen):
-        index = table.schema.indexes[name]
+    wrong = {name for name, _ in trial.wrong_entries.found(trial.seen)}
+    for name, index in table.schema.indexes.items():
         is_plain = index.where is None and table.rows.records.fields.keys() >= set(index.fields)
-        if not is_plain or not table.rows.has_exact_fields:
-            reason = (
-                "a validator, property or condition gives other entries than are stored, so each release misses rows "
-                "that the other one wrote" + (", and duplicates can get in" if index.is_unique else "")
-            )
-            yield Difference(Change.VALIDATOR_CHANGED, name, reason)
+        runs_code = not is_plain or not table.rows.has_exact_fields
+        if (name in wrong and runs_code) or not trial.changed_fields.isdisjoint((*index.fields, *index.covering)):
+            reason = "a validator, property or condition has changed, so queries miss rows of the other release"
+            duplicates = ", and duplicates can get in" if index.is_unique else ""
+            yield Difference(Change.VALIDATOR_CHANGED, name, reason + duplicates)
 
 
 async def _due(db: AsyncTransactionClient, table: Table[Any], report: dict[str, Any], trial: Trial) -> list[Step]:
@@ -237,6 +236,7 @@ async def _carry_out(
         logger.warning("applying a change that plan reports: %s", step)
     # This makes the indexes of an empty table ready, before an older release writes the first row.
     await table.rows.catalog.load(backend_of(db))
+    await save_description(backend_of(db), table.description)
     steps = [step for step in planned.due if step.action != "drop"]
     repaired: Progress | None = None
     for step in steps:
@@ -250,8 +250,6 @@ async def _carry_out(
             repaired = repaired or await _repair(db, table, pace, report)
             if report is not None:
                 report(repaired)
-    # Last, so that `plan` compares with the release before until all is done.
-    await save_description(backend_of(db), table.description)
     return steps
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import datetime
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Any, Final
@@ -38,6 +39,11 @@ class Trial:
         self.misfits = Tally()
         """The rows that the declaration cannot read or index."""
         self.wrong_entries = Tally()
+        self.changed_fields: set[str] = set()
+        """The fields of unbuilt indexes whose stored values the class changes when it reads them."""
+        unbuilt = [index for name, index in table.schema.indexes.items() if name not in ready]
+        used = {field for index in unbuilt for field in (*index.fields, *index.covering)}
+        self._watched = set() if table.rows.has_exact_fields else used
         self.has_damage = False
         """Whether a value is too damaged to tell its version."""
 
@@ -48,6 +54,8 @@ class Trial:
         for row in rows:
             if (record := self._record(row)) is None:
                 continue
+            if self._watched and not self._rows.stored.is_old(row.values[0]):
+                self._note_changed_fields(row, record)
             for name in self._rows.schema.indexes:
                 entries = self._entries(row, record, name)
                 # A row that waits for an upgrade has the entries of its old values, and a migration replaces them.
@@ -72,6 +80,14 @@ class Trial:
             for fault in list(self._unfit_fields(row)) or [(error.field, "cannot be read", str(error))]:
                 self.misfits.add(*fault)
         return None
+
+    def _note_changed_fields(self, row: StoredRow, record: Any) -> None:
+        codec, records = self._rows.codec, self._rows.records
+        with contextlib.suppress(RowError):
+            stored = plain_fields(codec, records, row.values, by_field=True)
+            read = plain_fields(codec, records, [codec.encode(record)], by_field=True)
+            known = self._watched & stored.keys() & read.keys()
+            self.changed_fields.update(field for field in known if stored[field] != read[field])
 
     def _entries(self, row: StoredRow, record: Any, name: str) -> list[Entry] | None:
         """Return the entries of a record in one index, or count why there are none."""

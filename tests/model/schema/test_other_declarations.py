@@ -8,6 +8,7 @@ import uuid
 
 import pytest
 
+from pytikv.errors import TransactionAborted
 from pytikv.model import Index, SchemaError, Table, apply
 
 
@@ -45,7 +46,7 @@ def test_a_release_without_a_group_is_refused_after_the_first_write_to_it(db):
     assert rows(db, new) == rows(db, old) == [(1, "ann", "first")]
 
     new.update(db, 1, name="anna")
-    for call in (lambda: rows(db, old), lambda: old.update(db, 1, photo="second"), lambda: old.delete(db, 1)):
+    for call in (lambda: old.update(db, 1, photo="second"), lambda: old.delete(db, 1)):
         with pytest.raises(SchemaError, match=r"the field 'photo' is in the group 'large'.*declare the group"):
             call()
     assert rows(db, new) == [(1, "anna", "first")]
@@ -54,7 +55,7 @@ def test_a_release_without_a_group_is_refused_after_the_first_write_to_it(db):
 def test_a_write_that_began_before_the_group_does_not_commit(db):
     old, new = release(ID, NAME, PHOTO), release(ID, NAME, PHOTO, **GROUP)
     old.put(db, old.cls(1, "ann", "first"))
-    with pytest.raises(Exception, match="changed while the transaction ran"), db.begin() as txn:  # noqa: PT012
+    with pytest.raises(TransactionAborted, match="changed while the transaction ran"), db.begin() as txn:  # noqa: PT012
         old.put(txn, old.cls(2, "bob", "late"))
         new.update(db, 1, name="anna")
 
@@ -73,7 +74,7 @@ def test_another_key_field_is_no_rename(db):
     old = release(ID, ("cents", int))
     old.put(db, old.cls(1, 1250))
     with pytest.raises(SchemaError, match="fields: id, now cents"):
-        rows(db, release(("cents", int), key="cents"))
+        release(("cents", int), key="cents").delete(db, 1)
     assert rows(db, release(("number", int), key="number", renamed={"id": "number"})) == [(1,)]
 
 

@@ -47,10 +47,8 @@ def _pairs(
         else:
             unmatched.append(new)
     by_new_name = {old_names.get(field.stored_name, field.stored_name): field for field in left.values()}
-    for new in unmatched:
-        if old := by_new_name.pop(old_names.get(new.stored_name, new.stored_name), None):
-            pairs.append((old, new))
-    return pairs
+    renamed = {old_names.get(field.stored_name, field.stored_name): field for field in unmatched}
+    return pairs + [(by_new_name[name], new) for name, new in renamed.items() if name in by_new_name]
 
 
 class FieldComparison:

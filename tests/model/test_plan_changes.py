@@ -1,0 +1,278 @@
+"""Each difference between two releases is on the list of safe changes, or `plan` reports it."""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import inspect
+import pathlib
+import re
+
+import msgspec
+import pydantic
+import pytest
+from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
+
+from pytikv.model import Index, SchemaError, Table, UniqueViolation, apply, plan
+from pytikv.model.description.changes import ARGUMENTS, Change
+from pytikv.model.description.differences import COMPARED, differences
+from pytikv.model.description.misreads import misread
+from pytikv.model.description.stored_form import description_key
+from pytikv.model.description.value import Description, FieldDescription
+from tests.support.table_changes import (
+    BASE,
+    CENTS,
+    EXAMPLES,
+    MOBILE,
+    TEXT,
+    declared,
+    field,
+    first_rows,
+    index,
+    releases,
+)
+
+GUIDE = pathlib.Path(__file__).parents[2] / "docs/howto/change-a-table.md"
+NOT_DESCRIBED = (Change.VALIDATOR_CHANGED, Change.CONVERTED_IN_PLACE, Change.SECRET_CHANGED)
+
+
+@pytest.fixture(autouse=True)
+def releases_are_separate_programs(monkeypatch):
+    monkeypatch.setattr("pytikv.model.table.register", lambda schema: None)
+
+
+def deployed(db, table):
+    apply(db, [table])
+    table.put_many(db, first_rows(table))
+    return table
+
+
+def listed(steps):
+    return [(step.action, step.name) for step in steps]
+
+
+def changes(old, new):
+    return [(one.change, one.name) for one in differences(old.description, new.description)]
+
+
+def of_class(cls, **options):
+    return Table("item", cls, key="id", **options)
+
+
+def record(name, *fields):
+    return dataclasses.make_dataclass(name, fields)
+
+
+def message(*fields):
+    """Declare a table of messages. Each field is a name, a number and a type."""
+    file = descriptor_pb2.FileDescriptorProto(name="item.proto", syntax="proto3")
+    item = file.message_type.add(name="Item")
+    for name, number, kind in (("id", 1, "int64"), *fields):
+        item.field.add(name=name, number=number, type=f"TYPE_{kind.upper()}", label="LABEL_OPTIONAL")
+    pool = descriptor_pool.DescriptorPool()
+    pool.AddSerializedFile(file.SerializeToString())
+    return of_class(message_factory.GetMessageClass(pool.FindMessageTypeByName("Item")))
+
+
+# --- the list ---------------------------------------------------------------------------------------------------------
+
+
+def test_every_argument_of_a_declaration_is_judged():
+    arguments = {f"{cls.__name__}.{name}" for cls in (Table, Index) for name in inspect.signature(cls).parameters}
+    assert arguments == ARGUMENTS.keys()
+
+
+def test_every_part_of_a_description_is_compared():
+    assert {one.name for one in dataclasses.fields(Description)} == COMPARED
+    assert FieldDescription._fields == ("name", "stored_name", "schema", "is_required", "default", "number")
+
+
+def test_a_part_that_nobody_has_judged_is_unsafe():
+    later = dataclasses.make_dataclass("Later", [("tier", int, 0)], bases=(Description,), frozen=True, kw_only=True)
+    old = later(**vars(declared([BASE]).description))
+    assert [one.change for one in differences(old, dataclasses.replace(old, tier=1))] == [Change.OTHER]
+
+
+def test_the_guide_lists_every_kind_of_change():
+    rows = re.findall(r"^\| \[?([^]|]+?)(?:]\(\S+\))? \| (safe|note|unsafe) \|", GUIDE.read_text(), re.MULTILINE)
+    assert rows == [(change.title, change.verdict) for change in Change]
+
+
+def test_every_kind_of_change_has_an_example():
+    tested_below = {Change.NUMBER_CHANGED, Change.EXTRAS_CHANGED, Change.OTHER}
+    assert {example.change for example in EXAMPLES} | tested_below == set(Change)
+
+
+@pytest.mark.parametrize("example", EXAMPLES, ids=lambda example: example.change.name.lower())
+def test_plan_gives_the_verdict_of_the_list(db, example):
+    old, new = releases(example)
+    assert example.change in (*NOT_DESCRIBED, *(change for change, _ in changes(old, new)))
+    deployed(db, old)
+    assert plan(db, [old]) == []
+    assert {step.action for step in plan(db, [new])} & {"unsafe", "note"} == {example.change.verdict} - {"safe"}
+
+
+# --- fields -----------------------------------------------------------------------------------------------------------
+
+
+def test_nested_records_follow_the_rules_of_fields():
+    def table(name, *fields):
+        return of_class(record("Item", ("id", int), ("homes", dict[str, list[record(name, *fields)]] | None)))
+
+    old = table("Address", ("street", str), ("zip", int, 0))
+    assert changes(old, table("Place", ("street", str), ("zip", int, 0))) == []
+    assert changes(old, table("Address", ("street", str), ("zip", str, ""))) == [(Change.TYPE_CHANGED, "homes.zip")]
+    assert changes(old, table("Address", ("zip", int, 0))) == [(Change.REQUIRED_REMOVED, "homes.street")]
+    assert (Change.FIELD_REPLACED, "homes.code") in changes(old, table("Address", ("street", str), ("code", int, 0)))
+
+
+@dataclasses.dataclass
+class Node:
+    id: int
+    children: list[Node]
+
+
+def test_a_record_may_contain_itself():
+    assert changes(of_class(Node), of_class(Node)) == []
+
+
+def test_another_library_or_container_is_no_change():
+    plain = of_class(record("Item", ("id", int), ("tags", list[str])))
+    struct = of_class(msgspec.defstruct("Item", [("id", int), ("labels", tuple[str, ...])], rename={"labels": "tags"}))
+    model = of_class(pydantic.create_model("Item", id=int, tags=list[str], __config__={"extra": "allow"}))
+    assert changes(plain, struct) == [(Change.FIELD_RENAMED, "labels")]
+    assert changes(plain, model) == [(Change.EXTRAS_CHANGED, "")]
+
+
+def test_a_forgotten_rename_gets_a_note_until_it_is_applied(db):
+    deployed(db, declared([BASE]))
+    new = declared([BASE, {"fields": MOBILE["fields"]}])
+    (step,) = plan(db, [new])
+    assert (step.action, step.name) == ("note", "mobile")
+    assert "renamed={'phone': 'mobile'}" in step.reason
+    assert apply(db, [new]) == plan(db, [new]) == []
+
+
+def test_apply_logs_a_change_that_is_unsafe_only_for_the_release_before(db, caplog):
+    deployed(db, declared([BASE]))
+    new = declared([BASE, field("price", int | None)])
+    assert listed(plan(db, [new])) == [("unsafe", "price")]
+    apply(db, [new])
+    assert "its type was int and is now int | None" in caplog.text
+    assert plan(db, [new]) == []
+
+
+def test_protobuf_fields_are_compared_by_their_numbers():
+    old = message(("size", 2, "int64"), ("age", 3, "int64"))
+    assert changes(old, message(("length", 2, "int64"), ("age", 3, "int64"))) == [(Change.FIELD_RENAMED, "length")]
+    assert (Change.NUMBER_CHANGED, "age") in changes(old, message(("size", 2, "int64"), ("age", 4, "int64")))
+    assert changes(old, message(("size", 2, "int32"), ("age", 3, "int64"))) == [(Change.TYPE_CHANGED, "size")]
+
+
+def test_only_silent_errors_count_as_misreads():
+    def reason(old, new):
+        return misread(old.description, new.description)
+
+    old = message(("size", 2, "int64"), ("age", 3, "int64"))
+    assert reason(old, message(("size", 3, "int64"), ("age", 2, "int64"))) == "number 3: the field age, now size"
+    assert reason(old, message(("size", 2, "sint64"))) == "type of size: varint, now zigzag"
+    later = message(("old_size", 2, "int32"), ("size", 4, "string"))
+    assert reason(old, later) == reason(later, old) == ""
+
+    text, binary = declared([BASE]), [BASE, field("text", bytes, b"")]
+    assert reason(text, declared(binary)) == "type of text: str, now bytes"
+    assert reason(text, declared([*binary, {"version": 2, "upgrade": {1: dict}}])) == ""
+    for example in EXAMPLES:
+        if example.change is not Change.SHARDS_CHANGED:
+            assert reason(*releases(example)) == reason(*reversed(releases(example))) == ""
+
+
+def test_apply_refuses_a_declaration_that_would_misread(db):
+    deployed(db, declared([BASE]))
+    with pytest.raises(SchemaError, match="type of text: str, now bytes"):
+        apply(db, [declared([BASE, field("text", bytes, b"")])])
+
+
+# --- what only the rows show ------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("first", "removal", "reason"),
+    [
+        (MOBILE, {"renamed": {"phone": None}}, "only under its old name 'phone'"),
+        (CENTS | field("cents", int, 0), {"upgrade": None}, "still need an upgrade"),
+    ],
+)
+def test_a_rename_or_an_upgrade_stays_while_rows_need_it(db, first, removal, reason):
+    old, new = deployed(db, declared([BASE])), declared([BASE, first, {"version": 2}])
+    apply(db, [new])
+    last = declared([BASE, first, {"version": 2}, removal])
+    assert plan(db, [last]) == []
+    old.put(db, first_rows(old)[0])
+    with pytest.raises(SchemaError, match=f"1 of 2 rows read .*{reason}"):
+        apply(db, [last])
+
+
+def test_a_move_into_a_group_is_found_without_a_description(db):
+    deployed(db, declared([BASE]))
+    db.run(lambda txn: txn.delete(description_key("item", b"", "tuple")))
+    (step,) = plan(db, [declared([BASE, TEXT])])
+    assert str(step).startswith("unsafe item.text: moves into the group 'text': stop all programs")
+
+
+def test_an_index_that_cannot_hold_the_stored_values_is_unsafe(db):
+    old = deployed(db, declared([BASE]))
+    old.update(db, 1, until=datetime.datetime(2024, 5, 1))
+    (unsafe, build) = plan(db, [declared([BASE, index("until")])])
+    assert listed([unsafe, build]) == [("unsafe", "until"), ("build", "until")]
+    assert "1 of 2 rows read have a value that this index cannot hold" in unsafe.reason
+
+
+class Account(pydantic.BaseModel):
+    id: int
+    email: str
+
+
+class LoweredAccount(Account):
+    @pydantic.field_validator("email")
+    @classmethod
+    def in_lower_case(cls, value):
+        return value.lower()
+
+
+def test_apply_repairs_the_entries_that_a_new_validator_changes(db):
+    old, new = of_class(Account, unique=["email"]), of_class(LoweredAccount, unique=["email"])
+    old.put_many(db, [Account(id=1, email="Ann@example.org"), Account(id=2, email="bob@example.org")])
+    assert listed(plan(db, [new])) == [("unsafe", "email"), ("repair", "email")]
+    ends = []
+    done = apply(db, [new], on_progress=lambda step, progress: ends.append(progress.position is None))
+    assert (listed(done), ends.count(True)) == ([("repair", "email")], 1)
+    assert (new.by(db, email="ann@example.org").id, plan(db, [new])) == (1, [])
+    with pytest.raises(UniqueViolation):
+        new.insert(db, LoweredAccount(id=3, email="ANN@example.org"))
+
+
+def test_a_validator_that_makes_duplicates_or_other_keys_is_refused(db):
+    rows = [Account(id=1, email="Ann@example.org"), Account(id=2, email="ann@example.org")]
+    of_class(Account, unique=["email"]).put_many(db, rows)
+    with pytest.raises(SchemaError, match="repeat a value of this unique index"):
+        apply(db, [of_class(LoweredAccount, unique=["email"])])
+    Table("keyed", Account, key="email").put_many(db, rows)
+    with pytest.raises(SchemaError, match="1 of 2 rows read get another key"):
+        apply(db, [Table("keyed", LoweredAccount, key="email")])
+
+
+def test_a_lost_entry_is_repaired(db):
+    table = deployed(db, declared([BASE]))
+    (key, _), _ = db.snapshot().scan(*table.rows.layout.index_range("city"))
+    db.run(lambda txn: txn.delete(key))
+    assert listed(plan(db, [table])) == listed(apply(db, [table])) == [("repair", "city")]
+    assert table.count(db, city="Oslo") == 2
+
+
+def test_apply_records_an_empty_table(db):
+    old, new = declared([BASE]), declared([BASE, index("price")])
+    assert apply(db, [new]) == []
+    assert db.snapshot().get(description_key("item", b"", "tuple")) is not None
+    old.put_many(db, first_rows(old))
+    assert new.count(db, price=1) == 2
