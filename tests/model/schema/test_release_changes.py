@@ -1,4 +1,4 @@
-"""Any part of a declaration changes. Either `plan` calls that unsafe, or both releases agree with a dict of the rows."""
+"""Any part of a declaration changes. Either `plan` calls that unsafe, or both releases agree with a model."""
 
 from __future__ import annotations
 

@@ -44,7 +44,7 @@ def _pairs(
     for new in declared:
         if old := left.pop(new.number or new.stored_name, None):
             pairs.append((old, new))
-        else:
+        elif not new.number:
             unmatched.append(new)
     by_new_name = {old_names.get(field.stored_name, field.stored_name): field for field in left.values()}
     renamed = {old_names.get(field.stored_name, field.stored_name): field for field in unmatched}
