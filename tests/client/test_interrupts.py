@@ -103,17 +103,20 @@ def check(clients, names, kinds, step, monkeypatch):
 
 
 @pytest.mark.parametrize("clients", ["served v2"], indirect=True)
+@pytest.mark.own_server("repeats each call hundreds of times, and the store plays no part")
 def test_at_every_point_of_a_get(clients, monkeypatch):
     check(clients, ["RawClient.get"], [TimeoutError], 1, monkeypatch)
 
 
 @pytest.mark.parametrize("clients", ["embedded"], indirect=True)
+@pytest.mark.own_server("repeats each call hundreds of times, and the store plays no part")
 def test_at_every_point_of_an_increment(clients, monkeypatch):
     check(clients, ["RawClient.increment", "RawClient.increment refused"], KINDS, 1, monkeypatch)
 
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
+@pytest.mark.own_server("repeats each call hundreds of times, and the store plays no part")
 def test_in_every_call(clients, monkeypatch):
     # The `with` statement of that deadline is the user's code, which no library can protect.
     names = [name for name in CALLS if not name.endswith("too late")]

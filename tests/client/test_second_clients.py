@@ -33,6 +33,7 @@ def test_a_client_is_a_target_for_every_class():
         pytikv.RawClient.connect(db)
 
 
+@pytest.mark.own_server("about the embedded store")
 def test_a_private_store_has_no_second_client(tikv, tikv_db):
     assert tikv.cluster_id != tikv_db.cluster_id
     assert tikv.region_ranges(b"a") == [(b"a", b"")]

@@ -7,6 +7,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 
 import pytest
@@ -33,6 +34,14 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     wanted = {item: item not in too_long and _suits_the_servers(item, config) for item in items}
     config.hook.pytest_deselected(items=[item for item in items if not wanted[item]])
     items[:] = [item for item in items if wanted[item]]
+    if config.getoption("--pytikv-binaries"):
+        items.sort(key=_api_version)
+
+
+def _api_version(item: pytest.Item) -> int:
+    """Guess a case's API version from its name. In this order, a process seldom needs several clusters at once."""
+    case = item.name.partition("[")[2]
+    return 2 if "ttl" in case else 1 if re.search(r"v1\b|served-1\b|^1\b|-1\]", case) else 0
 
 
 def _long_cases(items: list[pytest.Item]) -> set[pytest.Item]:

@@ -122,7 +122,7 @@ def store_settings(programs: Programs, api_version: str, tls: Mapping[str, str])
         # versions ignore the key.
         settings["server"] = {"graceful-shutdown-timeout": "0s"}
         # A store is Up only after its first report to PD, which by default comes after 10 s.
-        settings["raftstore"] = {"pd-store-heartbeat-tick-interval": "1s"}
+        settings["raftstore"] = {"pd-store-heartbeat-tick-interval": "2s"}
     if tls:
         settings["security"] = {"ca-path": tls["ca"], "cert-path": tls["cert"], "key-path": tls["key"]}
     return settings
