@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import datetime
 import inspect
+import json
 import pathlib
 import re
 
@@ -218,6 +219,19 @@ def test_a_move_into_a_group_is_found_without_a_description(db):
     db.run(lambda txn: txn.delete(description_key("item", b"", "tuple")))
     (step,) = plan(db, [declared([BASE, TEXT])])
     assert str(step).startswith("unsafe item.text: moves into the group 'text': stop all programs")
+
+
+def test_a_lacking_group_is_found_without_a_description(db):
+    table = deployed(db, declared([BASE, TEXT]))
+    with db.begin() as txn:
+        txn.delete(description_key("item", b"", "tuple"))
+        row = json.loads(txn.get(table.rows.catalog.key))
+        del row["rows"]["groups"]
+        row.pop("description")
+        txn.put(table.rows.catalog.key, json.dumps(row).encode())
+    assert plan(db, [table]) == []
+    with pytest.raises(SchemaError, match=r"item\.text: is stored in the group 'text', which is not declared"):
+        apply(db, [declared([BASE])])
 
 
 def test_an_index_that_cannot_hold_the_stored_values_is_unsafe(db):

@@ -152,6 +152,8 @@ async def _plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | 
         await trial.look(snapshot, rows)
         history.look(rows)
     misfits = [step("unsafe", name, reason) for name, reason in trial.misfits.found(trial.seen)]
+    for name, group in (await history.lost_fields(await db.snapshot())).items():
+        misfits.append(step("unsafe", name, f"is stored in the group {group!r}, which is not declared"))
     named = {one.name for one in misfits}
     found = [*(differences(before, table.description) if before else ()), *_found_in_sample(table, trial, history)]
     reported = [one for one in found if one.change.verdict != "safe" and one.name not in named]
@@ -172,7 +174,7 @@ async def _release_before(db: AsyncTransactionClient, table: Table[Any]) -> Desc
 
 
 async def _refuse_misread(db: AsyncTransactionClient, table: Table[Any], before: Description | None) -> None:
-    reason = misread(before, table.description) if before else ""
+    reason = misread(before, table.description) if before and before.keys == table.description.keys else ""
     if reason and not await is_empty(snapshot_at(backend_of(db), None), table.rows.layout.ranges(None)):
         raise SchemaError(f"table {table.name!r} would misread its stored rows ({reason}): declare it as before")
 

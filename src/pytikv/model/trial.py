@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.errors import InvalidArgument
 from pytikv.model.description.field_differences import same_fields
 from pytikv.model.description.value import Description
 from pytikv.model.errors import RowError
@@ -22,6 +23,7 @@ from pytikv.model.table import Table
 __all__ = ["History", "Trial"]
 
 _MAX_UNIQUE_VALUES: Final = 1_000_000
+_GROUP_VALUES: Final = 64
 
 
 class Trial:
@@ -226,6 +228,19 @@ class History:
         if records.kind == "protobuf":
             return {field.name: value for field, value in codec.decode(values).ListFields()}
         return plain_fields(codec, records, values, by_field=True)
+
+    async def lost_fields(self, snapshot: AsyncSnapshot) -> dict[str, str]:
+        """Return the fields that the first rows have only in a group that is not declared, each with the group."""
+        layout, lost = self._rows.layout, dict[str, str]()
+        if self._before is not None or self._rows.schema.is_text:
+            return lost
+        async for key, value in snapshot.scan(*layout.group_range(), limit=_GROUP_VALUES):
+            with contextlib.suppress(RowError, InvalidArgument):
+                row_key, group = layout.row_of_group(key)
+                if group not in self._rows.schema.groups and (main := await snapshot.get(row_key)):
+                    fields = self._values([value]).keys() - self._values([main]).keys()
+                    lost |= dict.fromkeys(sorted(fields & self._rows.records.fields.keys()), group)
+        return lost
 
     def moved_fields(self) -> list[tuple[str, str]]:
         """Return the fields that no row has in their group yet, each with the group. Only without a description."""

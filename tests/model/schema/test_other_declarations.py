@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import datetime
 import json
 import uuid
 
@@ -68,6 +69,14 @@ def test_a_release_without_the_fields_of_a_group_deletes_them_with_the_row(db):
     old.delete(db, 1)
     old.put(db, old.cls(1, "bob"))
     assert rows(db, new) == [(1, "bob", "")]
+
+
+def test_a_row_that_replaces_an_expired_one_does_not_inherit_its_groups(db):
+    until = ("until", datetime.datetime | None)
+    old, new = release(ID, until, expires="until"), release(ID, until, PHOTO, expires="until", **GROUP)
+    new.put(db, new.cls(1, datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC), "private"))
+    old.put(db, old.cls(1, None))
+    assert rows(db, new) == [(1, None, "")]
 
 
 def test_another_key_field_is_no_rename(db):

@@ -47,11 +47,18 @@ class _ExpiringWrite(Write):
 
     async def put(self, rows: Sequence[NewRow[Any]], *, must_be_new: bool) -> bool:
         self._new = {row.encoded_key: row for row in rows}
+        if not must_be_new and not self._duty.other_groups:
+            return await super().put(rows, must_be_new=False)
+        stored = {row.row_key: self._seen[row.row_key] for row in rows if row.row_key in self._seen}
+        expired = await self._rows.expired_to_write(self._txn, stored)
         if must_be_new:
-            # An expired row is replaced like any other row.
-            stored = {row.row_key: self._seen[row.row_key] for row in rows if row.row_key in self._seen}
-            self._refuse_existing(rows, stored.keys() - await self._rows.expired_to_write(self._txn, stored))
-        return await super().put(rows, must_be_new=False)
+            self._refuse_existing(rows, stored.keys() - expired)
+        has_removed = await super().put(rows, must_be_new=False)
+        # A row that replaces an expired one must not inherit the groups that only other releases write.
+        for row in rows:
+            for group in self._duty.other_groups if row.row_key in expired else ():
+                await self._txn.delete(self._layout.group_key(row.encoded_key, group))
+        return has_removed
 
     async def update(self, old: Sequence[StoredRow], rows: Sequence[NewRow[Any]]) -> None:
         self._new = {row.encoded_key: row for row in rows}
@@ -82,7 +89,7 @@ class _ExpiringWrite(Write):
             )
 
         return [
-            removing(one.encoded_key, self._stored.places(one.encoded_key), one.before)
+            removing(one.encoded_key, self._places(one.encoded_key), one.before)
             if one.encoded_key in expired and is_in_the_way(one)
             else one
             for one in planned

@@ -168,6 +168,16 @@ class Layout:
         """Return the stored key of a field group."""
         return self._groups_head + self._shard(encoded_key) + encoded_key + encode((group,))
 
+    def group_range(self) -> Range:
+        """Return the range of the values of all groups, declared or not."""
+        return prefix_range(self._groups_head)
+
+    def row_of_group(self, group_key: bytes) -> tuple[bytes, str]:
+        """Return the stored key of the row that a group's value belongs to, and the name of the group."""
+        tail = group_key[len(self._groups_head) :]
+        group = decode(tail)[-1]
+        return self._rows_head + tail.removesuffix(encode((group,))), group
+
     def note_key(self, row_key: bytes) -> bytes:
         """Return the key of the note that an older release has written a row."""
         return self._notes_head + row_key[len(self._rows_head) :]
