@@ -96,6 +96,20 @@ def test_a_table_takes_all_its_keys_and_no_others(data, db, folder, shape):
     assert_whole(db, table)
 
 
+@pytest.mark.parametrize("shape", ["everything", "text with prefix and expiry"])
+def test_the_description_comes_with_a_table(db, folder, shape):
+    table, prefix = fill(db, declare(shape=shape)), SHAPES[shape].get("prefix", b"")
+    backup(db, folder)
+    later = fill(db, declare(shape=shape, version=1), ROWS[:1])
+    assert Table.reflect(db, "member", prefix=prefix).description == later.description
+    restore(folder, db, tables=["member"], prefix=prefix, rename={"member": "before"})
+    restore(folder, db, tables=["member"], prefix=prefix, replace=True)
+    for name in ("member", "before"):
+        reflected = Table.reflect(db, name, prefix=prefix)
+        assert reflected.description == dataclasses.replace(table.description, name=name)
+        assert reflected.get(db, 7) == dataclasses.asdict(ROWS[6])
+
+
 @pytest.mark.parametrize("shape", ["plain", "text"])
 @pytest.mark.parametrize("accident", ["truncate", "delete"])
 @both_apis
@@ -204,7 +218,7 @@ def test_ranges_that_do_no_harm_are_restored(data, db, folder):
     fill(db, declare())
     fill(db, declare("note", "text", unique=[]))
     backup(db, folder)
-    assert restore(folder, data.new(), prefix=b"\x02member\x00").pairs == 41
+    assert restore(folder, data.new(), prefix=b"\x02member\x00").pairs == 42
     assert restore(folder, data.new(), prefix=b"\x02member\x00\x14").pairs == 20
     assert restore(folder, data.new(), prefix=b"note_").pairs == 20
 
@@ -285,7 +299,7 @@ def test_the_index_of_another_table_with_the_same_text_keys_is_not_replaced(data
     data.put(db, {b"catalog_other": b'{"indexes": {"email": "ready"}}'})
     with pytest.raises(BackupError, match=r"same text keys as one of table 'other'.*--as"):
         restore(folder, db, tables=["member"], replace=True)
-    assert restore(folder, db, tables=["member"], rename={"member": "before"}).pairs == len(ROWS) + 1
+    assert restore(folder, db, tables=["member"], rename={"member": "before"}).pairs == len(ROWS) + 2
 
 
 def test_a_backup_of_rows_without_their_indexes_warns(data, db, folder, caplog):

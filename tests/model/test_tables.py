@@ -72,7 +72,7 @@ def test_entries_contain_the_values_as_read(driver: Any, codec: str, values: dic
         assert driver.do(table.check(driver.db)).is_sound
     txn = driver.begin()
     driver.do(table.delete(txn, 1))
-    assert [key for key, _ in driver.rows(txn.scan()) if key != table.rows.layout.catalog_key] == []
+    assert [key for key, _ in driver.rows(txn.scan()) if key < table.rows.layout.catalog_key] == []
     driver.do(txn.rollback())
 
 

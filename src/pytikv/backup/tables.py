@@ -43,7 +43,11 @@ class Move(NamedTuple):
         """The ranges to restore, without the catalog row."""
         if self.restored is self.saved:
             return [Route(span) for span in spans_of([*self.saved.data, *self.saved.notes])]
-        return [Route(Span("txn", *self.saved.data[0]), self.saved.place.head, self.restored.place.head)]
+        old, new = self.saved.place, self.restored.place
+        return [
+            Route(Span("txn", *self.saved.data[0]), old.head, new.head),
+            Route(point(old.description_key), old.description_key, new.description_key),
+        ]
 
 
 def new_names(tables: Sequence[str] | None, rename: Mapping[str, str] | None) -> dict[str, str]:

@@ -22,7 +22,7 @@ from pytikv.model.storage.table_schema import Index
 from pytikv.model.storage.tuples import Desc
 from pytikv.model.storage.upgrades import Upgrade
 from pytikv.model.storage.walk import Progress
-from pytikv.model.table import Page, Table
+from pytikv.model.table import Page, ReflectedTable, Table
 
 if TYPE_CHECKING:
     from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows
@@ -51,6 +51,7 @@ __all__ = [
     "Progress",
     "QueryWarning",
     "RecordChange",
+    "ReflectedTable",
     "RowError",
     "RowExists",
     "SchemaError",

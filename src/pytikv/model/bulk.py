@@ -46,9 +46,10 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import InvalidArgument, KeyExists, Outcome, TikvError, WrongType
 from pytikv.model.batch import AsyncBatchWriter
 from pytikv.model.dispatch import recorded_in_client
+from pytikv.model.errors import read_only
 from pytikv.model.files.row_source import Numbered, OpenedRows, Reading, RowStream, row_source
 from pytikv.model.rows.ids import LoadIds
-from pytikv.model.table import Table
+from pytikv.model.table import ReflectedTable, Table
 from pytikv.transfer.checkpoint import Checkpoint
 from pytikv.transfer.duplicates import Duplicates
 from pytikv.transfer.readers import BadRow
@@ -222,6 +223,8 @@ def load(
     check_count("split", split, low=0, high=_MAX_SPLIT)
     report = LoadReport()
     reading = Reading(format, delimiter, columns, null, encoding, decimal, date_format, time_zone, sheet)
+    if isinstance(table, ReflectedTable):
+        raise read_only(table.name)
     source = row_source(table.rows.records, rows, reading, report.tell)
     if split and isinstance(rows, Iterator):
         raise InvalidArgument("split reads the rows twice: give it a list or a file, not an iterator")

@@ -21,12 +21,12 @@ from pytikv.model.description.differences import GROUP_MOVE, differences
 from pytikv.model.description.misreads import misread
 from pytikv.model.description.value import Description
 from pytikv.model.dispatch import in_client
-from pytikv.model.errors import SchemaError, shown
+from pytikv.model.errors import SchemaError, read_only, shown
 from pytikv.model.rows.expiry import time_at
 from pytikv.model.samples import sample_pages
 from pytikv.model.schema.maintenance import Maintenance
 from pytikv.model.storage.walk import BATCH, OnProgress, Progress
-from pytikv.model.table import Table
+from pytikv.model.table import ReflectedTable, Table
 from pytikv.model.trial import History, Trial
 
 __all__ = ["SAMPLE", "Step", "apply", "checked_tables", "plan"]
@@ -117,6 +117,9 @@ def checked_tables(tables: Any) -> list[Table[Any]]:
     listed: list[Any] = list(tables) if isinstance(tables, Iterable) else [None]
     if not all(isinstance(table, Table) for table in listed):
         raise WrongType(f"tables must be a list of tables, such as [users, orders], not {shown(tables)}")
+    for table in listed:
+        if isinstance(table, ReflectedTable):
+            raise read_only(table.name)
     return list(dict.fromkeys(listed))
 
 

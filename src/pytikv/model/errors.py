@@ -4,9 +4,19 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from pytikv.errors import ConfigError, InvalidArgument, KeyExists, format_key
+from pytikv.errors import ConfigError, InvalidArgument, KeyExists, WrongType, format_key
 
-__all__ = ["CursorError", "RowError", "RowExists", "SchemaError", "StaleRow", "UniqueViolation", "explained", "shown"]
+__all__ = [
+    "CursorError",
+    "RowError",
+    "RowExists",
+    "SchemaError",
+    "StaleRow",
+    "UniqueViolation",
+    "explained",
+    "read_only",
+    "shown",
+]
 
 _SHOWN: Final = 60
 _EXPLAINED: Final = 300
@@ -95,3 +105,8 @@ class UniqueViolation(KeyExists):
         self.table = table
         self.index = index
         self.value = value
+
+
+def read_only(table: str) -> WrongType:
+    """Return the error for anything that needs the table's class."""
+    return WrongType(f"the reflected table {table!r} is read-only: declare the table with its class for this")

@@ -28,10 +28,11 @@ import contextlib
 import functools
 import inspect
 from collections.abc import Collection, Coroutine, Iterable, Mapping, Sequence
-from typing import Any, Final, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 
 from pytikv.client.txn.access import TakesFields
-from pytikv.client.txn.blocking import Transaction
+from pytikv.client.txn.blocking import Transaction, TransactionClient
+from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model.description.declared import describe
@@ -43,12 +44,15 @@ from pytikv.model.dispatch import (
     BlockingReader,
     Readable,
     Writable,
+    in_client,
     listed,
     locking,
     reading,
     writing,
 )
+from pytikv.model.errors import read_only
 from pytikv.model.queries.per_table import Queries
+from pytikv.model.records.classes import require_msgspec
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.hints import class_of, reachable
 from pytikv.model.records.kinds import records_of
@@ -64,7 +68,10 @@ from pytikv.model.storage.upgrades import UpgradeFunction, Upgrades
 from pytikv.model.table_queries import Page, TableQueries
 from pytikv.model.whole_table import TableUpkeep
 
-__all__ = ["AsyncReader", "BlockingReader", "Page", "Table"]
+if TYPE_CHECKING:
+    from pytikv.model.reflection.rows import Reflection
+
+__all__ = ["AsyncReader", "BlockingReader", "Page", "ReflectedTable", "Table"]
 
 R = TypeVar("R")
 F = TypeVar("F")
@@ -172,8 +179,8 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
             self.rows.revisions = Revisions.declared(revision, self.schema, records)
         sequence = None if ids is None else ids.blocks.name
         options: dict[str, Any] = {"compress": bool(compress), "upgrades": tuple(upgrade or ())}
-        self.rows.catalog.describe = functools.cache(
-            functools.partial(describe, self.schema, records, row_codec, revision=revision, ids=sequence, **options)
+        self.rows.catalog.comparisons.describe = functools.partial(
+            describe, self.schema, records, row_codec, revision=revision, ids=sequence, **options
         )
         self.version = version
         self.queries = Queries(self.rows, bytes(secret))
@@ -195,6 +202,23 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
         vars(self).update(state)
         Table.__init__(self, cls=self.cls, version=self.version, **self._options)
 
+    @overload  # generated
+    @staticmethod
+    def reflect(db: TransactionClient, name: str, *, prefix: bytes = b"") -> ReflectedTable: ...
+    @overload
+    @staticmethod
+    def reflect(
+        db: AsyncTransactionClient, name: str, *, prefix: bytes = b""
+    ) -> Coroutine[Any, Any, ReflectedTable]: ...
+    @staticmethod
+    def reflect(db: object, name: str, *, prefix: bytes = b"") -> object:
+        """Return a read-only table of dicts, by the description in the store. It needs no class.
+
+        Raises SchemaError if the store has no such table, and ConfigError without the extra `model`.
+        """
+        require_msgspec("reflected tables")
+        return in_client(db, _reflected, name, prefix)
+
     @property
     def name(self) -> str:
         """The table's name."""
@@ -203,7 +227,7 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
     @property
     def description(self) -> Description:
         """The declaration as data, in the form that the store keeps it."""
-        return self.rows.catalog.describe()
+        return self.rows.catalog.comparisons.declared
 
     def _field_names(self) -> Collection[str]:
         return self.rows.records.fields
@@ -387,3 +411,59 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
     def delete_many(self, txn: object, keys: Iterable[object]) -> object:
         """Delete rows. Return how many existed."""
         return writing(self.schema, "delete_many", txn, self.rows.delete, listed("keys", keys))
+
+
+class ReflectedTable(Table[dict[str, Any]]):
+    """A table without its class, returned by `Table.reflect`. Its rows are dicts, and it only reads.
+
+    Values have the described types. One that does not fit, and a member that is no field, stay as they are stored. A
+    row that waits for an upgrade function gets no defaults, and has its version under `"@version"`.
+
+    Methods that write or need the class raise WrongType.
+
+    Attributes:
+        missing: If the store has no description of the table, a sentence that says what is unknown. Otherwise empty.
+    """
+
+    def __init__(self, reflection: Reflection) -> None:
+        """For internal use: call `Table.reflect` instead."""
+        # The import is here because most programs never reflect a table.
+        from pytikv.model.reflection.rows import reflected_rows
+
+        self._reflection = reflection
+        self.missing = reflection.missing
+        self.rows = reflected_rows(reflection)
+        self.schema = self.rows.schema
+        self.cls = dict
+        self.upgrades = None
+        self.version = reflection.description.version
+        self.queries = Queries(self.rows, b"")
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return ReflectedTable, (self._reflection,)
+
+    def __repr__(self) -> str:
+        return f"ReflectedTable({self.name!r}, key={self.schema.key_fields!r})"
+
+
+def _refuse(table: ReflectedTable, /, *args: object, **options: object) -> None:
+    raise read_only(table.name)
+
+
+_READS: Final = frozenset(
+    {
+        *("get", "get_many", "exists", "query", "first", "count", "page", "by", "explain", "arrow", "watch"),
+        *("index_states", "reflect"),
+    }
+)
+"""The methods that a reflected table has too."""
+
+for _name, _ in inspect.getmembers(Table, inspect.isfunction):
+    if not _name.startswith("_") and _name not in _READS:
+        setattr(ReflectedTable, _name, _refuse)
+
+
+async def _reflected(db: AsyncTransactionClient, name: str, prefix: bytes) -> ReflectedTable:
+    from pytikv.model.reflection.finding import find
+
+    return ReflectedTable(await find(db, name, prefix))

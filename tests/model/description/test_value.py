@@ -97,6 +97,7 @@ def test_the_stored_form_has_every_option():
         "expires": "until",
         "revision": "rev",
         "ids": "order",
+        "digest": digest_of(description),
     }
 
 

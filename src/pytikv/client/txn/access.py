@@ -44,6 +44,7 @@ __all__ = [
     "now_ts",
     "own_store",
     "read_ts",
+    "reads_before",
     "reads_newest",
     "record_call",
     "refuse_fields_as_options",
@@ -156,6 +157,12 @@ def reads_newest(txn: Reader) -> bool:
     if isinstance(txn, AsyncTransaction):
         return txn._options.isolation == "RC"
     return txn._ts == MAX_TIMESTAMP
+
+
+def reads_before(txn: Reader, backend: object, ts: int) -> bool:
+    """Tell whether a transaction or snapshot has this backend, and began or last read before a timestamp."""
+    own = txn._last_ts if isinstance(txn, AsyncSnapshot) else txn._start_ts
+    return own is not None and own < ts and txn._backend is backend
 
 
 def has_one_timestamp(snapshot: AsyncSnapshot) -> bool:

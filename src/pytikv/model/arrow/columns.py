@@ -132,7 +132,7 @@ class Columns:
     def _values(self, rows: Sequence[Any], name: str) -> list[Any]:
         if self.read_fields is not None:
             return list(map(operator.itemgetter(name), rows))
-        if self._records.kind == "protobuf":
+        if self._records.kind in ("protobuf", "reflected"):
             return [self._records.get(row, name) for row in rows]
         return list(map(operator.attrgetter(name), rows))
 

@@ -17,13 +17,20 @@ from pytikv.model.description.stored_form import Stored, decode, description_key
 from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
 
-__all__ = ["delete_description", "read_description", "read_stored", "save_description", "write_description"]
+__all__ = [
+    "delete_description",
+    "note_digest",
+    "read_description",
+    "read_stored",
+    "save_description",
+    "write_description",
+]
 
 _MAX_EARLIER: Final = 64
 
 
 async def read_stored(reader: Reader, name: str, prefix: bytes, keys: str) -> Stored | None:
-    """Like `read_description`, with the digests of the earlier ones."""
+    """Like `read_description`, with the digests."""
     value = await reader.get(description_key(name, prefix, keys))
     return None if value is None else decode(value, name, prefix, keys)
 
@@ -34,34 +41,44 @@ async def read_description(reader: Reader, name: str, prefix: bytes = b"", keys:
     return None if stored is None else stored.description
 
 
-async def write_description(txn: AsyncTransaction, description: Description) -> bool:
-    """Store a description, and its digest if the table has a catalog row. Return whether anything changed."""
+async def write_description(txn: AsyncTransaction, description: Description, stored: Stored | None) -> str:
+    """Let a description replace the `stored` one, and return its digest. The catalog row gets it too, if it exists."""
     place, digest = (description.name, description.prefix, description.keys), digest_of(description)
-    try:
-        stored = await read_stored(txn, *place)
-    except SchemaError:
-        stored = None
-    writes: dict[bytes, bytes] = {}
     if stored is None:
-        writes[description_key(*place)] = encode(description)
-    elif (replaced := digest_of(stored.description)) != digest:
-        earlier = [one for one in (*stored.earlier, replaced) if one != digest]
-        writes[description_key(*place)] = encode(description, earlier[-_MAX_EARLIER:])
-    value = await txn.get(catalog_key(*place))
+        await txn.put(description_key(*place), encode(description))
+    elif stored.digest != digest:
+        earlier = [one for one in (*stored.earlier, stored.digest) if one != digest]
+        await txn.put(description_key(*place), encode(description, earlier[-_MAX_EARLIER:]))
+    return await note_digest(txn, catalog_key(*place), digest)
+
+
+async def note_digest(txn: AsyncTransaction, key: bytes, digest: str) -> str:
+    """Put the digest of the stored description into the catalog row at `key`, if there is one. Return the digest."""
+    value = await txn.get(key)
     if value is not None and (row := CatalogRow.decode(value)).description != digest:
         row.description = digest
-        writes[catalog_key(*place)] = row.encode()
-    if writes:
-        await txn.batch_put(writes)
-    return bool(writes)
+        await txn.put(key, row.encode())
+    return digest
 
 
 async def save_description(backend: TxnBackend, description: Description) -> bool:
-    """Like `write_description`, in a transaction of its own. Other programs notice the change within a lease."""
+    """Store a description, whatever the table had. Return whether it had another one or none.
+
+    Other programs notice the change within a lease.
+    """
+    place = (description.name, description.prefix, description.keys)
+
+    async def save(txn: AsyncTransaction) -> bool:
+        try:
+            stored = await read_stored(txn, *place)
+        except SchemaError:
+            stored = None
+        return await write_description(txn, description, stored) != (stored and stored.digest)
+
     try:
-        return await run_alone(backend, lambda txn: write_description(txn, description))
+        return await run_alone(backend, save)
     finally:
-        Leases.of(backend, catalog_key(description.name, description.prefix, description.keys)).revoke()
+        Leases.of(backend, catalog_key(*place)).revoke()
 
 
 async def delete_description(txn: AsyncTransaction, name: str, prefix: bytes = b"", keys: str = "tuple") -> None:

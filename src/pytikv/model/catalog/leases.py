@@ -11,6 +11,7 @@ and waits only for commits that are already running.
 
 from __future__ import annotations
 
+import math
 import weakref
 from collections.abc import Callable, Coroutine, Hashable
 from typing import Any, Final, NamedTuple, TypeVar
@@ -46,6 +47,11 @@ class View(NamedTuple):
     until: int
     generation: int
 
+    @staticmethod
+    def none() -> View:
+        """Return a view that never holds."""
+        return View(None, CatalogRow({}, {}), 0, 0)
+
 
 class _Connection:
     """What the tables of one connection share."""
@@ -79,7 +85,8 @@ class Leases:
 
     def __init__(self, key: bytes) -> None:
         self._key = key
-        self._view = View(None, CatalogRow({}, {}), 0, 0)
+        self._view = View.none()
+        self._read_at_s = -math.inf
         self._waited: tuple[Hashable, int] | None = None
         self.last_value: bytes | None = None
         """The stored row when it was last found."""
@@ -109,6 +116,10 @@ class Leases:
         view = self._view
         return view if moment < view.until and view.generation == self.generation else None
 
+    def recent(self, backend: TxnBackend) -> View | None:
+        """Return the view if it is younger than a lease by the program's own clock."""
+        return self.cached(0) if 0 <= backend.rt.now() - self._read_at_s < LEASE_S else None
+
     async def view(self, backend: TxnBackend, moment: int) -> View:
         """Return a view that holds at a timestamp of the past. Concurrent callers share one read."""
         view = self.cached(moment)
@@ -119,10 +130,12 @@ class Leases:
 
     async def read(self, backend: TxnBackend) -> View:
         """Read the row as it is now."""
+        began_s = backend.rt.now()
         generation, ts = self.generation, await now_ts(backend)
         value = await snapshot_at(backend, ts).get(self._key)
         self.last_value = value or self.last_value
         self._view = view = View(value, CatalogRow.decode(value), ts + lease(), generation)
+        self._read_at_s = began_s
         return view
 
     def revoke(self) -> None:

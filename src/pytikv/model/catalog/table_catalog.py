@@ -8,13 +8,14 @@ An index is right, or a query that needs it raises SchemaError. Three parts ensu
   maintain. Its commit checks the catalog again if the view has run out (`_Guard`).
 * Whoever changes the row waits for the views of others to run out (`transitions`).
 
-Reading a row by its key needs no catalog. The row is read outside the caller's transaction, at most about once in a
-lease for each connection, so it causes no conflicts.
+No read or write passes if the declaration would misread the rows. The catalog row is read outside the caller's
+transaction, at most about once in a lease for each connection, so it causes no conflicts.
 """
 
 from __future__ import annotations
 
 import logging
+import weakref
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -25,18 +26,19 @@ from pytikv.client.txn.access import (
     has_writes,
     now_ts,
     read_ts,
+    reads_before,
     reads_newest,
     snapshot_at,
 )
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TransactionAborted
+from pytikv.model.catalog.comparisons import Comparisons
 from pytikv.model.catalog.duties import Declaration, Duty, IndexStatus
 from pytikv.model.catalog.leases import Leases, View
 from pytikv.model.catalog.row import BUILDING, MISSING, READY, CatalogRow, marked_version
 from pytikv.model.catalog.transitions import Transitions, is_empty
 from pytikv.model.catalog.upgrade_proofs import UpgradeProofs
-from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.stored_rows import StoredRows
 from pytikv.types import MAX_TIMESTAMP
@@ -51,13 +53,13 @@ _UNMIGRATED: Final = IndexStatus("unmigrated", "an upgrade changes its values in
 class Catalog:
     """The catalog of one declared table. Threads and tasks may share it."""
 
-    describe: Callable[[], Description]
-    """Returns the description of the declaration. `Table` sets it."""
-
     def __init__(self, declaration: Declaration, stored: StoredRows[Any]) -> None:
         self.declaration = declaration
         self.key = declaration.layout.catalog_key
         self._schema = declaration.schema
+        self.comparisons = Comparisons(declaration.layout.everything())
+        self._readable: tuple[Callable[[], object], Leases, View] = (lambda: None, Leases(b""), View.none())
+        """The backend of the last read, and the view that allowed it."""
         self._proofs = UpgradeProofs(declaration, stored)
         names = (sorted(declaration.stored_names), declaration.renamed)
         self._identity = repr(
@@ -77,9 +79,26 @@ class Catalog:
         leases = Leases.of(backend, self.key)
         if self._identity in leases.introduced:
             view = leases.cached(moment) or await leases.view(backend, moment)
-            if view.value is not None and not self.duty_of(view).moved:
+            if view.value is not None and await self._fits(backend, view):
                 return view
         return await self.load(backend)
+
+    async def _fits(self, backend: TxnBackend, view: View) -> bool:
+        """Tell whether the declaration finds and understands the rows that a view describes."""
+        return not self.duty_of(view).moved and not await self.comparisons.misread(backend, view.row.description)
+
+    async def _refuse_misfit(self, backend: TxnBackend, view: View) -> None:
+        """Raise SchemaError if the declaration would misread the table. An empty table takes any declaration."""
+        if await self._fits(backend, view):
+            return
+        if await is_empty(snapshot_at(backend, None), self.declaration.layout.everything()):
+            return
+        self._refuse_moved(self.duty_of(view).moved)
+        if reason := await self.comparisons.misread(backend, view.row.description):
+            raise SchemaError(
+                f"this program would misread the rows of table {self._schema.name!r} ({reason}): declare the table as "
+                "before. pytikv table plan lists the differences"
+            )
 
     async def load(self, backend: TxnBackend) -> View:
         """Note the declaration in the row, and return the row as it is now. Raises SchemaError like `_view`."""
@@ -90,6 +109,7 @@ class Catalog:
             view = await leases.read(backend)
         duty = self.duty_of(view)
         self._refuse_moved(duty.moved)
+        await self._refuse_misfit(backend, view)
         if self._identity not in leases.introduced:
             leases.introduced.add(self._identity)
             for name in sorted(duty.ready - self._schema.indexes.keys()):
@@ -126,6 +146,8 @@ class Catalog:
         view, (value, duty) = leases.cached(txn.start_ts), self._last
         if view is None or value is None or view.value != value or duty.blocked or duty.moved or duty.new_groups:
             return None
+        if view.row.description not in self.comparisons.settled:
+            return None
         conditions[self] = _Guard(self, backend, leases, view, duty)
         return duty
 
@@ -137,6 +159,8 @@ class Catalog:
         view = await self._view(backend, txn.start_ts)
         if self.duty_of(view).new_groups:
             await Transitions(self.declaration, backend).add_groups()
+            view = await self.load(backend)
+        if await self.comparisons.settle(backend, view.row.description):
             view = await self.load(backend)
         while (duty := self.duty_of(view)).blocked:
             await Transitions(self.declaration, backend).retire(lambda row: self.declaration.duty(row).blocked)
@@ -168,9 +192,25 @@ class Catalog:
         if error is not None:
             raise error
 
+    def may_read(self, txn: Reader) -> bool:
+        """Tell whether `require_table` is known to pass. Every read by key asks this, so it is kept short."""
+        backend, leases, view = self._readable
+        return reads_before(txn, backend(), view.until) and view.generation == leases.generation
+
     async def require_table(self, txn: Reader) -> None:
-        """Raise SchemaError if the rows were stored with another key or other shards."""
-        await self._view(backend_of(txn), await read_ts(txn))
+        """Raise SchemaError if the declaration would misread the rows. Writes nothing."""
+        if self.may_read(txn):
+            return
+        backend = backend_of(txn)
+        leases = Leases.of(backend, self.key)
+        # A reader of the newest data needs no timestamp, so it is not made to fetch one for each read.
+        view = leases.recent(backend) if reads_newest(txn) else None
+        if view is None:
+            view = await leases.view(backend, await read_ts(txn))
+        if await self._fits(backend, view):
+            self._readable = (weakref.ref(backend), leases, view)
+        else:
+            await self._refuse_misfit(backend, await leases.read(backend))
 
     async def _refusal(self, backend: TxnBackend, view: View, index: str, moment: int) -> SchemaError | None:
         since = self.duty_of(view).usable.get(index)

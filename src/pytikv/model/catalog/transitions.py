@@ -76,7 +76,7 @@ class Transitions:
         has_no_rows = await is_empty(txn, self._layout.everything()[:1])
         if not has_no_rows and self._leases.last_value is not None:
             # Somebody deleted the whole table, as test suites do. Rows were then written under a lease on the old row.
-            return dataclasses.replace(CatalogRow.decode(self._leases.last_value), work={})
+            return dataclasses.replace(CatalogRow.decode(self._leases.last_value), work={}, description="")
         declaration.note(row)
         if has_no_rows or declaration.schema.is_text:  # programs that wrote text keys have kept their indexes
             row.indexes = dict.fromkeys(declaration.forms, READY)

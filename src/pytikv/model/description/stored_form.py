@@ -27,9 +27,10 @@ _OF_FIELD: Final = ("default", "x-name", "x-number")
 
 
 class Stored(NamedTuple):
-    """A stored description, with the digests of those that it replaced, the latest last."""
+    """A stored description, with its digest and the digests of those that it replaced, the latest last."""
 
     description: Description
+    digest: str
     earlier: tuple[str, ...] = ()
 
 
@@ -41,7 +42,7 @@ def description_key(name: str, prefix: bytes, keys: str) -> bytes:
 
 def digest_of(description: Description) -> str:
     """Return 16 hex digits that identify a description."""
-    return sha256(encode(description))[:8].hex()
+    return sha256(_json(_members(description)))[:8].hex()
 
 
 def object_schema(fields: Iterable[FieldDescription]) -> dict[str, Any]:
@@ -78,8 +79,16 @@ def fields_in(record: Schema) -> list[FieldDescription]:
 
 
 def encode(description: Description, earlier: Sequence[str] = ()) -> bytes:
-    """Return the value to store. Members that are false, 0 or empty are left out."""
-    one = description
+    """Return the value to store. `earlier` has the digests of the descriptions that it replaces."""
+    return _json(_members(description) | _given({"digest": digest_of(description), "earlier": earlier}))
+
+
+def _json(members: dict[str, Any]) -> bytes:
+    return json.dumps(members, separators=(",", ":")).encode()
+
+
+def _members(one: Description) -> dict[str, Any]:
+    """Return the members of the stored object. Those that are false, 0 or empty are left out."""
     fields = object_schema(one.fields.values()) | _given({"additionalProperties": one.has_extras})
     held = {
         "format": FORMAT,
@@ -99,9 +108,8 @@ def encode(description: Description, earlier: Sequence[str] = ()) -> bytes:
         "ids": one.ids,
         "message": one.message,
         "descriptor": base64.b64encode(one.descriptor).decode(),
-        "earlier": earlier,
     }
-    return json.dumps(_given(held), separators=(",", ":")).encode()
+    return _given(held)
 
 
 def decode(value: bytes, name: str, prefix: bytes, keys: str) -> Stored:
@@ -109,7 +117,7 @@ def decode(value: bytes, name: str, prefix: bytes, keys: str) -> Stored:
     try:
         held = json.loads(value)
         if held["format"] == FORMAT:
-            return Stored(_description(held, name, prefix, keys), tuple(held.get("earlier", ())))
+            return Stored(_description(held, name, prefix, keys), str(held["digest"]), tuple(held.get("earlier", ())))
     except (ValueError, TypeError, LookupError, AttributeError, RecursionError) as error:
         raise SchemaError(f"table {name!r} has a damaged description ({error!r}): run pytikv table apply") from error
     raise SchemaError(f"table {name!r} has a description of format {held['format']!r}: upgrade pytikv")

@@ -23,7 +23,8 @@ class ReadBack:
 
     def sample(self, records: list[Any]) -> list[Any]:
         """Return the first records of a page, as many as must be checked."""
-        if self._records.kind == "protobuf":
+        # Messages check themselves, and reflected rows have no class to be loaded into.
+        if self._records.kind in ("protobuf", "reflected"):
             return []
         # Plain values always fit. One row of each page shows whether the class's constructor changes them.
         return records if self._is_deep else records[:1]

@@ -92,7 +92,8 @@ class Loader(Generic[R]):
             gone = await self._rows.expired(self._txn.batch_get, stored, now)
             pairs = [pair for pair in pairs if pair[0] not in gone]
             records = await self._decoded(pairs)
-        return Loaded(pairs, records).only([not is_expired(getattr(record, expires), now) for record in records])
+        get = self._rows.records.get
+        return Loaded(pairs, records).only([not is_expired(get(record, expires), now) for record in records])
 
     async def _decoded(self, pairs: Sequence[Found]) -> list[R]:
         txn, rows = self._txn, self._rows

@@ -191,6 +191,8 @@ class RowPages(Generic[R]):
             else:
                 # The position belongs to this index, so no other one will do.
                 await rows.catalog.require(txn, index.name)
+        elif index is None:
+            await rows.catalog.require_table(txn)
 
         # A pessimistic transaction may scan entries that its own version of a row does not have; see `Loader`.
         has_locked_writes = isinstance(txn, AsyncTransaction) and txn.is_pessimistic and has_writes(txn)

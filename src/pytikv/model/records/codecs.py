@@ -24,7 +24,7 @@ from typing import Any, TypeVar
 
 from pytikv._interrupts import pass_interrupt
 from pytikv.model.errors import RowError, SchemaError, explained, shown
-from pytikv.model.records.bodies import REFUSALS, body_of
+from pytikv.model.records.bodies import REFUSALS, Body, body_of
 from pytikv.model.records.classes import Records
 from pytikv.model.records.equality import Change, Comparer, comparer_of, is_kept
 from pytikv.model.records.framing import CODECS, Framing
@@ -38,7 +38,7 @@ class RowCodec(Framing[R]):
     """The codec of one table. Thread-safe.
 
     `codec` is ``json``, ``msgpack`` or ``protobuf``. `version` is the schema version. Raises SchemaError if the codec
-    does not fit the class, and ConfigError if a library is missing.
+    does not fit the class, and ConfigError if a library is missing. `body` is for rows that have no class.
     """
 
     def __init__(
@@ -50,13 +50,14 @@ class RowCodec(Framing[R]):
         renamed: Mapping[str, str] | None = None,
         compress: bool = False,
         plain: bool = False,
+        body: Body[R] | None = None,
     ) -> None:
         super().__init__(records, codec, version, compress=compress, plain=plain)
         self.renamed = _checked_renames(records, renamed or {})
         """The new names of fields by their old ones."""
         self.head = b"" if plain else self.frame_head
         """How an uncompressed value of this version begins."""
-        self.body = body_of(records, codec)
+        self.body = body or body_of(records, codec)
         self._whole = self.body.typed if not self.renamed and not plain else None
         self._is_bare = not (plain or compress or renamed)
         """Whether a value is only the head and the body."""

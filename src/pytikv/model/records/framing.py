@@ -20,7 +20,7 @@ from pytikv.errors import ConfigError
 from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.records.classes import Records
 
-__all__ = ["CODECS", "MAX_VALUE_BYTES", "Framing"]
+__all__ = ["CODECS", "MAX_VALUE_BYTES", "Framing", "codec_of"]
 
 R = TypeVar("R")
 
@@ -34,13 +34,18 @@ _idle_decompressors: Final[list[Any]] = []
 """Making one takes longer than decompressing a row. Each serves one thread at a time, because `pop` is atomic."""
 
 
+def codec_of(value: bytes) -> str | None:
+    """Return the codec that a framed value names, or None."""
+    return _NAMES.get(value[0] & ~_COMPRESSED) if value else None
+
+
 class Framing(Generic[R]):
     """Adds and removes the frames of one table's values. Raises SchemaError for a wrong codec or version."""
 
     def __init__(self, records: Records[R], codec: str, version: int, *, compress: bool, plain: bool) -> None:
         if codec not in CODECS:
             raise SchemaError(f"table {records.table!r}: codec must be one of {', '.join(CODECS)}, not {codec!r}")
-        if (codec == "protobuf") is not (records.kind == "protobuf"):
+        if (codec == "protobuf") is not (records.default_codec == "protobuf"):
             raise SchemaError(
                 f"table {records.table!r}: the codec {codec!r} does not fit {records.cls.__name__}: use the codec "
                 "protobuf for protobuf messages, and only for them"

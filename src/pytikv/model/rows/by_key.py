@@ -155,6 +155,7 @@ class Rows(NumberedRows[R]):
         *,
         counts: bool,
     ) -> Sequence[NewRow[R]]:
+        await self.catalog.require_table(txn)
         old, rows = [], []
         for encoded, one in zip(encoded_keys, places, strict=True):
             if one[0] in seen:
@@ -181,6 +182,7 @@ class Rows(NumberedRows[R]):
         return await self._delete_seen(txn, await read_to_write(txn, row_keys) if row_keys else {})
 
     async def _delete_seen(self, txn: AsyncTransaction, seen: dict[bytes, bytes]) -> int:
+        await self.catalog.require_table(txn)
         old = [self.stored.at(row_key, value) for row_key, value in seen.items()]
         if old:
             await Write(txn, self, await self.catalog.duty(txn), seen).delete(old)

@@ -134,7 +134,7 @@ class ExpiringRows(Rows[R]):
         return {
             row_key
             for _, _, row_key, values, record in rows
-            if is_expired(self._until(row_key, values) if record is None else getattr(record, field), now)
+            if is_expired(self._until(row_key, values) if record is None else self.records.get(record, field), now)
         }
 
     def _needs_groups(self, value: bytes) -> bool:
@@ -148,7 +148,7 @@ class ExpiringRows(Rows[R]):
         """Return the time of a stored row, even if its other fields do not fit the class. None if it is unreadable."""
         try:
             if len(values) > len(self.schema.groups):
-                return getattr(self.stored.record(row_key, values), self.field)
+                return self.records.get(self.stored.record(row_key, values), self.field)
         except RowError:
             pass
         try:
@@ -170,6 +170,8 @@ class ExpiringRows(Rows[R]):
             return (await self.load(txn, [self.layout.encoded(key)]))[0]
         row_key = self.layout.row_key(self.layout.encoded(key))
         value = await txn.get(row_key)
+        if not self.catalog.may_read(txn):
+            await self.catalog.require_table(txn)
         return None if value is None else self._if_alive(txn, row_key, (value,), await time_of(txn))
 
     async def load(self, txn: Reader, encoded_keys: Sequence[bytes]) -> list[R | None]:
@@ -186,6 +188,7 @@ class ExpiringRows(Rows[R]):
         return await self._alive(txn, lock, [self.layout.encoded(key) for key in keys])
 
     async def _alive(self, txn: Reader, read: Read, encoded_keys: Sequence[bytes]) -> list[R | None]:
+        await self.catalog.require_table(txn)
         places = [self.stored.places(key) for key in encoded_keys]
         found = await read([place for row in places for place in row]) if places else {}
         if not found:
@@ -205,7 +208,7 @@ class ExpiringRows(Rows[R]):
             if is_expired(self._until(row_key, values), now):
                 return None
             raise
-        return None if is_expired(getattr(record, self.field), now) else record
+        return None if is_expired(self.records.get(record, self.field), now) else record
 
     async def load_fields(
         self, txn: Reader, encoded: Sequence[bytes], fields: Sequence[str]
@@ -247,6 +250,7 @@ class ExpiringRows(Rows[R]):
         """Tell whether the row exists."""
         row_key = self.layout.row_key(self.layout.encoded(key))
         value = await txn.get(row_key)
+        await self.catalog.require_table(txn)
         return value is not None and not await self._expired_at(txn, txn.batch_get, {row_key: value})
 
     # --- writing ------------------------------------------------------------------------------------------------------
@@ -268,6 +272,7 @@ class ExpiringRows(Rows[R]):
         encoded = self.layout.encoded(key)
         places = self.stored.places(encoded)
         seen = await read_to_write(txn, places)
+        await self.catalog.require_table(txn)
         values = [seen[place] for place in places if place in seen]
         if places[0] not in seen or is_expired(self._until(places[0], values), await time_of(txn)):
             return None

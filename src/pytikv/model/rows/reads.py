@@ -60,6 +60,8 @@ class RowReads(Generic[R]):
             return (await self.load(txn, [encoded]))[0]
         row_key = self.layout.row_key(encoded)
         value = await txn.get(row_key)
+        if not self.catalog.may_read(txn):
+            await self.catalog.require_table(txn)
         if value is None:
             return None
         if value.startswith(self._head):
@@ -91,6 +93,7 @@ class RowReads(Generic[R]):
         return await self._load(txn, txn.batch_get, encoded_keys)
 
     async def _load(self, txn: Reader, read: Read, encoded_keys: Sequence[bytes]) -> list[R | None]:
+        await self.catalog.require_table(txn)
         if self.schema.groups:
             places = [self.stored.places(key) for key in encoded_keys]
             found = await read([place for row in places for place in row])
@@ -143,6 +146,7 @@ class RowReads(Generic[R]):
     ) -> list[dict[str, Any] | None]:
         """Like `get_fields`, by encoded keys."""
         groups = self.groups_of(fields)
+        await self.catalog.require_table(txn)
         if groups == [None]:
             places = [[row_key] for row_key in self.layout.row_keys(encoded)]
         else:
@@ -242,7 +246,9 @@ class RowReads(Generic[R]):
 
     async def exists(self, txn: Reader, key: Any) -> bool:
         """Tell whether the row exists."""
-        return await txn.get(self.layout.row_key(self.layout.encoded(key))) is not None
+        value = await txn.get(self.layout.row_key(self.layout.encoded(key)))
+        await self.catalog.require_table(txn)
+        return value is not None
 
     async def expired(self, read: Read, rows: Sequence[StoredRow], now: datetime.datetime) -> set[bytes]:
         """Return the stored keys of the rows that are expired, even if they do not fit the class. See `expiring`."""

@@ -9,7 +9,8 @@ import re
 from typing import Final, NamedTuple
 
 from pytikv.errors import InvalidArgument
-from pytikv.model.catalog.row import CatalogRow, marked_version
+from pytikv.model.catalog.row import CatalogRow, catalog_key, marked_version
+from pytikv.model.description.stored_form import description_key
 from pytikv.model.schema.discovery import TEXT_CATALOG, TUPLE_KEY
 from pytikv.model.storage.layout import Range
 from pytikv.model.storage.tuples import decode, encode, prefix_range
@@ -42,6 +43,11 @@ class Place(NamedTuple):
     is_text: bool
 
     @property
+    def keys(self) -> str:
+        """The style of the keys, as `Table` takes it."""
+        return "text" if self.is_text else "tuple"
+
+    @property
     def head(self) -> bytes:
         """The first bytes of the keys of rows. Without text keys, all keys of the table begin like this."""
         return self.prefix + (f"{self.name}_".encode() if self.is_text else encode((self.name,)))
@@ -49,7 +55,12 @@ class Place(NamedTuple):
     @property
     def catalog_key(self) -> bytes:
         """The key of the catalog row."""
-        return self.prefix + TEXT_CATALOGS + self.name.encode() if self.is_text else self.head + encode((2,))
+        return catalog_key(self.name, self.prefix, self.keys)
+
+    @property
+    def description_key(self) -> bytes:
+        """The key of the description."""
+        return description_key(self.name, self.prefix, self.keys)
 
 
 class Footprint(NamedTuple):
@@ -61,7 +72,7 @@ class Footprint(NamedTuple):
     data: list[Range]
     """Rows, field groups and index entries, with all their shards. All keys that begin with `place.head` come first."""
     notes: list[Range]
-    """What migrations and sweeps note about rows. A table without rows does not need it."""
+    """The description, and what migrations and sweeps note about rows. A table without rows may have them too."""
     sequences: list[Range]
     """Where the sequence of its ids is. The catalog does not name it, so these ranges hold all that it may be."""
 
@@ -85,8 +96,8 @@ def footprint(place: Place, catalog: bytes | None) -> Footprint:
 def renamed(table: Footprint, name: str) -> Footprint:
     """Return the footprint of a copy under another name. Raises InvalidArgument for a name that it cannot have.
 
-    Only the keys that begin with `place.head` can be copied, and not the notes, whose values contain keys. So a table
-    with text keys loses its indexes: their keys do not name the table, and belong to the original.
+    Only the keys that begin with `place.head` and the description can be copied. The values of notes contain keys.
+    So a table with text keys loses its indexes: their keys do not name the table, and belong to the original.
     """
     if not _NAME.fullmatch(name):
         raise InvalidArgument(

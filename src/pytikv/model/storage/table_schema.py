@@ -35,6 +35,7 @@ __all__ = [
     "KeySpec",
     "Part",
     "TableSchema",
+    "check_name",
     "index_list",
     "table_schema",
 ]
@@ -162,8 +163,7 @@ def table_schema(
     expires: str | None = None,
 ) -> TableSchema:
     """Check a declaration. Raises SchemaError."""
-    if not isinstance(name, str) or not _NAME.fullmatch(name):
-        raise SchemaError(f"{name!r} is not a valid name for a table: {_NAME_RULE}")
+    check_name(name)
     checker = _Checker(name, records)
     if keys not in ("tuple", "text"):
         raise SchemaError(f"table {name!r}: keys must be 'tuple' or 'text', not {keys!r}")
@@ -178,6 +178,12 @@ def table_schema(
     grouped = {field for fields in kept.values() for field in fields}
     main = tuple(field for field in records.fields if field not in grouped)
     return TableSchema(name, key_parts, indexes, kept, main, shards, keys == "text", prefix, expires, by_time)
+
+
+def check_name(name: object) -> None:
+    """Raise SchemaError unless a table can have this name."""
+    if not isinstance(name, str) or not _NAME.fullmatch(name):
+        raise SchemaError(f"{name!r} is not a valid name for a table: {_NAME_RULE}")
 
 
 def index_list(specs: Iterable[Any]) -> list[Any]:

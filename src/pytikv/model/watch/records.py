@@ -13,7 +13,7 @@ from collections.abc import Iterable, Sequence
 from itertools import pairwise, takewhile
 from typing import Any, TypeVar
 
-from pytikv.client.txn.access import backend_of, core_of, runtime_of, snapshot_at, watch_parts
+from pytikv.client.txn.access import backend_of, core_of, read_ts, runtime_of, snapshot_at, watch_parts
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.watch.blocking import Watch
@@ -56,8 +56,16 @@ class _RecordWatch(AsyncWatch[RecordChange[R]]):
         self._rows_head, self._groups_head = ranges[0][0], ranges[-1][0]
         self._group_ends = [encode((group,)) for group in rows.schema.groups]
         self._empty_row = _empty_row(rows)
+        self._checked_ts = 0
+        """The declaration is known to fit the changes up to this timestamp."""
         plain = db.watch(start=self._rows_head, end=ranges[-1 if options.get("ordered", True) else 0][1], **options)
         super().__init__(*watch_parts(plain))
+
+    async def __aenter__(self) -> AsyncWatch[RecordChange[R]]:
+        if self._started is None and not self._is_closed:
+            self._check_client()
+            await self._require_table()
+        return await super().__aenter__()
 
     def _converted(self, changes: deque[Change]) -> deque[RecordChange[R]]:
         joined: dict[tuple[int, int, bytes], RecordChange[R]] = {}
@@ -94,11 +102,25 @@ class _RecordWatch(AsyncWatch[RecordChange[R]]):
         return kept
 
     def _has_ready(self) -> bool:
-        return super()._has_ready() and self._ready[0]._is_whole
+        return super()._has_ready() and self._ready[0]._is_whole and self._fits(self._ready[0].commit_ts)
+
+    def _fits(self, commit_ts: int) -> bool:
+        """Tell whether the declaration is known to fit the rows of a commit. Another release may change the table."""
+        if commit_ts > self._checked_ts and self._rows.catalog.may_read(snapshot_at(self._backend, commit_ts)):
+            self._checked_ts = commit_ts
+        return commit_ts <= self._checked_ts
+
+    async def _require_table(self) -> None:
+        """Raise SchemaError if the declaration would misread the changes that have arrived."""
+        present = snapshot_at(self._backend, None)
+        await self._rows.catalog.require_table(present)
+        self._checked_ts = await read_ts(present)
 
     async def _fill(self, timeout: float | None) -> bool:
         until = None if timeout is None else self._rt.now() + timeout
         while await super()._fill(None if until is None else max(until - self._rt.now(), 0.0)):
+            if not self._fits(self._ready[0].commit_ts):
+                await self._require_table()
             if not self._ready[0]._is_whole:
                 await self._complete()
             if self._has_ready():

@@ -1,0 +1,145 @@
+"""Rows as dicts: their fields, and how stored values become them. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, Final, NoReturn
+
+import msgspec
+
+from pytikv.model.description.message_types import message_class
+from pytikv.model.description.value import Description
+from pytikv.model.errors import explained, read_only
+from pytikv.model.records.bodies import REFUSALS, Body
+from pytikv.model.records.classes import Records
+from pytikv.model.records.codecs import RowCodec
+from pytikv.model.records.fields import Field, classes_of
+from pytikv.model.reflection.typed_values import TypedValues, hint_of
+
+__all__ = ["BODY", "VERSION", "DictBody", "DictRecords", "Row", "dict_codec"]
+
+Row = dict[str, Any]
+
+VERSION: Final = "@version"
+"""The member with the version of a row that is shown as it is stored."""
+BODY: Final = "@protobuf"
+"""The member with the bytes of a message whose descriptor is unknown."""
+
+
+class DictRecords(Records[Row]):
+    """The view of rows that are dicts. A row may lack fields, and may have members that are no fields."""
+
+    kind = "reflected"
+
+    def __init__(self, description: Description, *, has_extras: bool) -> None:
+        hints = {name: hint_of(field.schema) for name, field in description.fields.items()}
+        fields = tuple(Field(name, hint, classes_of(hint), lambda: None) for name, hint in hints.items())
+        # Files find the types within a row through this class, which has no instances.
+        cls: Any = msgspec.defstruct("dict", [(f"field{at}", hint) for at, hint in enumerate(hints.values())])
+        super().__init__(cls, description.name, fields)
+        self.default_codec = description.codec
+        self.has_extras = has_extras
+        self.wire_names = {name: one.stored_name for name, one in description.fields.items() if name != one.stored_name}
+
+    def get(self, record: Row, name: str) -> Any:
+        """Return the value of a field, or None if the row lacks it."""
+        return record.get(name)
+
+    def picker(self, names: Sequence[str]) -> Callable[[Any], tuple[Any, ...]]:
+        """See `Records.picker`."""
+        return lambda record: tuple(map(record.get, names))
+
+    def values(self, record: Any, names: Iterable[str]) -> dict[str, Any]:
+        """See `Records.values`."""
+        return {name: record[name] for name in names if name in record}
+
+    def extras(self, record: Any) -> Mapping[str, Any]:
+        """See `Records.extras`."""
+        return {name: value for name, value in record.items() if name not in self.fields}
+
+    def check(self, record: Row) -> NoReturn:
+        """Refuse to write the record."""
+        raise read_only(self.table)
+
+    def replace(self, record: Row, changes: Mapping[str, Any]) -> NoReturn:
+        """Refuse to change the record."""
+        raise read_only(self.table)
+
+
+class DictBody(Body[Row]):
+    """Decodes the bodies of a description's codec."""
+
+    def __init__(self, description: Description, records: DictRecords) -> None:
+        self._records = records
+        self._codec = description.codec
+        self._message: Any = description.descriptor and message_class(description.message, description.descriptor)
+        values, fields = TypedValues(description.definitions), list(description.fields.values())
+        self._filled, self._unfilled = (values.members(fields, fills=fills) for fills in (True, False))
+        self._renamed = {old: records.wire_names.get(new, new) for old, new in description.renamed.items()}
+
+    def encode(self, record: Any, names: Iterable[str] | None, is_group: bool) -> bytes:
+        """Return nothing. Queries compute entries to compare their keys, and do not look at the covered fields."""
+        return b""
+
+    def decode(self, bodies: list[bytes], renamed: Mapping[str, str]) -> Row:
+        """See `Body.decode`."""
+        row: Row = self._filled(self._members(bodies))
+        return row
+
+    def as_stored(self, bodies: list[bytes]) -> Row:
+        """Like `decode`, without defaults. Raises RowError."""
+        try:
+            row: Row = self._unfilled(self._members(bodies))
+        except REFUSALS as error:
+            raise self._records.error(f"has a stored row that cannot be read: {explained(error)}") from error
+        return row
+
+    def decode_fields(self, bodies: list[bytes], renamed: Mapping[str, str], names: Iterable[str]) -> dict[str, Any]:
+        """See `Body.decode_fields`."""
+        return self._records.values(self.as_stored(bodies), names)
+
+    def _members(self, bodies: list[bytes]) -> Row:
+        if self._codec == "protobuf":
+            whole = b"".join(bodies)
+            return _of_message(self._message.FromString(whole)) if self._message else {BODY: whole}
+        library: Any = msgspec.json if self._codec == "json" else msgspec.msgpack
+        merged: Row = {}
+        for body in bodies:
+            members = library.decode(body, type=Row)
+            # As for a class, the oldest name has the newest value.
+            for old in reversed(self._renamed):
+                if old in members:
+                    members[self._renamed[old]] = members.pop(old)
+            merged |= members
+        return merged
+
+
+def _of_message(message: Any) -> Row:
+    return {
+        field.name: None
+        if field.has_presence and not message.HasField(field.name)
+        else _of_value(getattr(message, field.name))
+        for field in message.DESCRIPTOR.fields
+    }
+
+
+def _of_value(value: Any) -> Any:
+    if isinstance(value, (int, float, str, bytes)):
+        return value
+    if hasattr(value, "ListFields"):
+        return _of_message(value)
+    if isinstance(value, Mapping):
+        return {key: _of_value(value[key]) for key in sorted(value)}
+    return list(map(_of_value, value))
+
+
+def dict_codec(description: Description, records: DictRecords, body: DictBody) -> RowCodec[Row]:
+    """Return the codec that decodes the rows of a description."""
+    return RowCodec(
+        records,
+        description.codec,
+        version=description.version,
+        renamed=None if description.codec == "protobuf" else description.renamed,
+        plain=description.keys == "text",
+        body=body,
+    )

@@ -1,0 +1,159 @@
+"""Find out what the store knows about a table. Without a description, its catalog row and first rows tell a part."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Sequence
+from typing import Any, Final
+
+import msgspec
+
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.errors import WrongType
+from pytikv.model.catalog.descriptions import read_description
+from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.description.field_types import NULL, Schema, union
+from pytikv.model.description.value import Description, FieldDescription
+from pytikv.model.errors import RowError, SchemaError
+from pytikv.model.records.framing import codec_of
+from pytikv.model.records.scalars import BY_CLASS, SCALARS
+from pytikv.model.reflection.dicts import BODY, DictBody, DictRecords, Row, dict_codec
+from pytikv.model.reflection.rows import Reflection, key_shape
+from pytikv.model.schema.footprint import Place, is_catalog
+from pytikv.model.storage.table_schema import Part, check_name
+from pytikv.model.storage.tuples import Desc, decode, encode, prefix_range
+
+__all__ = ["find"]
+
+_SAMPLE: Final = 256
+_ADVICE: Final = "A write by its program, or pytikv table apply, stores the description"
+
+
+async def find(db: AsyncTransactionClient, name: str, prefix: bytes) -> Reflection:
+    """Return what is known about a table. Raises SchemaError if there is none."""
+    check_name(name)
+    if not isinstance(prefix, bytes):
+        raise WrongType(f"prefix must be bytes, not {type(prefix).__name__}")
+    snapshot = await db.snapshot()
+    # With text keys, a name with '_' would stand for the key of something else.
+    for is_text in (False,) if "_" in name else (False, True):
+        if (found := await _at(snapshot, Place(name, prefix, is_text))) is not None:
+            return found
+    raise SchemaError(
+        f"the store has no table {name!r}{f' with the prefix {prefix!r}' if prefix else ''}: pytikv table ls lists "
+        "its tables and their prefixes"
+    )
+
+
+async def _at(snapshot: AsyncSnapshot, place: Place) -> Reflection | None:
+    value = await snapshot.get(place.catalog_key)
+    catalog = CatalogRow.decode(value if is_catalog(value) else None)
+    description = await read_description(snapshot, place.name, place.prefix, place.keys)
+    if description is not None and _is_current(description, catalog):
+        return Reflection(description, catalog)
+    if place.is_text and not is_catalog(value):
+        return None
+    head = place.head if place.is_text else place.head + encode((0,))
+    pairs = [(key[len(head) :], row) async for key, row in snapshot.scan(*prefix_range(head), limit=_SAMPLE)]
+    if not pairs and not is_catalog(value):
+        return None
+    groups = {} if place.is_text else await _groups(snapshot, place)
+    return _guessed(place, catalog, pairs, groups)
+
+
+def _is_current(description: Description, catalog: CatalogRow) -> bool:
+    """Tell whether the rows still have the described key. An older release may have taken over the empty table."""
+    directions = [part.is_descending for part in description.key]
+    return not catalog.rows or key_shape(catalog.rows) == (directions, description.shards)
+
+
+async def _groups(snapshot: AsyncSnapshot, place: Place) -> dict[str, bytes]:
+    """Return the groups of the first rows, each with one of its values."""
+    low, high = prefix_range(place.head + encode((1,)))
+    keys = {
+        decode(key[len(low) :])[-1]: key async for key, _ in snapshot.scan(low, high, limit=_SAMPLE, keys_only=True)
+    }
+    values = await snapshot.batch_get(keys.values())
+    return {group: values[key] for group, key in keys.items()}
+
+
+def _guessed(
+    place: Place, catalog: CatalogRow, pairs: Sequence[tuple[bytes, bytes]], groups: dict[str, bytes]
+) -> Reflection:
+    """Describe a table by its catalog row, the keys and values of its first rows, and a value of each group."""
+    bare = Description(
+        name=place.name,
+        prefix=place.prefix,
+        keys=place.keys,
+        key=_key(catalog, pairs, is_text=place.is_text),
+        shards=catalog.rows.get("shards", 0),
+        codec=_codec([value for _, value in pairs], is_text=place.is_text),
+        fields={},
+    )
+    rows = _decoded(bare, [*(value for _, value in pairs), *groups.values()])
+    names = [*(part.field for part in bare.key), *(name for row in rows for name in row)]
+    types = _text_key_types(bare, rows) if place.is_text else _types_in_keys(catalog)
+    fields = {name: FieldDescription(name, name, types.get(name, {})) for name in names}
+    description = dataclasses.replace(bare, fields=fields, groups=dict.fromkeys(groups, ()))
+    unknown = ["the types and defaults of its fields", "whether rows have expired"]
+    if not catalog.rows:
+        unknown.insert(0, "the names of its key and its indexes")
+    if bare.codec == "protobuf":
+        unknown.insert(0, f"its protobuf message (rows have its bytes in {BODY!r})")
+    text = f"table {place.name!r} has no description, so values are shown as stored. Unknown are {'; '.join(unknown)}"
+    return Reflection(description, catalog, f"{text}. {_ADVICE}")
+
+
+def _key(catalog: CatalogRow, pairs: Sequence[tuple[bytes, bytes]], *, is_text: bool) -> tuple[Part, ...]:
+    if catalog.rows:
+        return tuple(Part(field.removeprefix("-"), field.startswith("-")) for field in catalog.rows["fields"])
+    # The first release noted nothing about the key. A shard cannot be told from a part of it.
+    parts = decode(pairs[0][0]) if pairs and not is_text else (None,)
+    names = ["@key"] if len(parts) == 1 else [f"@key{at + 1}" for at in range(len(parts))]
+    return tuple(Part(name, isinstance(part, Desc)) for name, part in zip(names, parts, strict=True))
+
+
+def _codec(values: Sequence[bytes], *, is_text: bool) -> str:
+    if not is_text:
+        return next(filter(None, map(codec_of, values)), "json")
+    # With text keys, values do not name their codec.
+    for codec, library in (("json", msgspec.json), ("msgpack", msgspec.msgpack)):
+        try:
+            for value in values[:1]:
+                library.decode(value, type=Row)
+        except ValueError:
+            continue
+        return codec
+    return "protobuf"
+
+
+def _decoded(description: Description, values: Sequence[bytes]) -> list[Row]:
+    records = DictRecords(description, has_extras=True)
+    codec, rows = dict_codec(description, records, DictBody(description, records)), []
+    for value in values:
+        try:
+            rows.append(codec.decode([value]))
+        except RowError:
+            continue  # reading the row reports it
+    return rows
+
+
+def _types_in_keys(catalog: CatalogRow) -> dict[str, Schema]:
+    """Return the types of the fields in the key and in indexes, as far as the catalog's forms have them."""
+    by_name = {scalar.key_name: scalar.schema for scalar in SCALARS if scalar.key_name}
+    types: dict[str, Schema] = {}
+    for form in (*catalog.forms.values(), catalog.rows):
+        for field, names in zip(form.get("fields", ()), form.get("types", ()), strict=False):
+            if names and not form.get("each"):
+                types[field.removeprefix("-")] = union([NULL, *(by_name.get(one, {}) for one in names.split("|"))])
+    return types
+
+
+def _text_key_types(description: Description, rows: Sequence[Row]) -> dict[str, Schema]:
+    """Return the type of each field of a text key: int or bool if the rows have that, and otherwise str."""
+    types: dict[str, Schema] = {}
+    for part in description.key:
+        classes: set[Any] = {type(row.get(part.field)) for row in rows}
+        types[part.field] = BY_CLASS[classes.pop() if classes in ({int}, {bool}) else str].schema
+    return types

@@ -1,0 +1,165 @@
+"""The `Rows` of a reflected table. They read like those of a declared table, and never write, not even the catalog."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple, NoReturn
+
+from pytikv.client.txn.access import Reader
+from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.catalog.index_forms import Form, described_index
+from pytikv.model.catalog.leases import Leases, View
+from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.catalog.table_catalog import Catalog
+from pytikv.model.description.value import Description
+from pytikv.model.errors import RowError, SchemaError, read_only
+from pytikv.model.records.codecs import RowCodec
+from pytikv.model.reflection.dicts import VERSION, DictBody, DictRecords, Row, dict_codec
+from pytikv.model.rows.by_key import Rows
+from pytikv.model.rows.expiring import ExpiringRows
+from pytikv.model.storage.layout import Layout
+from pytikv.model.storage.stored_rows import StoredRows
+from pytikv.model.storage.table_schema import IndexSchema, TableSchema
+from pytikv.model.storage.text_layout import TextLayout, check_text
+
+__all__ = ["Reflection", "key_shape", "reflected_rows"]
+
+
+class Reflection(NamedTuple):
+    """What the store says about a table. If it has no description, `missing` says so, and this one is a guess."""
+
+    description: Description
+    catalog: CatalogRow
+    missing: str = ""
+
+
+def key_shape(rows: Form) -> tuple[list[bool], int]:
+    """Return the directions of the key's parts and the number of shards, from the catalog's form of the rows."""
+    return [field.startswith("-") for field in rows["fields"]], rows.get("shards", 0)
+
+
+def reflected_rows(reflection: Reflection) -> Rows[Row]:
+    """Return the rows of a table."""
+    description, catalog, missing = reflection
+    waits_below = max(description.upgrades, default=-1) + 1
+    may_wait = waits_below > catalog.oldest_version(max(catalog.since.values(), default=0))
+    records = DictRecords(description, has_extras=description.has_extras or may_wait or bool(missing))
+    body = DictBody(description, records)
+    codec, schema = dict_codec(description, records, body), _schema(reflection, records)
+    layout = (TextLayout if schema.is_text else Layout)(schema, records, codec)
+    rows = (_Rows if schema.expires is None else _ExpiringRows)(schema, records, codec, layout)
+    rows.stored = _StoredDicts(layout, records, codec, body, range(waits_below, description.version + 1))
+    rows.catalog = _Catalog(rows.catalog, rows.stored, reflection)
+    # A row is judged as a whole, because its version decides how its fields are read.
+    rows.has_exact_fields = False
+    return rows
+
+
+def _schema(reflection: Reflection, records: DictRecords) -> TableSchema:
+    one, catalog, missing = reflection
+    # A later release may have added groups, which its first write has noted in the catalog row.
+    groups = dict.fromkeys(catalog.rows.get("groups", ()), ()) | dict(one.groups)
+    main = tuple(name for name in one.fields if one.group_of(name) is None)
+    schema = TableSchema(one.name, one.key, {}, groups, main, one.shards, one.keys == "text", one.prefix, one.expires)
+    if schema.is_text and missing:
+        return schema  # the text of an entry depends on the type of its field
+    # The forms tell what the entries are, whichever release has built them.
+    found = [_index(name, form, schema, records, one.renamed) for name, form in catalog.forms.items()]
+    return dataclasses.replace(schema, indexes={index.name: index for index in found if index is not None})
+
+
+def _index(
+    name: str, form: Form, schema: TableSchema, records: DictRecords, renamed: Mapping[str, str]
+) -> IndexSchema | None:
+    """Return the index of a form, or None if queries cannot use it without the class."""
+    plain = {word: value for word, value in form.items() if word not in ("partial", "covers")}
+    index = described_index(name, plain, schema, records, renamed)
+    if isinstance(index, str):
+        return None
+    try:
+        if schema.is_text:
+            check_text(dataclasses.replace(schema, indexes={name: index}), records)
+    except SchemaError:
+        return None
+    # Only rows that meet the condition have an entry, so the condition is true for each row that is found by one.
+    where = _always if form.get("partial") else None
+    return dataclasses.replace(index, covering=tuple(form.get("covers", ())), where=where)
+
+
+def _always(row: Row) -> bool:
+    return True
+
+
+class _StoredDicts(StoredRows[Row]):
+    """`current` has the versions of the rows that the description describes."""
+
+    def __init__(
+        self, layout: Layout, records: DictRecords, codec: RowCodec[Row], body: DictBody, current: range
+    ) -> None:
+        super().__init__(layout, records, codec, None)
+        self._body = body
+        self._current = current
+
+    def record(self, row_key: bytes, values: Sequence[bytes]) -> Row:
+        codec, names = self._codec, self._schema.key_fields
+        try:
+            if codec.is_plain or (version := codec.version_of(values[0])) in self._current:
+                row = codec.decode(values)
+            else:
+                row = self._body.as_stored(list(map(codec.opened, values))) | {VERSION: version}
+            if not all(name in row for name in names):
+                row = dict(zip(names, self._layout.key_of_row(row_key), strict=False)) | row
+        except RowError as error:
+            raise self.named(error, row_key) from error.__cause__
+        return row
+
+
+class _Rows(Rows[Row]):
+    async def get(self, txn: Reader, key: Any) -> Row | None:
+        return (await self.load(txn, [self.layout.encoded(key)]))[0]
+
+    def record(self, txn: Reader, row_key: bytes, values: Sequence[bytes]) -> Row:
+        return self.stored.record(row_key, values)
+
+    def put_operation(self, record: Row, id: int | None = None, replaces: bool = False) -> NoReturn:
+        raise read_only(self.schema.name)
+
+    def delete_operation(self, key: Any) -> NoReturn:
+        raise read_only(self.schema.name)
+
+
+class _ExpiringRows(_Rows, ExpiringRows[Row]):
+    pass
+
+
+class _Catalog(Catalog):
+    def __init__(self, usual: Catalog, stored: StoredRows[Row], reflection: Reflection) -> None:
+        super().__init__(usual.declaration, stored)
+        self.comparisons.describe = lambda: reflection.description
+        self._rows_form = reflection.catalog.rows
+
+    async def _view(self, backend: TxnBackend, moment: int) -> View:
+        view = await Leases.of(backend, self.key).view(backend, moment)
+        return view if await self._fits(backend, view) else await self.load(backend)
+
+    async def load(self, backend: TxnBackend) -> View:
+        view = await Leases.of(backend, self.key).read(backend)
+        await self._refuse_misfit(backend, view)
+        return view
+
+    async def _fits(self, backend: TxnBackend, view: View) -> bool:
+        then, now = self._rows_form, view.row.rows
+        has_groups = self._schema.groups.keys() >= set(now.get("groups", ()))
+        return has_groups and (not then or not now or key_shape(then) == key_shape(now))
+
+    async def _refuse_misfit(self, backend: TxnBackend, view: View) -> None:
+        if not await self._fits(backend, view):
+            raise SchemaError(f"table {self._schema.name!r} has another key or other groups by now: reflect it again")
+
+    async def doubt(self, txn: Reader, index: str) -> None:
+        """Do nothing. The class may compute an entry from other values than those that are stored."""
+
+    def known_duty(self, txn: AsyncTransaction) -> NoReturn:
+        raise read_only(self._schema.name)

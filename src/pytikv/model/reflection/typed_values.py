@@ -1,0 +1,157 @@
+"""Give decoded values the types that a description states. No I/O.
+
+A value that does not fit its type stays as it is stored, because looking at such rows is one use of reflection.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import functools
+import operator
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final, Literal
+
+import msgspec
+
+from pytikv.model.description.field_types import Schema, alternatives, scalar_in
+from pytikv.model.description.stored_form import fields_in
+from pytikv.model.description.value import FieldDescription
+
+__all__ = ["TypedValues", "hint_of"]
+
+Convert = Callable[[Any], Any]
+
+_MISFITS: Final = (ValueError, TypeError, RecursionError)
+_AS_DECODED: Final = (type(None), bool, int, float, str, bytes)
+
+
+class TypedValues:
+    """Makes the converters for the types of one description."""
+
+    def __init__(self, definitions: Mapping[str, Schema]) -> None:
+        self._definitions = definitions
+        self._records: dict[int, Convert] = {}
+
+    def members(self, fields: Sequence[FieldDescription], *, fills: bool) -> Convert:
+        """Return a converter for the members of a record. `fills`: a field that is not stored gets its default."""
+        converters = [(field, self._converter(field.schema)) for field in fields]
+
+        def convert(stored: dict[str, Any]) -> dict[str, Any]:
+            others, row = dict(stored), {}
+            for field, typed in converters:
+                if field.stored_name in others:
+                    row[field.name] = typed(others.pop(field.stored_name))
+                elif fills and field.default:
+                    row[field.name] = typed(copy.deepcopy(field.default[0]))
+            return row | {name: value for name, value in others.items() if name not in row}
+
+        return convert
+
+    def _converter(self, schema: Schema, *, is_key: bool = False) -> Convert:
+        """Return a converter for a type. `is_key`: the values are keys of a map, which JSON stores as text."""
+        arms = alternatives(schema, self._definitions)
+        exact = {type(value) for arm in arms for value in arm.get("enum", ())}
+        exact |= {scalar.cls for scalar in map(scalar_in, arms) if scalar and scalar.cls in _AS_DECODED}
+        tries = [self._arm(arm, is_key=is_key) for arm in arms]
+
+        def convert(value: Any) -> Any:
+            if value is None or type(value) in exact:
+                return value
+            for typed in tries:
+                try:
+                    return typed(value)
+                except _MISFITS:
+                    continue
+            return value
+
+        return convert
+
+    def _arm(self, arm: Schema, *, is_key: bool) -> Convert:
+        """Return a converter that raises one of `_MISFITS` for a value of another alternative."""
+        if scalar := scalar_in(arm):
+            return functools.partial(msgspec.convert, type=scalar.cls, strict=not is_key)
+        if is_key and "enum" in arm:
+            return functools.partial(msgspec.convert, type=type(arm["enum"][0]), strict=False)
+        if arm.get("type") not in ("array", "object"):
+            return _refuse
+        make = self._array if arm["type"] == "array" else self._record if "properties" in arm else self._map
+        # The converter is made at its first use, since a record may contain itself.
+        made = functools.cache(functools.partial(make, arm))
+        return lambda value: made()(value)
+
+    def _array(self, arm: Schema) -> Convert:
+        if "prefixItems" in arm:
+            parts = [self._converter(part) for part in arm["prefixItems"]]
+            return lambda value: tuple([typed(one) for typed, one in zip(parts, _listed(value), strict=True)])
+        item = self._converter(arm.get("items", {}))
+        kind = set if arm.get("uniqueItems") else tuple if arm.get("x-tuple") else list
+        return lambda value: kind(map(item, _listed(value)))
+
+    def _map(self, arm: Schema) -> Convert:
+        key = self._converter(arm.get("propertyNames", {}), is_key=True)
+        item = self._converter(arm.get("additionalProperties", {}))
+        return lambda value: {key(name): item(one) for name, one in _mapped(value).items()}
+
+    def _record(self, arm: Schema) -> Convert:
+        if id(arm) not in self._records:
+            fields = fields_in(arm)
+            self._records[id(arm)] = functools.partial(_record, fields, self.members(fields, fills=True))
+        return self._records[id(arm)]
+
+
+def _record(fields: Sequence[FieldDescription], members: Convert, value: Any) -> Any:
+    """Convert a record. Required fields and tags tell the records of a union apart."""
+    stored = _mapped(value)
+    for field in fields:
+        tags = field.schema.get("enum", ())
+        if field.stored_name not in stored:
+            if field.is_required:
+                raise ValueError("a field is missing")
+        elif len(tags) == 1 and stored[field.stored_name] != tags[0]:
+            raise ValueError("it has another tag")
+    return members(stored)
+
+
+def _refuse(value: Any) -> Any:
+    raise TypeError("it has another type")
+
+
+def _listed(value: Any) -> Sequence[Any]:
+    return value if isinstance(value, (list, tuple)) else _refuse(value)  # type: ignore[no-any-return]  # it raises
+
+
+def _mapped(value: Any) -> dict[Any, Any]:
+    return value if isinstance(value, dict) else _refuse(value)  # type: ignore[no-any-return]  # it raises
+
+
+def hint_of(schema: Schema) -> Any:
+    """Return the type hint of the converted values, for conditions and files. A record is a dict."""
+    hint = _hint(schema)
+    with contextlib.suppress(TypeError):
+        msgspec.json.Decoder(hint)
+        return hint
+    return Any  # a union whose alternatives look alike in JSON
+
+
+def _hint(schema: Schema) -> Any:
+    generic: Any
+    if "anyOf" in schema:
+        return functools.reduce(operator.or_, map(_hint, schema["anyOf"]))
+    if "enum" in schema:
+        generic = Literal
+        classes = list(dict.fromkeys(map(type, schema["enum"])))
+        return generic[tuple(schema["enum"])] if {*classes} <= {int, str} else functools.reduce(operator.or_, classes)
+    if "prefixItems" in schema:
+        generic = tuple
+        return generic[tuple(map(_hint, schema["prefixItems"]))]
+    if schema.get("type") == "array":
+        item = _hint(schema.get("items", {}))
+        generic = set if schema.get("uniqueItems") else tuple if schema.get("x-tuple") else list
+        return generic[item, ...] if generic is tuple else generic[item]
+    if "$ref" in schema or schema.get("type") == "object":
+        generic = dict
+        keys = _hint(schema["propertyNames"]) if "propertyNames" in schema else str
+        return generic[keys, _hint(schema.get("additionalProperties", {}))]
+    scalar = scalar_in(schema)
+    return scalar.cls if scalar else type(None) if schema.get("type") == "null" else Any

@@ -1,0 +1,237 @@
+"""A reflected table shows the rows of a declared one as dicts, without the class."""
+
+import csv
+import dataclasses
+import datetime
+import decimal
+import inspect
+import json
+import pickle
+import uuid
+
+import msgspec
+import pydantic
+import pytest
+from pyarrow import parquet
+
+from pytikv import WrongType
+from pytikv.model import Desc, Index, ReflectedTable, SchemaError, Table, apply, plan
+from pytikv.model.batch import multi_get
+from pytikv.model.bulk import load
+from pytikv.model.description.stored_form import description_key
+from pytikv.model.export import export
+from pytikv.proto import metapb_pb2
+from tests.model.description.classes import ID, KINDS, NOON, REFLECTED, VALUES
+from tests.support.released_rows import SAMPLES
+
+PAST, FUTURE = NOON.replace(year=2000), NOON.replace(year=2200)
+
+
+@dataclasses.dataclass
+class User:
+    id: int
+    email: str
+    age: int = 30
+    tags: list[str] = dataclasses.field(default_factory=list)
+    until: datetime.datetime | None = None
+    photo: bytes = b""
+
+    @property
+    def initial(self) -> str:
+        return self.email[0]
+
+
+USERS = [User(n, f"{n}@x", 20 + n, ["all", f"t{n % 2}"], FUTURE if n else None, b"\xff") for n in range(6)]
+ROWS = list(map(dataclasses.asdict, USERS))
+
+
+@pytest.fixture
+def users(db):
+    table = Table(
+        "user",
+        User,
+        key=Desc("id"),
+        unique=[Index("email", covering=["age"])],
+        index=["age", "initial", Index("tags", each="tags"), Index("age", where=lambda u: u.id > 3, name="late")],
+        groups={"large": ["photo"]},
+        shards=3,
+        expires="until",
+        compress=True,
+    )
+    table.put_many(db, [*USERS, User(9, "gone@x", 22, ["all"], PAST)])
+    return table
+
+
+def everything(db):
+    return list(db.snapshot().scan())
+
+
+@pytest.mark.parametrize("codec", ["json", "msgpack"])
+@pytest.mark.parametrize("kind", KINDS)
+def test_values_have_their_types(db, kind, codec, tmp_path):
+    table = Table("row", KINDS[kind], key="id", codec=codec)
+    table.put(db, KINDS[kind](**VALUES))
+    reflected = Table.reflect(db, "row")
+    row = reflected.get(db, 1)
+    assert row == REFLECTED
+    assert list(map(type, row.values())) == list(map(type, REFLECTED.values()))
+    assert type(row["tree"]["children"][0]["price"]) is decimal.Decimal
+    assert (type(row), reflected.missing, reflected.description) == (dict, "", table.description)
+    for name in ("rows.jsonl", "rows.csv", "rows.parquet"):
+        export(db, reflected, tmp_path / name)
+        copy = Table(name, KINDS[kind], key="id")
+        load(db, copy, tmp_path / name)
+        assert copy.get(db, 1) == table.get(db, 1)
+
+
+def test_both_clients_reflect(driver):
+    table = Table("user", User, key="id", prefix=b"app/")
+    driver.do(table.put(driver.db, USERS[1]))
+    reflected = driver.do(Table.reflect(driver.db, "user", prefix=b"app/"))
+    assert driver.do(reflected.get(driver.db, 1)) == ROWS[1]
+    with pytest.raises(SchemaError, match="the store has no table 'user': pytikv table ls"):
+        driver.do(Table.reflect(driver.db, "user"))
+
+
+def test_reads_use_the_indexes_hide_expired_rows_and_write_nothing(db, users):
+    before = everything(db)
+    reflected = pickle.loads(pickle.dumps(Table.reflect(db, "user")))
+    c = reflected.c
+    assert list(reflected.query(db)) == ROWS[::-1]
+    assert reflected.get_many(db, [1, 9]) == multi_get(db, {reflected: [1, 9]})[reflected] == [ROWS[1], None]
+    assert (reflected.exists(db, 9), reflected.by(db, email="gone@x"), reflected.count(db)) == (False, None, 6)
+    assert reflected.by(db, email="2@x") == reflected.first(db, c.age == 22) == ROWS[2]
+    assert reflected.get(db, 1, fields=["photo"]) == {"photo": b"\xff"}
+    assert list(reflected.query(db, c.age >= 24, c.until > NOON, fields=["id"])) == [{"id": 4}, {"id": 5}]
+    assert sorted(row["id"] for row in reflected.query(db, c.tags.contains("t1"))) == [1, 3, 5]
+    assert list(reflected.query(db, index="late")) == ROWS[4:]
+    assert "of index 'age'" in reflected.explain(db, c.age > 3)
+    page = reflected.page(db, limit=4)
+    assert page.rows + reflected.page(db, limit=4, cursor=page.cursor).rows == ROWS[::-1]
+    assert reflected.index_states(db) == dict.fromkeys(["email", "age", "tags", "late", "until"], "ready")
+    assert everything(db) == before
+
+
+def test_all_that_writes_or_needs_the_class_is_refused(db, users):
+    before, reflected = everything(db), Table.reflect(db, "user")
+    methods = {name for name, _ in inspect.getmembers(Table, inspect.isfunction) if name[0] != "_"}
+    reads = {"get", "get_many", "exists", "query", "first", "count", "page", "by", "explain", "arrow", "watch"}
+    calls = [
+        *(lambda name=name: getattr(reflected, name)(db, 1) for name in methods - reads - {"index_states", "reflect"}),
+        lambda: plan(db, [reflected]),
+        lambda: apply(db, [reflected]),
+        lambda: load(db, reflected, [ROWS[0]]),
+        lambda: batch.put(reflected, ROWS[0]),
+        lambda: batch.delete(reflected, 1),
+    ]
+    with db.batch() as batch:
+        for call in calls:
+            with pytest.raises(WrongType, match="the reflected table 'user' is read-only"):
+                call()
+    assert everything(db) == before
+
+
+def test_the_watch_returns_dicts(db, users):
+    with Table.reflect(db, "user").watch(db) as watch:
+        users.update(db, 1, age=50)
+        change = watch.poll(30)
+    assert (change.key, change.old_record, change.record) == (1, ROWS[1], ROWS[1] | {"age": 50})
+
+
+def test_an_index_that_is_not_built_is_not_used(db):
+    Table("user", User, key="id").put_many(db, USERS)
+    Table("user", User, key="id", index=["age"]).put(db, USERS[0])
+    with pytest.raises(SchemaError, match="index 'age' of table 'user' is missing"):
+        Table.reflect(db, "user").first(db, age=22)
+
+
+def test_a_row_that_waits_for_an_upgrade_is_shown_as_stored(db, tmp_path):
+    old = dataclasses.make_dataclass("Old", [("id", uuid.UUID), ("price", float), ("size", str)])
+    new = dataclasses.make_dataclass("New", [("id", uuid.UUID), ("size", int), ("cents", int, 0)])
+    Table("item", old, key="id", version=1).put(db, old(ID, 1.5, "big"))
+    upgrade = {1: lambda row: {"id": row["id"], "size": 3, "cents": int(row["price"] * 100)}}
+    items, other = Table("item", new, key="id", version=2, upgrade=upgrade), uuid.UUID(int=8)
+    items.put(db, new(other, 1, 5))
+    reflected = Table.reflect(db, "item")
+    assert list(reflected.query(db)) == [
+        {"id": ID, "size": "big", "price": 1.5, "@version": 1},
+        {"id": other, "size": 1, "cents": 5},
+    ]
+    export(db, reflected, tmp_path / "items.csv")
+    waiting = next(csv.DictReader((tmp_path / "items.csv").read_text().splitlines()))
+    assert json.loads(waiting["model_extra:json"]) == {"price": 1.5, "@version": 1}
+    items.migrate(db)
+    assert reflected.get(db, ID) == {"id": ID, "size": 3, "cents": 150}
+
+
+def test_old_rows_get_defaults_and_new_names_and_keep_what_does_not_fit(db):
+    old = dataclasses.make_dataclass("Old", [("id", int), ("mail", str), ("until", str), ("fax", int)])
+    Table("user", old, key="id").put(db, old(1, "a@x", "soon", 5))
+    with db.begin() as txn:
+        txn.delete(description_key("user", b"", "tuple"))
+    Table("user", User, key="id", renamed={"mail": "email"}).put(db, USERS[2])
+    assert list(Table.reflect(db, "user").query(db)) == [
+        {"id": 1, "email": "a@x", "age": 30, "tags": [], "until": "soon", "photo": b"", "fax": 5},
+        ROWS[2],
+    ]
+
+
+def test_unions_and_names_that_dicts_have_too(db):
+    class Cat(msgspec.Struct, tag=True):
+        at: uuid.UUID
+
+    class Dog(msgspec.Struct, tag=True):
+        at: str
+
+    cls = msgspec.defstruct("Home", [("keys", int), ("items", list[Cat | Dog])])
+    Table("home", cls, key="keys").put(db, cls(1, [Dog(str(ID)), Cat(ID)]))
+    items = [{"type": "Dog", "at": str(ID)}, {"type": "Cat", "at": ID}]
+    assert Table.reflect(db, "home").get(db, 1) == {"keys": 1, "items": items}
+
+    model = pydantic.create_model("Either", id=(int, ...), value=(uuid.UUID | str, ...))
+    Table("either", model, key="id").put(db, model(id=1, value=str(ID)))
+    assert Table.reflect(db, "either").get(db, 1) == {"id": 1, "value": str(ID)}
+
+
+@pytest.mark.parametrize("keys", ["tuple", "text"])
+def test_messages_are_read_by_their_descriptor(db, keys, tmp_path):
+    region = metapb_pb2.Region(id=7, start_key=b"\xff", peers=[metapb_pb2.Peer(id=8)])
+    Table("region", metapb_pb2.Region, key="id", keys=keys).put(db, region)
+    reflected = Table.reflect(db, "region")
+    row = reflected.get(db, 7)
+    assert (row["start_key"], row["region_epoch"], row["peers"][0]["id"]) == (b"\xff", None, 8)
+    export(db, reflected, tmp_path / "regions.parquet")
+    assert parquet.read_table(tmp_path / "regions.parquet")["start_key"].to_pylist() == [b"\xff"]
+
+    db.run(lambda txn: txn.delete(description_key("region", b"", keys)))
+    bare = Table.reflect(db, "region")
+    assert [metapb_pb2.Region.FromString(row["@protobuf"]) for row in bare.query(db)] == [region]
+    assert "its protobuf message" in bare.missing
+
+
+@pytest.mark.parametrize("codec", ["json", "msgpack"])
+def test_text_keys(db, codec):
+    Table("user", User, key="id", unique=["email"], keys="text", codec=codec).put_many(db, USERS)
+    assert Table.reflect(db, "user").by(db, email="2@x") == ROWS[2]
+    db.run(lambda txn: txn.delete(description_key("user", b"", "text")))
+    assert Table.reflect(db, "user").get(db, 2)["email"] == "2@x"
+
+
+@pytest.mark.parametrize("commit", json.loads(SAMPLES.read_text()))
+def test_a_table_of_an_earlier_release_shows_what_it_can(db, commit, tmp_path):
+    with db.begin() as txn:
+        txn.batch_put({bytes.fromhex(k): bytes.fromhex(v) for k, v in json.loads(SAMPLES.read_text())[commit].items()})
+    before = everything(db)
+    as_json, grouped = Table.reflect(db, "Data-json"), Table.reflect(db, "Data-msgpack")
+    assert isinstance(as_json, ReflectedTable)
+    assert "has no description" in as_json.missing
+    assert (as_json.get(db, 1)["price"], grouped.get(db, 1)["photo"]) == ("1.50", b"\xff")
+    assert as_json.count(db, as_json.c.ratio > 2, scan=True) == 1
+    if commit == "e7ed9f8":
+        assert "the names of its key" in as_json.missing
+        assert as_json.get(db, 1)["@key"] == 1
+    else:
+        assert as_json.by(db, email="a@b") == as_json.get(db, 1)
+    for name in ("rows.jsonl", "rows.csv", "rows.parquet"):
+        assert export(db, grouped, tmp_path / name).rows == 1
+    assert everything(db) == before

@@ -1,0 +1,180 @@
+"""Which description the store has after writes of several releases, and which programs it refuses."""
+
+import dataclasses
+import datetime
+
+import pytest
+
+import pytikv
+from pytikv.client.txn.access import backend_of, core_of, runtime_of
+from pytikv.model import SchemaError, Table
+from pytikv.model.catalog import comparisons, leases
+from pytikv.model.catalog.descriptions import save_description
+from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.description.stored_form import decode, description_key, digest_of
+from pytikv.model.export import export
+from pytikv.model.storage import registry
+
+KEY = description_key("user", b"", "tuple")
+ID, NAME = ("id", int), ("name", str, "Ada")
+
+
+def release(*fields, **options):
+    """Return the table of another program."""
+    registry._registered.clear()
+    return Table("user", dataclasses.make_dataclass("User", [ID, *fields], kw_only=True), key="id", **options)
+
+
+def write(db, table):
+    required = {name: 0 for name, field in table.description.fields.items() if field.is_required}
+    table.put(db, table.cls(**required | {"id": 1}))
+
+
+def stored(db):
+    value = db.snapshot().get(KEY)
+    return value and decode(value, "user", b"", "tuple").description
+
+
+def catalog_value(db, table):
+    return db.snapshot().get(table.rows.catalog.key)
+
+
+def test_a_write_stores_the_description_and_a_read_does_not(db):
+    users = release(NAME, index=["name"])
+    assert (users.get(db, 1), list(users.query(db))) == (None, [])
+    assert list(db.snapshot().scan()) == []
+    assert (users.count(db, name="Ada"), stored(db)) == (0, None)
+    write(db, users)
+    assert stored(db) == users.description
+    assert CatalogRow.decode(catalog_value(db, users)).description == digest_of(users.description)
+
+
+def test_the_catalog_row_does_not_grow_with_the_class(db):
+    users = release(*((f"field{at}", int, 0) for at in range(200)))
+    write(db, users)
+    assert len(catalog_value(db, users)) < 300
+
+
+CHANGES = {
+    "an optional field": ([NAME, ("age", int, 0)], {}, True),
+    "an index": ([NAME], {"index": ["name"]}, True),
+    "an expiry": ([NAME, ("until", datetime.datetime | None, None)], {"expires": "until"}, True),
+    "an upgrade": ([("age", int)], {"version": 1, "upgrade": {0: lambda row: row | {"age": 0}}}, True),
+    "a required field": ([NAME, ("age", int)], {}, False),
+    "a removed field": ([], {}, False),
+    "another type": ([("name", str | None, "Ada")], {}, False),
+    "another default": ([("name", str, "Bob")], {}, False),
+    "a rename": ([("title", str, "Ada")], {"renamed": {"name": "title"}}, False),
+}
+
+
+@pytest.mark.parametrize("change", CHANGES)
+def test_two_releases_do_not_take_turns(db, change):
+    fields, options, is_replaced = CHANGES[change]
+    write(db, release(NAME))
+    wanted = release(*fields, **options) if is_replaced else release(NAME)
+    for _ in range(2):
+        for table in (release(*fields, **options), release(NAME)):
+            table.put(db, table.cls(id=2, **({"age": 0} if "age" in table.description.fields else {})))
+            assert stored(db) == wanted.description
+
+
+def test_a_description_that_was_replaced_does_not_return(db):
+
+    write(db, release(NAME))
+    assert runtime_of(db).run(save_description(backend_of(core_of(db)), release().description))
+    write(db, release(NAME))
+    assert stored(db) == release().description
+
+
+def test_an_empty_table_takes_another_declaration(db):
+    write(db, release(NAME))
+    release(NAME).delete(db, 1)
+    sharded = release(shards=2)
+    assert sharded.get(db, 1) is None
+    write(db, sharded)
+    assert stored(db) == sharded.description
+
+
+def test_a_digest_that_an_older_release_dropped_is_noted_again(db):
+    users = release(NAME)
+    write(db, users)
+    before = catalog_value(db, users)
+    db.run(lambda txn: txn.put(users.rows.catalog.key, before.partition(b', "description"')[0] + b"}"))
+    write(db, release(("other", int)))
+    assert (stored(db), CatalogRow.decode(catalog_value(db, users)).description) == (
+        users.description,
+        digest_of(users.description),
+    )
+
+
+@pytest.mark.parametrize("value", [b"damaged", b'{"format":2}'])
+def test_an_unreadable_description_stops_no_program_and_is_kept(db, value):
+    write(db, release(NAME))
+    db.run(lambda txn: txn.put(KEY, value))
+    users = release(NAME, ("age", int, 0))
+    write(db, users)
+    assert (users.get(db, 1).age, db.snapshot().get(KEY)) == (0, value)
+    with pytest.raises(SchemaError, match="table 'user' has a"):
+        Table.reflect(db, "user")
+
+
+def locked(db, table):
+    with db.begin(pessimistic=True) as txn:
+        table.get_for_update(txn, 1)
+
+
+CALLS = {
+    "get": lambda db, table: table.get(db, 1),
+    "fields": lambda db, table: table.get(db, 1, fields=["id"]),
+    "get_many": lambda db, table: table.get_many(db, [1]),
+    "exists": lambda db, table: table.exists(db, 1),
+    "get_for_update": locked,
+    "query": lambda db, table: list(table.query(db)),
+    "count": lambda db, table: table.count(db),
+    "first by index": lambda db, table: table.first(db, name="Ada"),
+    "page": lambda db, table: table.page(db, limit=1),
+    "arrow": lambda db, table: table.arrow(db).read_all(),
+    "export": lambda db, table: export(db, table, "-", format="jsonl"),
+    "watch": lambda db, table: table.watch(db).close(),
+    "put": write,
+    "update": lambda db, table: table.update(db, 1, name="Bob"),
+    "delete": lambda db, table: table.delete(db, 1),
+}
+
+
+@pytest.mark.parametrize("expires", [None, "until"])
+@pytest.mark.parametrize("cause", ["shards", "description"])
+def test_every_call_of_a_program_that_would_misread_is_refused(db, cause, expires, monkeypatch):
+    fields, options = (NAME, ("until", datetime.datetime | None, None)), {"index": ["name"], "expires": expires}
+    write(db, release(*fields, **options))
+    if cause == "description":
+        monkeypatch.setattr(comparisons, "misread", lambda old, new: "" if old == new else "a reason")
+    other = release(*fields, **options, **({"shards": 2} if cause == "shards" else {"compress": True}))
+    before = list(db.snapshot().scan())
+    for call in CALLS.values():
+        with pytest.raises(SchemaError, match=r"shards: none, now 2|would misread .*a reason"):
+            call(db, other)
+    assert list(db.snapshot().scan()) == before
+
+
+def test_a_running_program_notices_that_the_table_was_taken_over(db):
+    users = release(NAME)
+    with users.watch(db) as watch:
+        assert users.get(db, 1) is None
+        write(db, release(NAME, shards=2))
+        with pytest.raises(SchemaError, match="shards"):
+            users.get(db, 1)
+        with pytest.raises(SchemaError, match="shards"):
+            watch.poll(30)
+
+
+@pytest.mark.parametrize("ts", [None, pytikv.types.MAX_TIMESTAMP])
+def test_reads_ask_for_the_catalog_once_in_a_lease(db, ts, monkeypatch):
+
+    monkeypatch.setattr(leases, "LEASE_S", 600)
+    users = release(NAME)
+    write(db, users)
+    monkeypatch.setattr(leases.Leases, "read", None)
+    monkeypatch.setattr(leases, "now_ts", None)
+    assert [users.get(db.snapshot(ts), 1).name for _ in range(3)] == ["Ada"] * 3
