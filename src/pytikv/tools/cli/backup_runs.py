@@ -64,7 +64,7 @@ def running(
     keys = {"prefix": prefix, "start": start, "end": end}
     options: dict[str, Any] = {option: unescape(text) for option, text in keys.items() if text is not None}
     options |= {"kind": kind, "jobs": jobs, "rate": None if rate is None else _rate(rate)}
-    with _showing_warnings(as_json=as_json), output.progress(known=False) as bar:
+    with _showing_warnings(as_json=as_json), output.progress(known=False, logs=False) as bar:
         task = bar.add_task(name, total=None, detail="")
 
         def draw(report: Report) -> None:

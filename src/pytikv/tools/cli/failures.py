@@ -7,6 +7,7 @@ the output was closed. With `--json`, the line is a JSON object.
 
 from __future__ import annotations
 
+import contextvars
 import json
 import os
 import re
@@ -25,7 +26,8 @@ UNDETERMINED = 4
 INTERRUPTED = 130
 _PIPE_CLOSED = 141
 
-_JSON = "pytikv.json"
+WANTS_JSON = contextvars.ContextVar("pytikv_wants_json", default=False)
+"""Whether the running command has `--json`."""
 
 _CODES: tuple[tuple[type[BaseException], int], ...] = (
     (errors.InvalidArgument, USAGE),
@@ -153,7 +155,7 @@ class CommandGroup(TyperGroup):
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Check for --json now, because an error may occur before the command parses its options."""
-        ctx.meta[_JSON] = "--json" in args
+        WANTS_JSON.set("--json" in args)
         return super().parse_args(ctx, args)
 
     def invoke(self, ctx: Any) -> Any:
@@ -165,7 +167,7 @@ class CommandGroup(TyperGroup):
             os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
             raise typer.Exit(_PIPE_CLOSED) from None
         except (Failure, errors.TikvError, OSError) as error:
-            raise typer.Exit(fail(error, as_json=ctx.meta[_JSON])) from None
+            raise typer.Exit(fail(error, as_json=WANTS_JSON.get())) from None
         except KeyboardInterrupt:
             sys.stderr.write("interrupted\n")
             raise typer.Exit(INTERRUPTED) from None

@@ -241,7 +241,7 @@ def _wait(client: OperatorClient, name: str, timeout: float) -> ClusterState:
 @contextlib.contextmanager
 def _progress(name: str) -> Iterator[Callable[[ClusterState], None]]:
     """Yield a function that shows the state: in place on a terminal, otherwise as lines on standard error."""
-    with output.progress(known=False) as bar:
+    with output.progress(known=False, logs=False) as bar:
         task = bar.add_task(name, total=None, detail="")
 
         def report(state: ClusterState) -> None:

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
-from pytikv.tools.cli.failures import USAGE, Failure
+from pytikv.tools.cli.failures import USAGE, WANTS_JSON, Failure
 from pytikv.transfer.escape import escape
 from pytikv.transfer.template import encode_bytes
 
@@ -185,12 +185,20 @@ def _one_line(text: str) -> str:
     return _BREAKS.sub(lambda match: repr(match[0])[1:-1], text)
 
 
-def progress(*, known: bool) -> Progress:
-    """Return a progress bar on standard error, disabled without a terminal. `known`: whether the total is known."""
+def progress(*, known: bool, logs: bool = True) -> Progress:
+    """Return a progress bar on standard error. `known`: whether the total is known.
+
+    Without a terminal it is disabled, and writes a line every ten seconds. A command with lines of its own turns `logs`
+    off.
+    """
     from rich.console import Console
     from rich.progress import BarColumn, Progress, SpinnerColumn, TextColumn, TimeElapsedColumn
 
+    from pytikv.tools.cli.progress_lines import ProgressLines
+
     console = Console(stderr=True)
+    if logs and not console.is_terminal:
+        return ProgressLines(console, as_json=WANTS_JSON.get())
     parts: list[Any] = [SpinnerColumn(), TextColumn("{task.description}")]
     if known:
         parts += [BarColumn(), TextColumn("{task.percentage:>3.0f}%")]
