@@ -108,6 +108,9 @@ class Rows(NumberedRows[R]):
                 except RowError:
                     continue
                 kept[at] = dataclasses.replace(row, puts=row.puts | self._merged(places, values, old, row.record, 0))
+                if self.can_drift:
+                    stored = self.stored.at(row.row_key, seen[row.row_key])
+                    self._end_drift(stored._replace(record=old), kept[at], duty)
                 if duty.renamed:
                     self._mirror(kept[at], seen, duty)
         return kept
@@ -136,9 +139,9 @@ class Rows(NumberedRows[R]):
     ) -> Sequence[NewRow[R]]:
         """Change fields of the rows that exist, and return these rows.
 
-        Even without changes, this stores upgrades and the defaults of missing fields. Everything else keeps its bytes,
-        since programs of several releases may run at once. A row also keeps its version, so that `migrate` finds it,
-        unless `version` is higher. Without changes it keeps its revision too.
+        Even without changes, this stores upgrades, the defaults of missing fields and drifted values (`drift`).
+        Everything else keeps its bytes, since programs of several releases may run at once. A row also keeps its
+        version, so that `migrate` finds it, unless `version` is higher. Without changes it keeps its revision too.
         """
         places = [self.stored.places(encoded) for encoded in encoded_keys]
         seen = await read_to_write(txn, [place for one in places for place in one])
@@ -167,6 +170,9 @@ class Rows(NumberedRows[R]):
                     self.other_versions.note(txn, one[0], seen[one[0]])
         if rows:
             duty = self.catalog.known_duty(txn) or await self.catalog.duty(txn)
+            if self.can_drift:
+                for before, row in zip(old, rows, strict=True):
+                    self._end_drift(before, row, duty)
             for row in rows if duty.renamed else ():
                 self._mirror(row, seen, duty)
             await self._write(txn, self, duty, seen).update(old, self._for_duty(txn, duty, rows))

@@ -38,11 +38,12 @@ def _entries_of(rows: Iterable[NewRow[Any]]) -> list[Entry]:
 class _ExpiringWrite(Write):
     """A write that deletes the expired rows in its way, and leaves notes for the sweep."""
 
-    __slots__ = ("_new", "_rows")
+    __slots__ = ("_new",)
+
+    _rows: ExpiringRows[Any]  # pyright: ignore[reportIncompatibleVariableOverride] (it is set only by the constructor)
 
     def __init__(self, txn: AsyncTransaction, rows: ExpiringRows[Any], duty: Duty, seen: dict[bytes, bytes]) -> None:
         super().__init__(txn, rows, duty, seen)
-        self._rows = rows
         self._new: dict[bytes, NewRow[Any]] = {}
 
     async def put(self, rows: Sequence[NewRow[Any]], *, must_be_new: bool) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import types
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, TypeVar
@@ -12,16 +13,18 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError, shown
 from pytikv.model.rows.changes import NewRow
+from pytikv.model.rows.drift import can_drift, drift_of
 from pytikv.model.rows.ids import Ids, refuse_unset_key
 from pytikv.model.rows.reads import RowReads
 from pytikv.model.rows.revisions import Revisions
 from pytikv.model.storage.layout import Entry, Layout, given_key
+from pytikv.model.storage.stored_rows import StoredRow
 
-__all__ = ["NewRows"]
+__all__ = ["MAX_KEY", "NewRows"]
 
 R = TypeVar("R")
 
-_MAX_KEY: Final = MAX_KEY_BYTES - 256
+MAX_KEY: Final = MAX_KEY_BYTES - 256
 """Size limit of stored keys. The difference leaves room for the name of a group and the shard."""
 
 
@@ -30,6 +33,15 @@ class NewRows(RowReads[R]):
 
     ids: Ids[R] | None = None
     revisions: Revisions[R] | None = None
+
+    @functools.cached_property
+    def can_drift(self) -> bool:
+        """Whether stored rows may have other entries than their records (see `drift`)."""
+        return can_drift(self)
+
+    def has_drifted(self, row: StoredRow) -> bool:
+        """Tell whether a whole row must be written again, so that all releases compute its declared entries alike."""
+        return self.can_drift and bool(drift_of(self, self.layout, row).fields)
 
     def given_row(self, record: R, *, replaces: bool = False) -> NewRow[R]:
         """Like `new_row`, for a record that the program writes. It gets its next revision.
@@ -75,8 +87,8 @@ class NewRows(RowReads[R]):
         for entry in entries:
             puts[entry.key] = entry.value
             size += len(entry.key) + len(entry.value)
-        if size > _MAX_KEY:
-            self._check_lengths(key, row_key, entries)
+        if size > MAX_KEY:
+            self.check_lengths(key, row_key, entries)
         return NewRow(record, key, encoded, row_key, puts, entries, size)
 
     def _for_duty(self, txn: AsyncTransaction, duty: Duty, rows: Sequence[NewRow[R]]) -> Sequence[NewRow[R]]:
@@ -93,26 +105,34 @@ class NewRows(RowReads[R]):
         changed = []
         for row in rows:
             entries = layout.entries(row.record, row.encoded_key, row.key)
-            self._check_lengths(row.key, row.row_key, entries)
+            self.check_lengths(row.key, row.row_key, entries)
             puts = {place: row.puts[place] for place in self.stored.places(row.encoded_key)}
             puts.update((entry.key, entry.value) for entry in entries)
             changed.append(dataclasses.replace(row, puts=puts, entries=entries))
         return changed
 
-    def _check_lengths(self, key: tuple[Any, ...], row_key: bytes, entries: Sequence[Entry]) -> None:
+    def check_lengths(self, key: tuple[Any, ...], row_key: bytes, entries: Sequence[Entry]) -> None:
         """Raise RowError if the key of the row or of an entry is too long."""
         keys = [(row_key, key, "its key"), *((one.key, one.values, f"index {one.index_name!r}") for one in entries)]
         for stored, values, what in keys:
-            if len(stored) > _MAX_KEY:
+            if len(stored) > MAX_KEY:
                 raise self.records.error(
                     f"cannot store {shown(given_key(values))} in {what}: "
-                    f"the stored key would have {len(stored)} bytes, the limit is {_MAX_KEY}"
+                    f"the stored key would have {len(stored)} bytes, the limit is {MAX_KEY}"
                 )
 
     def _mirror(self, row: NewRow[R], seen: Mapping[bytes, bytes], duty: Duty) -> None:
         """Keep the old names of fields current that only other releases declare as renamed."""
         for place in row.puts.keys() & seen.keys():
             row.puts[place] = self.codec.mirrored(seen[place], row.puts[place], duty.renamed)
+
+    def _end_drift(self, old: StoredRow, row: NewRow[R], duty: Duty) -> None:
+        """Let an updated row store the values that its new entries are computed from (see `drift`)."""
+        if duty.layout.schema.indexes and (fields := drift_of(self, duty.layout, old).fields):
+            places = self.stored.places(row.encoded_key)
+            patch = self.codec.encode(row.record, fields, is_group=True)
+            values: list[bytes | None] = [*(row.puts[place] for place in places), patch]
+            row.puts.update(self._merged(places, values, row.record, row.record, 0))
 
     def _changed(
         self,

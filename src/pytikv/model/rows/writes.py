@@ -16,19 +16,24 @@ other rows do not touch it.
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any
+from typing import Any, Final
 
 from pytikv.client.txn.access import backend_of, show_unchanged, snapshot_at, write_all, write_at_once
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError, RowExists, UniqueViolation, shown
 from pytikv.model.rows.changes import Changes, NewRow, removing, replacing
-from pytikv.model.rows.reads import RowReads
+from pytikv.model.rows.drift import drift_of, with_record
+from pytikv.model.rows.new_rows import MAX_KEY, NewRows
 from pytikv.model.storage.layout import Entry, given_key
 from pytikv.model.storage.stored_rows import StoredRow
 
 __all__ = ["Write", "read_to_write", "violation"]
+
+_SURELY_STORABLE: Final = 7000
+"""The length of a key that stays below TiKV's default `max-key-size` of 8 KiB when it is encoded."""
 
 
 async def read_to_write(txn: AsyncTransaction, keys: Sequence[bytes]) -> dict[bytes, bytes]:
@@ -51,10 +56,11 @@ def violation(table: str, entry: Entry) -> UniqueViolation:
 class Write:
     """One call that changes rows. `seen` has the values that the call has read to write."""
 
-    __slots__ = ("_duty", "_layout", "_seen", "_stored", "_txn")
+    __slots__ = ("_duty", "_layout", "_rows", "_seen", "_stored", "_txn")
 
-    def __init__(self, txn: AsyncTransaction, rows: RowReads[Any], duty: Duty, seen: dict[bytes, bytes]) -> None:
+    def __init__(self, txn: AsyncTransaction, rows: NewRows[Any], duty: Duty, seen: dict[bytes, bytes]) -> None:
         self._txn = txn
+        self._rows = rows
         self._stored = rows.stored
         self._duty = duty
         self._layout = duty.layout
@@ -110,13 +116,55 @@ class Write:
             return {row.row_key: [] for row in rows}
         entries: dict[bytes, list[Entry]] = {}
         guessed = []
+        can_drift = self._rows.can_drift
+        if can_drift:
+            rows = [with_record(self._rows, row) for row in rows]
         for row, held in zip(rows, await self._stored.held(self._read, self._layout, rows), strict=True):
             entries[row.row_key] = held.entries
             if held.is_guess:
                 guessed.append((row, held.unknown))
+        if len(self._duty.ready) < len(self._layout.schema.indexes):
+            await self._leave_out_refused(entries)
+        if can_drift:
+            unfit = {row.row_key for row, _ in guessed}
+            guessed += await self._follow_drift([row for row in rows if row.row_key not in unfit], entries)
         if guessed:
             await self._confirm(guessed, entries)
         return entries
+
+    async def _leave_out_refused(self, entries: dict[bytes, list[Entry]]) -> None:
+        """Leave out the long entries that do not exist. The store would refuse to delete one that it cannot hold.
+
+        Only a row that is older than an index can have such an entry.
+        """
+        if not (long := {one.key for held in entries.values() for one in held if len(one.key) > _SURELY_STORABLE}):
+            return
+        keys = [key for key in long if len(key) <= MAX_KEY]
+        for reader in (self._txn, snapshot_at(backend_of(self._txn), None)) if keys else ():
+            long -= (await reader.batch_get(keys)).keys()
+        for held in entries.values():
+            held[:] = [one for one in held if one.key not in long]
+
+    async def _follow_drift(
+        self, rows: Sequence[StoredRow], entries: dict[bytes, list[Entry]]
+    ) -> list[tuple[StoredRow, Sequence[str]]]:
+        """Correct the entries of drifted rows to those that exist. Return the rows whose entries must be searched."""
+        drifted = [(row, one) for row in rows if any(one := drift_of(self._rows, self._layout, row))]
+        possible = {row.row_key: [*entries[row.row_key], *drift.entries] for row, drift in drifted}
+        keys = {one.key for held in possible.values() for one in held if len(one.key) <= MAX_KEY}
+        there = await self._read(sorted(keys)) if keys else {}
+        lost: list[tuple[StoredRow, Sequence[str]]] = []
+        for row, drift in drifted:
+            found = {
+                one.key: dataclasses.replace(one, value=there[one.key])
+                for one in possible[row.row_key]
+                if one.key in there and self._owner(one.index_name, one.key, there[one.key]) == row.encoded_key
+            }
+            lacking = {one.index_name for one in entries[row.row_key] if one.key not in found}
+            if drift.is_unsure and lacking:
+                lost.append((row, sorted(lacking)))
+            entries[row.row_key] = list(found.values())
+        return lost
 
     async def _confirm(
         self, guessed: Sequence[tuple[StoredRow, Sequence[str]]], entries: dict[bytes, list[Entry]]

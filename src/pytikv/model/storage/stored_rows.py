@@ -209,6 +209,15 @@ class StoredRows(Generic[R]):
         """Tell whether the main value of a row surely has all that an index needs."""
         return set(self._schema.main_fields).issuperset((*index.fields, *index.covering))
 
+    def as_stored(self, row: StoredRow) -> Any:
+        """Return the record of a row without an upgrade, or an object with its main fields. Raises RowError."""
+        is_whole = len(row.values) > 1 or not self._schema.groups
+        return self._as_stored(row.values, is_whole) if row.record is None else row.record
+
+    def of_fields(self, fields: Mapping[str, Any]) -> Any:
+        """Return an object with these fields, and the properties of the class. No validator runs."""
+        return _Loose(self._records, fields)
+
     def _as_stored(self, values: Sequence[bytes], is_whole: bool) -> Any:
         """Return a record that is not upgraded, or an object with the main fields."""
         if is_whole or self._records.kind == "protobuf":
