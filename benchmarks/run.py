@@ -19,6 +19,7 @@ import contest
 import guard_measures
 import harness
 import instructions
+import job_measures
 import load_measures
 import measures
 import model_contention
@@ -148,6 +149,7 @@ def _plan(effort: contest.Effort, versions: dict[str, str]) -> dict[str, Callabl
         "tables": lambda: model_measures.measure(effort),
         "tables, instructions for a row": table_instructions.measure,
         "sweep": lambda: sweep_measures.measure(effort),
+        "jobs of a table": lambda: job_measures.measure(effort),
         "arrow": lambda: arrow_measures.measure(effort),
         "load": lambda: load_measures.measure(effort),
         "backup": lambda: backup_measures.measure(effort),

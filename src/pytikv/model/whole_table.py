@@ -16,7 +16,7 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.model.catalog.duties import IndexStatus
 from pytikv.model.dispatch import on_whole_table
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.storage.walk import BATCH, OnProgress, Progress
+from pytikv.model.storage.walk import BATCH, OnProgress, Pace, Progress
 
 if TYPE_CHECKING:
     from pytikv.client.watch.blocking import Watch
@@ -45,20 +45,46 @@ class TableUpkeep(Generic[R]):
 
     @overload  # generated
     def build_index(
-        self, db: TransactionClient, name: str, *, batch: int = BATCH, on_progress: OnProgress | None = None
+        self,
+        db: TransactionClient,
+        name: str,
+        *,
+        batch: int = BATCH,
+        on_progress: OnProgress | None = None,
+        jobs: int = 1,
+        rate: float | None = None,
     ) -> Progress: ...
     @overload
     def build_index(
-        self, db: AsyncTransactionClient, name: str, *, batch: int = BATCH, on_progress: OnProgress | None = None
+        self,
+        db: AsyncTransactionClient,
+        name: str,
+        *,
+        batch: int = BATCH,
+        on_progress: OnProgress | None = None,
+        jobs: int = 1,
+        rate: float | None = None,
     ) -> Coroutine[Any, Any, Progress]: ...
-    def build_index(self, db: Any, name: str, *, batch: int = BATCH, on_progress: OnProgress | None = None) -> Any:
+    def build_index(
+        self,
+        db: Any,
+        name: str,
+        *,
+        batch: int = BATCH,
+        on_progress: OnProgress | None = None,
+        jobs: int = 1,
+        rate: float | None = None,
+    ) -> Any:
         """Build an index of a table in use, in transactions of `batch` rows. After an interruption, call it again.
 
         On a cluster it first waits about 2 s, until all programs have noticed the index. Queries can use the index as
         soon as this returns. If it was declared otherwise before, its old entries are deleted first. A row that lacks a
         field of the index is stored with the default. If an upgrade changes the index, the table is migrated too.
 
-        Raises UniqueViolation if two rows have the same value, and SchemaError if a program that cannot maintain the
+        `jobs` transactions run at once, up to 64. Together they take at most `rate` rows per second.
+
+        Raises UniqueViolation if two rows have the same value, and RowError if the index cannot hold a row. The index
+        is then missing again, and the next build starts over. Raises SchemaError if a program that cannot maintain the
         index writes meanwhile.
         """
         return on_whole_table(
@@ -68,12 +94,21 @@ class TableUpkeep(Generic[R]):
             maintenance(self.rows).build_index,
             name,
             batch=batch,
+            jobs=jobs,
+            rate=rate,
             on_progress=on_progress,
         )
 
     @overload  # generated
     def check(
-        self, db: TransactionClient, *, repair: bool = False, batch: int = BATCH, on_progress: OnProgress | None = None
+        self,
+        db: TransactionClient,
+        *,
+        repair: bool = False,
+        batch: int = BATCH,
+        on_progress: OnProgress | None = None,
+        jobs: int = 1,
+        rate: float | None = None,
     ) -> CheckReport: ...
     @overload
     def check(
@@ -83,16 +118,29 @@ class TableUpkeep(Generic[R]):
         repair: bool = False,
         batch: int = BATCH,
         on_progress: OnProgress | None = None,
+        jobs: int = 1,
+        rate: float | None = None,
     ) -> Coroutine[Any, Any, CheckReport]: ...
-    def check(self, db: Any, *, repair: bool = False, batch: int = BATCH, on_progress: OnProgress | None = None) -> Any:
+    def check(
+        self,
+        db: Any,
+        *,
+        repair: bool = False,
+        batch: int = BATCH,
+        on_progress: OnProgress | None = None,
+        jobs: int = 1,
+        rate: float | None = None,
+    ) -> Any:
         """Compare the rows with the entries of all indexes. `repair` corrects the entries.
 
         The table may be in use. Indexes that are not built are skipped. The report contains the differences, and the
-        rows that do not fit the class. Expired rows count until they are swept.
+        rows that do not fit the class. Expired rows count until they are swept. If a validator changes an indexed
+        value, `repair` stores the row with the new value. `jobs` and `rate` are those of `build_index`.
         """
         from pytikv.model.schema.checks import Check
 
-        return on_whole_table(self.rows.schema, "check", db, Check(self.rows, repair, batch, on_progress).run)
+        check = Check(self.rows, repair, Pace(batch, jobs, rate), on_progress)
+        return on_whole_table(self.rows.schema, "check", db, check.run)
 
     @overload  # generated
     def migrate(
@@ -102,6 +150,8 @@ class TableUpkeep(Generic[R]):
         convert: Callable[[R], R] | None = None,
         batch: int = BATCH,
         on_progress: OnProgress | None = None,
+        jobs: int = 1,
+        rate: float | None = None,
     ) -> Progress: ...
     @overload
     def migrate(
@@ -111,6 +161,8 @@ class TableUpkeep(Generic[R]):
         convert: Callable[[R], R] | None = None,
         batch: int = BATCH,
         on_progress: OnProgress | None = None,
+        jobs: int = 1,
+        rate: float | None = None,
     ) -> Coroutine[Any, Any, Progress]: ...
     def migrate(
         self,
@@ -119,12 +171,16 @@ class TableUpkeep(Generic[R]):
         convert: Callable[[R], R] | None = None,
         batch: int = BATCH,
         on_progress: OnProgress | None = None,
+        jobs: int = 1,
+        rate: float | None = None,
     ) -> Any:
         """Rewrite all rows that were written by an older `version` of the class. After an interruption, call it again.
 
         The table may be in use. Rows are stored as `upgrade` returns them. Alternatively, `convert` may change each
         record, except its key (RowError); until then, programs read the rows unconverted. Rows with text keys do not
         store a version, so each call converts all of them.
+
+        `jobs` and `rate` are those of `build_index`. With text keys, `convert` needs one job.
         """
         return on_whole_table(
             self.rows.schema,
@@ -133,6 +189,8 @@ class TableUpkeep(Generic[R]):
             maintenance(self.rows).migrate,
             convert=convert,
             batch=batch,
+            jobs=jobs,
+            rate=rate,
             on_progress=on_progress,
         )
 

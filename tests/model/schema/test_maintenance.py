@@ -122,13 +122,11 @@ def test_duplicates_stop_a_unique_build_until_they_are_corrected(db: pytikv.Tran
     for _ in range(2):
         with pytest.raises(UniqueViolation, match="already has a row with 'e3' in unique index 'email'"):
             table.build_index(db, "email", batch=4)
-        assert table.index_states(db)["email"] == "building"
+        assert table.index_states(db)["email"] == "missing"
     with db.begin() as txn:
         table.update(txn, 20, age=9)  # the unique value does not change, and the entry belongs to the other row
         table.put(txn, Person(20, "e20x", 0, []))
-    seen: list[Progress] = []
-    table.build_index(db, "email", batch=4, on_progress=seen.append)
-    assert seen[-1].rows < 10  # it was resumed
+    table.build_index(db, "email", batch=4)
     assert table.index_states(db)["email"] == "ready"
     with db.begin() as txn:
         found = table.by(txn, email="e3")
@@ -144,11 +142,15 @@ def test_deleting_a_duplicate_keeps_the_entry_of_the_other_row(
     db: pytikv.TransactionClient, prefix: bytes, pessimistic: bool
 ) -> None:
     table = filled(db, prefix, [Person(1, "a", 0, []), Person(2, "a", 0, [])])
-    with pytest.raises(UniqueViolation):
-        table.build_index(db, "email", batch=1)
+
+    def stop(progress: Progress) -> None:
+        raise InterruptedError
+
+    with pytest.raises(InterruptedError):
+        table.build_index(db, "email", batch=1, on_progress=stop)
     with db.begin(pessimistic=pessimistic) as txn:
         assert table.delete(txn, 2)
-    table.build_index(db, "email")
+    assert table.build_index(db, "email").changed == 0
     with db.begin() as txn:
         assert table.by(txn, email="a") == Person(1, "a", 0, [])
 

@@ -65,6 +65,8 @@ def drawn(rng: random.Random, key: int) -> Person:
 class Building(Work):
     """A table whose rows are older than its indexes. One index is unique. The first client builds them."""
 
+    jobs = 1
+
     def __init__(self) -> None:
         self.prefix, self.borders = new_place()
         self.progress = 0
@@ -125,14 +127,15 @@ class Building(Work):
         for name in self.builds:
             while True:
                 try:
-                    await self.people.build_index(db, name, batch=3, on_progress=self.saw)
+                    await self.people.build_index(db, name, batch=3, jobs=self.jobs, on_progress=self.saw)
                     break
                 except UniqueViolation as violation:
                     self.violations += 1
                     with contextlib.suppress(TikvError):
                         await db.run(self.mend, violation.value[0], pessimistic=True)
                 except TikvError as error:
-                    if not error.retryable:
+                    # If the build of another client fails, it takes the index out of use.
+                    if not error.retryable and "another program changed it" not in str(error):
                         raise
                     await rt.sleep(0.05)
             self.builds[name] += 1
@@ -165,7 +168,9 @@ class Building(Work):
 
 
 class Rebuilding(Building):
-    """The indexes were declared otherwise before. Two clients build them again."""
+    """The indexes were declared otherwise before. Two clients build them again, each with several jobs."""
+
+    jobs = 3
 
     async def prepare(self, db: AsyncTransactionClient) -> None:
         indexes: list[Any] = ["email", Index(Desc("age"), name="age"), Index("tags", each="tags", covering=["age"])]
@@ -250,7 +255,7 @@ class Migrating(Work):
         for _ in range(8):
             with contextlib.suppress(TikvError):
                 if name == "client-0":
-                    done = await self.newer.migrate(db, convert=self.convert, batch=3)
+                    done = await self.newer.migrate(db, convert=self.convert, batch=3, jobs=rng.choice((1, 3)))
                     self.achieved += done.rows
                 else:
                     update = functools.partial(self.older.update, key=rng.choice(IDS), email="e")
@@ -335,11 +340,18 @@ def builder_that_reads_the_past(patch: pytest.MonkeyPatch) -> None:
 
 def writers_that_take_others_entries(patch: pytest.MonkeyPatch) -> None:
     from pytikv.model.rows.writes import Write
+    from pytikv.model.schema.builds import Build
 
     async def ignore(self: Any, planned: Any) -> None:
         pass
 
+    async def skip(self: Any, *step: Any) -> int:
+        return 0
+
     patch.setattr(Write, "_respect_owners", ignore)
+    # A build that starts over or reads rows again would restore the entries.
+    patch.setattr(Build, "_withdraw", ignore)
+    patch.setattr(Build, "_step_again", skip)
 
 
 def writers_that_do_not_keep_the_index(patch: pytest.MonkeyPatch) -> None:

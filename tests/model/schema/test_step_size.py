@@ -64,6 +64,8 @@ JOBS = {
     "update_where": (pictures, lambda db, table: table.update_where(db, {"album": 2}, table.c.id >= 0)),
     "migrate": (pictures, lambda db, _: pictures(version=1).migrate(db)),
     "build_index": (plain, lambda db, _: covering().build_index(db, "album")),
+    "migrate with jobs": (pictures, lambda db, _: pictures(version=1).migrate(db, jobs=2)),
+    "build_index with jobs": (plain, lambda db, _: covering().build_index(db, "album", jobs=2)),
     "drop_index": (covering, lambda db, _: plain().drop_index(db, "album")),
     "sweep": (lambda: pictures(expires="until"), lambda db, table: table.sweep(db)),
     "load": (pictures, lambda db, table: load(db, table, small_rows())),

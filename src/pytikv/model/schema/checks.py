@@ -1,7 +1,8 @@
 """Compare the rows of a table with its ready indexes in both directions, and repair the entries.
 
 Each batch is compared at one snapshot. Before a repair, a problem is checked again in a transaction, since it may be
-gone. If two rows claim a unique entry, its current owner keeps it.
+gone. If two rows claim a unique entry, its current owner keeps it. A drifted row (`rows.drift`) is written again, so
+that its entries also suit the releases that read it unchanged. If it is a duplicate, it keeps the entries that it has.
 
 The pass over the rows finds the entries that are missing or wrong, and sums up the others (`_Balance`). The pass over
 an index subtracts all its entries. An entry can be dangling only where a difference remains, so only the rows of such
@@ -19,15 +20,16 @@ from typing import Any, Final
 from pytikv._pickles import loads_older_pickles
 from pytikv.client.txn.access import backend_of, write_all
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.row import READY
-from pytikv.model.errors import RowError
+from pytikv.model.errors import RowError, UniqueViolation
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.rows.expiry import late_notes
 from pytikv.model.rows.writes import read_to_write
 from pytikv.model.storage.layout import Entry
 from pytikv.model.storage.stored_rows import Held, Read, StoredRow
-from pytikv.model.storage.walk import Found, OnProgress, Progress, batches, repeatable
+from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Walk, repeatable
 
 __all__ = ["Check", "CheckReport", "Claims", "Problem"]
 
@@ -144,10 +146,10 @@ class _Balance:
 class Check:
     """One check of a table."""
 
-    def __init__(self, rows: Rows[Any], repair: bool, batch: int, on_progress: OnProgress | None) -> None:
+    def __init__(self, rows: Rows[Any], repair: bool, pace: Pace, on_progress: OnProgress | None) -> None:
         self._rows = rows
         self._repairs = repair
-        self._batch = batch
+        self._pace = pace
         self._on_progress = on_progress
         self._report = CheckReport()
         self._known: set[bytes] = set()  # the keys of the problems so far, so that none is counted twice
@@ -161,10 +163,13 @@ class Check:
         catalog = (await rows.catalog.load(backend_of(db))).row if indexes else None
         names = [name for name in indexes if catalog and rows.catalog.declaration.state(catalog, name) == READY]
         report.skipped = [name for name in indexes if name not in names]
-        async for snapshot, found in batches(db, rows.layout.ranges(None), self._batch):
+
+        async def look(snapshot: AsyncSnapshot, found: list[Found]) -> None:
             report.rows += len(found)
             whole = await rows.stored.whole(snapshot.batch_get, [rows.stored.at(*pair) for pair in found])
             await self._deal_with(db, await self._wrong_rows(snapshot, names, whole), found)
+
+        await Walk(db, self._pace).look(rows.layout.ranges(None), look)
         for name in names:
             await self._check_entries(db, name)
         return report
@@ -172,17 +177,21 @@ class Check:
     async def _check_entries(self, db: AsyncTransactionClient, name: str) -> None:
         """Find the entries of an index that belong to no row."""
         ranges, balance = self._rows.layout.ranges(name), self._balances[name]
-        async for _, found in batches(db, ranges, self._batch):
+
+        async def count(snapshot: AsyncSnapshot, found: list[Found]) -> None:
             self._report.entries += len(found)
             balance.add(found, -1)
             await self._deal_with(db, (), found)
-        if balance.is_even and not self._has_misplaced_rows:
-            return
-        async for snapshot, found in batches(db, ranges, self._batch):
+
+        async def search(snapshot: AsyncSnapshot, found: list[Found]) -> None:
             doubted = found if self._has_misplaced_rows else balance.in_doubt(found)
             keys = await Claims(self._rows, snapshot, name).dangling(doubted, trusts_unknown=True)
             problems = [Problem("dangling", name, key, None) for key in keys if key not in self._known]
             await self._deal_with(db, problems, found)
+
+        await Walk(db, self._pace).look(ranges, count)
+        if self._has_misplaced_rows or not balance.is_even:
+            await Walk(db, self._pace).look(ranges, search)
 
     async def _wrong_rows(self, txn: Reader, names: Sequence[str], rows: Sequence[StoredRow]) -> list[Problem]:
         """Return the rows that cannot be read, and the entries that the other rows should have but do not."""
@@ -224,7 +233,8 @@ class Check:
         self._known.update(problem.key for problem in problems)
         for problem in problems:
             if self._repairs and problem.index:
-                report.repaired += await repeatable(db, self._repair, problem, pessimistic=True, attempts=_ATTEMPTS)
+                is_repaired = await repeatable(db, self._repair, problem, pessimistic=True, attempts=_ATTEMPTS)
+                report.repaired += is_repaired  # after the wait, in which other jobs may have counted
         if self._on_progress is not None and found:
             self._on_progress(Progress(report.rows, report.repaired, found[-1][0]))
 
@@ -233,6 +243,10 @@ class Check:
         catalog, claims = self._rows.catalog, Claims(self._rows, txn, problem.index)
         there = (await read_to_write(txn, [problem.key])).get(problem.key)
         owners = [claims.owner(problem.key, value) for value in (there, problem.expected) if value is not None]
+        if self._rows.can_drift:
+            if not await self._end_drift(txn, owners):
+                return False
+            there = (await read_to_write(txn, [problem.key])).get(problem.key)
         held = await claims.of_rows(owners)
         wanted = [one for of_row in held.values() for one in of_row.entries if one.key == problem.key]
         if len(wanted) > 1 or catalog.declaration.state(await catalog.read(txn), problem.index) != READY:
@@ -241,4 +255,16 @@ class Check:
             await txn.delete(problem.key)
         elif wanted and wanted[0].value != there:
             await write_all(txn, {problem.key: wanted[0].value} | late_notes(self._rows.layout, txn.start_ts, wanted))
+        return True
+
+    async def _end_drift(self, txn: AsyncTransaction, row_keys: Iterable[bytes | None]) -> bool:
+        """Write those of some rows again that have drifted. Return False if an index refuses one."""
+        rows = self._rows
+        wanted = sorted({key for key in row_keys if key is not None})
+        found = [rows.stored.at(*pair) for pair in (await read_to_write(txn, wanted) if wanted else {}).items()]
+        whole = await rows.stored.whole(functools.partial(read_to_write, txn), found)
+        try:
+            await rows.update_rows(txn, [row.encoded_key for row in whole if rows.has_drifted(row)], {})
+        except (UniqueViolation, RowError):
+            return False
         return True

@@ -4,29 +4,46 @@ A step reads the next rows, processes them and stores its position, all in one t
 the step is repeated, so repeating it must do no harm. A step that only looks at rows calls `lock_keys`, so that it
 conflicts with concurrent changes of these rows.
 
-`Steps` decides how many rows a step takes.
+`Steps` decides how many rows a step takes. With several jobs (`jobs`), steps would conflict if each stored its
+position. So a step without rows stores that of all jobs, once a second and after a failure.
 """
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import functools
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import Any, Final, TypeVar, TypeVarTuple
 
 from pytikv.client.arguments import check_count
+from pytikv.client.txn.access import backend_of
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.step_size import STEP_BYTES, StepTooLarge, check_step
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.errors import CommitUndetermined, TransactionAborted, TransactionTooLarge, WriteConflict
+from pytikv.errors import CommitUndetermined, TikvError, TransactionAborted, TransactionTooLarge, WriteConflict
+from pytikv.model.storage.jobs import BATCH, Jobs, Pace, Spans, Stepped, behind, up_to
 
-__all__ = ["BATCH", "Found", "OnProgress", "Progress", "Steps", "batches", "read_batch", "repeatable", "walk"]
+__all__ = [
+    "BATCH",
+    "Found",
+    "OnProgress",
+    "Pace",
+    "Progress",
+    "Step",
+    "Steps",
+    "Walk",
+    "batches",
+    "read_batch",
+    "repeatable",
+    "walk",
+]
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
-BATCH: Final = 256
+_SAVE_EVERY_S: Final = 1.0
 _ATTEMPTS: Final = 20
 _LOST_COMMITS: Final = 20
 _AIM_BYTES: Final = STEP_BYTES * 3 // 4  # leaves room for rows that are larger than those before
@@ -44,13 +61,13 @@ class Progress:
     changed: int
     """Rows or entries written. If a step was repeated after an undetermined commit, only its last run counts."""
     position: bytes | None
-    """The stored key of the last processed row, or None at the end."""
+    """The stored key up to which all rows are processed, or None at the end."""
 
 
 OnProgress = Callable[[Progress], None]
 
 Step = Callable[[AsyncTransaction, Sequence[Found], bytes | None], Awaitable[int]]
-"""Processes some rows in a transaction and stores the position in it (None: the walk is over). Returns the number of
+"""Processes some rows in a transaction and stores the position in it, unless that is None. Returns the number of
 changes."""
 
 
@@ -104,39 +121,96 @@ class Steps:
         return max(1, size * _AIM_BYTES // max(size_bytes, 1))
 
 
+class Walk:
+    """Passes over the pairs of some ranges at one pace. `rows` and `changed` count for all of them together."""
+
+    def __init__(self, db: AsyncTransactionClient, pace: Pace, on_progress: OnProgress | None = None) -> None:
+        self._db = db
+        self._pace = pace
+        self._on_progress = on_progress
+        self._steps = Steps(db, pace.step_rows)
+        self._rows = 0
+        self._changed = 0
+
+    async def run(self, spans: Spans, step: Step, after: bytes | None = None, again: Step | None = None) -> Progress:
+        """Process all pairs, beginning after the key `after`. Return the last progress.
+
+        `again` then gets the pairs up to `after`, which may have changed since an earlier walk stopped there. They do
+        not count as rows.
+        """
+        await self._pass(spans, step, after, is_first=True)
+        if again is not None and after is not None:
+            await self._pass(up_to(spans, after), again, None, is_first=False)
+        return self._report(None)
+
+    async def look(self, spans: Spans, look: Callable[[AsyncSnapshot, list[Found]], Awaitable[None]]) -> None:
+        """Pass all pairs to `look` in batches, each with the snapshot that it was read from."""
+
+        async def one(part: Spans) -> Stepped:
+            snapshot, size = await self._db.snapshot(), self._pace.step_rows
+            found = await read_batch(snapshot, part, None, size)
+            await look(snapshot, found)
+            return Stepped(len(found), found[-1][0] if len(found) == size else None)
+
+        await Jobs(self._db, spans, None, self._pace, one).run(_nothing)
+
+    async def _pass(self, spans: Spans, step: Step, after: bytes | None, *, is_first: bool) -> None:
+        is_alone, now = self._pace.jobs == 1, backend_of(self._db).rt.now
+        save_at = now() + _SAVE_EVERY_S
+
+        async def one(part: Spans) -> Stepped:
+            stepped, changed = await self._steps.run(functools.partial(_one, part, step, is_first and is_alone))
+            self._rows += stepped.rows if is_first else 0
+            self._changed += changed
+            return stepped
+
+        async def save() -> None:
+            if is_first and not is_alone and jobs.position:
+                await repeatable(self._db, step, (), jobs.position, attempts=_ATTEMPTS)
+
+        async def after_step() -> None:
+            nonlocal save_at
+            if jobs.position is not None:
+                self._report(jobs.position)
+            if now() >= save_at:
+                save_at = now() + _SAVE_EVERY_S
+                await save()
+
+        jobs = Jobs(self._db, spans, after, self._pace, one)
+        try:
+            await jobs.run(after_step)
+        except (Exception, KeyboardInterrupt):
+            # The first error is the one to report. Without the position, a later walk only repeats more.
+            with contextlib.suppress(TikvError):
+                await save()
+            raise
+
+    def _report(self, position: bytes | None) -> Progress:
+        progress = Progress(self._rows, self._changed, position)
+        if self._on_progress is not None:
+            self._on_progress(progress)
+        return progress
+
+
 async def walk(
-    db: AsyncTransactionClient,
-    spans: Sequence[tuple[bytes, bytes]],
-    step: Step,
-    *,
-    after: bytes | None = None,
-    batch: int = BATCH,
-    on_progress: OnProgress | None = None,
+    db: AsyncTransactionClient, spans: Spans, step: Step, *, batch: int = BATCH, on_progress: OnProgress | None = None
 ) -> Progress:
-    """Process all pairs of some ranges in order, beginning after the key `after`. Return the last progress."""
-    steps = Steps(db, batch)
-    rows = changed = 0
-    position = after
-    while True:
-        taken, wrote, position = await steps.run(functools.partial(_one, spans, step, position))
-        rows, changed = rows + taken, changed + wrote
-        progress = Progress(rows, changed, position)
-        if on_progress is not None:
-            on_progress(progress)
-        if position is None:
-            return progress
+    """Process all pairs of some ranges in order, with one job. Return the last progress."""
+    return await Walk(db, Pace(batch), on_progress).run(spans, step)
 
 
-async def _one(
-    spans: Sequence[tuple[bytes, bytes]], step: Step, after: bytes | None, txn: AsyncTransaction, size: int
-) -> tuple[int, int, bytes | None]:
-    """Run one step. Return the number of rows, the number of changes and the new position."""
-    found = await read_batch(txn, spans, after, size)
+async def _nothing() -> None:
+    pass
+
+
+async def _one(spans: Spans, step: Step, stores: bool, txn: AsyncTransaction, size: int) -> tuple[Stepped, int]:
+    """Run one step, which `stores` its position or not. Also return the number of changes."""
+    found = await read_batch(txn, spans, None, size)
     position = found[-1][0] if len(found) == size else None
     if txn.is_pessimistic and found:  # the scan read the versions of the transaction's start
         newest = await txn.batch_get_for_update([key for key, _ in found])
         found = [(key, newest[key]) for key, _ in found if key in newest]
-    return len(found), await step(txn, found, position), position
+    return Stepped(len(found), position), await step(txn, found, position if stores else None)
 
 
 async def repeatable(
@@ -171,8 +245,7 @@ async def read_batch(
 ) -> list[Found]:
     """Return up to `limit` pairs of some ranges, beginning after the key `after`."""
     found: list[Found] = []
-    for low, high in spans:
-        start = low if after is None else max(low, after + b"\0")
+    for start, high in behind(spans, after):
         if start < high and len(found) < limit:
             found += [
                 pair async for pair in txn.scan(start, high, limit=limit - len(found), batch_size=min(limit, 1024))

@@ -24,12 +24,16 @@ __all__ = ["build_index", "check", "drop_index", "migrate", "sweep"]
 _PROBLEMS_SHOWN = 10
 
 BatchOption = Annotated[int, typer.Option(metavar="ROWS", min=1, max=10_240, help="Rows in a transaction.")]
+JobsOption = Annotated[int, typer.Option(metavar="N", min=1, max=64, help="Ranges of rows to work on at once.")]
+RateOption = Annotated[float | None, typer.Option(metavar="ROWS", min=1, help="Limit for rows per second.")]
 
 
 def check(
     name: NameArgument,
     repair: Annotated[bool, typer.Option("--repair", help="Repair the indexes.")] = False,
     batch: BatchOption = 256,
+    jobs: JobsOption = 1,
+    rate: RateOption = None,
     tables: TablesOption = None,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
@@ -39,7 +43,12 @@ def check(
     with transaction_client(url, reads=True) as db, output.progress(known=False) as bar:
         task = bar.add_task(f"check {name}", total=None, detail="")
         report = table.check(
-            db, repair=repair, batch=batch, on_progress=lambda at: bar.update(task, detail=f"{at.rows:,}")
+            db,
+            repair=repair,
+            batch=batch,
+            jobs=jobs,
+            rate=rate,
+            on_progress=lambda at: bar.update(task, detail=f"{at.rows:,} rows"),
         )
     if as_json:
         output.print_json(
@@ -76,6 +85,8 @@ def build_index(
     name: NameArgument,
     index: Annotated[str, typer.Argument(help="Name of the index.")],
     batch: BatchOption = 256,
+    jobs: JobsOption = 1,
+    rate: RateOption = None,
     tables: TablesOption = None,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
@@ -89,7 +100,12 @@ def build_index(
     with transaction_client(url, reads=True) as db, output.progress(known=False) as bar:
         task = bar.add_task(f"build {name}.{index}", total=None, detail="")
         progress = table.build_index(
-            db, index, batch=batch, on_progress=lambda at: bar.update(task, detail=f"{at.rows:,} rows")
+            db,
+            index,
+            batch=batch,
+            jobs=jobs,
+            rate=rate,
+            on_progress=lambda at: bar.update(task, detail=f"{at.rows:,} rows"),
         )
     if as_json:
         output.print_json({"table": name, "index": index, "rows": progress.rows, "entries": progress.changed})
@@ -123,6 +139,8 @@ def drop_index(
 def migrate(
     name: NameArgument,
     batch: BatchOption = 256,
+    jobs: JobsOption = 1,
+    rate: RateOption = None,
     tables: TablesOption = None,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
@@ -134,7 +152,9 @@ def migrate(
     table = find_table(tables, name)
     with transaction_client(url, reads=True) as db, output.progress(known=False) as bar:
         task = bar.add_task(f"migrate {name}", total=None, detail="")
-        progress = table.migrate(db, batch=batch, on_progress=lambda at: bar.update(task, detail=f"{at.rows:,} rows"))
+        progress = table.migrate(
+            db, batch=batch, jobs=jobs, rate=rate, on_progress=lambda at: bar.update(task, detail=f"{at.rows:,} rows")
+        )
     if as_json:
         output.print_json({"table": name, "version": table.version, "rows": progress.rows, "written": progress.changed})
     else:

@@ -1,0 +1,248 @@
+"""Build an index of a table in use.
+
+A build first waits until all writers maintain the index (`transitions`), and deletes stale entries: those of an earlier
+declaration, and those of rows that were changed while the index was missing. Then each step writes the entries of some
+rows and locks the rows, so a concurrent change conflicts with the step, which is retried with the new row. Steps of
+different jobs that find the same unique value conflict too, because both write the key of its entry.
+
+* An interrupted build continues at its position. It also reads the entries and the rows before that position again,
+  because version 0.1.0 changes rows without maintaining the index or marking it as out of date.
+* A build *fails* if the index cannot hold a row (RowError), or if two rows have the same unique value
+  (UniqueViolation); an expired row that shares one is deleted instead. A failed build takes the index out of use, or
+  the index would refuse the writes of releases that do not declare it. The next build begins at the first row.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Sequence
+from typing import Any, Final
+
+from pytikv.client.txn.access import backend_of
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import InvalidArgument, TikvError, TransactionTooLarge
+from pytikv.model.catalog.row import BUILDING, READY, CatalogRow
+from pytikv.model.catalog.transitions import Transitions
+from pytikv.model.errors import RowError, SchemaError, UniqueViolation
+from pytikv.model.rows.by_key import Rows
+from pytikv.model.rows.expiry import time_of
+from pytikv.model.rows.new_rows import MAX_KEY
+from pytikv.model.rows.writes import read_to_write, violation
+from pytikv.model.schema.checks import Claims
+from pytikv.model.schema.job_records import note_position, require, revise
+from pytikv.model.storage.layout import Entry
+from pytikv.model.storage.stored_rows import Read, StoredRow
+from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Walk
+
+__all__ = ["Build"]
+
+_FAILURES: Final = (InvalidArgument, UniqueViolation, TransactionTooLarge)
+"""The errors of a row that does not fit the index (RowError is an InvalidArgument), or the limits of the store."""
+_MAX_TRIED_VALUES: Final = 1_000_000
+
+
+class Build:
+    """One build of a declared index."""
+
+    def __init__(self, rows: Rows[Any], name: str, db: AsyncTransactionClient, pace: Pace) -> None:
+        self._rows = rows
+        self._name = name
+        self._db = db
+        self._pace = pace
+        self._layout = rows.layout
+        self._stored = rows.stored
+        self._catalog = rows.catalog
+        self._declaration = rows.catalog.declaration
+        self._transitions = Transitions(self._declaration, backend_of(db))
+        self._work = f"build {name}"
+        self._began = 0
+
+    async def run(self, on_progress: OnProgress | None) -> Progress | None:
+        """Build the index, or return None if it is ready. Raises RowError, UniqueViolation, SchemaError."""
+        row = (await self._catalog.load(backend_of(self._db))).row
+        if row.indexes.get(self._name) == READY and self._declaration.change(row, self._name):
+            await self._try_rows()
+        began = await self._transitions.begin([self._name])
+        if not began:
+            return None
+        self._began = began[self._name]
+        try:
+            progress = await self._walk(on_progress)
+        except _FAILURES as error:
+            await self._withdraw(error)
+            raise
+        if not await self._transitions.finish(began):
+            raise self._interrupted(await self._db.run(self._catalog.read))
+        return progress
+
+    async def _try_rows(self) -> None:
+        """Raise the error of a build that would fail, before it replaces an index that other releases use."""
+        owners: dict[int, bytes] = {}  # by the hash of a unique entry
+
+        async def look(snapshot: AsyncSnapshot, found: list[Found]) -> None:
+            rows = [self._stored.at(*pair) for pair in found]
+            rows = [row for row in rows if not self._stored.is_old(row.values[0])]  # an upgrade may correct the others
+            expired = await self._rows.expired(snapshot.batch_get, rows, await time_of(snapshot))
+            for row, entries in zip(rows, await self._entries(snapshot.batch_get, rows), strict=True):
+                for entry in () if row.row_key in expired else entries:
+                    if entry.is_exclusive and await self._has_too(snapshot, owners.get(hash(entry.key)), entry):
+                        raise violation(self._rows.schema.name, entry)
+                    if entry.is_exclusive and len(owners) < _MAX_TRIED_VALUES:
+                        owners[hash(entry.key)] = row.row_key
+
+        await Walk(self._db, self._pace).look(self._layout.ranges(None), look)
+
+    async def _has_too(self, snapshot: AsyncSnapshot, row_key: bytes | None, entry: Entry) -> bool:
+        """Tell whether a row that was seen earlier has a unique entry now."""
+        if row_key is None:
+            return False
+        held = await Claims(self._rows, snapshot, self._name).of_rows([row_key])
+        return any(one.key == entry.key for of_row in held.values() for one in of_row.entries)
+
+    async def _walk(self, on_progress: OnProgress | None) -> Progress:
+        after = (await self._db.run(self._catalog.read)).work.get(self._work)
+        await Walk(self._db, self._pace).run([self._layout.index_range(self._name)], self._delete_stale)
+        walk = Walk(self._db, self._pace, on_progress)
+        return await walk.run(self._layout.ranges(None), self._step, after, self._step_again)
+
+    async def _withdraw(self, cause: Exception) -> None:
+        """Take the index out of use after its build has failed."""
+        name = self._name
+        try:
+            await self._transitions.retire(lambda row: {name: ""} if row.is_in(name, BUILDING, self._began) else {})
+        except TikvError as error:
+            cause.add_note(f"index {name!r} may still refuse such rows to all programs ({error}): build it again")
+
+    def _is_wanted(self, row: CatalogRow) -> bool:
+        # A concurrent build may have finished. The remaining steps then change nothing.
+        return row.is_in(self._name, BUILDING, self._began) or self._declaration.state(row, self._name) == READY
+
+    def _interrupted(self, row: CatalogRow) -> SchemaError:
+        name = self._name
+        reason = self._declaration.status(row, name).reason if name in row.outdated else "another program changed it"
+        return SchemaError(
+            f"index {name!r} of table {self._rows.schema.name!r} was not built, because {reason}: build it again when "
+            "all programs that write the table declare it alike"
+        )
+
+    # --- steps --------------------------------------------------------------------------------------------------------
+
+    async def _delete_stale(self, txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
+        stale = await Claims(self._rows, txn, self._name).dangling(found, trusts_unknown=False)
+        for key in stale:
+            await txn.delete(key)
+        if stale:
+            await self._end_step(txn, None, has_upgraded=False)
+        return len(stale)
+
+    async def _step(self, txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
+        rows, has_upgraded = await self._stable(txn, found)
+        count = await self._put_entries(txn, rows)
+        await self._end_step(txn, position, has_upgraded=has_upgraded)
+        return count
+
+    async def _step_again(self, txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
+        """Like `_step`, for rows that were done before. It writes and locks nothing if they have their entries."""
+        rows = [self._stored.at(*pair) for pair in found]
+        held = await self._stored.held(txn.batch_get, self._layout, rows, [self._name])
+        keys = [one.key for of_row in held for one in of_row.entries if len(one.key) <= MAX_KEY]
+        there = await txn.batch_get(keys) if keys else {}
+        changed = [
+            pair
+            for pair, of_row in zip(found, held, strict=True)
+            if of_row.unknown or any(there.get(one.key) != one.value for one in of_row.entries)
+        ]
+        return await self._step(txn, changed, None) if changed else 0
+
+    async def _end_step(self, txn: AsyncTransaction, position: bytes | None, *, has_upgraded: bool) -> None:
+        """Store what a step has found, and let it commit only while the index is wanted. Raises SchemaError."""
+
+        def edit(row: CatalogRow) -> None:
+            if not self._is_wanted(row):
+                raise self._interrupted(row)
+            if has_upgraded:
+                row.upgraded[self._name] = self._declaration.upgrades_to
+            if row.indexes[self._name] == BUILDING:
+                note_position(row, self._work, position)
+
+        if not await revise(self._catalog, txn, edit):
+            await require(self._catalog, txn, self._is_wanted)
+
+    async def _stable(self, txn: AsyncTransaction, found: Sequence[Found]) -> tuple[Sequence[StoredRow], bool]:
+        """Store the values that the entries are computed from. Return the rows, and whether some were upgraded."""
+        stored, index = self._stored, self._rows.schema.indexes[self._name]
+        rows: Sequence[StoredRow] = [stored.at(*pair) for pair in found]
+        if stored.upgrades is not None or self._rows.can_drift or not stored.is_in_main(index):
+            rows = await stored.whole(functools.partial(read_to_write, txn), rows)
+        upgraded = {row.row_key for row in rows if stored.changed_by_upgrade(row, [self._name])}
+        due = [row.encoded_key for row in rows if row.row_key in upgraded or self._is_unstable(row)]
+        written = {
+            row.row_key: [row.puts[place] for place in stored.places(row.encoded_key)]
+            for row in (await self._rows.update_rows(txn, due, {}) if due else ())
+        }
+        if due and self._rows.schema.expires is not None:
+            # The update has deleted the expired rows that were in its way.
+            left = await read_to_write(txn, [row.row_key for row in rows])
+            rows = [row for row in rows if row.row_key in left]
+        return [row._replace(values=written.get(row.row_key, row.values)) for row in rows], bool(upgraded)
+
+    def _is_unstable(self, row: StoredRow) -> bool:
+        """Tell whether the entries of a row depend on a default or a validator, which differ between releases."""
+        index = self._rows.schema.indexes[self._name]
+        return self._stored.lacks_fields(row, index) or self._rows.has_drifted(row)
+
+    async def _entries(self, read: Read, rows: Sequence[StoredRow]) -> list[list[Entry]]:
+        """Return the entries of each row. Raises RowError if the index cannot hold one."""
+        found = []
+        for row, held in zip(rows, await self._stored.held(read, self._layout, rows, [self._name]), strict=True):
+            try:
+                entries = await self._entries_of_record(read, row) if held.is_guess else held.entries
+                if any(len(entry.key) > MAX_KEY for entry in entries):
+                    self._rows.check_lengths(row.key, row.row_key, entries)
+            except RowError as error:
+                raise self._stored.named(error, row.row_key) from error.__cause__
+            found.append(entries)
+        return found
+
+    async def _put_entries(self, txn: AsyncTransaction, rows: Sequence[StoredRow]) -> int:
+        """Write the index entries of some rows, and lock the rows."""
+        read = functools.partial(read_to_write, txn)
+        wanted: dict[bytes, dict[bytes, Entry]] = {}  # by the key of the entry, then by that of the row
+        for row, of_row in zip(rows, await self._entries(read, rows), strict=True):
+            for entry in of_row:
+                wanted.setdefault(entry.key, {})[row.row_key] = entry
+        if rows:
+            await txn.lock_keys([row.row_key for row in rows])
+        there = await read(list(wanted)) if wanted else {}
+        deleted = await self._end_duplicates(txn, wanted, there)
+        entries = [entry for of_rows in wanted.values() for row_key, entry in of_rows.items() if row_key not in deleted]
+        missing = [entry for entry in entries if there.get(entry.key) != entry.value]
+        for entry in missing:
+            await txn.put(entry.key, entry.value)
+        return len(missing)
+
+    async def _end_duplicates(
+        self, txn: AsyncTransaction, wanted: dict[bytes, dict[bytes, Entry]], there: dict[bytes, bytes]
+    ) -> set[bytes]:
+        """Delete the expired rows that share a unique value, and return them. Raises UniqueViolation for live ones."""
+        claims = Claims(self._rows, txn, self._name)
+        shared: list[tuple[Entry, set[bytes]]] = []
+        for key, of_rows in wanted.items() if self._rows.schema.indexes[self._name].is_unique else ():
+            entry, row_keys = next(iter(of_rows.values())), set(of_rows)
+            if there.get(key, entry.value) != entry.value and await claims.is_taken(entry, there[key]):
+                row_keys.add(claims.owner(key, there[key]) or b"")
+            if len(row_keys) > 1:
+                shared.append((entry, row_keys))
+        deleted = await self._rows.delete_expired(txn, {key for _, row_keys in shared for key in row_keys})
+        for entry, row_keys in shared:
+            if len(row_keys - deleted) > 1:
+                raise violation(self._rows.schema.name, entry)
+        return deleted
+
+    async def _entries_of_record(self, read: Read, row: StoredRow) -> list[Entry]:
+        """Return the entries of a row that fits its class only after an upgrade. Raises RowError for other rows."""
+        (row,) = await self._stored.whole(read, [row])
+        record = self._stored.record(row.row_key, row.values)
+        return self._layout.entries(record, row.encoded_key, row.key, [self._name])

@@ -1,0 +1,222 @@
+"""Builds, migrations and checks with several jobs and a rate, and how they continue after an interruption."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import itertools
+
+import pytest
+
+import pytikv
+from pytikv.errors import InvalidArgument, WrongType
+from pytikv.model import Progress, SchemaError, Table, UniqueViolation
+from pytikv.model.catalog.row import CatalogRow
+from tests.model.schema.test_leases import simulated
+
+_prefixes = itertools.count()
+
+
+@dataclasses.dataclass
+class Person:
+    id: int
+    email: str
+    age: int
+
+
+PEOPLE = [Person(at, f"e{at}", at % 3) for at in range(100)]
+
+
+@pytest.fixture(scope="module")
+def db(new_module_place):
+    with pytikv.TransactionClient.connect(new_module_place().url) as client:
+        yield client
+
+
+@pytest.fixture
+def declare():
+    prefix = b"%04d" % next(_prefixes)
+    return lambda **options: Table("person", Person, key="id", prefix=prefix, **options)
+
+
+def older(row):
+    return dataclasses.replace(row, age=row.age + 10)
+
+
+def stop_after(rows, error=InterruptedError):
+    def stop(progress):
+        if progress.rows >= rows:
+            raise error
+
+    return stop
+
+
+@pytest.mark.parametrize("options", [{}, {"shards": 3}, {"keys": "text"}], ids=["plain", "shards", "text"])
+@pytest.mark.parametrize(("jobs", "batch"), [(4, 7), (3, 10), (64, 256)])
+def test_jobs_see_each_row_once(db, declare, options, jobs, batch):
+    declare(**options).put_many(db, PEOPLE)
+    table, seen = declare(unique=["email"], version=1, **options), []
+    assert table.build_index(db, "email", jobs=jobs, batch=batch, on_progress=seen.append) == Progress(100, 100, None)
+    positions = [one.position for one in seen]
+    assert positions == [*sorted(positions[:-1]), None]
+    assert table.migrate(db, jobs=jobs, batch=batch) == Progress(100, 100, None)
+    report = table.check(db, jobs=jobs, batch=batch)
+    assert (report.rows, report.entries, report.problems, report.skipped) == (100, 100, [], [])
+
+
+def test_jobs_repair_and_count_all_damage(db, declare):
+    table = declare(index=["age"])
+    table.put_many(db, PEOPLE)
+    layout = table.rows.layout
+    with db.begin() as txn:
+        for row in PEOPLE[::10]:
+            txn.delete(layout.entries(row, layout.encoded(row.id), (row.id,))[0].key)
+            txn.delete(layout.row_key(layout.encoded(row.id + 1)))
+    report = table.check(db, repair=True, jobs=4, batch=5)
+    assert (report.found, report.repaired) == (20, 20)
+    assert table.check(db).problems == []
+
+
+@pytest.mark.parametrize("other", [1, 5, 12, 99])
+def test_a_duplicate_is_found_in_any_range(db, declare, other):
+    declare().put_many(db, [*PEOPLE, Person(other, "e0", 0)])
+    with pytest.raises(UniqueViolation, match="'e0'"):
+        declare(unique=["email"]).build_index(db, "email", jobs=4, batch=5)
+
+
+@pytest.mark.parametrize(("first", "second"), [(4, 1), (1, 4), (4, 2)])
+@pytest.mark.parametrize("error", [InterruptedError, KeyboardInterrupt])
+def test_work_continues_with_any_number_of_jobs(db, declare, first, second, error):
+    declare().put_many(db, PEOPLE)
+    table = declare(index=["age"], version=1)
+    with pytest.raises(error):
+        table.build_index(db, "age", jobs=first, batch=5, on_progress=stop_after(50, error))
+    assert 0 < table.build_index(db, "age", jobs=second, batch=5).rows < 100
+    with pytest.raises(error):
+        table.migrate(db, convert=older, jobs=first, batch=5, on_progress=stop_after(50, error))
+    assert 0 < table.migrate(db, convert=older, jobs=second, batch=5).rows < 100
+    assert list(table.query(db.snapshot())) == list(map(older, PEOPLE))
+    assert table.check(db).problems == []
+
+
+def test_jobs_store_their_position_as_one_key_like_earlier_releases(db, declare):
+    declare().put_many(db, PEOPLE)
+    table = declare(index=["age"])
+    with pytest.raises(InterruptedError):
+        table.build_index(db, "age", jobs=4, batch=5, on_progress=stop_after(50))
+    layout, snapshot = table.rows.layout, db.snapshot()
+    (last,) = layout.key_of_row(CatalogRow.decode(snapshot.get(layout.catalog_key)).work["build age"])
+    built = {
+        layout.read_entry(table.schema.indexes["age"], *pair)[0][0]
+        for pair in snapshot.scan(*layout.index_range("age"))
+    }
+    assert built >= set(range(last + 1))
+
+
+@pytest.mark.parametrize("jobs", [1, 3])
+def test_a_continued_migration_finds_what_an_old_release_wrote_meanwhile(db, declare, jobs):
+    old, new = declare(version=1), declare(version=2)
+    old.put_many(db, PEOPLE)
+    with pytest.raises(InterruptedError):
+        new.migrate(db, convert=older, batch=10, on_progress=stop_after(30))
+    old.put(db, PEOPLE[1])
+    assert new.migrate(db, convert=older, jobs=jobs, batch=10) == Progress(70, 71, None)
+    assert list(new.query(db.snapshot())) == list(map(older, PEOPLE))
+
+
+@pytest.mark.parametrize("jobs", [1, 3])
+def test_a_continued_build_finds_what_a_program_without_a_catalog_wrote_meanwhile(db, declare, jobs):
+    declare().put_many(db, PEOPLE)
+    table = declare(unique=["email"])
+    with pytest.raises(InterruptedError):
+        table.build_index(db, "email", batch=10, on_progress=stop_after(30))
+    layout = table.rows.layout
+    with db.begin() as txn:  # as version 0.1.0 does
+        txn.put(layout.row_key(layout.encoded(1)), table.rows.codec.encode(Person(1, "other", 0)))
+        txn.delete(layout.row_key(layout.encoded(2)))
+    assert table.build_index(db, "email", jobs=jobs, batch=10) == Progress(70, 71, None)
+    assert table.check(db).problems == []
+
+
+@pytest.mark.parametrize(
+    ("options", "error", "says"),
+    [
+        ({"jobs": 0}, InvalidArgument, "jobs must be between 1 and 64"),
+        ({"jobs": True}, WrongType, "jobs must be an int"),
+        ({"rate": 0}, InvalidArgument, "rate must be at least 1 row"),
+        ({"rate": float("nan")}, InvalidArgument, "rate must be at least 1 row"),
+        ({"rate": "9"}, WrongType, "rate must be a number of rows"),
+    ],
+)
+def test_bad_options(db, declare, options, error, says):
+    table = declare(index=["age"])
+    for call in (table.check, table.migrate, lambda db, **options: table.build_index(db, "age", **options)):
+        with pytest.raises(error, match=says):
+            call(db, **options)
+
+
+def test_rows_without_a_version_are_converted_by_one_job(db, declare):
+    with pytest.raises(InvalidArgument, match="use convert with jobs=1"):
+        declare(keys="text", version=1).migrate(db, convert=older, jobs=2)
+
+
+@pytest.mark.parametrize("jobs", [1, 4])
+def test_the_rate_holds_for_all_jobs_together(declare, jobs):
+    async def test(rt, db, _):
+        await declare().put_many(db, PEOPLE)
+        table, times = declare(index=["age"], version=1), []
+        for call in (lambda db, **options: table.build_index(db, "age", **options), table.migrate):
+            times.clear()
+            await call(db, jobs=jobs, rate=8, on_progress=lambda at: times.append((rt.now(), at.rows)))
+            assert all(rows <= 8 * (now - times[0][0] + 1.1) for now, rows in times)
+            assert times[-1][0] - times[0][0] < 100 / 8 + 1
+        start = rt.now()
+        await table.check(db, jobs=jobs, rate=8)
+        assert 200 / 8 - 2 < rt.now() - start < 200 / 8 + 2  # rows and entries
+
+    simulated(test)
+
+
+def test_a_cancelled_build_has_stored_its_position(declare):
+    async def test(rt, db, _):
+        await declare().put_many(db, PEOPLE)
+        table = declare(index=["age"])
+        with pytest.raises(TimeoutError):
+            await rt.with_deadline(table.build_index(db, "age", jobs=4, rate=8), rt.now() + 9)
+        assert 0 < (await table.build_index(db, "age", jobs=2)).rows < 70
+        assert (await table.check(db)).problems == []
+
+    simulated(test)
+
+
+def test_jobs_leave_no_entry_of_an_index_that_is_dropped_meanwhile(declare):
+    async def test(rt, db, other):
+        plain, table = declare(), declare(index=["age"])
+        await plain.put_many(db, PEOPLE)
+
+        async def build():
+            with pytest.raises(SchemaError, match="was not built"):
+                await table.build_index(db, "age", jobs=4, rate=8)
+
+        async def drop():
+            await rt.sleep(5)
+            await plain.drop_index(other, "age")
+
+        await rt.gather(build(), drop())
+        assert [pair async for pair in db.snapshot().scan(*table.rows.layout.index_range("age"))] == []
+
+    simulated(test)
+
+
+def test_asyncio(new_place, declare):
+    async def run():
+        async with await pytikv.AsyncTransactionClient.connect(new_place().url) as db:
+            await declare().put_many(db, PEOPLE)
+            table, options = declare(unique=["email"], version=1), {"jobs": 4, "batch": 5, "rate": 1e6}
+            with pytest.raises(InterruptedError):
+                await table.build_index(db, "email", on_progress=stop_after(50), **options)
+            await table.build_index(db, "email", **options)
+            return await table.migrate(db, **options), await table.check(db, **options)
+
+    migrated, report = asyncio.run(run())
+    assert (migrated.changed, report.entries, report.problems) == (100, 100, [])
