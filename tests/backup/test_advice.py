@@ -201,6 +201,7 @@ def test_a_copy_of_raw_data_has_an_age_too(data, target, ahead):
 
 @pytest.mark.parametrize("query", ["", "?api_version=1&ttl=on"])
 @pytest.mark.parametrize("later_s", [110, 1000])
+@pytest.mark.own_server("moves the store's clock")
 def test_continue_after_all_written_keys_have_expired(data, folder, ahead, query, later_s):
     source, target = data.new(), data.new(query)
     with pytikv.RawClient.connect(source) as kv:

@@ -235,6 +235,7 @@ def test_a_long_query_decodes_a_bounded_number_of_rows_ahead(db, new_prefix):
     assert len(seen) == 4000
 
 
+@pytest.mark.own_server("counts the requests to the embedded store")
 def test_a_large_limit_requests_no_more_pairs_than_it_needs(db, new_prefix, monkeypatch):
     table, requested, scan = Table("item", Item, key="id", prefix=new_prefix()), [], EmbeddedTxn.scan
     items = [Item(at, "a", 1.0, "n") for at in range(1700)]

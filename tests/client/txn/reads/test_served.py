@@ -547,8 +547,10 @@ def test_barriers_and_safe_points(db: Db) -> None:
     assert db.run(backend.advance_txn_safe_point(third, deadline)).txn_safe_point == third
     assert db.run(backend.advance_txn_safe_point(first, deadline)).txn_safe_point == third
     assert db.run(backend.advance_gc_safe_point(second, deadline)).gc_safe_point == second
-    with pytest.raises(ServerError):
-        db.run(backend.advance_gc_safe_point(third + 1, deadline))
+    # PD refuses this only since 9.0.
+    if not db.place.is_real:
+        with pytest.raises(ServerError):
+            db.run(backend.advance_gc_safe_point(third + 1, deadline))
     assert db.run(backend.gc_state(deadline)).gc_safe_point == second
 
 
