@@ -47,7 +47,12 @@ def test_a_release_without_a_group_is_refused_after_the_first_write_to_it(db):
     assert rows(db, new) == rows(db, old) == [(1, "ann", "first")]
 
     new.update(db, 1, name="anna")
-    for call in (lambda: old.update(db, 1, photo="second"), lambda: old.delete(db, 1)):
+    for call in (
+        lambda: old.get(db, 1),
+        lambda: rows(db, old),
+        lambda: old.update(db, 1, photo="second"),
+        lambda: old.delete(db, 1),
+    ):
         with pytest.raises(SchemaError, match=r"the field 'photo' is in the group 'large'.*declare the group"):
             call()
     assert rows(db, new) == [(1, "anna", "first")]
@@ -83,7 +88,7 @@ def test_another_key_field_is_no_rename(db):
     old = release(ID, ("cents", int))
     old.put(db, old.cls(1, 1250))
     with pytest.raises(SchemaError, match="fields: id, now cents"):
-        release(("cents", int), key="cents").delete(db, 1)
+        release(("cents", int), key="cents").get(db, 1)
     assert rows(db, release(("number", int), key="number", renamed={"id": "number"})) == [(1,)]
 
 

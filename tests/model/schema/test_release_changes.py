@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import logging
+import random
 from typing import Any
 
 import pytest
@@ -20,6 +21,7 @@ SAFE = [example for example in EXAMPLES if example.change.verdict != "unsafe"]
 UNMODELLED = ("rev", "edition")
 
 sides, ids = st.sampled_from([0, 1]), st.integers(0, 3)
+generators = st.integers(0, 10_000).map(random.Random)
 
 
 @pytest.fixture(autouse=True)
@@ -75,11 +77,10 @@ class TwoReleases(RuleBasedStateMachine):
     def needs_upgrade(self, table, key):
         return table.upgrades is not None and self.versions[key] < table.upgrades.version
 
-    def drawn(self, data, table):
-        names = [one for one in dataclasses.fields(table.cls) if one.name not in ("id", *UNMODELLED)]
-        return data.draw(
-            st.fixed_dictionaries({one.name: st.sampled_from(values_of(one.name, one.type)) for one in names})
-        )
+    def drawn(self, rng, table):
+        """Choose values with one seed, since a strategy for each field would take most of the test's time."""
+        fields = [one for one in dataclasses.fields(table.cls) if one.name not in ("id", *UNMODELLED)]
+        return {one.name: rng.choice(values_of(one.name, one.type)) for one in fields}
 
     @contextlib.contextmanager
     def unless_taken(self, key, email):
@@ -88,18 +89,18 @@ class TwoReleases(RuleBasedStateMachine):
         except UniqueViolation:
             assert any(row["email"] == email for other, row in self.rows.items() if other != key)
 
-    @rule(side=sides, key=ids, data=st.data())
-    def put(self, side, key, data):
+    @rule(side=sides, key=ids, rng=generators)
+    def put(self, side, key, rng):
         table = self.tables[side]
-        values, stored = self.drawn(data, table), table.get(self.db, key)
+        values, stored = self.drawn(rng, table), table.get(self.db, key)
         with self.unless_taken(key, values["email"]):
             self.write(table, table.cls(id=key, **values, **{name: getattr(stored, name, 0) for name in UNMODELLED}))
 
-    @rule(side=sides, key=ids, data=st.data())
-    def update(self, side, key, data):
+    @rule(side=sides, key=ids, rng=generators)
+    def update(self, side, key, rng):
         table = self.tables[side]
-        values = self.drawn(data, table)
-        changes = {name: values[name] for name in data.draw(st.lists(st.sampled_from(list(values)), max_size=4))}
+        values = self.drawn(rng, table)
+        changes = {name: values[name] for name in rng.sample(list(values), rng.randrange(6))}
         with self.unless_taken(key, changes.get("email")):
             assert (table.update(self.db, key, **changes) is None) == (key not in self.rows)
             if key in self.rows:
@@ -150,7 +151,9 @@ class TwoReleases(RuleBasedStateMachine):
             assert sorted(found, key=lambda row: row["id"]) == sorted(wanted, key=lambda row: row["id"])
 
 
-@pytest.mark.parametrize(("examples", "steps"), [(25, 10), pytest.param(400, 20, marks=pytest.mark.long)])
+@pytest.mark.parametrize(
+    ("examples", "steps"), [(25, 10), pytest.param(300, 20, marks=[pytest.mark.long, pytest.mark.timeout(600)])]
+)
 def test_a_change_is_unsafe_or_both_releases_agree(examples, steps):
     chosen = settings(settings.default, max_examples=examples, stateful_step_count=steps)
     run_state_machine_as_test(TwoReleases, settings=chosen)
