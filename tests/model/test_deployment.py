@@ -48,7 +48,7 @@ def test_apply_does_what_is_due_and_drops_nothing(db):
         ("name", str), ("level", int), index=["city"], version=2, upgrade={1: lambda row: row | {"level": row["id"]}}
     )
     before = contents(db)
-    assert listed(plan(db, [new])) == [("migrate", ""), ("build", "city"), ("drop", "name")]
+    assert listed(plan(db, [new])) == [("unsafe", "fax"), ("migrate", ""), ("build", "city"), ("drop", "name")]
     assert contents(db) == before
 
     seen = []
@@ -123,7 +123,8 @@ def test_the_sample_has_the_first_and_the_last_rows(db, odd, is_sampled, shards)
     fill(db, old, 3000, size=1)
     db.run(old.put, old.cls(odd, "Oslo", "large"))
     new = release(("size", int), shards=shards)
-    assert bool(plan(db, [new], sample=2500 if is_sampled else 100)) is is_sampled
+    (step,) = plan(db, [new], sample=2500 if is_sampled else 100)
+    assert ("do not fit the type" if is_sampled else "its type was int | str") in step.reason
     for sample in (None, 10_000):
         (step,) = plan(db, [new], sample=sample)
         assert step.reason.startswith("1 of 3,000 rows read")

@@ -113,7 +113,7 @@ def test_an_old_transaction_that_left_no_note_is_rolled_back(db):
 def test_a_plan_writes_nothing_and_lists_the_migration_until_it_has_run(db):
     new = upgraded(Renaming())
     before = list(db.snapshot().scan(b"", None))
-    assert [step.action for step in plan(db, [new])] == ["migrate"]
+    assert [step.action for step in plan(db, [new])] == ["unsafe", "migrate"]
     assert list(db.snapshot().scan(b"", None)) == before
     db.run(new.put_many, [Shop(key, "Rome") for key in range(300)])
     assert [step.action for step in apply(db, [new])] == ["migrate"]
@@ -156,7 +156,7 @@ def test_an_upgrade_may_change_only_what_it_declares(db, function, field):
 
 def test_a_plan_reads_only_its_sample_and_finds_duplicates_that_an_upgrade_makes(db):
     function = Renaming()
-    assert [step.action for step in plan(db, [upgraded(function)], sample=10)] == ["migrate"]
+    assert [step.action for step in plan(db, [upgraded(function)], sample=10)] == ["unsafe", "migrate"]
     assert function.calls <= 10
     unique = [Index("rank", unique=True)]
     db.run(OLD.put_many, [Shop(key, "Rome", rank=key) for key in range(300)])
