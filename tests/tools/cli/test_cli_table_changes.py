@@ -132,6 +132,8 @@ def test_a_watch_sees_each_row_of_a_dropped_table_deleted(db):
         seen = [changes.poll(10) for _ in range(3)]
     pairs = [(change.old_record, change.record) for change in seen]
     assert pairs == [(Person(1, "a"), None), (Person(2, "b"), None), (None, Person(3, "c"))]
+    # The write after the drop has created the table again.
+    assert Table.reflect(db, "person").description == people.description
 
 
 @pytest.mark.parametrize("wait", [1, 2], ids=["before the rows", "after the catalog"])

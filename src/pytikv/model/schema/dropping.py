@@ -22,7 +22,6 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.row import CatalogRow, marked_version
 from pytikv.model.catalog.transitions import Transitions, is_empty
-from pytikv.model.description.stored_form import description_key
 from pytikv.model.errors import SchemaError
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.schema.footprint import TEXT_CATALOGS, Footprint, Place, footprint, is_catalog
@@ -51,7 +50,7 @@ class _Drop:
         self._db = db
         self._place = Place(schema.name, schema.prefix, schema.is_text)
         self._catalog_key = self._place.catalog_key
-        self._description_key = description_key(schema.name, schema.prefix, "text" if schema.is_text else "tuple")
+        self._description_key = self._place.description_key
         self._row_ranges = rows.layout.everything()[:1]
         self._declared = list(schema.indexes)
         self._transitions = Transitions(rows.catalog.declaration, backend_of(db))

@@ -15,12 +15,12 @@ from pytikv.tools.cli.table_cells import KeyArgument, cell, check_fields, key_of
 from pytikv.tools.cli.table_changes import delete, drop, put, truncate, update
 from pytikv.tools.cli.table_files import export, load
 from pytikv.tools.cli.table_listing import ls, show
-from pytikv.tools.cli.table_modules import NameArgument, TablesOption, find_table
+from pytikv.tools.cli.table_modules import NameArgument, PrefixOption, TablesOption, readable_table
 from pytikv.tools.cli.table_plan import apply, plan
 from pytikv.tools.cli.table_upkeep import build_index, check, drop_index, migrate, sweep
 
 if TYPE_CHECKING:
-    from pytikv.model import Explanation
+    from pytikv.model import Explanation, Table
 
 __all__ = ["register"]
 
@@ -33,13 +33,14 @@ def get(
     name: NameArgument,
     key: KeyArgument,
     field: FieldsOption = None,
+    prefix: PrefixOption = None,
     tables: TablesOption = None,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
 ) -> None:
     """Print a row, one field per line. The exit code is 1 if the row does not exist."""
-    table = find_table(tables, name)
-    check_fields(table, field or ())
+    table = readable_table(tables, name, url, prefix)
+    _check_chosen(table, field)
     wanted = key_of(table, key)
     with transaction_client(url, reads=True) as db:
         row = table.get(db.snapshot(), wanted)
@@ -48,8 +49,23 @@ def get(
     show_row(_chosen(texts_of(table).to_builtins(row), field), as_json=as_json)
 
 
+def _is_open(table: Table[Any]) -> bool:
+    """Tell whether rows may have members that are no fields: those of a reflected table come as they are stored."""
+    return table.rows.records.kind == "reflected"
+
+
+def _check_chosen(table: Table[Any], fields: Sequence[str] | None) -> None:
+    if not (_is_open(table) and table.rows.records.has_extras):
+        check_fields(table, fields or ())
+
+
 def _chosen(row: dict[str, Any], fields: Sequence[str] | None) -> dict[str, Any]:
-    return {field: row.get(field) for field in fields} if fields else row
+    """Return some fields of a row. A row that waits for an upgrade keeps its version, which explains its values."""
+    if not fields:
+        return row
+    from pytikv.model.reflection.dicts import VERSION
+
+    return {field: row.get(field) for field in fields} | ({VERSION: row[VERSION]} if VERSION in row else {})
 
 
 def query(
@@ -73,6 +89,7 @@ def query(
     explain: Annotated[bool, typer.Option("--explain", help="Describe how the query would run.")] = False,
     analyze: Annotated[bool, typer.Option("--analyze", help="Run it, and count the rows read and returned.")] = False,
     field: FieldsOption = None,
+    prefix: PrefixOption = None,
     tables: TablesOption = None,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
@@ -85,8 +102,8 @@ def query(
     from pytikv.model import Desc, QueryWarning
     from pytikv.tools.cli.table_conditions import conditions_of
 
-    table = find_table(tables, name)
-    check_fields(table, field or ())
+    table = readable_table(tables, name, url, prefix)
+    _check_chosen(table, field)
     texts = texts_of(table)
     wanted = conditions_of(table, texts, conditions or [])
     options: dict[str, Any] = {"reverse": reverse, "scan": scan, "index": index}
@@ -106,7 +123,7 @@ def query(
             else:
                 found = table.query(db, *wanted, limit=limit or None, **options)
                 rows = (_chosen(texts.to_builtins(row), field) for row in found)
-                _show_rows(rows, field or list(table.rows.records.fields), as_json=as_json)
+                _show_rows(table, rows, field, as_json=as_json)
 
 
 def _show_explanation(found: Explanation, *, as_json: bool) -> None:
@@ -117,18 +134,24 @@ def _show_explanation(found: Explanation, *, as_json: bool) -> None:
     output.print_json({"table": found.table, "index": found.index_name, "plan": str(found), **counts})
 
 
-def _show_rows(rows: Iterable[dict[str, Any]], fields: Sequence[str], *, as_json: bool) -> None:
+def _show_rows(
+    table: Table[Any], rows: Iterable[dict[str, Any]], chosen: Sequence[str] | None, *, as_json: bool
+) -> None:
     if as_json:
         for row in rows:
             output.print_json(row)
         return
-    output.table(fields, [[cell(row.get(name)) for name in fields] for row in rows], records=True)
+    found, fields = list(rows), chosen or list(table.rows.records.fields)
+    if _is_open(table):
+        fields = list(dict.fromkeys([*fields, *(name for row in found for name in row)]))
+    output.table(fields, [[cell(row.get(name)) for name in fields] for row in found], records=True)
 
 
 def tables_group(ctx: typer.Context) -> None:
     """Work with tables of typed records.
 
-    --tables (or PYTIKV_TABLES) names the Python module that declares them: an import path or a file.
+    --tables (or PYTIKV_TABLES) names the Python module that declares them: an import path or a file. ls, show,
+    get, query and export also work without it.
     """
     if ctx.invoked_subcommand is None:
         output.line(ctx.get_help())
@@ -141,8 +164,8 @@ def register(app: typer.Typer) -> None:
     add_command(
         group, ls, "pytikv table ls --tables shop.tables", "pytikv table ls --sizes --url tikv://pd1:2379", panel=panel
     )
-    add_command(group, show, "pytikv table show user --tables tables.py", panel=panel)
-    add_command(group, get, "pytikv table get flight UA 15 --tables shop.tables --json", panel=panel)
+    add_command(group, show, "pytikv table show user", "pytikv table show user --tables tables.py", panel=panel)
+    add_command(group, get, "pytikv table get flight UA 15 --json", panel=panel)
     add_command(group, put, """pytikv table put user '{"id": 7, "email": "ann@example.com"}'""", panel=panel)
     add_command(group, update, "pytikv table update user 7 --set city=Oslo --set age=37", panel=panel)
     add_command(group, delete, "pytikv table delete flight UA 15", panel=panel)
@@ -160,5 +183,5 @@ def register(app: typer.Typer) -> None:
         group, load, "pytikv table load flight flights.csv.zip --null NA --max-errors 100 --resume state", panel=panel
     )
     add_command(group, export, "pytikv table export flight flights.jsonl.gz", panel=panel)
-    examples = ["export PYTIKV_TABLES=shop.tables", "pytikv table ls", "pytikv table query user email^=ann"]
+    examples = ["pytikv table ls", "pytikv table query user email^=ann", "pytikv table plan --tables shop.tables"]
     add_group(app, group, tables_group, *examples, panel="Tables", name="table")

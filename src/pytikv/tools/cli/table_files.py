@@ -23,7 +23,7 @@ from pytikv.tools.cli.file_options import (
 )
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
 from pytikv.tools.cli.session import transaction_client
-from pytikv.tools.cli.table_modules import NameArgument, TablesOption, find_table
+from pytikv.tools.cli.table_modules import NameArgument, PrefixOption, TablesOption, find_table, readable_table
 
 if TYPE_CHECKING:
     from pytikv.model.bulk import LoadReport
@@ -164,6 +164,7 @@ def export(
     ] = None,
     at: Annotated[int | None, typer.Option(metavar="TIMESTAMP", help="Timestamp of the data. Default: now.")] = None,
     jobs: Annotated[int, typer.Option(min=1, max=64, help="Number of parts to read at once.")] = 4,
+    prefix: PrefixOption = None,
     tables: TablesOption = None,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
@@ -174,7 +175,7 @@ def export(
     """
     from pytikv.model.export import export as export_rows
 
-    table = find_table(tables, name)
+    table = readable_table(tables, name, url, prefix)
     with transaction_client(url, reads=True) as db, output.progress(known=True) as bar:
         task = bar.add_task(f"export {name}", total=None, detail="")
         report = export_rows(

@@ -10,12 +10,19 @@ import typer
 from pytikv.tools.cli import output
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
 from pytikv.tools.cli.session import transaction_client
-from pytikv.tools.cli.table_modules import NameArgument, TablesOption, find_table, find_tables
+from pytikv.tools.cli.table_modules import (
+    NameArgument,
+    PrefixOption,
+    TablesOption,
+    find_tables,
+    readable_table,
+)
 from pytikv.transfer.escape import escape, unescape
 
 if TYPE_CHECKING:
     from pytikv import TransactionClient
     from pytikv.model import Table
+    from pytikv.model.description.value import IndexDescription
     from pytikv.model.schema.footprint import Place
     from pytikv.model.schema.sizes import Size, TableSizes
 
@@ -127,30 +134,56 @@ def _parts(parts: Iterable[Any]) -> str:
 
 
 def _declaration(table: Table[Any]) -> dict[str, Any]:
-    schema = table.schema
-    indexes = [
-        {
-            "name": index.name,
-            "parts": _parts(index.parts),
-            "unique": index.is_unique,
-            "covering": list(index.covering),
-            "partial": index.where is not None,
-            "each": index.each,
-        }
-        for index in schema.indexes.values()
-    ]
+    """Return what a declaration or a stored description says, as JSON values."""
+    one, records = table.description, table.rows.records
+    if is_reflected := records.kind == "reflected":
+        types = {name: one.type_text(field.schema) for name, field in one.fields.items()}
+    else:
+        types = {name: _type_name(field.hint) for name, field in records.fields.items()}
     return {
-        "table": table.name,
-        "class": table.cls.__name__,
-        "key": _parts(schema.key),
-        "indexes": indexes,
-        "groups": {name: list(fields) for name, fields in schema.groups.items()},
-        "shards": schema.shards,
-        "keys": "text" if schema.is_text else "tuple",
-        "version": table.version,
-        "expires": schema.expires,
-        "fields": {name: _type_name(field.hint) for name, field in table.rows.records.fields.items()},
+        "table": one.name,
+        "class": None if is_reflected else table.cls.__name__,
+        "key": _parts(one.key),
+        "indexes": list(map(_index, one.indexes.values())),
+        "groups": {name: list(fields) for name, fields in one.groups.items()},
+        "shards": one.shards,
+        "keys": one.keys,
+        "version": one.version,
+        "expires": one.expires,
+        "fields": types,
+        "defaults": {name: field.default[0] for name, field in one.fields.items() if field.default},
+        "prefix": escape(one.prefix),
+        "codec": one.codec,
+        "revision": one.revision,
+        "ids": one.ids,
     }
+
+
+def _index(index: IndexDescription) -> dict[str, Any]:
+    return {
+        "name": index.name,
+        "parts": _parts(index.parts),
+        "unique": index.is_unique,
+        "covering": list(index.covering),
+        "partial": index.is_partial,
+        "each": index.each,
+    }
+
+
+def _stored_indexes(db: TransactionClient, table: Table[Any]) -> list[dict[str, Any]]:
+    """Return the indexes of a reflected table with their states, also those that only its catalog row knows."""
+    from pytikv.model.catalog.row import MISSING, CatalogRow, marked_version
+    from pytikv.model.description.value import IndexDescription
+    from pytikv.model.storage.table_schema import Part
+
+    row, found = CatalogRow.decode(db.snapshot().get(table.rows.layout.catalog_key)), dict(table.description.indexes)
+    for name in row.indexes:
+        if name not in found and not marked_version(name):
+            form = row.forms.get(name, {})
+            parts = tuple(Part(field.removeprefix("-"), field.startswith("-")) for field in form.get("fields", ()))
+            covers = tuple(form.get("covers", ()))
+            found[name] = IndexDescription(name, parts, "unique" in form, covers, is_partial="partial" in form)
+    return [_index(index) | {"state": row.indexes.get(name, MISSING)} for name, index in found.items()]
 
 
 def _type_name(hint: Any) -> str:
@@ -160,26 +193,39 @@ def _type_name(hint: Any) -> str:
 
 
 def show(
-    name: NameArgument, tables: TablesOption = None, url: UrlOption = DEFAULT_URL, as_json: JsonOption = False
+    name: NameArgument,
+    prefix: PrefixOption = None,
+    tables: TablesOption = None,
+    url: UrlOption = DEFAULT_URL,
+    as_json: JsonOption = False,
 ) -> None:
     """Show the fields, key and indexes of a table, and the state of the indexes in the store."""
-    table = find_table(tables, name)
-    with transaction_client(url, reads=True) as db:
-        states = table.index_states(db)
+    table = readable_table(tables, name, url, prefix)
     described = _declaration(table)
-    for index in described["indexes"]:
-        index["state"] = states[index["name"]]
+    with transaction_client(url, reads=True) as db:
+        if tables:
+            states = table.index_states(db)
+            described["indexes"] = [index | {"state": states[index["name"]]} for index in described["indexes"]]
+        else:
+            described["indexes"] = _stored_indexes(db, table)
+    if missing := getattr(table, "missing", ""):
+        described |= {"version": None, "missing": missing}
     if as_json:
         output.print_json(described)
-        return
-    for what in ("table", "class", "key", "keys", "version", "shards"):
-        output.line(f"{what}\t{described[what]}")
-    if described["expires"]:
-        output.line(f"expires\t{described['expires']}")
+    else:
+        _print_described(described)
+
+
+def _print_described(described: dict[str, Any]) -> None:
+    for what in ("table", "class", "key", "keys", "version", "shards", "codec", "prefix", "expires", "revision", "ids"):
+        if described[what] not in (None, ""):
+            output.line(f"{what}\t{described[what]}")
     for group, fields in described["groups"].items():
         output.line(f"group {group}\t{', '.join(fields)}")
     for field, kind in described["fields"].items():
         output.line(f"field {field}\t{kind}")
+    for field, value in described["defaults"].items():
+        output.line(f"default {field}\t{output.json_text(value)}")
     for index in described["indexes"]:
         words = [index["parts"], "unique" if index["unique"] else "", "partial" if index["partial"] else ""]
         output.line(f"index {index['name']}\t{' '.join(filter(None, words))}\t{index['state']}")

@@ -1,4 +1,4 @@
-"""Find the tables for `pytikv table` in a Python module.
+"""Find the tables for `pytikv table` in a Python module, or for reading in the store.
 
 The module is given as `shop.tables` or `tables.py`, optionally with an attribute: `shop.tables:users`. Without an
 attribute, all tables of the module are used. The attribute can also be a list or dict of tables. The working directory
@@ -16,12 +16,16 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
+from pytikv.tools.cli.session import transaction_client
+from pytikv.transfer.escape import escape, unescape
 
 if TYPE_CHECKING:
-    from pytikv.model import Table
+    from pytikv import TransactionClient
+    from pytikv.model import ReflectedTable, Table
 
-__all__ = ["NameArgument", "TablesOption", "find_table", "find_tables"]
+__all__ = ["NameArgument", "PrefixOption", "TablesOption", "find_table", "find_tables", "readable_table"]
 
 TablesOption = Annotated[
     str | None,
@@ -30,6 +34,10 @@ TablesOption = Annotated[
     ),
 ]
 NameArgument = Annotated[str, typer.Argument(metavar="TABLE", help="Name of the table.")]
+PrefixOption = Annotated[
+    str | None,
+    typer.Option(metavar="BYTES", help="Without --tables: the prefix of the table's keys. Default: searched for."),
+]
 
 _ADVICE = "set --tables or PYTIKV_TABLES to a module: shop.tables, shop.tables:users or tables.py"
 
@@ -57,6 +65,44 @@ def find_table(spec: str | None, name: str) -> Table[Any]:
     if name not in tables:
         raise Failure(f"{spec} has no table {name!r}; it has {', '.join(tables)}", code=USAGE)
     return tables[name]
+
+
+def readable_table(spec: str | None, name: str, url: str, prefix: str | None) -> Table[Any]:
+    """Return a table of a module, or without one the table as the store describes it. Raises Failure, SchemaError."""
+    if spec and prefix is not None:
+        raise Failure("a prefix cannot be combined with --tables or PYTIKV_TABLES: the module states it", code=USAGE)
+    if spec:
+        return find_table(spec, name)
+    from pytikv.model import Table
+
+    with transaction_client(url, reads=True) as db:
+        table = _searched(db, name) if prefix is None else Table.reflect(db, name, prefix=unescape(prefix))
+    if table.missing:
+        output.note(table.missing)
+    return table
+
+
+def _searched(db: TransactionClient, name: str) -> ReflectedTable:
+    """Return the table of this name that has no prefix, or else the only one that has any."""
+    from pytikv.model import SchemaError, Table
+    from pytikv.model.dispatch import in_client
+    from pytikv.model.schema.discovery import stored_tables
+
+    try:
+        return Table.reflect(db, name)
+    except SchemaError:
+        found, _ = in_client(db, stored_tables)
+        prefixes = sorted({one.prefix for one in found if one.name == name})
+        if not prefixes or b"" in prefixes:
+            raise
+    if len(prefixes) > 1:
+        known = ", ".join(map(escape, prefixes))
+        raise Failure(
+            f"the store has tables {name!r} with the prefixes {known}",
+            advice="choose one with --prefix, or as the PREFIX of watch",
+            code=USAGE,
+        )
+    return Table.reflect(db, name, prefix=prefixes[0])
 
 
 def _tables(found: Any) -> dict[str, Table[Any]]:

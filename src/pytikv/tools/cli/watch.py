@@ -25,7 +25,7 @@ from pytikv.tools.cli.options import (
     add_command,
 )
 from pytikv.tools.cli.session import transaction_client
-from pytikv.tools.cli.table_modules import TablesOption, find_table
+from pytikv.tools.cli.table_modules import TablesOption, readable_table
 from pytikv.transfer.escape import unescape
 
 if TYPE_CHECKING:
@@ -40,7 +40,10 @@ _POSITION_EVERY_S: Final = 1.0
 
 def watch(
     prefix: Annotated[
-        str, typer.Argument(help="The beginning of the keys. Default: all keys.", show_default=False)
+        str,
+        typer.Argument(
+            help="The beginning of the keys, or the prefix of a table. Default: all keys.", show_default=False
+        ),
     ] = "",
     start_ts: Annotated[
         int | None,
@@ -75,7 +78,7 @@ def watch(
     part come again from there, and with --unordered those of the last seconds.
     """
     shown = output.Shown(encoding, raw).check(as_json=as_json)
-    if table is not None and (prefix or raw or encoding != Encoding.ESCAPED):
+    if table is not None and ((prefix and tables) or raw or encoding != Encoding.ESCAPED):
         raise Failure("--table cannot be combined with a prefix, --raw or --encoding", code=USAGE)
     options: WatchOptions = {
         "start_ts": start_ts,
@@ -84,7 +87,8 @@ def watch(
         "api_v1": api_v1,
         "any_version": any_version,
     }
-    found, start = None if table is None else find_table(tables, table), unescape(prefix)
+    found = None if table is None else readable_table(tables, table, url, prefix or None)
+    start = unescape(prefix)
     with transaction_client(url, reads=True) as db:
         if found is None:
             _follow(db.watch(start or None, **options), partial(_print_pair, shown, as_json), limit, as_json=as_json)
@@ -158,6 +162,6 @@ def register(app: typer.Typer) -> None:
     examples = [
         "pytikv watch user_",
         "pytikv watch user_ --from 452010343211008001 --json",
-        "pytikv watch --table order --tables shop.tables",
+        "pytikv watch --table order",
     ]
     add_command(app, watch, *examples, panel="Transactions")
