@@ -396,7 +396,11 @@ def test_put_and_delete_repair_rows_that_do_not_fit(loaded: Run, tables: str) ->
     assert loaded("table", "put", "user", json.dumps(row | {"level": "low"}), *option).code == 0
     assert loaded("table", "delete", "user", "50", *option).out == "1 row deleted\n"
     assert loaded("table", "delete", "user", "50", *option).code == 1
-    assert loaded("table", "check", "user", *option).code == loaded("table", "plan", *option).code == 0
+    assert loaded("table", "check", "user", *option).code == 0
+    # The change itself stays unsafe, because the earlier release may still write the removed value.
+    plan = loaded("table", "plan", *option).out
+    assert plan.startswith("unsafe user.level: its type was")
+    assert "do not fit" not in plan
 
 
 @pytest.mark.parametrize(
