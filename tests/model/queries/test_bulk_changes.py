@@ -97,3 +97,42 @@ def test_a_pessimistic_transaction_finds_the_entries_that_its_row_keeps(db, jobs
         assert [jobs.count(txn, rank=rank) for rank in (1, 50)] == [1, 0]
         jobs.update(txn, 1, state="new")
     assert jobs.check(db).is_sound
+
+
+async def is_old(job):
+    return False
+
+
+@pytest.mark.parametrize("where", [is_old, lambda job: is_old(job)], ids=["async def", "lambda"])
+def test_a_function_that_must_be_awaited_is_no_condition(driver, where):
+    table, db, do = Table("awaited", Job, key="id"), driver.db, driver.do
+    do(table.put(db, Job(1)))
+    for call in (table.count, table.delete_where, lambda db, where: table.update_where(db, {"rank": 1}, where=where)):
+        with pytest.raises(WrongType, match="where must not be async"):
+            do(call(db, where=where))
+    assert do(table.get(db, 1)) == Job(1)
+
+
+@dataclasses.dataclass
+class Reading:
+    id: int
+    batch: str = "2"
+    scan: int = 3
+    index: int = 0
+
+
+readings = Table("reading", Reading, key="id", index=["scan"])
+
+
+@pytest.mark.parametrize("keyword", [{"batch": 2}, {"scan": "3"}, {"scan": None}, {"index": None}], ids=str)
+def test_a_value_of_the_wrong_type_for_a_field_does_not_become_an_option(db, keyword):
+    readings.put(db, Reading(1))
+    with pytest.raises(RowError, match="has the name of an option.*does not guess"):
+        readings.delete_where(db, id=1, **keyword)
+    assert readings.exists(db, 1)
+
+
+def test_an_option_with_the_name_of_a_field_can_still_be_given(db):
+    readings.put_many(db, [Reading(at) for at in range(3)])
+    assert readings.delete_where(db, id=0, scan=True, index="scan").changed == 1
+    assert readings.delete_where(db, readings.c.id > 0, readings.c.batch != None, batch=1).changed == 2  # noqa: E711

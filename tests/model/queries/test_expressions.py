@@ -271,3 +271,39 @@ def test_a_loop_that_updates_its_rows_gets_each_once(db, wanted):
         table.put(txn, pupil(0, 3, ["b"]))
         met = [table.update(txn, one.id, year=one.year + 1, tags=["b"]) for one in table.query(txn, **wanted)]
     assert ids(met) == list(range(100))
+
+
+def with_and_without_index(db, hint, values, **options):
+    cls = dataclasses.make_dataclass("Row", [("id", int), ("value", hint)])
+    for name, index in (("plain", []), ("indexed", ["value"])):
+        table = Table(name, cls, key="id", index=index, prefix=b"expressions/", **options)
+        table.put_many(db, [cls(at, value) for at, value in enumerate(values)])
+        yield table
+
+
+def found(db, table, condition):
+    return sorted(ids(table.query(db, condition, scan=True)))
+
+
+@pytest.mark.parametrize("hint", [int | str | None, typing.Any], ids=["union", "any"])
+def test_a_value_of_another_class_is_neither_less_nor_greater(db, hint):
+    for table in with_and_without_index(db, hint, [1, 5, "a", "z", None]):
+        assert found(db, table, table.c.value < 3) == [0]
+        assert found(db, table, table.c.value >= "b") == [3]
+        assert found(db, table, ~(table.c.value < 3)) == [1, 2, 3, 4]
+
+
+def test_numbers_in_a_tuple_are_converted_or_refused(db):
+    for table in with_and_without_index(db, tuple[float, int], [(0.5, 1), (1.0, 2), (3.0, 0)]):
+        assert found(db, table, table.c.value == (1, 2.0)) == [1]
+        assert found(db, table, table.c.value >= (1,)) == [1, 2]
+        for wrong in ((1, 1.5), (True, 2)):
+            with pytest.raises(RowError, match="cannot be"):
+                found(db, table, table.c.value < wrong)
+
+
+def test_combined_flags_are_found_by_text_keys(db):
+    right = enum.Flag("Right", ["READ", "WRITE"])
+    values = [right(0), right.READ, right.READ | right.WRITE]
+    for table in with_and_without_index(db, right, values, keys="text"):
+        assert [found(db, table, table.c.value == value) for value in values] == [[0], [1], [2]]

@@ -4,7 +4,8 @@
 values here are `comparable` and have the type of their field.
 
 A condition means what the same Python expression means on a record, except that None is neither less nor greater than
-a value. So `~(c.age < 18)` finds the rows without an age, and `c.age >= 18` does not.
+a value. So `~(c.age < 18)` finds the rows without an age, and `c.age >= 18` does not. The same goes for a text and a
+number in one field, which an index keeps apart.
 """
 
 from __future__ import annotations
@@ -192,6 +193,8 @@ class Between(Leaf):
         except TypeError as error:
             bound = high if low is None else low
             is_time = isinstance(value, datetime.datetime) and isinstance(bound, datetime.datetime)
+            if not is_time and type(value) is not type(bound):
+                return False
             advice = ": give both a time zone, or neither" if is_time else ""
             text = f"has the value {shown(value)}, not comparable with {shown(bound)}{advice}"
             raise self.subject.error(text) from error

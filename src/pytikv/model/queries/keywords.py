@@ -16,13 +16,14 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
+import decimal
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, cast
 
 from pytikv.errors import WrongType
-from pytikv.model.errors import RowError, shown
+from pytikv.model.errors import shown
 from pytikv.model.queries.columns import checked_text, converted
-from pytikv.model.queries.conditions import Between, Condition, HasElement, Leaf, Read, StartsWith, between, one_of
+from pytikv.model.queries.conditions import Condition, HasElement, Leaf, Read, StartsWith, between, one_of
 from pytikv.model.queries.values import Subject, ValueType, comparable
 
 __all__ = ["Keyword", "Not", "Prefix", "is_unclear_pair", "keyword_condition"]
@@ -110,8 +111,10 @@ def _leaf(kind: ValueType, given: object) -> Leaf:
 def _range(subject: Subject, low: object, high: object) -> Leaf:
     if type(low) is not type(high) and low is not None and high is not None:
         try:
-            Between(subject, None, high).accepts(low)
-        except RowError as error:
+            sorted(cast("list[int]", [low, high]))
+        except decimal.InvalidOperation:  # NaN
+            pass
+        except TypeError as error:
             raise subject.error(f"has a range with bounds of different types: {shown((low, high))}") from error
     return between(subject, low, high)
 

@@ -6,6 +6,8 @@ keeps the meaning that it always had, and warns. A call that changes rows refuse
 
 from __future__ import annotations
 
+import functools
+import inspect
 import warnings
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, Generic, NamedTuple, TypeVar, cast
@@ -172,8 +174,12 @@ class Parser(Generic[R]):
         for field in sorted((self._like_options & method.options & keywords.keys()) - known):
             meaning = self._as_condition(field, keywords[field])
             if meaning is None:
-                continue
-            if field not in by_field:
+                if method.changes_rows and _may_be_mistyped(field, keywords[field]):
+                    advice = f"to keep the option, add a condition on c.{field}"
+                    doubts.append(
+                        (field, f"has the name of an option, and cannot be {shown(keywords[field])}: {advice}")
+                    )
+            elif field not in by_field:
                 advice = f"for a condition, write {meaning}"
                 doubts.append((field, f"has the name of an option, and {field}= is the option: {advice}"))
             elif self._could_be_order(keywords[field]):
@@ -243,6 +249,12 @@ class Parser(Generic[R]):
         return names
 
 
+def _may_be_mistyped(option: str, given: object) -> bool:
+    """Tell whether the value of an option may be meant for the field of that name, although it has another type."""
+    is_flag = option in ("scan", "reverse")
+    return given is None or option == "batch" or (is_flag and not isinstance(given, bool))
+
+
 def _listed(given: object) -> Sequence[object]:
     return given if isinstance(given, (tuple, list)) else (given,)
 
@@ -264,4 +276,14 @@ def _limit(limit: object) -> int | None:
 def _function(where: object) -> Callable[[object], object] | None:
     if where is not None and not callable(where):
         raise WrongType(f"where must be a function of a record, not {type(where).__name__}")
-    return where
+    return None if where is None else functools.partial(_verdict, where)
+
+
+def _verdict(where: Callable[[object], object], record: object) -> object:
+    result = where(record)
+    # A coroutine is true, so every row would meet the condition.
+    if type(result) is not bool and inspect.isawaitable(result):
+        if inspect.iscoroutine(result):
+            result.close()
+        raise WrongType("where must not be async: it is called for each row, and its result is not awaited")
+    return result

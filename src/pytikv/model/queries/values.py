@@ -151,15 +151,16 @@ class ValueType:
             raise self.subject.error(f"is a float, and {shown(value)} is too large for it") from None
 
     def _tuple(self, value: tuple[object, ...]) -> tuple[object, ...]:
-        """Convert the ints of a tuple that stand for floats."""
+        """Convert the numbers of a tuple to their declared classes, because keys keep these apart."""
         declared = [typing.get_args(arm) for arm in self._arms if typing.get_origin(arm) is tuple]
         hints = declared[0] if len(declared) == 1 else tuple(member_hints(type(value)).values())
         if hints[-1:] == (...,):
             hints = hints[:1] * len(value)
-        if len(hints) != len(value):
-            return value
-        pairs = zip(value, hints, strict=True)
-        return tuple(self._float(one) if type(one) is int and hint is float else one for one, hint in pairs)
+        members = [
+            ValueType(self.subject, hint, classes_of(hint)).convert(one) if type(one) in _NUMBERS else one
+            for one, hint in zip(value, hints, strict=False)
+        ]
+        return (*members, *value[len(members) :])
 
 
 def _choices(alternatives: Iterable[object]) -> tuple[object, ...] | None:

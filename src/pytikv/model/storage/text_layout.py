@@ -150,6 +150,8 @@ class TextLayout(Layout):
         kind = _text_class(self._records, part.field, is_each=is_each)
         assert kind is not None  # ensured by `check_text`
         try:
+            if issubclass(kind, enum.Flag) and str(int(text)) == text:  # combined flags are not among the members
+                return kind(int(text)).value
             if issubclass(kind, enum.Enum):
                 return next(member.value for member in kind if str(member.value) == text)
             form = _FORMS[kind]
