@@ -180,3 +180,23 @@ def test_bad_input(db, pages):
     for wrong in (Page(1, rev=None), Page(1, rev=True), {"id": 1}):
         with pytest.raises(pytikv.InvalidArgument, match=r"must be int|stores records of class Page"):
             pages.put(db, wrong)
+
+
+def test_put_many_accepts_one_save_of_a_revision(db, pages):
+    first = pages.put(db, Page(1))
+    with pytest.raises(StaleRow):
+        pages.put_many(db, [dataclasses.replace(first, title=title) for title in "ab"])
+    assert pages.get(db, 1) == first
+    assert pages.put_many(db, [first, Page(1, "next", 2)])[-1] == pages.get(db, 1) == Page(1, "next", 3)
+
+
+@pytest.mark.parametrize("max_items", [None, 1])
+def test_a_batch_judges_the_writes_of_one_row_in_their_order(db, pages, max_items):
+    pages.put_many(db, [Page(1), Page(2)])
+    with db.batch(max_items=max_items) as batch:
+        batch.put(pages, Page(1, "saved", 1))
+        batch.put(pages, Page(1, "stale", 1))
+        batch.delete(pages, 2)
+        batch.put(pages, Page(2, "new"))
+    assert {item: type(error) for item, error in batch.result.errors.items()} == {("page", 1): StaleRow}
+    assert list(pages.query(db)) == [Page(1, "saved", 2), Page(2, "new", 1)]

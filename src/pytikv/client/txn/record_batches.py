@@ -93,6 +93,11 @@ class RowWriter(Protocol):
         """Identifies the table."""
         ...
 
+    @property
+    def has_revisions(self) -> bool:
+        """Whether a put depends on the row that it replaces."""
+        ...
+
     def needs_id(self, record: Any) -> bool:
         """Tell whether the table's sequence fills the key of a record."""
         ...
@@ -197,7 +202,14 @@ class AsyncBatchWriter:
         Returns the table's name and the key, as in `result`. Raises RowError if the record does not fit the table.
         If the table has a `revision`, a stale record is not written, and the result lists its StaleRow.
         """
-        item = await self.add_with_id(table, record) if table.rows.needs_id(record) else self.add(table, record)
+        if table.rows.needs_id(record):
+            item = await self.add_with_id(table, record)
+        else:
+            operation = table.rows.put_operation(record, None, self._is_load)
+            # The record's revision must be compared with the result of the earlier write, so that cannot be dropped.
+            if table.rows.has_revisions and operation.place in self._waiting and not self._is_closed:
+                await self.flush()
+            item = self._add(operation)
         if self.is_full:
             await self.flush()
         return item
@@ -405,8 +417,8 @@ class BatchWriter:
         Returns the table's name and the key, as in `result`. Raises RowError if the record does not fit the table.
         If the table has a `revision`, a stale record is not written, and the result lists its StaleRow.
         """
-        # By hand: only a new id and a full batch need the runtime.
-        if table.rows.needs_id(record):
+        # By hand: only ids, revisions and a full batch need the runtime.
+        if table.rows.needs_id(record) or table.rows.has_revisions:
             return self._rt.run(self._core.put(table, record))
         item = self._core.add(table, record)
         if self._core.is_full:

@@ -24,6 +24,11 @@ R = TypeVar("R")
 class NumberedRows(NewRows[R]):
     """The part of `Rows` for tables with `ids` or `revision`."""
 
+    @property
+    def has_revisions(self) -> bool:
+        """Whether a put depends on the row that it replaces."""
+        return self.revisions is not None
+
     def needs_id(self, record: R) -> bool:
         """Tell whether the table's sequence fills the key of a record."""
         return self.ids is not None and self.ids.is_missing(record)
@@ -69,16 +74,20 @@ class NumberedRows(NewRows[R]):
         seen = await read_to_write(txn, [row.row_key for row in rows])
         expired = await self.expired_to_write(txn, seen)
         revised = []
+        written: dict[bytes, int] = {}
         for row in rows:
             value = seen.get(row.row_key)
             stored = 0 if value is None else await self._stored_revision(txn, revisions.field, row.row_key, value)
             exists = value is not None and row.row_key not in expired
+            if row.row_key in written:  # an earlier record of this call has the same key
+                stored, exists = written[row.row_key], True
             if row.revision is not None and not must_be_new:
                 revisions.refuse_stale(row.key, row.revision, stored if exists else None)
                 if value is not None and exists:  # the revisions match, so the record was made from this row
                     self.other_versions.note(txn, row.row_key, value)
             is_behind = revisions.of(row.record) <= stored
             revised.append(self.new_row(revisions.changed(row.record, stored + 1)) if is_behind else row)
+            written[row.row_key] = revisions.of(revised[-1].record)
         return revised
 
     async def _stored_revision(self, txn: AsyncTransaction, field: str, row_key: bytes, value: bytes) -> int:
