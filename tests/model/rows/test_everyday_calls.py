@@ -41,6 +41,7 @@ def test_run_refuses_an_option_that_is_a_field(driver, jobs):
     calls = [
         lambda: db.run(jobs.update, "a", attempts=3),
         lambda: db.run(jobs.update, "a", attempts=0),
+        lambda: db.run(jobs.update, "a", attempts=None),
         lambda: db.run(jobs.update, "a", priority="high"),
         lambda: db.run(jobs.count, priority="high"),
         lambda: db.run(jobs.first, attempts=2),
@@ -52,6 +53,7 @@ def test_run_refuses_an_option_that_is_a_field(driver, jobs):
         with pytest.raises(pytikv.WrongType, match=r"is a field of the table, but run passes no keywords.*\(db, "):
             do(call())
     assert do(db.run(jobs.update, "a")) == do(db.run(jobs.update, "a", pessimistic=True)) == Job("a")
+    assert do(optimistic(db, jobs.update, "a")) == do(db.run(jobs.first, attempts=None)) == Job("a")
     assert do(jobs.update(db, "a", attempts=3)).attempts == 3
 
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 
 from pytikv.calls.current import end_of_call
 from pytikv.client.pages import BatchSize, Pages
-from pytikv.client.txn.attempts import Attempts, TakesFields, refuse_fields_as_options
+from pytikv.client.txn.attempts import NOT_GIVEN, Attempts, TakesFields, refuse_fields_as_options
 from pytikv.client.txn.backend import TxnBackend, shared_service
 from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.buffer import FrozenWrites
@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from pytikv.client.watch.watch import AsyncWatch
 
 __all__ = [
+    "NOT_GIVEN",
     "Reader",
     "TakesFields",
     "backend_of",

@@ -19,10 +19,10 @@ byte code. Unless the next iteration follows directly, the error is raised, with
 from __future__ import annotations
 
 import dis
-from collections.abc import Collection, Iterable
-from inspect import CO_VARKEYWORDS
+from collections.abc import Callable, Collection, Iterable
+from inspect import CO_VARKEYWORDS, signature
 from types import CodeType, FrameType, MethodType
-from typing import Final
+from typing import Final, TypeVar, cast
 
 from pytikv.calls.current import Timed, current_deadline, end_of_call
 from pytikv.client.arguments import check_count
@@ -38,6 +38,10 @@ from pytikv.errors import (
 from pytikv.observe.telemetry import gave_up
 from pytikv.rt.interface import Runtime
 
+F = TypeVar("F", bound=Callable[..., object])
+
+NOT_GIVEN: Final = cast("None", ...)
+"""The default of `attempts` in `run`. It means None, but a None in the call may be meant for a field."""
 BASE_S: Final = 0.004
 CAP_S: Final = 0.5
 _MAX_ATTEMPTS: Final = 1_000_000
@@ -57,16 +61,26 @@ class TakesFields:
         raise NotImplementedError
 
 
+def shows_none(run: F) -> F:
+    """Let `help` and `inspect` show the default NOT_GIVEN as None."""
+    declared = signature(run)
+    shown = [one.replace(default=None) if one.default is NOT_GIVEN else one for one in declared.parameters.values()]
+    vars(run)["__signature__"] = declared.replace(parameters=shown)
+    return run
+
+
 def refuse_fields_as_options(fn: object, options: Iterable[str], **named: object) -> None:
     """Raise WrongType if a keyword of `run` may be meant for a table's method, as in `run(jobs.update, 1, attempts=3)`.
 
-    `run` would take it as its own option, and the call would change nothing. None in `named` means: not given.
+    `run` would take it as its own option, and the call would change nothing. None in `named` is the default, so it
+    counts only for `update`, which is of no use in `run` otherwise.
     """
     if not isinstance(fn, MethodType) or not isinstance(table := fn.__self__, TakesFields):
         return
     if not fn.__code__.co_flags & CO_VARKEYWORDS:
         return
-    for name in [*options, *(name for name, value in named.items() if value is not None)]:
+    given = [name for name, value in named.items() if value is not NOT_GIVEN]
+    for name in [*options, *(name for name in given if named[name] is not None or fn.__name__ == "update")]:
         if name in table._field_names():
             raise WrongType(
                 f"{name!r} is a field of the table, but run passes no keywords to the function. For the field, call "

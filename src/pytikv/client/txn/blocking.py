@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple
 
 from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.txn.admin.blocking import Administration
-from pytikv.client.txn.attempts import Attempts, refuse_fields_as_options
+from pytikv.client.txn.attempts import NOT_GIVEN, Attempts, refuse_fields_as_options, shows_none
 from pytikv.client.txn.blocking_snapshot import Snapshot
 from pytikv.client.txn.blocking_transaction import Transaction
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -105,11 +105,12 @@ class TransactionClient(Administration[AsyncTransactionClient]):
         return Transaction(core, self._rt)
 
     # By hand: `fn` is a plain function.
+    @shows_none
     def run(
         self,
         fn: Callable[[Transaction, Unpack[Ts]], T],
         *args: *Ts,
-        attempts: int | None = None,
+        attempts: int | None = NOT_GIVEN,
         pessimistic: bool = False,
         **options: Unpack[TransactionOptions],
     ) -> T:
@@ -122,8 +123,9 @@ class TransactionClient(Administration[AsyncTransactionClient]):
         """
         if not callable(fn):
             raise WrongType(f"run needs a function, fn(txn, *args), not {type(fn).__name__}")
-        if options or pessimistic or attempts is not None:
-            refuse_fields_as_options(fn, options, attempts=attempts, pessimistic=pessimistic or None)
+        if options or pessimistic or attempts is not NOT_GIVEN:
+            refuse_fields_as_options(fn, options, attempts=attempts, pessimistic=pessimistic or NOT_GIVEN)
+        attempts = None if attempts is NOT_GIVEN else attempts
         wanted = txn_options({"pessimistic": pessimistic, **options})
         return self._run(fn, args, self._core._attempts(attempts, wanted), lambda: wanted)
 

@@ -17,7 +17,7 @@ from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.observed import recorded
 from pytikv.client.txn import engine
 from pytikv.client.txn.admin.facade import AsyncAdministration
-from pytikv.client.txn.attempts import Attempts, refuse_fields_as_options
+from pytikv.client.txn.attempts import NOT_GIVEN, Attempts, refuse_fields_as_options, shows_none
 from pytikv.client.txn.backend import WATCHES, TxnBackend, open_txn_backend
 from pytikv.client.txn.factories import PLAIN, Factories, run_retried
 from pytikv.client.txn.options import TxnOptions, read_options, txn_options
@@ -115,11 +115,12 @@ class AsyncTransactionClient(AsyncAdministration):
         txn._connection = self._connection
         return txn
 
+    @shows_none
     async def run(
         self,
         fn: Callable[[AsyncTransaction, Unpack[Ts]], Awaitable[T]],
         *args: *Ts,
-        attempts: int | None = None,
+        attempts: int | None = NOT_GIVEN,
         pessimistic: bool = False,
         **options: Unpack[TransactionOptions],
     ) -> T:
@@ -133,8 +134,9 @@ class AsyncTransactionClient(AsyncAdministration):
         """
         if not callable(fn):
             raise WrongType(f"run needs an async function, fn(txn, *args), not {type(fn).__name__}")
-        if options or pessimistic or attempts is not None:
-            refuse_fields_as_options(fn, options, attempts=attempts, pessimistic=pessimistic or None)
+        if options or pessimistic or attempts is not NOT_GIVEN:
+            refuse_fields_as_options(fn, options, attempts=attempts, pessimistic=pessimistic or NOT_GIVEN)
+        attempts = None if attempts is NOT_GIVEN else attempts
         wanted = _options(pessimistic, options)
         return await self._run(fn, args, self._attempts(attempts, wanted), lambda: wanted)
 

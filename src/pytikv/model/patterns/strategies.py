@@ -28,7 +28,14 @@ from typing import Any, Final, Self, TypeVar, cast, overload
 from pytikv._interrupts import ignore_timeout
 from pytikv.calls.current import end_of_call
 from pytikv.client.arguments import check_count
-from pytikv.client.txn.access import backend_of, core_of, refuse_fields_as_options, run_with_options, runtime_of
+from pytikv.client.txn.access import (
+    NOT_GIVEN,
+    backend_of,
+    core_of,
+    refuse_fields_as_options,
+    run_with_options,
+    runtime_of,
+)
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -59,7 +66,7 @@ def optimistic(
 ) -> Coroutine[Any, Any, T]: ...
 def optimistic(db: Any, fn: Callable[..., Any], *args: Any, attempts: int | None = None) -> Any:
     """Run `fn(txn, *args)` in an optimistic transaction and return its result. Conflicts are retried."""
-    return db.run(fn, *args, attempts=attempts, pessimistic=False)
+    return db.run(fn, *args, attempts=NOT_GIVEN if attempts is None else attempts, pessimistic=False)
 
 
 @overload  # generated
@@ -73,7 +80,7 @@ def pessimistic(db: Any, fn: Callable[..., Any], *args: Any, attempts: int | Non
 
     `fn` must read what it changes with `get_for_update`.
     """
-    return db.run(fn, *args, attempts=attempts, pessimistic=True)
+    return db.run(fn, *args, attempts=NOT_GIVEN if attempts is None else attempts, pessimistic=True)
 
 
 class Adaptive:
@@ -112,7 +119,7 @@ class Adaptive:
         `keys`: the keys that it will write and that others may write at the same time. Leave out those that it only
         reads. Any bytes will do if all transactions use the same for a row.
         """
-        refuse_fields_as_options(fn, (), keys=keys or None)
+        refuse_fields_as_options(fn, (), keys=keys or NOT_GIVEN)
         if isinstance(self._db, AsyncTransactionClient):
             return cast("T", self._run_async(fn, args, keys))
         with self._work(keys) as work:
