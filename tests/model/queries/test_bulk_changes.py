@@ -127,7 +127,7 @@ readings = Table("reading", Reading, key="id", index=["scan"])
 @pytest.mark.parametrize("keyword", [{"batch": 2}, {"scan": "3"}, {"scan": None}, {"index": None}], ids=str)
 def test_a_value_of_the_wrong_type_for_a_field_does_not_become_an_option(db, keyword):
     readings.put(db, Reading(1))
-    with pytest.raises(RowError, match="has the name of an option.*does not guess"):
+    with pytest.raises(RowError, match=r"has the name of an option.*does not guess"):
         readings.delete_where(db, id=1, **keyword)
     assert readings.exists(db, 1)
 

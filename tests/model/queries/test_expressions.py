@@ -282,7 +282,9 @@ def with_and_without_index(db, hint, values, **options):
 
 
 def found(db, table, condition):
-    return sorted(ids(table.query(db, condition, scan=True)))
+    rows = ids(table.query(db, condition, scan=True))
+    assert list(table.query(db, condition, scan=True, fields=["id"])) == [{"id": id} for id in rows]
+    return sorted(rows)
 
 
 @pytest.mark.parametrize("hint", [int | str | None, typing.Any], ids=["union", "any"])

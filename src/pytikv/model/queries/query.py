@@ -175,10 +175,8 @@ class Parser(Generic[R]):
             meaning = self._as_condition(field, keywords[field])
             if meaning is None:
                 if method.changes_rows and _may_be_mistyped(field, keywords[field]):
-                    advice = f"to keep the option, add a condition on c.{field}"
-                    doubts.append(
-                        (field, f"has the name of an option, and cannot be {shown(keywords[field])}: {advice}")
-                    )
+                    text = f"has the name of an option, and cannot be {shown(keywords[field])}"
+                    doubts.append((field, f"{text}: for the option, also pass an expression on c.{field}"))
             elif field not in by_field:
                 advice = f"for a condition, write {meaning}"
                 doubts.append((field, f"has the name of an option, and {field}= is the option: {advice}"))
