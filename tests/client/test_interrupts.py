@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import contextvars
 import gc
+import itertools
 import os
 import signal
 import sys
@@ -15,6 +17,7 @@ import pytest
 import pytikv
 from pytikv._interrupts import is_interrupt
 from pytikv.observe import telemetry
+from pytikv.rt import caller
 from tests.support.every_call import CALLS, Clients, prepare, run_now
 from tests.support.interrupts import Interrupt
 from tests.support.waiting import until
@@ -108,7 +111,29 @@ def test_at_every_point_of_a_get(clients, monkeypatch):
     check(clients, ["RawClient.get"], [TimeoutError], 1, monkeypatch)
 
 
-@pytest.mark.parametrize("clients", ["embedded"], indirect=True)
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_coroutine_ends_with_its_call_wherever_a_wait_is_interrupted(kind, monkeypatch):
+    monkeypatch.setattr(caller, "_GRACE_S", 0.01)
+
+    async def wait_twice(running):
+        try:
+            running.append(True)
+            for _ in range(2):
+                await rt.sleep(0)
+        finally:
+            running.clear()
+
+    with contextlib.closing(caller.CallerRuntime()) as rt:
+        for number in itertools.count():
+            running = []
+            with contextlib.suppress(kind), Interrupt(number, kind, within=PACKAGE) as interrupt:
+                rt.run(wait_twice(running))
+            assert not running, interrupt.place
+            if not interrupt.has_come:
+                break
+
+
+@pytest.mark.parametrize("clients", ["embedded", pytest.param("served v2", marks=pytest.mark.long)], indirect=True)
 @pytest.mark.own_server("repeats each call hundreds of times, and the store plays no part")
 def test_at_every_point_of_an_increment(clients, monkeypatch):
     check(clients, ["RawClient.increment", "RawClient.increment refused"], KINDS, 1, monkeypatch)

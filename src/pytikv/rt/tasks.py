@@ -251,16 +251,19 @@ class LoopTask(Generic[T]):
         if not self.finished:
             if self._awaited is not None:
                 self._awaited._waiter = None
-            for _ in range(_CLOSE_TRIES):
-                try:
-                    self._coroutine.close()
-                    break
-                except Exception:
-                    pass_interrupt()
-                    # The coroutine waits during its clean-up, which refuses GeneratorExit, or the clean-up failed. The
-                    # next try continues after that point.
-                    logger.debug("%s did not end at once", self.name, exc_info=True)
+            self._close_coroutine()
             self._finish(None, Cancelled())
+
+    def _close_coroutine(self) -> None:
+        for _ in range(_CLOSE_TRIES):
+            try:
+                self._coroutine.close()
+                return
+            except Exception:
+                pass_interrupt()
+                # The coroutine waits during its clean-up, which refuses GeneratorExit, or the clean-up failed. The
+                # next try continues after that point.
+                logger.debug("%s did not end at once", self.name, exc_info=True)
 
     def _interrupt(self, error: BaseException) -> None:
         assert self._awaited is not None
@@ -279,6 +282,8 @@ class LoopTask(Generic[T]):
         except StopIteration as stop:
             self._finish(stop.value, None)
         except BaseException as failure:
+            # A signal handler may have raised this right after the coroutine began to wait.
+            self._close_coroutine()
             self._finish(None, failure)
             pass_interrupt()
         else:
