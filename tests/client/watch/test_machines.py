@@ -2,13 +2,14 @@
 
 import random
 import types
+from collections import Counter
 
 import pytest
 
 from pytikv.client.watch import spill
 from pytikv.client.watch.frontier import Frontier
 from pytikv.client.watch.inbox import Inbox, changes_of
-from pytikv.client.watch.matcher import LateRow, Matcher, Rescan, size_of
+from pytikv.client.watch.matcher import ROW_BYTES, LateRow, Matcher, Rescan, size_of
 from pytikv.client.watch.stores import Place
 from pytikv.client.watch.streams import Stream
 from pytikv.codec.api import ABOVE_ALL
@@ -113,8 +114,10 @@ class Run:
     def __init__(self, seed, ordered, limit):
         self.rng = random.Random(seed)
         self.store, self.limit = Store(self.rng), limit
-        self.frontier = Frontier(START, END, 10, limit=limit, ordered=ordered, spill=spill.Spill(limit))
-        self.has_spilled = False
+        self.frontier = Frontier(
+            START, END, 10, limit=limit, ordered=ordered, spill=spill.Spill(limit, ordered=ordered)
+        )
+        self.has_spilled, self.commit_bytes = False, limit
         self.inbox, self.batch = Inbox(10, lambda: None, ordered=ordered), None
         plan = types.SimpleNamespace(start_key=START, end_key=END, prefix_bytes=0, ordered=ordered, skip_source=None)
         self.delivery, self.borders, self.sheds = Delivery(plan, 10), [], 0
@@ -176,7 +179,7 @@ class Run:
         held = [size_of(part.versions) + (part.matcher.size if part.matcher else 0) for part in self.frontier.parts]
         assert self.frontier.held == sum(held)
         # A portion from the spill ends with a whole commit.
-        assert self.frontier.held + self.inbox.unread <= self.limit * (2 if self.has_spilled else 1)
+        assert self.frontier.held + self.inbox.unread <= self.limit + self.has_spilled * self.commit_bytes
 
     def play(self, seed):
         for _ in range(200):
@@ -213,6 +216,16 @@ def test_an_unordered_watch_delivers_commits_over_the_buffer_once(seeds, limit):
         run.play(seed)
         portions += run.frontier._portions_end > (0,)
     assert portions
+
+
+def test_an_ordered_watch_delivers_commits_over_the_buffer_once(seeds):
+    largest = 0
+    for seed in seeds(20, least=8, seconds=1):
+        run = Run(seed, True, 1024)
+        run.store.most_keys, run.commit_bytes = len(KEYS), run.frontier.spill.commit_limit
+        run.play(seed)
+        largest = max(largest, *Counter(change.commit_ts for change in run.delivery.changes).values())
+    assert largest * ROW_BYTES > 1024
 
 
 def test_parked_parts_continue_together_when_the_reader_has_caught_up():

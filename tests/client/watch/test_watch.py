@@ -106,10 +106,23 @@ def test_a_backlog_over_the_buffer_comes_whole(db, watcher, ordered):
         assert len(read_up_to(changes, last)) == 30
 
 
-def test_a_transaction_over_the_buffer_ends_the_watch_after_all_earlier_changes(db, watcher):
+@pytest.mark.parametrize("one_pc", [True, False])
+def test_an_ordered_watch_delivers_transactions_of_several_buffers_whole(db, watcher, one_pc):
+    keys = [b"%02d" % number for number in range(30)]
+    db.split([b"15"] * (not one_pc))
+    with watcher.watch(buffer_bytes=4096) as changes:
+        commits = [write(db, dict.fromkeys(keys, value), one_pc=one_pc) for value in (LONG, LONG[::2] * 2, None)]
+        with watcher.watch(start_ts=changes.start_ts, buffer_bytes=4096) as later:
+            for watch in (changes, later):
+                found = take(watch.transactions(), 3)
+                assert [txn.resume_ts for txn in found] == commits
+                assert [[change.key for change in txn.changes] for txn in found] == [keys] * 3
+
+
+def test_a_transaction_over_eight_buffers_ends_the_watch_after_all_earlier_changes(db, watcher):
     with watcher.watch(buffer_bytes=4096) as changes:
         write(db, {b"z": b"small"})
-        large = write(db, {b"%d" % number: LONG for number in range(20)})
+        large = write(db, {b"%d" % number: LONG * 5 for number in range(20)})
         assert told(take(changes, 1)) == [(b"z", b"small", None)]
         with pytest.raises(pytikv.WatchBroken, match="Raise buffer_bytes") as caught:
             take(changes, 1)

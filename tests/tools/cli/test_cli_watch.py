@@ -110,7 +110,7 @@ def test_each_change_is_flushed_and_the_end_leaves_the_position(end, code):
 
 
 def test_the_advice_for_a_large_transaction_names_options_that_help(run, url):
-    committed(url, {b"%d" % number: b"v" * 500 for number in range(10)})
+    committed(url, {b"%d" % number: b"v" * 4000 for number in range(10)})
     words = ["watch", "--from", "0", "--limit", "10", "--buffer-bytes"]
     assert run(*words, "4096").err.endswith("Raise --buffer-bytes, or add --unordered\n")
     assert len(run(*words, "4096", "--unordered").out.splitlines()) == 10

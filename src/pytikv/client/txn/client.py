@@ -221,7 +221,7 @@ class AsyncTransactionClient(AsyncAdministration):
             keep_ttl: how many seconds the barrier stays after the watch has ended.
             progress: `transactions` returns a progress mark after so many seconds without a change.
             buffer_bytes: the memory for changes that were not read yet. A larger backlog stays in the stores, and is
-                sorted in a temporary file when it is fetched. If `ordered`, each transaction must fit.
+                sorted in a temporary file when it is fetched. If `ordered`, a transaction may take 8 times as much.
             skip_source: leave out the transactions that have this `txn_source`, from 1 to 255.
             api_v1: allow a store with API v1. There, a raw put into a watched region can crash TiKV.
             any_version: allow the versions of TiKV that a watch can crash, for builds that have the fix.

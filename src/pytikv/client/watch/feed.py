@@ -118,9 +118,9 @@ class Feed:
         self.start_ts = start_ts
         self.inbox = Inbox(start_ts, self._on_read, ordered=plan.ordered)
         self.keeper = None if plan.keep is None else Keeper(rt, history, plan.keep, plan.keep_ttl, max(start_ts, 1))
-        limit = plan.buffer_bytes
+        limit, ordered = plan.buffer_bytes, plan.ordered
         self._frontier = Frontier(
-            plan.start_key, plan.end_key, start_ts, limit=limit, ordered=plan.ordered, spill=Spill(limit)
+            plan.start_key, plan.end_key, start_ts, limit=limit, ordered=ordered, spill=Spill(limit, ordered=ordered)
         )
         self._subscriptions = Subscriptions(
             rt, stores, self._frontier, self.inbox, timeout_s=plan.timeout_s, wake=self._wake, fail=self._fail

@@ -12,7 +12,8 @@ If a scan overflows the buffer, the versions move to the `Spill`. Otherwise the 
 Their parts get a *ceiling*, collect only what lies below it, and are then *parked*: they have no subscription until the
 reader has taken everything before them.
 
-A commit that is larger than the buffer ends an ordered watch. An unordered one takes it from the spill in portions.
+A commit that is larger than the buffer is collected in the spill. An unordered watch takes it from there in portions.
+An ordered watch takes it whole, or ends if it is larger than several buffers.
 """
 
 from __future__ import annotations
@@ -219,7 +220,7 @@ class Frontier:
     def _release_portion(self, room: int) -> list[Version]:
         """Return the next versions of the oversized commit after the frontier. Raises WatchBroken if ordered."""
         if self._delivered is None:
-            raise too_large(self.ts + 1, self._limit, is_ordered=True)
+            raise too_large(self.ts + 1, self.spill.commit_limit, is_spilled=True)
         if room <= 0:
             return []
         end, versions = self.spill.take_portion(room)
@@ -266,8 +267,8 @@ class Frontier:
         """
         if self.held + unread <= self._limit:
             return []
-        # An unordered watch always spills its next commit, which may be larger than the buffer.
-        spilled_ts = self.spill.last_ts if self.is_ordered else max(self.spill.last_ts, self.ts + 1)
+        # The next commit is always spilled, because it may be larger than the buffer.
+        spilled_ts = max(self.spill.last_ts, self.ts + 1)
         self._spill_up_to(MAX_TIMESTAMP if self._is_catching_up(unread) else spilled_ts)
         ceiling = self._ceiling(unread)
         losers = [part for part in self.parts if any(ts > ceiling for ts, _ in self._rows(part))]
@@ -325,7 +326,7 @@ class Frontier:
         """Raise WatchBroken if the versions at `ts` are the next to deliver, and overflow the buffer."""
         versions = {version[2]: version for part in self.parts for version in part.versions if version[0] == ts}
         if ts == self.ts + 1 and size_of(versions.values()) > self._limit:
-            raise too_large(ts, self._limit, is_ordered=self.is_ordered)
+            raise too_large(ts, self._limit, is_spilled=False)
 
     def _rows(self, part: Part) -> Iterator[tuple[int, int]]:
         """Yield the earliest possible commit timestamp and the size of each row that waits in a part."""

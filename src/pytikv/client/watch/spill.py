@@ -20,21 +20,23 @@ from typing import Final, NamedTuple
 from pytikv.client.watch.matcher import Version, size_of
 from pytikv.errors import WatchBroken
 
-__all__ = ["Position", "Spill", "too_large"]
+__all__ = ["BUFFERS_IN_COMMIT", "Position", "Spill", "too_large"]
 
 Position = tuple[int] | tuple[int, int, bytes]
 """The first fields of a version. It sorts before that version."""
 
 BUFFERS_IN_FILE: Final = 256
+BUFFERS_IN_COMMIT: Final = 8
+"""An ordered watch reads a commit back whole. The default buffer must cover 100 MiB of writes and their old values."""
 _BLOCKS_IN_BUFFER: Final = 1024
 """Reading needs memory for one block of each buffer that was written."""
 
 logger: Final = logging.getLogger("pytikv")
 
 
-def too_large(commit_ts: int, limit: int, *, is_ordered: bool) -> WatchBroken:
-    """Return the error for a commit timestamp whose changes do not fit into the buffer."""
-    advice = ", or pass ordered=False" if is_ordered else ", or make room for a temporary file"
+def too_large(commit_ts: int, limit: int, *, is_spilled: bool) -> WatchBroken:
+    """Return the error for a commit timestamp whose changes take more than `limit` bytes."""
+    advice = ", or pass ordered=False" if is_spilled else ", or make room for a temporary file"
     return WatchBroken(
         f"a transaction is too large for the watch: the changes that were committed at {commit_ts} take more than "
         f"{limit} bytes. Raise buffer_bytes{advice}"
@@ -62,11 +64,13 @@ def _blocks_of(versions: list[Version], block_bytes: int) -> Iterator[list[Versi
 class Spill:
     """The versions of one watch that wait on disk. `limit`: the size of its buffer; with 0, nothing is accepted."""
 
-    def __init__(self, limit: int) -> None:
+    def __init__(self, limit: int, *, ordered: bool = False) -> None:
+        self.commit_limit = limit * BUFFERS_IN_COMMIT if ordered else limit
+        """The bytes of the largest commit that is read back whole."""
         self.last_ts = 0
         """The highest commit timestamp that waits here, or 0 if nothing does."""
         self.oversized_ts = 0
-        """The next commit timestamp, if its versions were found not to fit into the buffer."""
+        """The next commit timestamp, if its versions were found to exceed `commit_limit`."""
         self._limit = limit
         self._room = limit * BUFFERS_IN_FILE
         self._file: io.FileIO | None = None
@@ -138,7 +142,7 @@ class Spill:
         versions: list[Version] = []
         keys: set[bytes] = set()
         size = 0
-        while blocks and blocks[0].first_ts == ts and size <= self._limit:
+        while blocks and blocks[0].first_ts == ts and size <= self.commit_limit:
             taken.append(heapq.heappop(blocks))
             for version in self._read(taken[-1]):
                 if version[0] == ts:
@@ -147,7 +151,7 @@ class Spill:
                     keys.add(version[2])
                     size += version[6]
                 versions.append(version)
-        if size <= self._limit:
+        if size <= self.commit_limit:
             return versions
         for block in taken:
             heapq.heappush(blocks, block)

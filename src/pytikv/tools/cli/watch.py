@@ -58,7 +58,7 @@ def watch(
     ] = False,
     limit: Annotated[int | None, typer.Option(min=1, help="End after so many changes.", show_default=False)] = None,
     buffer_bytes: Annotated[
-        int, typer.Option(min=4096, help="Memory for changes. Without --unordered, each transaction must fit.")
+        int, typer.Option(min=4096, help="Memory for changes. In order, a transaction may take 8 times as much.")
     ] = 64 << 20,
     api_v1: Annotated[
         bool, typer.Option("--api-v1", help="Allow API v1, where a raw put into a watched region can crash TiKV.")

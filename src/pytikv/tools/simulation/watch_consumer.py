@@ -12,6 +12,7 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.watch.changes import Change
 from pytikv.client.watch.matcher import ROW_BYTES
 from pytikv.client.watch.options import MIN_BUFFER_BYTES
+from pytikv.client.watch.spill import BUFFERS_IN_COMMIT
 from pytikv.client.watch.watch import AsyncWatch
 from pytikv.errors import SnapshotTooOld, TikvError, WatchBroken
 from pytikv.rt.interface import Runtime
@@ -173,8 +174,8 @@ class Consumer:
         for chain in filter(None, self.chains):
             yield from gaps(chain, versions)
         for delivery in self._overflows:
-            if (size := _next_commit_bytes(delivery, versions)) <= delivery.plan.buffer_bytes:
-                yield f"a watch refused a commit of {size} bytes, which fits into its buffer"
+            if (size := _next_commit_bytes(delivery, versions)) <= delivery.plan.buffer_bytes * BUFFERS_IN_COMMIT:
+                yield f"a watch refused a commit of {size} bytes, which is within its limit"
 
 
 def _next_commit_bytes(delivery: Delivery, versions: Versions) -> int:
