@@ -16,10 +16,10 @@ import typer.main
 from hypothesis import HealthCheck, settings
 
 from tests.support import older_tikv, selection, watch_witness
-from tests.support.places import db, new_module_place, new_place, real_binaries
+from tests.support.places import db, new_module_place, new_place, real_binaries, short_waits_on_real_tikv
 from tests.support.wire_guard import MARKS, WireGuard
 
-__all__ = ["db", "new_module_place", "new_place", "real_binaries"]
+__all__ = ["db", "new_module_place", "new_place", "real_binaries", "short_waits_on_real_tikv"]
 
 # If the environment disables .pyc files, every process that a test starts would have to compile everything again.
 sys.dont_write_bytecode = False

@@ -4,8 +4,7 @@ from tests.support.table_fixtures import (
     driver,
     remote_driver,
     server,
-    short_leases_on_real_tikv,
     tables_of_others_are_unknown,
 )
 
-__all__ = ["driver", "remote_driver", "server", "short_leases_on_real_tikv", "tables_of_others_are_unknown"]
+__all__ = ["driver", "remote_driver", "server", "tables_of_others_are_unknown"]

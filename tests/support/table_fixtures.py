@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from pytikv.model.catalog import leases
 from pytikv.model.storage import registry
 from tests.support.model_drivers import DRIVERS
 from tests.support.places import NewPlace, Place
@@ -18,13 +17,6 @@ from tests.support.places import NewPlace, Place
 def tables_of_others_are_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
     """Allow a test to reuse the table names of other tests."""
     monkeypatch.setattr(registry, "_registered", weakref.WeakValueDictionary())
-
-
-@pytest.fixture(autouse=True)
-def short_leases_on_real_tikv(pytestconfig: pytest.Config, monkeypatch: pytest.MonkeyPatch) -> None:
-    """On a cluster, each change of an index waits for a lease to end. Tests were written for a store without that."""
-    if pytestconfig.getoption("--pytikv-binaries"):
-        monkeypatch.setattr(leases, "LEASE_S", 0.2)
 
 
 @pytest.fixture(params=DRIVERS)

@@ -293,7 +293,9 @@ def same_rows(db, prefix, kind, has_hook, declared, stored, others, own, is_pess
         assert sorted(new.table.query(db), key=lambda row: row.id) == new.matching([])
 
 
-@pytest.mark.parametrize("examples", [60, pytest.param(600, marks=pytest.mark.long)])
+@pytest.mark.parametrize(
+    "examples", [60, pytest.param(600, marks=[pytest.mark.long, pytest.mark.own_server("takes minutes on real TiKV")])]
+)
 def test_every_way_to_read_gives_the_same_rows(db, new_prefix, examples):
     @settings(max_examples=examples)
     @given(

@@ -417,6 +417,7 @@ def _pipelined_dies(place: Place, db: Any, served: bool) -> None:
 @pytest.mark.parametrize("times", [1, 1000], ids=["once", "for ever"])
 @pytest.mark.parametrize("place", ["server v2"], indirect=True)
 @pytest.mark.breaks_protocol
+@pytest.mark.own_server("drops a response inside the store")
 def test_the_response_that_commits_is_lost_on_the_wire(
     place: Place, kind: str, times: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
