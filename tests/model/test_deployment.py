@@ -130,6 +130,15 @@ def test_the_sample_has_the_first_and_the_last_rows(db, odd, is_sampled, shards)
         assert step.reason.startswith("1 of 3,000 rows read")
 
 
+def test_apply_with_several_jobs(db):
+    fill(db, release(), 200)
+    new = release(index=["city"], version=1)
+    assert listed(apply(db, [new], batch=16, jobs=4, rate=1e6)) == [("migrate", ""), ("build", "city")]
+    assert (plan(db, [new]), new.count(db.snapshot(), city="city 1")) == ([], 40)
+    with pytest.raises(InvalidArgument, match="jobs"):
+        apply(db, [new], jobs=0)
+
+
 def test_asyncio(new_place):
     async def run():
         async with pytikv.AsyncTransactionClient.connect(new_place().url) as db:

@@ -25,6 +25,7 @@ from pytikv.model.errors import SchemaError, read_only, shown
 from pytikv.model.rows.expiry import time_at
 from pytikv.model.samples import sample_pages
 from pytikv.model.schema.maintenance import Maintenance
+from pytikv.model.storage.jobs import Pace
 from pytikv.model.storage.walk import BATCH, OnProgress, Progress
 from pytikv.model.table import ReflectedTable, Table
 from pytikv.model.trial import History, Trial
@@ -81,6 +82,8 @@ def apply(
     sample: int | None = SAMPLE,
     batch: int = BATCH,
     on_progress: OnStep | None = None,
+    jobs: int = 1,
+    rate: float | None = None,
 ) -> list[Step]: ...
 @overload
 def apply(
@@ -90,20 +93,29 @@ def apply(
     sample: int | None = SAMPLE,
     batch: int = BATCH,
     on_progress: OnStep | None = None,
+    jobs: int = 1,
+    rate: float | None = None,
 ) -> Coroutine[Any, Any, list[Step]]: ...
 def apply(
-    db: Any, tables: Tables, *, sample: int | None = SAMPLE, batch: int = BATCH, on_progress: OnStep | None = None
+    db: Any,
+    tables: Tables,
+    *,
+    sample: int | None = SAMPLE,
+    batch: int = BATCH,
+    on_progress: OnStep | None = None,
+    jobs: int = 1,
+    rate: float | None = None,
 ) -> Any:
     """Do the migrations, builds and repairs that `plan` lists, and store the descriptions. Return the steps done.
 
     The tables may be in use. After an interruption, call it again. Nothing is dropped: undeclared indexes stay, and so
     do stored fields that the class no longer has. `on_progress` is called after each transaction of `batch` rows.
+    `jobs` ranges of a table are worked on at once, with at most `rate` rows per second in all.
 
     Raises SchemaError if the stored rows do not fit a declaration. That table is left as it is, and the others are done
     first. A change that is unsafe only for the release before is logged and applied, so stop that release first.
     """
-    check_count("batch", batch, low=1, high=10_240)
-    return in_client(db, _apply, _checked(tables, sample), sample, batch, on_progress)
+    return in_client(db, _apply, _checked(tables, sample), sample, Pace(batch, jobs, rate), on_progress)
 
 
 def _checked(tables: Any, sample: int | None) -> list[Table[Any]]:
@@ -152,8 +164,7 @@ async def _plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | 
     trial = Trial(table, ready, time_at(await now_ts(backend)))
     history = History(table, before, trial.misfits)
     async for snapshot, rows in sample_pages(db, table, sample):
-        await trial.look(snapshot, rows)
-        history.look(rows)
+        history.look(await trial.look(snapshot, rows))
     misfits = [step("unsafe", name, reason) for name, reason in trial.misfits.found(trial.seen)]
     for name, group in (await history.lost_fields(await db.snapshot())).items():
         misfits.append(step("unsafe", name, f"is stored in the group {group!r}, which is not declared"))
@@ -220,7 +231,7 @@ async def _is_migration_due(db: AsyncTransactionClient, table: Table[Any], repor
 
 
 async def _apply(
-    db: AsyncTransactionClient, tables: list[Table[Any]], sample: int | None, batch: int, on_progress: OnStep | None
+    db: AsyncTransactionClient, tables: list[Table[Any]], sample: int | None, pace: Pace, on_progress: OnStep | None
 ) -> list[Step]:
     done: list[Step] = []
     unsafe: list[Step] = []
@@ -228,14 +239,14 @@ async def _apply(
         planned = await _plan_of(db, table, sample)
         unsafe += planned.misfits
         if not planned.misfits:
-            done += await _carry_out(db, table, planned, {"batch": batch}, on_progress)
+            done += await _carry_out(db, table, planned, pace, on_progress)
     if unsafe:
         raise SchemaError(f"a table with an unsafe change is left as it is: {'; '.join(map(str, unsafe))}")
     return done
 
 
 async def _carry_out(
-    db: AsyncTransactionClient, table: Table[Any], planned: _Plan, pace: dict[str, Any], on_progress: OnStep | None
+    db: AsyncTransactionClient, table: Table[Any], planned: _Plan, pace: Pace, on_progress: OnStep | None
 ) -> list[Step]:
     for step in planned.warnings:
         logger.warning("applying a change that plan reports: %s", step)
@@ -247,9 +258,11 @@ async def _carry_out(
     for step in steps:
         report = None if on_progress is None else functools.partial(on_progress, step)
         if step.action == "migrate":
-            await Maintenance(table.rows).migrate(db, keeps_unknown=True, on_progress=report, **pace)
+            await Maintenance(table.rows).migrate(
+                db, keeps_unknown=True, on_progress=report, **dataclasses.asdict(pace)
+            )
         elif step.action == "build":
-            await table.build_index(db, step.name, on_progress=report, **pace)
+            await table.build_index(db, step.name, on_progress=report, **dataclasses.asdict(pace))
         else:
             # One check repairs all indexes.
             repaired = repaired or await _repair(db, table, pace, report)
@@ -259,9 +272,9 @@ async def _carry_out(
 
 
 async def _repair(
-    db: AsyncTransactionClient, table: Table[Any], pace: dict[str, Any], on_progress: OnProgress | None
+    db: AsyncTransactionClient, table: Table[Any], pace: Pace, on_progress: OnProgress | None
 ) -> Progress:
-    report = await table.check(db, repair=True, on_progress=on_progress, **pace)
+    report = await table.check(db, repair=True, on_progress=on_progress, **dataclasses.asdict(pace))
     if not report.is_sound:
         raise SchemaError(
             f"table {table.name!r}: {report.found - report.repaired:,} rows cannot be repaired, because they repeat a "

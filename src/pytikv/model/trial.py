@@ -25,6 +25,9 @@ __all__ = ["History", "Trial"]
 _MAX_UNIQUE_VALUES: Final = 1_000_000
 _GROUP_VALUES: Final = 64
 
+_Upgraded = tuple[StoredRow, Sequence[bytes]]
+"""A row, and its values after an upgrade if one is due."""
+
 
 class Trial:
     """Reads rows as a table's program would, and computes their entries.
@@ -49,13 +52,16 @@ class Trial:
         self.has_damage = False
         """Whether a value is too damaged to tell its version."""
 
-    async def look(self, snapshot: AsyncSnapshot, rows: Sequence[StoredRow]) -> None:
-        """Check rows that were read from a snapshot with all their values."""
+    async def look(self, snapshot: AsyncSnapshot, rows: Sequence[StoredRow]) -> list[_Upgraded]:
+        """Check rows that were read from a snapshot with all their values. Return those that can be read."""
+        readable = []
         self.seen += len(rows)
         wanted: list[tuple[StoredRow, str, dict[bytes, bytes | None]]] = []
         for row in rows:
-            if (record := self._record(row)) is None:
+            if (read := self._read(row)) is None:
                 continue
+            upgraded, record = read
+            readable.append((row, upgraded))
             if self._watched and not self._rows.stored.is_old(row.values[0]):
                 self._note_changed_fields(row, record)
             for name in self._rows.schema.indexes:
@@ -68,18 +74,21 @@ class Trial:
         for row, name, values in wanted:
             if any(self._differs(snapshot, row, name, (key, there.get(key)), value) for key, value in values.items()):
                 self.wrong_entries.add(name, "have other entries than the table computes", _row(row))
+        return readable
 
-    def _record(self, row: StoredRow) -> Any:
-        """Return the record of a row, or count why there is none."""
-        layout = self._rows.layout
+    def _read(self, row: StoredRow) -> tuple[Sequence[bytes], Any] | None:
+        """Return the upgraded values of a row and its record, or count why there are none."""
+        layout, stored = self._rows.layout, self._rows.stored
         try:
-            record = self._rows.stored.record(row.row_key, row.values)
+            values = stored.upgraded(row.values)
+            record = stored.record(row.row_key, values)
             key = layout.key_of(record)
             if layout.encoded_key(key) == row.encoded_key:
-                return record
+                return values, record
             self.misfits.add("", "get another key when they are read", f"{_row(row)} gets {shown_key(key)}")
         except RowError as error:
-            for fault in list(self._unfit_fields(row)) or [(error.field, "cannot be read", str(error))]:
+            example = str(stored.named(error, row.row_key))
+            for fault in list(self._unfit_fields(row)) or [(error.field, "cannot be read", example)]:
                 self.misfits.add(*fault)
         return None
 
@@ -193,15 +202,14 @@ class History:
         self.converted = Tally()
         """The rows in which a new upgrade changes a field that the release before has too."""
 
-    def look(self, rows: Iterable[StoredRow]) -> None:
-        """Check rows that have all their values."""
-        for row in rows:
-            try:
-                self._look_at(row)
-            except RowError:
-                continue  # `Trial` reports it
+    def look(self, rows: Iterable[_Upgraded]) -> None:
+        """Check the rows that a `Trial` could read."""
+        for row, upgraded in rows:
+            # A class may store its records as something other than a map of fields.
+            with contextlib.suppress(RowError):
+                self._look_at(row, upgraded)
 
-    def _look_at(self, row: StoredRow) -> None:
+    def _look_at(self, row: StoredRow, upgraded: Sequence[bytes]) -> None:
         codec, records = self._rows.codec, self._rows.records
         if self._before is None:
             if self._rows.schema.groups:
@@ -217,9 +225,9 @@ class History:
                 fault = f"have this field's value only under its old name {old!r}"
                 self._misfits.add(codec.body.present_name(new), fault, _row(row))
         if self._rows.stored.is_old(row.values[0]) and version > max(self._before.upgrades, default=-1):
-            stored, upgraded = self._values(row.values), self._values(self._rows.stored.upgraded(row.values))
+            stored, converted = self._values(row.values), self._values(upgraded)
             for name in self._shared:
-                if name in stored and repr(stored[name]) != repr(upgraded.get(name)):
+                if name in stored and repr(stored[name]) != repr(converted.get(name)):
                     self.converted.add(name, "get another value, which the release before may misread", _row(row))
 
     def _values(self, values: Sequence[bytes]) -> dict[str, Any]:

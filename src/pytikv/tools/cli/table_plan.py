@@ -12,7 +12,7 @@ from pytikv.tools.cli.failures import FAILED, Failure, for_commands
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
 from pytikv.tools.cli.session import transaction_client
 from pytikv.tools.cli.table_modules import TablesOption, find_tables
-from pytikv.tools.cli.table_upkeep import BatchOption
+from pytikv.tools.cli.table_upkeep import BatchOption, JobsOption, RateOption
 
 if TYPE_CHECKING:
     from pytikv.model import Progress, Step
@@ -59,10 +59,12 @@ def apply(
     tables: TablesOption = None,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
+    jobs: JobsOption = 1,
+    rate: RateOption = None,
 ) -> None:
-    """Migrate the rows and build the indexes that `table plan` lists. After an interruption, run the command again.
+    """Do the migrations, builds and repairs that `table plan` lists. After an interruption, run the command again.
 
-    Nothing is dropped. A table with an unsafe change is left as it is, and the exit code is then 1.
+    Nothing is dropped. A table whose stored rows do not fit is left as it is, and the exit code is then 1.
     """
     from pytikv import model
 
@@ -81,7 +83,9 @@ def apply(
                 output.line(f"{what}: {output.amount(progress.rows, 'row')} seen, {progress.changed:,} written")
 
         try:
-            done = model.apply(db, declared, sample=sample or None, batch=batch, on_progress=on_progress)
+            done = model.apply(
+                db, declared, sample=sample or None, batch=batch, on_progress=on_progress, jobs=jobs, rate=rate
+            )
         except model.SchemaError as error:
             raise Failure(str(error)) from error
     if not done and not as_json:
