@@ -5,6 +5,7 @@ import datetime
 import json
 import uuid
 
+import pydantic
 import pytest
 
 from pytikv.model import Desc, Index, SchemaError, Sequence, Table
@@ -103,6 +104,23 @@ def test_the_stored_form_has_every_option():
 
 def test_one_declaration_has_one_digest():
     assert digest_of(orders().description) == digest_of(stored_again(orders().description))
+
+
+def test_types_that_contain_themselves_and_defaults_that_json_lacks():
+    class Tree(pydantic.RootModel):
+        root: "list[Tree] | dict[str, Tree] | int"
+
+    class Odd(pydantic.BaseModel):
+        id: int
+        tree: Tree
+        any: pydantic.JsonValue = None
+        ratio: float = float("nan")
+        mark: object = object()
+
+    description = Table("described-odd", Odd, key="id", codec="msgpack").description
+    assert description.type_text(description.fields["tree"].schema) == "dict[str, Any] | list[Any] | int"
+    assert [field.default for field in description.fields.values()] == [(), (), (None,), (), ()]
+    assert stored_again(description) == description
 
 
 def test_a_message_is_described_with_its_descriptor():

@@ -28,7 +28,6 @@ __all__ = ["ClassTypes"]
 
 _CONSTANT_FACTORIES: Final = (list, dict, set, frozenset, tuple, str, bytes, int, float, bool, collections.deque)
 _TEXT_MODULES: Final = ("pathlib", "ipaddress", "zoneinfo")
-_MAX_DEPTH: Final = 32
 
 
 class ClassTypes:
@@ -59,19 +58,20 @@ class ClassTypes:
             if name not in unstored
         ]
 
-    def schema(self, hint: Any, depth: int = 0) -> Schema:
-        """Describe a type."""
-        if depth > _MAX_DEPTH:
-            return {}  # an alias that contains itself
-        found = [self._arm(arm, depth + 1) for arm in arms(hint) if arm is not msgspec.UnsetType]
+    def schema(self, hint: Any, within: tuple[Any, ...] = ()) -> Schema:
+        """Describe a type. `within` has the enclosing types: an alias that contains itself allows any value there."""
+        own = [arm for arm in arms(hint) if arm is not msgspec.UnsetType]
+        if any(arm in within for arm in own):
+            return {}
+        found = [self._arm(arm, (*within, arm)) for arm in own]
         return union([part for arm in found for part in arm.get("anyOf", [arm])] or [{}])
 
-    def _arm(self, arm: Any, depth: int) -> Schema:
+    def _arm(self, arm: Any, within: tuple[Any, ...]) -> Schema:
         if typing.get_origin(arm) is typing.Literal:
             return self._choice(typing.get_args(arm))
         origin: Any = typing.get_origin(arm) or arm
         if is_model(origin) and origin.__pydantic_root_model__:
-            return self.schema(member_hints(origin)["root"], depth + _MAX_DEPTH // 4)
+            return self.schema(member_hints(origin)["root"], within)
         if isinstance(origin, type) and (is_record(origin) or hasattr(origin, "__required_keys__")):
             return self._reference(origin)
         cls = (classes_of(arm) or (None,))[0] if class_of(arm) else None
@@ -79,9 +79,9 @@ class ClassTypes:
             return {}
         if issubclass(cls, enum.Enum):
             return self.schema(int) if issubclass(cls, enum.Flag) else self._choice([one.value for one in cls])
-        return self._of_class(cls, arm, depth)
+        return self._of_class(cls, arm, within)
 
-    def _of_class(self, cls: type, arm: Any, depth: int) -> Schema:
+    def _of_class(self, cls: type, arm: Any, within: tuple[Any, ...]) -> Schema:
         if cls is type(None):
             return NULL
         if scalar := scalar_of(bytes if issubclass(cls, bytearray) else cls):
@@ -89,7 +89,7 @@ class ClassTypes:
         if cls.__module__.partition(".")[0] in _TEXT_MODULES:
             return self.schema(str)
         arguments = typing.get_args(arm) or tuple(member_hints(arm).values())
-        inner = [self.schema(one, depth) for one in arguments if one is not ...]
+        inner = [self.schema(one, within) for one in arguments if one is not ...]
         if issubclass(cls, abc.Mapping):
             keys, values = inner if len(inner) == 2 else (self.schema(str), {})
             named = {} if keys == self.schema(str) else {"propertyNames": keys}
@@ -131,7 +131,7 @@ class ClassTypes:
         """Return a default as JSON has it, or nothing if JSON cannot store it."""
         try:
             return tuple(msgspec.json.decode(self._encode(one)) for one in default if not has_nan(one))
-        except (TypeError, ValueError, OverflowError, msgspec.EncodeError):
+        except Exception:  # a default can be any object, and its serializer may raise anything
             return ()
 
 

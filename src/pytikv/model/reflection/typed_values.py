@@ -85,8 +85,8 @@ class TypedValues:
             parts = [self._converter(part) for part in arm["prefixItems"]]
             return lambda value: tuple([typed(one) for typed, one in zip(parts, _listed(value), strict=True)])
         item = self._converter(arm.get("items", {}))
-        kind = set if arm.get("uniqueItems") else tuple if arm.get("x-tuple") else list
-        return lambda value: kind(map(item, _listed(value)))
+        kind = _as_set if arm.get("uniqueItems") else tuple if arm.get("x-tuple") else list
+        return lambda value: kind([item(one) for one in _listed(value)])
 
     def _map(self, arm: Schema) -> Convert:
         key = self._converter(arm.get("propertyNames", {}), is_key=True)
@@ -113,16 +113,27 @@ def _record(fields: Sequence[FieldDescription], members: Convert, value: Any) ->
     return members(stored)
 
 
+def _as_set(items: list[Any]) -> Any:
+    try:
+        return set(items)
+    except TypeError:
+        return items  # records have become dicts, which a set cannot hold
+
+
 def _refuse(value: Any) -> Any:
     raise TypeError("it has another type")
 
 
 def _listed(value: Any) -> Sequence[Any]:
-    return value if isinstance(value, (list, tuple)) else _refuse(value)  # type: ignore[no-any-return]  # it raises
+    if not isinstance(value, (list, tuple)):
+        raise TypeError("it is no list")
+    return value
 
 
 def _mapped(value: Any) -> dict[Any, Any]:
-    return value if isinstance(value, dict) else _refuse(value)  # type: ignore[no-any-return]  # it raises
+    if not isinstance(value, dict):
+        raise TypeError("it is no map")
+    return value
 
 
 def hint_of(schema: Schema) -> Any:
