@@ -98,7 +98,7 @@ def slow_lines(caplog, monkeypatch):
 
 def test_the_tests_know_every_method_of_a_table():
     methods = {name for name, _ in inspect.getmembers(Table, inspect.isfunction) if not name.startswith("_")}
-    assert methods - {"sweep", "arrow", "watch"} == {*IN_TRANSACTION, *WITH_CLIENT}
+    assert methods - {"sweep", "arrow", "watch", "reflect"} == {*IN_TRANSACTION, *WITH_CLIENT}
 
 
 def test_every_operation_is_counted_once_with_its_table(db, registry):

@@ -9,10 +9,10 @@ from __future__ import annotations
 import functools
 from collections.abc import Callable, Sequence
 
-from pytikv.client.txn.access import run_alone, snapshot_at
+from pytikv.client.txn.access import snapshot_at
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.model.catalog.descriptions import note_digest, read_stored, write_description
+from pytikv.model.catalog.descriptions import note_digest, read_stored, run_repeatable, write_description
 from pytikv.model.catalog.row import catalog_key
 from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.description.misreads import misread
@@ -69,7 +69,7 @@ class Comparisons:
             self.settled.add(digest)
         if digest in self.settled:
             return False
-        kept = await run_alone(backend, self._offer) or digest
+        kept = await run_repeatable(backend, self._offer) or digest
         if kept and not await self.misread(backend, kept):
             self.settled.add(kept)
         return True

@@ -6,11 +6,14 @@ tells them when to read the description.
 
 from __future__ import annotations
 
-from typing import Final
+import contextlib
+from collections.abc import Awaitable, Callable
+from typing import Final, TypeVar
 
 from pytikv.client.txn.access import Reader, run_alone
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import CommitUndetermined
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.row import CatalogRow, catalog_key
 from pytikv.model.description.stored_form import Stored, decode, description_key, digest_of, encode
@@ -22,11 +25,23 @@ __all__ = [
     "note_digest",
     "read_description",
     "read_stored",
+    "run_repeatable",
     "save_description",
     "write_description",
 ]
 
+T = TypeVar("T")
+
 _MAX_EARLIER: Final = 64
+_LOST_COMMITS: Final = 20
+
+
+async def run_repeatable(backend: TxnBackend, work: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
+    """Like `run_alone`, also after a commit with an unknown outcome."""
+    for _ in range(_LOST_COMMITS):
+        with contextlib.suppress(CommitUndetermined):
+            return await run_alone(backend, work)
+    return await run_alone(backend, work)
 
 
 async def read_stored(reader: Reader, name: str, prefix: bytes, keys: str) -> Stored | None:
@@ -76,7 +91,7 @@ async def save_description(backend: TxnBackend, description: Description) -> boo
         return await write_description(txn, description, stored) != (stored and stored.digest)
 
     try:
-        return await run_alone(backend, save)
+        return await run_repeatable(backend, save)
     finally:
         Leases.of(backend, catalog_key(*place)).revoke()
 
