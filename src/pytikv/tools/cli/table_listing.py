@@ -106,7 +106,7 @@ def _measure(db: TransactionClient, place: Place, declared: Iterable[str]) -> Ta
 
         def tell(index: str | None, size: Size) -> None:
             what = "rows" if index is None else f"index {index}"
-            bar.update(task, detail=f"{what}: {size.pairs:,} keys, {size.size_bytes:,} bytes")
+            bar.update(task, detail=f"{what}: {output.amount(size.pairs, 'key')}, {size.size_bytes:,} bytes")
 
         found: TableSizes = in_client(db, measure, place, declared, tell)
     return found
