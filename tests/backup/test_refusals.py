@@ -169,6 +169,7 @@ def test_a_complete_backup_is_never_replaced(data, saved):
         backup(data.new(), saved, start_over=True)
 
 
+@pytest.mark.own_server("uses a keyspace that the embedded store creates by itself")
 def test_an_unfinished_backup_continues_only_with_the_same_data(data, folder):
     source = data.filled()
     with pytest.raises(KeyboardInterrupt):

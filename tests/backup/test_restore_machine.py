@@ -180,7 +180,10 @@ class Restores(RuleBasedStateMachine):
             self.db.close()
 
 
-@pytest.mark.parametrize("examples", [8, pytest.param(300, marks=pytest.mark.long)])
+TOO_SLOW = pytest.mark.own_server("takes minutes on real TiKV")
+
+
+@pytest.mark.parametrize("examples", [8, pytest.param(300, marks=[pytest.mark.long, TOO_SLOW])])
 def test_each_run_fails_or_its_result_equals_the_model(data, tmp_path, monkeypatch, examples):
     monkeypatch.setattr("pytikv.backup.reader.BLOCK_PAIRS", 2)
     monkeypatch.setattr("pytikv.client.txn.range_deletes._MOST_PAIRS", 3)

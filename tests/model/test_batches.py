@@ -218,6 +218,7 @@ def test_an_exception_writes_nothing_more(driver: Any) -> None:
 
 
 @pytest.mark.parametrize("kind", [KeyboardInterrupt, RuntimeError])
+@pytest.mark.own_server("needs the order in which the embedded store serves tasks")
 def test_interrupted_work_is_in_the_result(
     driver: Any, monkeypatch: pytest.MonkeyPatch, kind: type[BaseException]
 ) -> None:
@@ -336,6 +337,12 @@ def requests() -> Iterator[list[str]]:
         telemetry.remove(sink)
 
 
+@pytest.fixture
+def catalog_is_read_once(monkeypatch):
+    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 600)
+
+
+@pytest.mark.usefixtures("catalog_is_read_once")
 def test_new_rows_take_a_timestamp_and_a_prewrite(tikv_server: Any) -> None:
     tikv_server.clear()
     with pytikv.TransactionClient.connect(tikv_server.url) as db:
@@ -347,6 +354,7 @@ def test_new_rows_take_a_timestamp_and_a_prewrite(tikv_server: Any) -> None:
     assert sent == ["request", "KvPrewrite"]  # the first one is for a timestamp
 
 
+@pytest.mark.usefixtures("catalog_is_read_once")
 def test_deletions_among_new_rows_are_read_together(tikv_server: Any) -> None:
     tikv_server.clear()
     with pytikv.TransactionClient.connect(tikv_server.url) as db:
@@ -362,6 +370,7 @@ def test_deletions_among_new_rows_are_read_together(tikv_server: Any) -> None:
     assert [name for name in sent if name != "request"] == ["KvBatchGet", "KvBatchGet", "KvPrewrite"]
 
 
+@pytest.mark.usefixtures("catalog_is_read_once")
 def test_a_hundred_keys_take_one_round_of_requests(tikv_server: Any) -> None:
     tikv_server.clear()
     with pytikv.TransactionClient.connect(tikv_server.url) as db:
