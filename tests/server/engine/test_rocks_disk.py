@@ -43,6 +43,22 @@ def run_child(code: str, *args: str) -> subprocess.CompletedProcess[str]:
     )
 
 
+@pytest.mark.parametrize(("keys", "buffered"), [(10, 11), (2000, 0)])
+def test_a_range_deletion_does_not_leave_many_keys_in_the_buffer(tmp_path: Path, keys: int, buffered: int) -> None:
+    """Each seek would step over them, so filling the range again would take quadratic time."""
+    engine = RocksEngine(str(tmp_path))
+    try:
+        batch = WriteBatch()
+        for i in range(keys):
+            batch.put("write", b"%08d" % i, b"v")
+        batch.delete_range("write", b"0", b"1")
+        engine.write(batch)
+        assert engine.number("write", "rocksdb.num-entries-active-mem-table") == buffered
+        assert engine.first("write", b"") is None
+    finally:
+        engine.close()
+
+
 def test_data_survives_a_reopen(tmp_path: Path) -> None:
     path = tmp_path / "a b ü" / "db"
     engine = RocksEngine(str(path))

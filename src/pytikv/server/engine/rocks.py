@@ -29,6 +29,7 @@ import os
 import weakref
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager
+from operator import itemgetter
 from typing import Any
 
 from rocksdict import DbClosedError, Rdict, RdictIter, ReadOptions
@@ -39,7 +40,7 @@ from pytikv.rt.exit_guard import guarded
 from pytikv.rt.locks import mutex
 from pytikv.server.engine.durable_mark import DurableMark
 from pytikv.server.engine.group_commit import GroupCommit
-from pytikv.server.engine.interface import CF_LOCK, CFS, DELETE, PUT, Buffers, Snapshot, WriteBatch
+from pytikv.server.engine.interface import CF_LOCK, CFS, DELETE, DELETE_RANGE, PUT, Buffers, Snapshot, WriteBatch
 from pytikv.server.engine.lock_keys import LockKeys
 from pytikv.server.engine.path_lock import PathLock
 from pytikv.server.engine.rocks_errors import is_foreign, mapped
@@ -48,6 +49,8 @@ from pytikv.server.engine.rocks_views import View, ViewCursor, ViewSnapshot, wal
 
 _open_engines: weakref.WeakSet[RocksEngine] = weakref.WeakSet()
 _DATA_CFS = ("default", "lock", "write")
+_FEW_BUFFERED = 1000
+_kind = itemgetter(0)
 _UNCACHED = ReadOptions()
 _UNCACHED.fill_cache(False)  # type: ignore[call-arg]  # the annotation of rocksdict lacks the argument
 
@@ -229,9 +232,19 @@ class RocksEngine:
                     raise self._write_failed("default", error) from error
                 self._ticket += len(modifies) or 1
                 ticket = self._ticket
+            if DELETE_RANGE in map(_kind, modifies):
+                self._drop_ranges(batch)
         if sync:
             self.flush(ticket)
         return ticket
+
+    def _drop_ranges(self, batch: WriteBatch) -> None:
+        """Every seek steps over the keys that a range deletion covers in its own buffer, until that becomes a file."""
+        for cf in {cf for kind, cf, _, _ in batch.modifies if kind == DELETE_RANGE and cf in _DATA_CFS}:
+            # The write has succeeded, and this only makes later calls faster.
+            with contextlib.suppress(StorageError):
+                if (self.number(cf, "rocksdb.num-entries-active-mem-table") or 0) > _FEW_BUFFERED:
+                    self.drop_deleted(cf)
 
     def _native(self, batch: WriteBatch) -> RocksBatch:
         native = RocksBatch(raw_mode=True)
