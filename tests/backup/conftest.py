@@ -8,7 +8,6 @@ import pytest
 
 import pytikv
 from pytikv.backup import parts, reader, writer
-from pytikv.client.txn.restores import RECORD_PREFIX
 
 
 @pytest.fixture(autouse=True)
@@ -51,7 +50,7 @@ class Data:
 
     def txn(self, url):
         with pytikv.TransactionClient.connect(url) as db:
-            return {key: value for key, value in db.snapshot().scan() if not key.startswith(RECORD_PREFIX)}
+            return dict(db.snapshot().scan())
 
     def raw(self, url):
         with pytikv.RawClient.connect(url) as kv:

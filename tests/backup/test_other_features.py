@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import itertools
+
 import msgspec
 import pytest
 
 import pytikv
 from pytikv.backup import Unfinished, backup, copy, restore, verify
 from pytikv.client.txn.restores import RECORD_PREFIX
+from pytikv.client.watch.changes import RESTORE_SOURCE
 from pytikv.model.patterns import Lease, LeaseLost
 from tests.backup.test_commands import run
 
@@ -50,11 +53,44 @@ def test_an_unfinished_run_stops_watches_too(data, move):
     assert run("watch", "--from", "1", "--url", url).stderr.endswith("leave out --from to watch from now\n")
 
 
-def test_an_open_watch_gets_the_deletions_and_the_restored_pairs(data, db, move):
-    data.put(db, {b"key_0001": b"live"})
-    with db.watch(prefix=b"key_0001", api_v1=True) as changes:
-        move(db, replace=True)
-        assert [changes.poll(30).value for _ in range(2)] == [None, b"value 1"]
+@pytest.mark.parametrize("ordered", [True, False])
+@pytest.mark.parametrize("is_live", [True, False])
+def test_an_open_watch_raises_before_it_delivers_a_change_of_the_run(data, db, move, is_live, ordered):
+    data.put(db, {b"key_0001": b"live"} if is_live else {})
+    with (
+        db.watch(prefix=b"key_", ordered=ordered, api_v1=True) as changes,
+        db.watch(prefix=b"other", api_v1=True) as others,
+    ):
+        move(db, prefix=b"key_", replace=True)
+        with pytest.raises(pytikv.SnapshotTooOld, match=r"restored or copied.*read a new snapshot"):
+            changes.poll(30)
+        data.put(db, {b"other": b"1"})
+        assert others.poll(30).key == b"other"
+
+
+def test_a_program_may_use_the_source_number_of_restores(db, move):
+    move(db)
+    with db.watch(prefix=b"key_", api_v1=True) as changes:
+        for number, source in enumerate([0, RESTORE_SOURCE, 0, RESTORE_SOURCE]):
+            db.run(lambda txn, value=b"%d" % number: txn.put(b"key_0001", value), txn_source=source)
+        assert [changes.poll(30).value for _ in range(4)] == [b"0", b"1", b"2", b"3"]
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+@pytest.mark.parametrize("limit", [None, 1, 2, 3])
+def test_scans_leave_out_the_records(data, db, limit, reverse):
+    pairs = {b"a": b"1", b"b": b"", b"\xff\xff\xff": b"3"}
+    source = data.new()
+    data.put(source, pairs)
+    for start, end in ((b"", b"b"), (b"b", b"c"), (b"c", b"")):
+        copy(source, db, start=start, end=end, kind="txn")
+    assert len(list(db.snapshot().scan_prefix(RECORD_PREFIX))) == 3
+    expected = sorted(pairs.items(), reverse=reverse)[:limit]
+    with db.begin() as txn:
+        for view, batch_size in itertools.product((db.snapshot(), txn), (1, 256)):
+            options = {"limit": limit, "reverse": reverse, "batch_size": batch_size}
+            assert list(view.scan(**options)) == expected
+            assert list(view.scan(**options, keys_only=True)) == [(key, b"") for key, _ in expected]
 
 
 @pytest.mark.parametrize("is_saved", [False, True])

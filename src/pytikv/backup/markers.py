@@ -25,6 +25,7 @@ from pytikv.client.arguments import prefix_end
 from pytikv.client.base import ConnectTarget
 from pytikv.client.txn.blocking import Transaction
 from pytikv.client.txn.restores import RECORD_PREFIX, RESERVED_PREFIX, encode_record, last_restore
+from pytikv.client.watch.changes import RESTORE_SOURCE
 from pytikv.errors import Outcome, TikvError, format_key
 from pytikv.settings.url import parse_target
 
@@ -160,7 +161,9 @@ class Markers:
 
         lane = self._lanes.get()
         try:
-            return patiently(lambda: self._store.txn.run(fenced, max_entry_bytes=_MAX_ENTRY_BYTES))
+            return patiently(
+                lambda: self._store.txn.run(fenced, max_entry_bytes=_MAX_ENTRY_BYTES, txn_source=RESTORE_SOURCE)
+            )
         finally:
             self._lanes.put(lane)
 

@@ -17,10 +17,15 @@ if TYPE_CHECKING:
     from pytikv.client.txn.snapshot import AsyncSnapshot
     from pytikv.client.txn.transaction import AsyncTransaction
 
-__all__ = ["RECORD_PREFIX", "RESERVED_PREFIX", "encode_record", "last_restore"]
+__all__ = ["RECORD_PREFIX", "RESERVED_PREFIX", "encode_record", "hides_records", "last_restore"]
 
 RESERVED_PREFIX: Final = b"\xff\xffpytikv/unfinished/"
 RECORD_PREFIX: Final = RESERVED_PREFIX + b"record/"
+
+
+def hides_records(start: bytes, end: bytes) -> bool:
+    """Return whether a scan passes over records. Only a scan that begins among the reserved keys returns them."""
+    return start < RESERVED_PREFIX and (not end or end > RECORD_PREFIX)
 
 
 def encode_record(operation: str, ranges: Iterable[tuple[bytes, bytes]], ts: int) -> bytes:

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import dataclasses
-from typing import Generic, Literal, NamedTuple, Protocol, TypeVar
+from typing import Final, Generic, Literal, NamedTuple, Protocol, TypeVar
 
 from pytikv.types import Timestamp
 
-__all__ = ["C", "Change", "ChangeSet", "Lag", "LagReason"]
+__all__ = ["RESTORE_SOURCE", "C", "Change", "ChangeSet", "Lag", "LagReason"]
 
 LagReason = Literal["none", "scan", "lock", "unavailable", "reader"]
+
+RESTORE_SOURCE: Final = 255
+"""The `txn_source` of restores and copies. Stores hide larger ones from watches, and programs may use this one too."""
 
 
 class Change(NamedTuple):

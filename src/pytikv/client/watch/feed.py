@@ -70,12 +70,17 @@ async def start_feed(rt: Runtime, plan: Plan, stores: Stores, history: History, 
     return Feed(rt, plan, stores, history, start_ts, now, running)
 
 
-async def _secure_start(plan: Plan, history: History, start_ts: int) -> None:
-    if plan.start_ts is not None and start_ts < (restored := await history.last_restore(plan.start_key, plan.end_key)):
+async def _refuse_restore(plan: Plan, history: History, start_ts: int) -> None:
+    if start_ts < (restored := await history.last_restore(plan.start_key, plan.end_key)):
         raise SnapshotTooOld(
             f"the watch needs the changes after {int(start_ts)}, but its range was restored or copied at {restored}, "
             "and every restored pair would come as a change: read a new snapshot and watch from its timestamp"
         )
+
+
+async def _secure_start(plan: Plan, history: History, start_ts: int) -> None:
+    if plan.start_ts is not None:
+        await _refuse_restore(plan, history, start_ts)
     if plan.keep is not None:
         try:
             await history.set_barrier(plan.keep, max(start_ts, 1), plan.keep_ttl)
@@ -170,7 +175,7 @@ class Feed:
         forget_ambient()
         forget_record()
         stalls = Stalls(self._rt, self._history, self._frontier, self._subscriptions)
-        chores = [stalls.look, self._tend] + ([] if self.keeper is None else [self.keeper.tend])
+        chores = [stalls.look, self._tend, self._check_held] + ([] if self.keeper is None else [self.keeper.tend])
         try:
             try:
                 await self._rt.gather(self._until_stopped(), self._keep_subscribed(), *map(self._repeat, chores))
@@ -203,6 +208,18 @@ class Feed:
             self._clock = (pd_s, self._rt.now())
             with contextlib.suppress(TikvError):
                 self._clock = (_seconds(await self._history.now()), self._rt.now())
+
+    async def _check_held(self) -> None:
+        """A restore leaves its record before it writes, so a look after its first change has arrived finds that."""
+        if not (count := len(self.inbox.held)):
+            return
+        try:
+            await _refuse_restore(self._plan, self._history, self.start_ts)
+        except TikvError as error:
+            if isinstance(error, SnapshotTooOld) or not decisions.is_passing(error):
+                raise
+        else:
+            self.inbox.let_pass(count)
 
     # --- subscribing --------------------------------------------------------------------------------------------------
 

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from operator import itemgetter
 from typing import Final, NamedTuple
 
-from pytikv.client.watch.changes import Change
+from pytikv.client.watch.changes import RESTORE_SOURCE, Change
 from pytikv.client.watch.matcher import Version, size_of
 from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
@@ -23,6 +23,7 @@ __all__ = ["Batch", "Inbox", "changes_of"]
 
 _BATCH: Final = 512
 _commit_ts: Final = itemgetter(0)
+_source: Final = itemgetter(5)
 
 
 class Batch(NamedTuple):
@@ -73,6 +74,8 @@ class Inbox:
         self.error: Exception | None = None
         """What has ended the feed."""
         self.is_ended = False
+        self.held: list[tuple[list[Version], int]] = []
+        """The arguments of `add`, from the first version that a restore may have written. They count as unread."""
         self._on_empty = on_empty
         self._ordered = ordered
         self._lock = mutex()
@@ -81,6 +84,22 @@ class Inbox:
 
     def add(self, versions: list[Version], position: int) -> None:
         """Add versions. All versions up to `position` are among them or were added before."""
+        if self.held or RESTORE_SOURCE in map(_source, versions):
+            self.held.append((versions, position))
+            with self._lock:
+                self.unread += size_of(versions)
+        else:
+            self._add(versions, position)
+
+    def let_pass(self, count: int) -> None:
+        """Give the first `count` items of `held` to the reader, because no restore has written them."""
+        held, self.held = self.held, []
+        for at, (versions, position) in enumerate(held):
+            with self._lock:
+                self.unread -= size_of(versions)
+            (self._add if at < count else self.add)(versions, position)
+
+    def _add(self, versions: list[Version], position: int) -> None:
         batches, low = [], 0
         while low < len(versions):
             high = low + _BATCH

@@ -24,8 +24,6 @@ _KEYS_ASKED: Final = 5000
 
 def has_transactional_data(kv: pytikv.RawClient, prefix: str, start: str, end: str) -> bool:
     """Return whether there are transactional keys with the prefix, or else in the range. All three are escaped."""
-    from pytikv.client.txn.restores import RECORD_PREFIX
-
     # A note must not fail a command that has done its work. Stores with API v1ttl, for one, have no transactions.
     with contextlib.suppress(TikvError), pytikv.deadline(_LOOK_S), pytikv.TransactionClient.connect(kv) as db:
         # This isolation level ignores locks, so the look changes nothing.
@@ -34,7 +32,7 @@ def has_transactional_data(kv: pytikv.RawClient, prefix: str, start: str, end: s
             found = snapshot.scan_prefix(unescape(prefix), limit=1)
         else:
             found = snapshot.scan(unescape(start), unescape(end), limit=1)
-        return any(not key.startswith(RECORD_PREFIX) for key, _ in found)
+        return next(found, None) is not None
     return False
 
 

@@ -15,6 +15,7 @@ Source: client-go txnkv/txnsnapshot/scan.go.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from itertools import compress
 from typing import Final, Protocol
 
 from pytikv.client.arguments import check_count, check_range
@@ -26,6 +27,7 @@ from pytikv.client.scanning import Scan
 from pytikv.client.txn.backend import RequestContext, TxnBackend
 from pytikv.client.txn.conditions import OWN_STORE
 from pytikv.client.txn.options import ReadOptions
+from pytikv.client.txn.restores import RECORD_PREFIX, hides_records
 from pytikv.codec.api import ABOVE_ALL
 from pytikv.codec.columns import Columns
 from pytikv.errors import InvalidArgument
@@ -103,16 +105,17 @@ class SnapshotScan:
             if reader.start_ts == MAX_TIMESTAMP:
                 raise InvalidArgument("the timestamp 2**64 - 1 reads single keys only: scan at a timestamp from PD")
             span = reader.backend.codec.encode_range(low, high)
-            self._scan = Scan(_SnapshotPages(reader, reverse, keys_only), span, limit, paging)
+            hidden = reader.backend.codec.prefix + RECORD_PREFIX if hides_records(low, high) else b""
+            self._scan = Scan(_SnapshotPages(reader, reverse, keys_only, hidden), span, limit, paging)
         return await self._scan.next_page()
 
 
 class _SnapshotPages:
-    """The `PageSource` of a snapshot's scan."""
+    """The `PageSource` of a snapshot's scan. It leaves out the wire keys that begin with `hidden`, if that is given."""
 
-    __slots__ = ("_keys_only", "_reader", "_reverse", "is_remote", "options", "prefix_size", "rt")
+    __slots__ = ("_hidden", "_keys_only", "_reader", "_reverse", "is_remote", "options", "prefix_size", "rt")
 
-    def __init__(self, reader: PageReader, reverse: bool, keys_only: bool) -> None:
+    def __init__(self, reader: PageReader, reverse: bool, keys_only: bool, hidden: bytes) -> None:
         backend = reader.backend
         self.rt = backend.rt
         self.options = backend.config
@@ -121,6 +124,7 @@ class _SnapshotPages:
         self._reader = reader
         self._reverse = reverse
         self._keys_only = keys_only
+        self._hidden = hidden
 
     async def read(self, span: Span, limit: int, max_bytes: int | None, is_ahead: bool) -> Page:
         reader = self._reader
@@ -147,10 +151,17 @@ class _SnapshotPages:
             await reader.ensure_visible(call)
             if self._keys_only:
                 found.values = ()
+            shown = self._shown(found) if self._hidden else found
             if locks:
-                return Page(found, self._from_key(span, locks[0].key) if found.keys else span, limit, is_blocked=True)
+                return Page(shown, self._from_key(span, locks[0].key) if found.keys else span, limit, is_blocked=True)
             is_full = len(found.keys) >= limit
-            return Page(found, self._after_key(span, found.keys[-1]) if is_full else self._after(span, piece), limit)
+            return Page(shown, self._after_key(span, found.keys[-1]) if is_full else self._after(span, piece), limit)
+
+    def _shown(self, found: Columns) -> Columns:
+        if not found.keys or found.keys[0 if self._reverse else -1] < self._hidden:
+            return found
+        kept = [not key.startswith(self._hidden) for key in found.keys]
+        return Columns(list(compress(found.keys, kept)), list(compress(found.values, kept)))
 
     def _request(self, piece: Piece, limit: int) -> kvrpcpb.ScanRequest:
         low, high = piece.start_key, piece.end_key
