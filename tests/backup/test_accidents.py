@@ -70,7 +70,7 @@ def test_a_lost_cluster(data, place, db, tmp_path):
     for words in commands("A lost cluster", {"s3://backups/": "", "tikv://new-pd:2379/shop": place.url}):
         succeeds(*words)
     assert_whole(db, users)
-    Sequence("orders").next_many(db, max(known))
+    Sequence("orders").advance(db, max(known))
     assert Sequence("orders").next(db) > max(known)
 
 
@@ -81,7 +81,7 @@ def test_a_damaged_backup(data, db, tmp_path):
     for folder in ("older", "nightly"):
         succeeds("backup", folder, "--url", old, "--kind", "txn")
     damage(sorted((tmp_path / "nightly").glob("*.zst"))[2])
-    [words] = commands("A damaged backup")
+    words = commands("A damaged backup")[0]
     done = run(*words)
     assert (done.exit_code, done.stderr) == (1, "error: the restore has finished without 1 damaged part\n")
     assert re.search(

@@ -170,6 +170,15 @@ def test_skip_a_damaged_part_and_fill_its_range_from_another_backup(data, source
     assert data.txn(target) == data.txn(source)
 
 
+def test_the_steps_that_write_nothing_show_their_progress(data, source, folder, target, monkeypatch):
+    monkeypatch.setattr("pytikv.backup.job.STEP_EVERY_S", 0)
+    data.put(target, {b"live": b"1"})
+    seen = {}
+    report = restore(folder, target, replace=True, on_progress=lambda now: seen.update({now.step: now.step_pairs}))
+    assert list(seen.items()) == [("reading the backup", 82), ("deleting", 1), (None, 0), ("checking the range", 82)]
+    assert (report.pairs, report.step) == (82, None)
+
+
 def test_replace_deletes_nothing_for_a_damaged_backup(data, source, folder, target):
     damage(sorted(folder.glob("*.zst"))[1])
     data.put(target, {b"live": b"1"})

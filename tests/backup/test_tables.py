@@ -15,6 +15,7 @@ from pytikv.model import Index, SchemaError, Table, UniqueViolation
 from pytikv.model.patterns import Sequence
 from pytikv.model.storage.tuples import encode
 from tests.backup.test_advice import damage, fails, succeeds
+from tests.backup.test_commands import run
 from tests.backup.test_refusals import forge
 
 pytestmark = pytest.mark.usefixtures("small_parts")
@@ -206,7 +207,7 @@ def test_a_range_that_separates_rows_from_their_indexes_is_refused(data, db, fol
     table, new = fill(db, declare(shape=shape)), data.new()
     backup(db, folder)
     for function, source in ((restore, folder), (copy, db)):
-        with pytest.raises(BackupError, match=r"only a part of table 'member'.*--table member$"):
+        with pytest.raises(BackupError, match=r"only a part of table 'member'.*--table member\b"):
             function(source, new, **part)
     assert data.txn(new) == {}
     succeeds("restore", folder, "--url", new, "--table", "member")
@@ -263,6 +264,26 @@ def test_the_table_that_a_damaged_part_belongs_to_is_named_and_can_be_repaired(d
         assert table.check(db).is_sound
         restore(folder.with_name("older"), db, tables=["member"], replace=True)
         assert len(rows_of(db, table)) == 100
+
+
+@pytest.mark.parametrize("shape", ["plain", "text"])
+@both_apis
+def test_a_lost_range_with_a_part_of_a_table_comes_from_an_older_backup(data, db, target, folder, shape):
+    older = folder.with_name("older")
+    with pytikv.TransactionClient.connect(data.new()) as old:
+        table = fill(old, declare(shape=shape))
+        backup(old, older, kind="txn")
+        table.update(old, 1, email="changed@example.org")
+        backup(old, folder, kind="txn")
+    damage(sorted(folder.glob("*.zst"))[0])
+    [lost] = json.loads(run("restore", folder, "--url", target, "--skip-damaged", "--json").stdout)["lost"]
+    words = ["restore", older, "--url", target, "--kind", lost["kind"], "--start", lost["start"], "--end", lost["end"]]
+    fails(words, "or add --allow-partial and then run `pytikv table check --repair`")
+    succeeds(*words, "--allow-partial")
+    table.check(db, repair=True)
+    assert table.check(db).is_sound
+    assert [row.id for row in table.query(db.snapshot(), email="changed@example.org")] == [1]
+    assert rows_of(db, table)[1:] == ROWS[1:]
 
 
 @pytest.mark.parametrize("shape", ["prefix", "text"])

@@ -1,7 +1,7 @@
 """Deletes what is in the way of a restore or a copy.
 
 It deletes key by key, because `delete_range` cannot depend on the marker: a run that was suspended would delete the
-data of its successor. Transactional keys also keep their old versions, and watches see the deletions.
+data of its successor. Transactional keys also keep their old versions.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from pytikv.backup.stores import Store, patiently
 from pytikv.client.txn.range_deletes import delete_first
 
 
-def clear(store: Store, markers: Markers, marker: Unfinished, spans: Sequence[Span], jobs: int) -> None:
+def clear(store: Store, markers: Markers, marker: Unfinished, spans: Sequence[Span], job: Job) -> None:
     """Delete all keys in `spans`, for the run that has `marker`. Raises TakenOver."""
 
     def delete_some(kind: str, start: bytes, end: bytes) -> list[bytes]:
@@ -30,8 +30,7 @@ def clear(store: Store, markers: Markers, marker: Unfinished, spans: Sequence[Sp
         start = span.start
         while keys := delete_some(span.kind, start, span.end):
             start = keys[-1] + b"\0"
-            # This ends the task if another task has failed.
-            job.advance(span.kind, 0, 0)
+            step.advance(span.kind, len(keys), 0)
 
-    job = Job(jobs, None, None)
-    job.run(delete_all, store.regions([rest for span in spans for rest in span.without(RESERVED)]))
+    step = job.step("deleting")
+    step.run(delete_all, store.regions([rest for span in spans for rest in span.without(RESERVED)]))

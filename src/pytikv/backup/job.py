@@ -21,6 +21,7 @@ from pytikv.types import Timestamp
 T = TypeVar("T")
 
 JOBS: Final = 4
+STEP_EVERY_S: Final = 1.0
 
 _ESTIMATE_FROM: Final = 0.01
 """The share of the work that must be done before its speed says something about the rest."""
@@ -48,6 +49,9 @@ class Report:
         seconds_left: Estimate of the remaining time, or None if there is no reliable one. Stores do not tell the size
             of a range, so `backup` and `copy` have none.
         hashes_only: Whether `verify` checked only the hashes of an encrypted backup, because it had no identity.
+        step: What a restore or copy does instead of writing: "reading the backup", "deleting" or "checking the range".
+            Such steps are reported once a second. Otherwise None.
+        step_pairs: Number of pairs that this step has dealt with.
     """
 
     ts: Timestamp | None = None
@@ -62,6 +66,8 @@ class Report:
     rate: float = 0.0
     seconds_left: float | None = None
     hashes_only: bool = False
+    step: str | None = None
+    step_pairs: int = 0
 
     @property
     def pairs(self) -> int:
@@ -157,6 +163,18 @@ class Job:
             except BaseException:
                 self._stop.set()
                 raise
+
+    def step(self, name: str) -> Job:
+        """Return a job for work that writes no pairs. It reports through this one, which must have no running tasks."""
+        due = time.monotonic() + STEP_EVERY_S
+
+        def show(done: Report) -> None:
+            nonlocal due
+            if self._on_progress is not None and (now := self._measure()) >= due:
+                due = now + STEP_EVERY_S
+                self._on_progress(dataclasses.replace(self.report, step=name, step_pairs=done.pairs, seconds_left=None))
+
+        return Job(self.jobs, None, show)
 
     def advance(self, kind: Kind, pairs: int, size: int) -> None:
         """Count work that a task has done, then wait as long as the rate requires."""

@@ -115,22 +115,21 @@ def refuse_strays(store: Store, span: Span, blocks: Iterable[Block]) -> None:
             return
 
 
-def refuse_changes(store: Store, marker: Unfinished, spans: Sequence[Span], jobs: int) -> None:
+def refuse_changes(store: Store, marker: Unfinished, spans: Sequence[Span], job: Job) -> None:
     """Read `spans`. Raises RangeChanged unless they have the pairs that the marker has counted, and no others."""
     tallies: list[_Tally] = []
-    job = Job(jobs, None, None)
+    step = job.step("checking the range")
 
     def count(region: Span) -> None:
         pairs = total = 0
         # A reader of its own has a new timestamp, which garbage collection does not pass so soon.
-        for block in Reader(store, [region], None, job).read(region, with_expiry=False):
+        for block in Reader(store, [region], None, step).read(region, with_expiry=False):
             pairs += len(block.keys)
             total += _digest(block)
-            # This ends the task if another task has failed.
-            job.advance(region.kind, 0, 0)
+            step.advance(region.kind, len(block.keys), 0)
         tallies.append(_Tally(region.kind, pairs, total))
 
-    job.run(count, store.regions(spans))
+    step.run(count, store.regions(spans))
     for kind in KINDS:
         found = [tally for tally in tallies if tally.kind == kind]
         _compare(marker, _Tally(kind, sum(each.pairs for each in found), sum(each.digest for each in found)))

@@ -29,6 +29,9 @@ T = TypeVar("T")
 REGION_BYTES: Final = 64 << 20
 REGION_PAIRS: Final = 500_000
 """A restore makes regions of at most about this size. TiKV would split them at 1.5 times 96 MiB or 960,000 keys."""
+_FOR_CUT_TABLE: Final = (
+    "restore it with --table {name}, or add --allow-partial and then run `pytikv table check --repair`"
+)
 
 
 def restore(
@@ -49,6 +52,7 @@ def restore(
     replace: bool = False,
     skip_damaged: bool = False,
     identity: Location | None = None,
+    allow_partial: bool = False,
 ) -> Report:
     """Write a backup into a store that has no data in the backup's range. No program may use that range meanwhile.
 
@@ -73,6 +77,7 @@ def restore(
         replace: First delete the data in the range, or in the tables. The backup is checked before that.
         skip_damaged: Restore all sound parts, and raise PartsLost at the end if there are others.
         identity: For an encrypted backup: the path of an age identity file, or the secret key itself.
+        allow_partial: Restore a range although it has only a part of a table. That table then needs a repair.
 
     Raises:
         BackupDamaged: A file is missing or damaged. Nothing of a damaged part is written.
@@ -84,13 +89,14 @@ def restore(
     names = new_names(tables, rename)
     check_flag("replace", replace)
     check_flag("skip_damaged", skip_damaged)
+    check_flag("allow_partial", allow_partial)
     if names and (start is not None or end is not None or kind not in (None, "txn")):
         raise InvalidArgument("a table is restored as a whole, so give no start, end or kind with it")
     archive = Archive(Folder(source, storage_options), identity)
     archive.require([])
     run = _Restore(Source(archive, skip_damaged=skip_damaged), job)
     with _advising_on_damage():
-        run.choose_tables(names, prefix) if names else run.choose_range(keys, kind)
+        run.choose_tables(names, prefix) if names else run.choose_range(keys, kind, allow_partial=allow_partial)
     with open_store(store, must_exist=False) as target:
         with _advising_on_damage():
             writer = run.prepare(target, start_over=start_over, replace=replace)
@@ -118,10 +124,10 @@ class _Restore:
         self._routes: list[Route] = []
         self._tasks: list[Task] = []
 
-    def choose_range(self, keys: KeyRange, kind: Kind | None) -> None:
+    def choose_range(self, keys: KeyRange, kind: Kind | None, *, allow_partial: bool) -> None:
         spans = selected(self._archive, keys, kind)
-        if spans != [span for span in self._archive.plan.spans if kind in (None, span.kind)]:
-            refuse_cut_tables(self._source.scan, spans, "restore it with --table {name}")
+        if not allow_partial and spans != [span for span in self._archive.plan.spans if kind in (None, span.kind)]:
+            refuse_cut_tables(self._source.scan, spans, _FOR_CUT_TABLE)
         self._routes = [Route(span) for span in spans]
         self._source.require(self._routes)
 
@@ -150,8 +156,16 @@ class _Restore:
         urgent = [task for task in self._tasks if would_delete or any(map(task.span.overlaps, RESERVED))]
         if any(part.payload > part.pairs * BLOCK_BYTES for part in self._archive.parts):
             self._job.jobs = min(self._job.jobs, LARGE_AT_ONCE)
-        Job(self._job.jobs, None, None).run(source.check, urgent)
+        self._check(urgent)
         return writer
+
+    def _check(self, tasks: Sequence[Task]) -> None:
+        def check(task: Task) -> None:
+            self._source.check(task)
+            step.advance(task.span.kind, task.part.pairs, 0)
+
+        step = self._job.step("reading the backup")
+        step.run(check, tasks)
 
     def _marker(self, target: Store) -> Unfinished:
         """Return the description of the run. Of the routes, only those stay that go into this store."""

@@ -152,7 +152,7 @@ class Writer:
             return
         try:
             with self._naming_changes():
-                occupancy.refuse_changes(self._store, self.marker, self.marker.done, self._job.jobs)
+                occupancy.refuse_changes(self._store, self.marker, self.marker.done, self._job)
                 for span, blocks in left:
                     occupancy.refuse_strays(self._store, span, blocks)
         except RangeChanged as error:
@@ -212,7 +212,7 @@ class Writer:
         # Without an identity, no run continues from the marker if this one is killed while it deletes.
         marker = replace(old, identity="", done=[], run=run, is_stopped=False)
         self._take_over(old, marker)
-        clear(self._store, self._markers, marker, marker.spans, self._job.jobs)
+        clear(self._store, self._markers, marker, marker.spans, self._job)
         self._markers.remove(marker, has_written=False)
 
     def _claim(self, marker: Unfinished) -> None:
@@ -232,7 +232,7 @@ class Writer:
             raise
         self._markers.record(first)
         if must_clear:
-            clear(self._store, self._markers, first, self._clears, self._job.jobs)
+            clear(self._store, self._markers, first, self._clears, self._job)
             self._markers.replace(first, marker)
 
     def _split(self, kind: Kind, keys: list[bytes]) -> None:
@@ -301,7 +301,7 @@ class Writer:
         # The check must see the last raw writes of a run that may still be alive.
         time.sleep(max(self._alone_at - time.monotonic(), 0))
         with self._naming_changes():
-            occupancy.refuse_changes(self._store, self.marker, self.marker.spans, self._job.jobs)
+            occupancy.refuse_changes(self._store, self.marker, self.marker.spans, self._job)
         self._markers.remove(self.marker)
         self._job.report.expired = self.marker.expired
 

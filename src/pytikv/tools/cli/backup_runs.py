@@ -141,6 +141,8 @@ def _logger(name: str, *, as_json: bool) -> Callable[[Report], None]:
 
 
 def _progress(report: Report) -> str:
+    if report.step is not None:
+        return f"{report.step}, {output.amount(report.step_pairs, 'pair')} so far"
     text = f"{output.amount(report.pairs, 'pair')}, {size_text(report.bytes)}, {size_text(report.rate)}/s"
     if report.seconds_left is None:
         return text

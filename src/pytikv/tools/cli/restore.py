@@ -48,6 +48,9 @@ def restore(
     skip_damaged: Annotated[
         bool, typer.Option("--skip-damaged", help="Restore the sound parts, name what is lost, and exit with code 1.")
     ] = False,
+    allow_partial: Annotated[
+        bool, typer.Option("--allow-partial", help="Restore a range although it has only a part of a table.")
+    ] = False,
     identity: IdentityOption = None,
     prefix: PrefixOption = None,
     start: StartOption = None,
@@ -76,8 +79,9 @@ def restore(
     result: Report | PartsLost
     with running("restore", prefix, start, end, kind, rate, jobs, as_json=as_json) as options:
         options |= {"tables": tables or None, "rename": rename, "replace": replace, "skip_damaged": skip_damaged}
+        options |= {"start_over": start_over, "identity": identity, "allow_partial": allow_partial}
         try:
-            result = pytikv.backup.restore(source, url, start_over=start_over, identity=identity, **options)
+            result = pytikv.backup.restore(source, url, **options)
         except pytikv.backup.PartsLost as error:
             result = error
     if isinstance(result, pytikv.backup.PartsLost):
