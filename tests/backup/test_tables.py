@@ -157,9 +157,29 @@ def test_a_table_with_text_keys_leaves_its_indexes_to_the_live_one(data, db, tar
     db.run(table.delete, 7)
     live, words = data.txn(db), ["restore", folder, "--url", target, "--table", "member", "--as"]
     fails([*words, "member_before"], "use a name such as 'member-before'", code=2)
-    succeeds(*words, "member-before", "--replace", "--yes")
+    assert "declare it without them" in succeeds(*words, "member-before", "--replace", "--yes").stderr
     assert {key: value for key, value in data.txn(db).items() if b"member-before" not in key} == live
-    assert rows_of(db, declare("member-before", "text", unique=[])) == ROWS
+    before = declare("member-before", "text", unique=[])
+    assert rows_of(db, before) == ROWS
+    before.truncate(db)
+    assert {key: value for key, value in data.txn(db).items() if b"member-before" not in key} == live
+
+
+def test_a_copy_with_text_keys_cannot_change_the_indexes_of_the_live_table(data, db, folder, monkeypatch):
+    fill(db, declare(shape="text"), ROWS[:2])
+    backup(db, folder)
+    restore(folder, db, tables=["member"], rename={"member": "before"})
+    stored = data.txn(db)
+    # Another program declares only the copy, so nothing compares the two declarations.
+    monkeypatch.setattr("pytikv.model.storage.registry._registered", {})
+    before = declare("before", "text")
+    for change in (before.truncate, lambda db: before.put(db, ROWS[2]), lambda db: before.build_index(db, "email")):
+        with pytest.raises(SchemaError, match=r"copy of table 'member'.*declare the copy without that index"):
+            change(db)
+    assert data.txn(db) == stored
+    renamed = declare("before", "text", unique=[Index("email", name="before-email")])
+    renamed.build_index(db, "before-email")
+    assert list(renamed.query(db.snapshot(), email=ROWS[1].email)) == [ROWS[1]]
 
 
 def test_a_build_that_was_half_done_begins_again_under_the_new_name(db, folder):

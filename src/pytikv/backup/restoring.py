@@ -186,6 +186,7 @@ class _Restore:
         describe(job.report, self._archive)
         writer.begin(plan.ts, _borders(self._tasks, plan.regions))
         if self._tables is not None:
+            self._tables.warn_of_lost_indexes()
             self._tables.raise_sequences(writer)
         job.expect((task.part, task.source) for task in self._tasks)
         job.run(lambda task: writer.write(task.span, source.read(task)), _spread(self._tasks, job.jobs))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import time
 from collections.abc import Mapping, Sequence
 from functools import partial
@@ -30,6 +31,8 @@ from pytikv.model.schema.footprint import (
 )
 
 _NAMES_SHOWN: Final = 20
+
+logger: Final = logging.getLogger("pytikv.backup")
 
 
 class Move(NamedTuple):
@@ -93,6 +96,15 @@ class Tables:
             if any(mine.overlaps(theirs) for mine in essentials(one) for theirs in essentials(other)):
                 raise InvalidArgument(
                     f"the tables {one.place.name!r} and {other.place.name!r} would have the same keys"
+                )
+
+    def warn_of_lost_indexes(self) -> None:
+        """Name the tables that get no indexes under their new names."""
+        for saved, restored in self.moves:
+            if len(restored.data) < len(saved.data):
+                logger.warning(
+                    "table %r has text keys, so its indexes stay with table %r: declare it without them",
+                    *(restored.place.name, saved.place.name),
                 )
 
     def _find(self, name: str, prefix: bytes | None) -> Footprint:

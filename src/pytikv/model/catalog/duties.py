@@ -127,8 +127,17 @@ class Declaration:
             return IndexStatus("outdated", f"a program wrote rows and could not maintain it ({row.outdated[name]})")
         return IndexStatus("unbuilt", "the table had rows before the index was declared, or it was dropped")
 
+    def _refuse_foreign(self, row: CatalogRow) -> None:
+        for name, owner in row.foreign.items():
+            if name in self.forms:
+                raise SchemaError(
+                    f"table {self.schema.name!r} is a copy of table {owner!r}, which owns the text keys of index "
+                    f"{name!r}: declare the copy without that index, or rename it with Index(..., name=...)"
+                )
+
     def note(self, row: CatalogRow) -> None:
         """Add the new indexes to a row, and further types of the declared fields, since values of these may follow."""
+        self._refuse_foreign(row)
         if self.moved(row):
             return
         row.rows = widened(row.rows, self.rows) if row.rows else self.rows
@@ -147,7 +156,8 @@ class Declaration:
         return row == noted and not self.moved(row) and all(self.state(row, name) == READY for name in self.forms)
 
     def duty(self, row: CatalogRow) -> Duty:
-        """Return what a writer with this declaration must do."""
+        """Return what a writer with this declaration must do. Raises SchemaError if it would harm another table."""
+        self._refuse_foreign(row)
         indexes, blocked = dict(self.schema.indexes), {}
         for name in row.live():
             if version := marked_version(name):

@@ -61,6 +61,7 @@ class CatalogRow:
         renamed: The old names that a release has declared, each with the stored name that replaced it.
         noted: The versions below which writers leave notes (see `upgrade_proofs`), each with the timestamp from which
             on all writers do, or 0 if that is not known yet.
+        foreign: The indexes whose text keys belong to the table that this one is a copy of, each with its name.
         description: The digest of the stored description (see `descriptions`), or empty.
         unknown: Members that a later release wrote.
     """
@@ -75,6 +76,7 @@ class CatalogRow:
     upgraded: dict[str, int] = dataclasses.field(default_factory=dict)
     renamed: dict[str, str] = dataclasses.field(default_factory=dict)
     noted: dict[str, int] = dataclasses.field(default_factory=dict)
+    foreign: dict[str, str] = dataclasses.field(default_factory=dict)
     description: str = ""
     unknown: dict[str, Any] = dataclasses.field(default_factory=dict)
 
@@ -85,7 +87,7 @@ class CatalogRow:
         marks = {version_mark(int(version)): state for version, state in held.pop("versions", {}).items()}
         indexes = held.pop("indexes", {}) | marks
         work = {name: bytes.fromhex(at) for name, at in held.pop("work", {}).items()}
-        names = ("since", "rows", "forms", "began", "outdated", "upgraded", "renamed", "noted")
+        names = ("since", "rows", "forms", "began", "outdated", "upgraded", "renamed", "noted", "foreign")
         others = {name: held.pop(name, {}) for name in names}
         return CatalogRow(indexes, work, **others, description=held.pop("description", ""), unknown=held)
 
@@ -106,6 +108,7 @@ class CatalogRow:
             "upgraded": self.upgraded,
             "renamed": self.renamed,
             "noted": self.noted,
+            "foreign": self.foreign,
             "description": self.description,
         }
         return json.dumps(held | {name: one for name, one in optional.items() if one} | self.unknown).encode()

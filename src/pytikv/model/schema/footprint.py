@@ -114,6 +114,8 @@ def renamed(table: Footprint, name: str) -> Footprint:
     for index in list(row.indexes) if table.place.is_text else ():
         if not marked_version(index):
             row.forget(index)
+            row.foreign[index] = table.place.name
+    row.foreign = {index: owner for index, owner in row.foreign.items() if owner != name}
     return footprint(table.place._replace(name=name), table.catalog and row.encode())
 
 
