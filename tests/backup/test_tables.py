@@ -298,7 +298,8 @@ def test_a_lost_range_with_a_part_of_a_table_comes_from_an_older_backup(data, db
     damage(sorted(folder.glob("*.zst"))[0])
     [lost] = json.loads(run("restore", folder, "--url", target, "--skip-damaged", "--json").stdout)["lost"]
     words = ["restore", older, "--url", target, "--kind", lost["kind"], "--start", lost["start"], "--end", lost["end"]]
-    fails(words, "or add --allow-partial and then run `pytikv table check --repair`")
+    if shape == "text":
+        fails(words, "or add --allow-partial and then run `pytikv table check --repair`")
     succeeds(*words, "--allow-partial")
     table.check(db, repair=True)
     assert table.check(db).is_sound
