@@ -53,4 +53,5 @@ def first_type(function: ast.FunctionDef) -> str:
 
 def blocking_overload(original: ast.FunctionDef) -> str:
     parameters, returns = translated(original.args, TO_BLOCKING), translated(original.returns, TO_BLOCKING)
-    return f"@overload  # generated\ndef {original.name}({parameters}) -> {returns}: ...\n"
+    others = "".join(f"@{name}\n" for name in map(ast.unparse, original.decorator_list) if name != "overload")
+    return f"@overload  # generated\n{others}def {original.name}({parameters}) -> {returns}: ...\n"

@@ -25,7 +25,6 @@ of its own, with retries.
 from __future__ import annotations
 
 import contextlib
-import functools
 import inspect
 from collections.abc import Collection, Coroutine, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
@@ -35,7 +34,7 @@ from pytikv.client.txn.blocking import Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
-from pytikv.model.description.declared import describe
+from pytikv.model.description.declared import describer
 from pytikv.model.description.value import Description
 from pytikv.model.dispatch import (
     AsyncReadable,
@@ -179,8 +178,8 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
             self.rows.revisions = Revisions.declared(revision, self.schema, records)
         sequence = None if ids is None else ids.blocks.name
         options: dict[str, Any] = {"compress": bool(compress), "upgrades": tuple(upgrade or ())}
-        self.rows.catalog.comparisons.describe = functools.partial(
-            describe, self.schema, records, row_codec, revision=revision, ids=sequence, **options
+        self.rows.catalog.comparisons.describe = describer(
+            self.schema, records, row_codec, revision=revision, ids=sequence, **options
         )
         self.version = version
         self.queries = Queries(self.rows, bytes(secret))

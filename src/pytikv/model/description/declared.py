@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from pytikv.model.description.value import Description, IndexDescription
@@ -10,10 +10,10 @@ from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.storage.table_schema import TableSchema
 
-__all__ = ["describe"]
+__all__ = ["describer"]
 
 
-def describe(
+def describer(
     schema: TableSchema,
     records: Records[Any],
     codec: RowCodec[Any],
@@ -22,9 +22,10 @@ def describe(
     upgrades: Iterable[int],
     revision: str | None,
     ids: str | None,
-) -> Description:
-    """Return the description of a table from the checked parts of its declaration."""
-    return Description(
+) -> Callable[[], Description]:
+    """Return a function that describes a table, from the checked parts of its declaration."""
+    fields = _of_message(schema, records) if records.kind == "protobuf" else _of_class(schema, records)
+    return lambda: Description(
         name=schema.name,
         prefix=schema.prefix,
         keys="text" if schema.is_text else "tuple",
@@ -44,7 +45,7 @@ def describe(
         renamed=codec.renamed,
         revision=revision,
         ids=ids,
-        **(_of_message(schema, records) if records.kind == "protobuf" else _of_class(schema, records)),
+        **fields(),
     )
 
 
@@ -54,27 +55,33 @@ def _properties(schema: TableSchema, records: Records[Any]) -> dict[str, Any]:
     return {part.name: part.hint for part in map(records.part, names) if part is not None}
 
 
-def _of_class(schema: TableSchema, records: Records[Any]) -> dict[str, Any]:
-    # Tables of protobuf messages work without msgspec.
+def _of_class(schema: TableSchema, records: Records[Any]) -> Callable[[], dict[str, Any]]:
+    # The import is here because tables of protobuf messages work without msgspec. A request must not wait for it.
     from pytikv.model.description.class_types import ClassTypes
 
-    types = ClassTypes(records.cls)
-    return {
-        "fields": {field.name: field for field in types.fields(records.cls)},
-        "properties": {name: types.schema(hint) for name, hint in _properties(schema, records).items()},
-        "definitions": types.definitions,
-    }
+    def members() -> dict[str, Any]:
+        types = ClassTypes(records.cls)
+        return {
+            "fields": {field.name: field for field in types.fields(records.cls)},
+            "properties": {name: types.schema(hint) for name, hint in _properties(schema, records).items()},
+            "definitions": types.definitions,
+        }
+
+    return members
 
 
-def _of_message(schema: TableSchema, records: Records[Any]) -> dict[str, Any]:
+def _of_message(schema: TableSchema, records: Records[Any]) -> Callable[[], dict[str, Any]]:
     from pytikv.model.description.message_types import MessageTypes, descriptor_set
 
-    cls: Any = records.cls
-    types = MessageTypes()
-    return {
-        "fields": {field.name: field for field in types.fields(cls.DESCRIPTOR)},
-        "properties": {name: {} for name in _properties(schema, records)},
-        "definitions": types.definitions,
-        "message": cls.DESCRIPTOR.full_name,
-        "descriptor": descriptor_set(cls.DESCRIPTOR),
-    }
+    def members() -> dict[str, Any]:
+        cls: Any = records.cls
+        types = MessageTypes()
+        return {
+            "fields": {field.name: field for field in types.fields(cls.DESCRIPTOR)},
+            "properties": {name: {} for name in _properties(schema, records)},
+            "definitions": types.definitions,
+            "message": cls.DESCRIPTOR.full_name,
+            "descriptor": descriptor_set(cls.DESCRIPTOR),
+        }
+
+    return members

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import base64
 import json
+import zlib
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
 from pytikv.model.description.field_types import Schema
 from pytikv.model.description.value import Description, FieldDescription, IndexDescription
 from pytikv.model.errors import SchemaError
-from pytikv.model.storage.digests import sha256
 from pytikv.model.storage.table_schema import Part
 from pytikv.model.storage.tuples import encode as encode_tuple
 
@@ -42,7 +42,9 @@ def description_key(name: str, prefix: bytes, keys: str) -> bytes:
 
 def digest_of(description: Description) -> str:
     """Return 16 hex digits that identify a description."""
-    return sha256(_json(_members(description)))[:8].hex()
+    data = _json(_members(description))
+    # Two checksums are enough against chance, and a hash of hashlib would load OpenSSL during a program's first write.
+    return f"{zlib.crc32(data):08x}{zlib.crc32(data[::-1]):08x}"
 
 
 def object_schema(fields: Iterable[FieldDescription]) -> dict[str, Any]:
