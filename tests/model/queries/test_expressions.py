@@ -304,6 +304,11 @@ def test_numbers_in_a_tuple_are_converted_or_refused(db):
                 found(db, table, table.c.value < wrong)
 
 
+def test_the_value_of_an_enum_in_a_tuple_is_converted(db):
+    for table in with_and_without_index(db, tuple[Status, int], [(Status.PAID, 1), (Status.REFUNDED, 1)]):
+        assert found(db, table, table.c.value == ("paid", 1)) == [0]
+
+
 def test_combined_flags_are_found_by_text_keys(db):
     right = enum.Flag("Right", ["READ", "WRITE"])
     values = [right(0), right.READ, right.READ | right.WRITE]

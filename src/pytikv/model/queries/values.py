@@ -151,16 +151,21 @@ class ValueType:
             raise self.subject.error(f"is a float, and {shown(value)} is too large for it") from None
 
     def _tuple(self, value: tuple[object, ...]) -> tuple[object, ...]:
-        """Convert the numbers of a tuple to their declared classes, because keys keep these apart."""
+        """Convert the members of a tuple to their declared classes, so that keys and filters agree on them."""
         declared = [typing.get_args(arm) for arm in self._arms if typing.get_origin(arm) is tuple]
         hints = declared[0] if len(declared) == 1 else tuple(member_hints(type(value)).values())
         if hints[-1:] == (...,):
             hints = hints[:1] * len(value)
         members = [
-            ValueType(self.subject, hint, classes_of(hint)).convert(one) if type(one) in _NUMBERS else one
-            for one, hint in zip(value, hints, strict=False)
+            ValueType(self.subject, hint, classes_of(hint)).member(one) for one, hint in zip(value, hints, strict=False)
         ]
         return (*members, *value[len(members) :])
+
+    def member(self, value: object) -> object:
+        """Like `convert`, for a member of a tuple. An enum stays one, as in the tuple of a row."""
+        if value is not None and self.classes is not None and not fits(value, self.classes):
+            value = self._of_other_class(value, self.classes)
+        return self._float(value) if type(value) is int and self._is_float and not self.is_rounded else value
 
 
 def _choices(alternatives: Iterable[object]) -> tuple[object, ...] | None:
