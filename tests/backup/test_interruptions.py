@@ -123,6 +123,7 @@ def test_a_barrier_is_renewed_until_its_block_ends(data, monkeypatch):
         assert collect(url).safe_point > ts
 
 
+@pytest.mark.own_server("moves PD's clock")
 def test_the_barrier_of_a_dead_backup_expires(data, folder, monkeypatch):
     now, ahead = time.time, [0]
     monkeypatch.setattr(time, "time", lambda: now() + ahead[0])

@@ -61,6 +61,7 @@ def test_the_wrong_kind_is_refused_with_api_v1(data, folder, held, named):
     assert backup(store, folder, kind=held).pairs >= 60
 
 
+@pytest.mark.own_server("raw data in another column family can crash TiKV")
 def test_other_column_families_are_not_left_out_in_silence(data, tmp_path):
     store = data.filled(data.new(V1), txn=0)
     with pytikv.RawClient.connect(store, cf="lock") as kv:

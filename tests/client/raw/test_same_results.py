@@ -73,6 +73,11 @@ def test_swaps(kv) -> None:
     assert kv.compare_and_swap(b"k", b"0", b"2") == (False, b"1")
     assert kv.compare_and_swap(b"k", b"1", b"2", ttl=pytikv.KEEP) == (True, b"1")
     assert kv.put_if_absent(b"k", b"3") == b"2"
+
+
+@pytest.mark.own_server("no release of TiKV has this yet")
+def test_a_swap_deletes(kv) -> None:
+    kv.put_if_absent(b"k", b"2")
     assert kv.compare_and_swap(b"k", b"2", None) == (True, b"2")
     assert kv.put_if_absent(b"k", b"3") is None
 

@@ -61,13 +61,14 @@ def test_gc_keeps_newer_versions(db: pytikv.TransactionClient) -> None:
     assert versions(db, b"k") == [b"2", b"1", b"0"]
 
 
-def test_gc_resolves_locks_first(db: pytikv.TransactionClient, leave_locks: LeaveLocks) -> None:
+def test_gc_resolves_locks_first(db: pytikv.TransactionClient, place: Place, leave_locks: LeaveLocks) -> None:
     put(db, {b"a": b"1", b"b": b"1"})
     leave_locks(db, [b"a", b"b"])
     later = db.begin(pessimistic=True)
     report = db.gc(0)
     assert report.resolved_locks == 2
-    assert report.regions == 1
+    # A real PD also splits regions at the borders of keyspaces, and garbage collection visits them all.
+    assert report.regions == 1 or (place.is_real and report.regions >= 5)
     assert db.list_locks() == []
     assert db.snapshot().batch_get([b"a", b"b"]) == {b"a": b"1", b"b": b"1"}
     later.rollback()
@@ -235,6 +236,7 @@ def test_unbounded_ranges_end_with_the_keyspace(db: pytikv.TransactionClient) ->
 def test_regions_are_split_where_they_are_not_yet(
     db: pytikv.TransactionClient, place: Place, leave_locks: LeaveLocks
 ) -> None:
+    at_first = db.resolve_locks().regions
     made = db.split([b"m", b"c", b"m"])
     assert len(made) == (2 if place.has_regions else 0)
     again = db.split([b"c", b"m", b"x", b""])
@@ -243,7 +245,8 @@ def test_regions_are_split_where_they_are_not_yet(
     db.scatter(made, wait=True)
     assert db.split([b"y"], scatter=True, wait=True) != [] or not place.has_regions
     assert db.split([]) == []
-    regions = 5 if place.has_regions else 1
+    assert at_first == 1 or place.is_real
+    regions = at_first + 4 if place.has_regions else 1
     seen: list[pytikv.Progress] = []
     # Each lock is its own primary. Another region could remove a shared primary before it is found and counted.
     for key in [b"a", b"d", b"n", b"x1", b"y1"]:

@@ -27,6 +27,7 @@ from pytikv.types import MAX_TIMESTAMP, Timestamp
 from tests.support.places import NewPlace, Place
 
 MODES = ["1", "2"]
+COUNTING_REGIONS = {"test_many_leftover_locks", "test_threads_that_meet_the_same_locks_ask_together"}
 
 
 class Db:
@@ -154,7 +155,7 @@ class Db:
 @pytest.fixture(params=MODES)
 def db(request: Any, new_place: NewPlace) -> Iterator[Db]:
     """A client with its own server."""
-    place = new_place(f"served v{request.param}")
+    place = new_place(f"served v{request.param}", unsplit=request.node.originalname in COUNTING_REGIONS)
     with place.connect() as client:
         yield Db(place, client)
 
