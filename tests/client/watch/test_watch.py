@@ -192,6 +192,7 @@ def test_the_lock_of_a_dead_client_is_resolved(db, watcher):
 
 
 @pytest.mark.parametrize("ordered", [True, False])
+@pytest.mark.own_server("the witness reads our store's engine")
 def test_the_witness_notices_a_lost_row(db, witness, monkeypatch, ordered):
     take_rows = Matcher.take
     monkeypatch.setattr(Matcher, "take", lambda self, rows: take_rows(self, [row for row in rows if row.value != b"2"]))
