@@ -14,6 +14,7 @@ from pytikv.tools.demo import outage
 pytestmark = pytest.mark.process
 
 
+@pytest.mark.own_server("a fault that only our stores can simulate")
 def test_writes_go_on_while_a_leader_is_cut_off(tikv_cluster):
     with pytikv.RawClient.connect(tikv_cluster.url) as client:
         client.put(b"cut", b"1")
@@ -25,12 +26,14 @@ def test_writes_go_on_while_a_leader_is_cut_off(tikv_cluster):
         assert client.get(b"cut") == b"2"
 
 
+@pytest.mark.own_server("a fault that only our stores can simulate")
 def test_the_next_test_finds_all_servers_running(tikv_cluster):
     assert perform(tikv_cluster, {"command": "kill", "server": "1"}) == "store-1 is killed"
     slow = {"command": "slow", "server": "2", "latency": 0.01}
     assert perform(tikv_cluster, slow) == "store-2 sends with a delay of 10 ms"
 
 
+@pytest.mark.own_server("a fault that only our stores can simulate")
 def test_stores_learn_their_faults_when_they_run_again(tikv_cluster):
     def simulated(store):
         return tikv_cluster.launcher.pages.ask(store.status_address, "/fault")[1]

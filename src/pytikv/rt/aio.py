@@ -519,7 +519,9 @@ class AioRuntime:
         """See `Runtime.call_scope`: there is none here."""
         return None
 
-    def at_call_end(self, callback: Callable[[], None], earlier: Callable[[], bool] | None = None) -> None:
+    def at_call_end(
+        self, callback: Callable[[], None], earlier: Callable[[], bool] | None = None, *, urgent: bool = False
+    ) -> None:
         """See `Runtime.at_call_end`: raises NotImplementedError."""
         raise NotImplementedError("only the blocking runtime supports at_call_end")
 

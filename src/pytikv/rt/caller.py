@@ -267,7 +267,11 @@ class CallerRuntime:
 
     def receive(self, transport: Any, deadline: float) -> bytes:
         """See `Runtime.receive`."""
-        data: bytes = self._thread.loop.receive_from(transport, deadline)
+        loop = self._thread.loop
+        scope = loop.scope
+        if scope is not None and scope.must_pause:
+            return b""
+        data: bytes = loop.receive_from(transport, deadline)
         return data
 
     async def _wait_shared(self, shared: SharedFutureLike[T], deadline: float | None) -> T:
@@ -378,12 +382,16 @@ class CallerRuntime:
         scope = (self._thread.loop or self._loop()).scope
         return None if scope is None else scope.data
 
-    def at_call_end(self, callback: Callable[[], None], earlier: Callable[[], bool] | None = None) -> None:
+    def at_call_end(
+        self, callback: Callable[[], None], earlier: Callable[[], bool] | None = None, *, urgent: bool = False
+    ) -> None:
         """See `Runtime.at_call_end`. Callbacks run in reverse order."""
         scope = (self._thread.loop or self._loop()).scope
         if scope is None:
             raise RuntimeError("at_call_end is only allowed inside a call")
         scope.callbacks.append((callback, earlier))
+        if urgent:
+            scope.must_pause = True
 
     def close(self) -> None:
         """Cancel background tasks (waiting up to a second), close idle connections, end the thread. Idempotent.

@@ -277,11 +277,14 @@ class Runtime(Protocol):
         """Return a dictionary that lives until the current blocking call ends (`rt.caller`), otherwise None."""
         ...
 
-    def at_call_end(self, callback: Callable[[], None], earlier: Callable[[], bool] | None = None) -> None:
+    def at_call_end(
+        self, callback: Callable[[], None], earlier: Callable[[], bool] | None = None, *, urgent: bool = False
+    ) -> None:
         """Run `callback` when the current blocking call ends, even by an error (`rt.caller`; elsewhere an error).
 
-        `earlier` runs whenever all parts of the call wait, except in `receive`. If `earlier` returns True, the job is
-        done, and neither function runs again. Functions that were registered later run first.
+        `earlier` runs whenever all parts of the call wait. `receive` waits without running it, unless it is `urgent`.
+        If `earlier` returns True, the job is done, and neither function runs again. Functions that were registered
+        later run first.
         """
         ...
 

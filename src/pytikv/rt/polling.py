@@ -149,16 +149,19 @@ class Connecting:
 class CallScope:
     """What belongs to one call until it ends: values by key, callbacks, and leased transports."""
 
-    __slots__ = ("callbacks", "data", "transports")
+    __slots__ = ("callbacks", "data", "must_pause", "transports")
 
     def __init__(self) -> None:
         self.data: dict[Any, Any] = {}
         self.callbacks: list[tuple[Callable[[], None], Callable[[], bool] | None]] = []
         """The arguments of `Runtime.at_call_end`."""
+        self.must_pause = False
+        """Whether `pause` must run before any wait, also a wait for one response."""
         self.transports: dict[SocketTransport, None] = {}
 
     def pause(self) -> None:
         """Run the `earlier` functions, because the call is about to wait."""
+        self.must_pause = False
         callbacks = self.callbacks
         for index in reversed(range(len(callbacks))):
             earlier = callbacks[index][1]
@@ -184,6 +187,7 @@ class CallScope:
             except Exception:
                 pass_interrupt()
                 logger.exception("a callback at the end of a call failed")
+        self.must_pause = False
         self.data.clear()
 
 

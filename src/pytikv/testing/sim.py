@@ -217,7 +217,9 @@ class SimRuntime(Loop):
         """Return None: nothing ends with a call."""
         return None
 
-    def at_call_end(self, callback: Callable[[], None], earlier: Callable[[], bool] | None = None) -> None:
+    def at_call_end(
+        self, callback: Callable[[], None], earlier: Callable[[], bool] | None = None, *, urgent: bool = False
+    ) -> None:
         """Not supported: only the blocking runtime has calls that end."""
         raise NotImplementedError("only the blocking runtime has calls that end")
 

@@ -121,7 +121,8 @@ class ClientChannel(ClientConnection):
             return False
         if self._exclusive:
             if not batch.queued:
-                self.rt.at_call_end(self._flush_turn, self._flush_early)
+                # The call's next request may wait for a lock that this command releases.
+                self.rt.at_call_end(self._flush_turn, self._flush_early, urgent=True)
         elif not self._flush_queued:
             self._flush_soon()
         batch.post(slot, request, deadline, tell)

@@ -152,3 +152,23 @@ def test_many_keys_are_left_to_the_background(server: Server, db: pytikv.Transac
             txn.put(b"%06d" % number + b"x" * 50, b"v")
     assert not sent
     until(lambda: not server.locks)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_call_with_several_transactions_does_not_wait_for_its_own_locks(new_place: Any, kind: str) -> None:
+    """The jobs of tables are such calls. Each commit must be sent before the call waits for anything."""
+
+    async def lock_and_write(txn: Any) -> None:
+        for key in KEYS:
+            await txn.get_for_update(key, wait=1.0)
+            await txn.put(key, b"value")
+
+    async def job() -> None:
+        for _ in range(10):
+            await db._core.run(lock_and_write, pessimistic=True, attempts=1, **KINDS[kind])
+
+    place = new_place("served v2")
+    place.split(b"k")
+    with place.connect() as db:
+        db._rt.run(job())
+        assert db.snapshot().batch_get(KEYS) == dict.fromkeys(KEYS, b"value")
