@@ -8,14 +8,10 @@ from __future__ import annotations
 
 import base64
 import json
-from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Final
+from collections.abc import AsyncIterable, Iterable, Sequence
+from typing import Final, Protocol
 
 from pytikv.errors import StorageError, format_key
-
-if TYPE_CHECKING:
-    from pytikv.client.txn.snapshot import AsyncSnapshot
-    from pytikv.client.txn.transaction import AsyncTransaction
 
 __all__ = ["RECORD_PREFIX", "RESERVED_PREFIX", "encode_record", "hides_records", "last_restore"]
 
@@ -36,7 +32,13 @@ def encode_record(operation: str, ranges: Iterable[tuple[bytes, bytes]], ts: int
     return json.dumps({**marker, "ts": int(ts), "written": written}).encode()
 
 
-async def last_restore(view: AsyncSnapshot | AsyncTransaction, ranges: Sequence[tuple[bytes, bytes]]) -> int:
+class _View(Protocol):
+    """A snapshot or a transaction."""
+
+    def scan_prefix(self, prefix: bytes, /) -> AsyncIterable[tuple[bytes, bytes]]: ...
+
+
+async def last_restore(view: _View, ranges: Sequence[tuple[bytes, bytes]]) -> int:
     """Return the timestamp of the last restore or copy into any of some ranges, or 0. Raises StorageError."""
     last = 0
     async for key, value in view.scan_prefix(RECORD_PREFIX):
