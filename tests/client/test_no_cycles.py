@@ -13,7 +13,7 @@ import pytikv
 from pytikv.observe import telemetry
 from pytikv.testing import ServerProcess
 from pytikv.wire.errors import ConnectionLost, RpcError, Status
-from tests.support.every_call import CALLS, LEFT_OUT, Clients, inside, prepare, run_now
+from tests.support.every_call import CALLS, LEFT_OUT, Clients, done, inside, prepare, run_now
 
 TWINS = {
     "blocking": (pytikv.RawClient, pytikv.TransactionClient),
@@ -117,6 +117,30 @@ def test_embedded(twin):
 @pytest.mark.parametrize("twin", TWINS)
 def test_served(twin, server_url):
     check(twin, server_url)
+
+
+async def cycles_of_a_watch(twin, url):
+    async with inside(TWINS[twin][1].connect(url)) as db:
+        # The first round imports modules.
+        for _ in range(2):
+            gc.collect()
+            gc.freeze()
+            async with inside(db.watch(b"watched", ordered=False)) as watch:
+                async with inside(db.begin()) as txn:
+                    await done(txn.put(b"watched", b"v"))
+                assert await done(watch.poll(30))
+            del watch, txn
+        # The watch's tasks let go of their frames a moment after they have ended.
+        await done(db.current_timestamp())
+        return garbage()
+
+
+# With asyncio, the small objects of a closed connection still form a cycle.
+@pytest.mark.parametrize(("twin", "is_served"), [("blocking", False), ("blocking", True), ("asyncio", False)])
+def test_a_closed_watch(twin, is_served, server_url):
+    url = server_url if is_served else "embedded://:memory:"
+    with no_collector():
+        assert not (asyncio.run if twin == "asyncio" else run_now)(cycles_of_a_watch(twin, url))
 
 
 @pytest.mark.long

@@ -190,6 +190,7 @@ class Feed:
                     await self._rt.wait(reader, deadline)
         finally:
             self.inbox.end(ClientClosed("the client was closed"))
+            self._subscriptions.detach()
             self._ended.set_result(None)
 
     async def _until_stopped(self) -> None:

@@ -120,6 +120,8 @@ class Inbox:
 
     def end(self, error: Exception | None, *, discard: bool = False) -> None:
         """End the queue. The reader gets `error` after the waiting batches, or with `discard` at once."""
+        # The callback forms a reference cycle with the feed.
+        self._on_empty = lambda: None
         with self._lock:
             if discard or not self.is_ended:
                 self.is_ended, self.error = True, error

@@ -119,14 +119,20 @@ class Subscriptions:
             if trouble:
                 self._stores.moved(subscription.place, None)
                 self.note_failure(subscription.part, trouble)
-        if stream.task is not None:
-            stream.task.cancel()
+        # The traceback of the cancellation leads back to the stream, so the stream must not keep its task.
+        task, stream.task = stream.task, None
+        if task is not None:
+            task.cancel()
 
     def close(self) -> list[SharedFuture[None]]:
         """End all streams, and return a future for the end of each task."""
         for stream in list(self._streams.values()):
             self._close(stream)
         return list(self._readers)
+
+    def detach(self) -> None:
+        """Forget the callbacks after `close`. They form a reference cycle, which would keep the buffer in memory."""
+        self._wake, self._fail = lambda: None, lambda _: None
 
     def end_silent(self) -> None:
         """End the subscriptions from which nothing has come for too long, and the streams that are not needed."""

@@ -156,6 +156,8 @@ class Queue:
             for tap in self._taps:
                 tap.remove(self)
             self._wake()
+            # The callback forms a reference cycle with the subscription.
+            self._wake = lambda: None
 
 
 class Tapped(Protocol):
