@@ -112,28 +112,43 @@ def test_at_every_point_of_a_get(clients, monkeypatch):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_coroutine_ends_with_its_call_wherever_a_wait_is_interrupted(kind, monkeypatch):
+def test_all_coroutines_end_with_their_call_wherever_it_is_interrupted(kind, monkeypatch):
     monkeypatch.setattr(caller, "_GRACE_S", 0.01)
 
-    async def wait_twice(running):
+    async def wait(running, name, seconds):
         try:
-            running.append(True)
-            for _ in range(2):
-                await rt.sleep(0)
+            running.add(name)
+            await rt.sleep(seconds)
+            if name == "root":
+                await rt.gather(wait(running, "quick", 0), wait(running, "slow", 0.001))
         finally:
-            running.clear()
+            running.discard(name)
 
     with contextlib.closing(caller.CallerRuntime()) as rt:
         for number in itertools.count():
-            running = []
+            running = set()
             with contextlib.suppress(kind), Interrupt(number, kind, within=PACKAGE) as interrupt:
-                rt.run(wait_twice(running))
+                rt.run(wait(running, "root", 0))
             assert not running, interrupt.place
             if not interrupt.has_come:
                 break
 
 
+@pytest.mark.parametrize("options", [{}, {"pessimistic": True}, {"pipelined": True}])
+@pytest.mark.parametrize("end", ["commit", "rollback"])
+def test_no_code_runs_when_an_ended_transaction_is_dropped(new_place, options, end):
+    """Python would drop an exception that arrives in a destructor."""
+    with new_place().connect() as db:
+        txn = db.begin(**options)
+        txn.put(b"k", b"v")
+        getattr(txn, end)()
+        with Interrupt(0, TimeLimit, within=PACKAGE) as interrupt:
+            del txn
+        assert not interrupt.has_come, interrupt.place
+
+
 @pytest.mark.parametrize("clients", ["embedded", pytest.param("served v2", marks=pytest.mark.long)], indirect=True)
+@pytest.mark.timeout(900)
 @pytest.mark.own_server("repeats each call hundreds of times, and the store plays no part")
 def test_at_every_point_of_an_increment(clients, monkeypatch):
     check(clients, ["RawClient.increment", "RawClient.increment refused"], KINDS, 1, monkeypatch)

@@ -63,6 +63,16 @@ class CallLoop(SocketLoop):
         self.running = False
         self.scope = CallScope()
         self._root: LoopTask[Any] = LoopTask(self, None, name="call", context=None)
+        self._children: dict[LoopTask[Any], None] = {}
+        """The other tasks of the call, until they end."""
+
+    def task_made(self, task: LoopTask[Any]) -> None:
+        """See `Loop`."""
+        self._children[task] = None
+
+    def task_ended(self, task: LoopTask[Any]) -> None:
+        """See `Loop`."""
+        self._children.pop(task, None)
 
     def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Run `coroutine` until it ends."""
@@ -136,6 +146,9 @@ class CallLoop(SocketLoop):
         while True:
             try:
                 self.current = None
+                # An interrupted `gather` leaves its tasks behind.
+                while self._children:
+                    self._children.popitem()[0].close()
                 if self.scope.callbacks or self.scope.data:
                     self.scope.end()
                 if self.ready:

@@ -364,8 +364,12 @@ class Loop:
         """Start a coroutine, in a copy of the current context unless `context` is given."""
         scope = None if self.current is None else self.current.scope
         task = LoopTask(self, coroutine, name, copy_context() if context is None else context, scope)
+        self.task_made(task)
         self.ready.append(task.run)
         return task
+
+    def task_made(self, task: LoopTask[Any]) -> None:
+        """Called before a new task is started."""
 
     def task_ended(self, task: LoopTask[Any]) -> None:
         """Called when a task has ended."""

@@ -22,7 +22,6 @@ from __future__ import annotations
 
 import contextlib
 import logging
-import warnings
 from collections.abc import Callable, Container, Generator, Iterable, Mapping, Sequence
 from types import TracebackType
 from typing import Any, Final, TypeVar
@@ -41,6 +40,7 @@ from pytikv.client.txn import engine
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.buffer import ASSERT_EXIST, ASSERT_NOT_EXIST, LOCKED, MUST_NOT_EXIST, WriteBuffer
 from pytikv.client.txn.conditions import Condition
+from pytikv.client.txn.drop_guard import Disarmed, DropGuard
 from pytikv.client.txn.lifecycle import COMMITTED, FAILED, NEW, OPEN, ROLLED_BACK, Lifecycle, State
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.reads.scans import AsyncScans
@@ -71,6 +71,7 @@ class AsyncTransaction(AsyncScans):
         "_commit_ts",
         "_conditions",
         "_connection",
+        "_drop_guard",
         "_life",
         "_locks",
         "_on_done",
@@ -100,6 +101,7 @@ class AsyncTransaction(AsyncScans):
         self._locks: engine.PessimisticLocks | None = None
         self._pipeline: engine.Pipeline | None = None
         self._conditions: dict[object, Condition] = {}  # by their owners
+        self._drop_guard: Disarmed | None = None
 
     def __repr__(self) -> str:
         kind = "pessimistic" if self._options.pessimistic else "optimistic"
@@ -131,6 +133,7 @@ class AsyncTransaction(AsyncScans):
             if options.pipelined:
                 level = engine.ASSERTION_LEVELS[options.assertions]
                 self._pipeline = engine.Pipeline(backend, options, ts, self._begun_s, self._buffer, level)
+            self._drop_guard = DropGuard(ts, self._buffer, self._locks, self._pipeline)
             self._life.state = OPEN
         finally:
             self._life.leave()
@@ -143,16 +146,6 @@ class AsyncTransaction(AsyncScans):
 
     async def __aenter__(self: _Self) -> _Self:
         return await self._begin() if self._life.state is NEW else self
-
-    def __del__(self) -> None:
-        life = getattr(self, "_life", None)
-        if life is None or life.state is not OPEN or warnings is None:
-            return
-        if self._locks is not None:
-            self._locks.end_beat()
-        if len(self._buffer) or (self._pipeline is not None and self._pipeline.has_flushed):
-            text = f"transaction {self._start_ts} was neither committed nor rolled back"
-            warnings.warn(text, ResourceWarning, source=self, stacklevel=2)
 
     @property
     def start_ts(self) -> Timestamp:
@@ -601,6 +594,8 @@ class AsyncTransaction(AsyncScans):
 
     def _end(self, state: State) -> None:
         self._life.state = state
+        if self._drop_guard is not None:
+            self._drop_guard.__class__ = Disarmed
         if self._locks is not None:
             self._locks.end_beat()
         if self._on_done is not None:

@@ -1,0 +1,45 @@
+"""Notices a transaction that is dropped while it is open.
+
+The transaction has no destructor itself, because Python drops a signal handler's exception if it arrives in one. Its
+guard gets the class `Disarmed` when the transaction ends, so no code runs when an ended transaction is dropped.
+"""
+
+from __future__ import annotations
+
+import warnings
+
+from pytikv.client.txn import engine
+from pytikv.client.txn.buffer import WriteBuffer
+
+__all__ = ["Disarmed", "DropGuard"]
+
+
+class Disarmed:
+    """The guard of a transaction that has ended."""
+
+    __slots__ = ("_buffer", "_locks", "_pipeline", "_start_ts")
+
+    def __init__(
+        self,
+        start_ts: int,
+        buffer: WriteBuffer,
+        locks: engine.PessimisticLocks | None,
+        pipeline: engine.Pipeline | None,
+    ) -> None:
+        self._start_ts, self._buffer, self._locks, self._pipeline = start_ts, buffer, locks, pipeline
+
+
+class DropGuard(Disarmed):
+    """Lets the locks of a dropped transaction expire, and warns if it had writes."""
+
+    __slots__ = ()
+
+    def __del__(self) -> None:
+        # Ctrl-C may have come before `__init__`. At interpreter exit `warnings` may be gone.
+        if not hasattr(self, "_pipeline") or warnings is None:
+            return
+        if self._locks is not None:
+            self._locks.end_beat()
+        if len(self._buffer) or (self._pipeline is not None and self._pipeline.has_flushed):
+            text = f"transaction {self._start_ts} was neither committed nor rolled back"
+            warnings.warn(text, ResourceWarning, source=self, stacklevel=2)
