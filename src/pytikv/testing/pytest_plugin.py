@@ -14,7 +14,7 @@
 The ini option `pytikv_api_version` (`1`, `1ttl` or `2`) sets the API version of all these stores. Without the option,
 the embedded stores have version 2, and the server and the cluster version 1.
 
-With `--pytikv-binaries DIR`, or the ini option `pytikv_binaries`, all these stores are real PD and TiKV.
+With `--pytikv-binaries=DIR`, or the ini option `pytikv_binaries`, all these stores are real PD and TiKV.
 """
 
 from __future__ import annotations
