@@ -75,8 +75,8 @@ class Replay:
             return
         sent = [message.resolved_ts for message in self.calls[step.stream].messages if message.resolved_ts.ts]
         last = [one.ts for one in sent if one.request_id == recorded.request_id][-1]
-        # In s20 TiKV has missed the end of a lock, and its resolved timestamp never moves again.
-        if recorded.ts in self.ours and name != "s20":
+        # This includes s20, where TiKV has missed the end of a lock and its resolved timestamp never moves again.
+        if recorded.ts in self.ours:
             assert last == self.ours[recorded.ts]
         else:
             assert last > max(self.ours.values())

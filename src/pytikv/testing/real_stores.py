@@ -87,14 +87,16 @@ class RealStores:
     def _find(self, api_version: str, stores: int, unsplit: bool) -> _Pooled:
         found = next((pooled for pooled in self._pool if pooled.can_serve(api_version, stores)), None)
         if found is not None:
-            if api_version == "2" or not unsplit or _borders(found.cluster) == _FIRST_BORDERS:
+            if api_version == "2" or not unsplit or _borders(found.cluster) <= _FIRST_BORDERS:
                 return found
             self._pool.remove(found)
             found.cluster.close()
         cluster = real_cluster(self.binaries, api_version, stores)
         cluster.start()
         self._pool.append(_Pooled(cluster, api_version, stores))
-        cluster.launcher.wait(lambda: _missing_first_splits(cluster))
+        # PD splits off the default keyspace a few seconds after the start, which must not disturb the first test.
+        if cluster.launcher.pd("config").get("keyspace", {}).get("wait-region-split"):
+            cluster.launcher.wait(lambda: _missing_first_splits(cluster))
         return self._pool[-1]
 
     def _stop_idle_clusters(self) -> None:

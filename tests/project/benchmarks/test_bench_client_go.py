@@ -30,6 +30,7 @@ COMMANDS = {
 }
 
 
+@pytest.mark.long
 def test_both_workers_do_the_same_work(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.syspath_prepend(str(ROOT / "benchmarks"))
     import client_go_measures

@@ -29,6 +29,7 @@ def test_histories_are_linearizable(seeds: Any) -> None:
         assert outcome.counts()["ok"] > outcome.options.keys
 
 
+@pytest.mark.long
 def test_enough_faults_occur() -> None:
     """All kinds of faults occur, all kinds of protection are used, and still most operations succeed."""
     outcomes = [outcome_of(seed) for seed in range(20)]

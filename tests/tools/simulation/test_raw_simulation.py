@@ -113,6 +113,7 @@ def test_server_that_reads_stale_data_is_found(monkeypatch: pytest.MonkeyPatch) 
 
 
 @pytest.mark.parametrize("reverse", [False, True])
+@pytest.mark.long
 def test_scan_that_skips_a_region_is_found(monkeypatch: pytest.MonkeyPatch, reverse: bool) -> None:
     honest = RemoteRaw.scan_page
 

@@ -41,6 +41,7 @@ def checked_run(seed: int) -> TxnOutcome:
 
 
 @pytest.mark.parametrize("first", range(0, 10, SEEDS_A_TEST))
+@pytest.mark.long(after=1)
 def test_snapshot_isolation_holds(first: int) -> None:
     for seed in range(first, first + SEEDS_A_TEST):
         checked_run(seed)
@@ -53,6 +54,7 @@ def test_a_seed_replays_exactly() -> None:
     assert run_txn(4).digest != first.digest
 
 
+@pytest.mark.long
 def test_snapshot_isolation_holds_although_enough_faults_occur() -> None:
     """All kinds of faults occur, transactions end in every way, and write skew, which is allowed, is found."""
     outcomes = [checked_run(seed) for seed in range(10, 20)]
@@ -225,6 +227,7 @@ FIRST_SEEDS: dict[Plant | None, int] = {
     ],
     ids=lambda value: value.__name__ if callable(value) else None,
 )
+@pytest.mark.long(after=2)
 def test_a_planted_mistake_is_found(
     plant: Plant | None, fixed: dict[str, Any], shown: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -236,6 +239,7 @@ def test_a_planted_mistake_is_found(
 # --- the command ---
 
 
+@pytest.mark.long
 def test_command_runs_all_kinds(capsys: pytest.CaptureFixture[str]) -> None:
     assert simulate.main(["--seeds", "1", "--jobs", "1", "--json"]) == 0
     record = json.loads(capsys.readouterr().out)

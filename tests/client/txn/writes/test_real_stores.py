@@ -363,6 +363,7 @@ DEATHS = [
 
 @pytest.mark.parametrize("served", [False, True], ids=["before", "after"])
 @pytest.mark.parametrize(("place", "kind"), DEATHS, indirect=["place"])
+@pytest.mark.long(after=10)
 def test_the_next_reader_sees_all_or_nothing(place: Place, kind: str, served: bool) -> None:
     """The client crashes at its first request, then at its second and so on. Locks expire after 30 ms."""
     place.split(b"c")
