@@ -293,7 +293,7 @@ def test_a_lost_range_with_a_part_of_a_table_comes_from_an_older_backup(data, db
     with pytikv.TransactionClient.connect(data.new()) as old:
         table = fill(old, declare(shape=shape))
         backup(old, older, kind="txn")
-        table.update(old, 1, email="changed@example.org")
+        table.update(old, 20, email="changed@example.org")
         backup(old, folder, kind="txn")
     damage(sorted(folder.glob("*.zst"))[0])
     [lost] = json.loads(run("restore", folder, "--url", target, "--skip-damaged", "--json").stdout)["lost"]
@@ -303,8 +303,8 @@ def test_a_lost_range_with_a_part_of_a_table_comes_from_an_older_backup(data, db
     succeeds(*words, "--allow-partial")
     table.check(db, repair=True)
     assert table.check(db).is_sound
-    assert [row.id for row in table.query(db.snapshot(), email="changed@example.org")] == [1]
-    assert rows_of(db, table)[1:] == ROWS[1:]
+    assert [row.id for row in table.query(db.snapshot(), email="changed@example.org")] == [20]
+    assert rows_of(db, table)[:-1] == ROWS[:-1]
 
 
 @pytest.mark.parametrize("shape", ["prefix", "text"])
