@@ -27,7 +27,7 @@ class Replay:
         self.scene, self.recording = scene, recording
         self.ours = {0: 0, 1: 1}
         self.calls = {}
-        self.safe_point = 0
+        self.safe_point = self.stuck_at = 0
         self.first_request = recording.messages("request")[0]
 
     def ts(self, recorded):
@@ -75,8 +75,11 @@ class Replay:
             return
         sent = [message.resolved_ts for message in self.calls[step.stream].messages if message.resolved_ts.ts]
         last = [one.ts for one in sent if one.request_id == recorded.request_id][-1]
-        # This includes s20, where TiKV has missed the end of a lock and its resolved timestamp never moves again.
-        if recorded.ts in self.ours:
+        if recorded.ts in self.ours and name == "s20":
+            # The feed has missed the end of a lock. Ours had passed the lock's start before the replay wrote it.
+            self.stuck_at = self.stuck_at or last
+            assert self.ours[recorded.ts] <= last <= self.stuck_at
+        elif recorded.ts in self.ours:
             assert last == self.ours[recorded.ts]
         else:
             assert last > max(self.ours.values())

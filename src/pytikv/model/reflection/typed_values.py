@@ -9,6 +9,7 @@ import contextlib
 import copy
 import functools
 import operator
+import types
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Literal
 
@@ -159,7 +160,7 @@ def _hint(schema: Schema) -> Any:
     if schema.get("type") == "array":
         item = _hint(schema.get("items", {}))
         generic = set if schema.get("uniqueItems") else tuple if schema.get("x-tuple") else list
-        return generic[item, ...] if generic is tuple else generic[item]
+        return types.GenericAlias(generic, (item, ...) if generic is tuple else item)
     if "$ref" in schema or schema.get("type") == "object":
         generic = dict
         keys = _hint(schema["propertyNames"]) if "propertyNames" in schema else str

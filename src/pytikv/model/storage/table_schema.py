@@ -52,7 +52,12 @@ _UNFIT_FOR_EXPIRY: Final = {
     "NaiveDatetime": "because the time needs a zone",
 }
 """Types of pydantic, each with the reason."""
-_KEY_CLASSES: Final = (type(None), tuple, Enum, *(scalar.cls for scalar in SCALARS if scalar.key_name))
+_KEY_CLASSES: Final[tuple[type, ...]] = (
+    type(None),
+    tuple,
+    Enum,
+    *(scalar.cls for scalar in SCALARS if scalar.key_name),
+)
 
 
 class Part(NamedTuple):

@@ -15,6 +15,7 @@ from pytikv.client.raw.remote import RemoteRaw
 from pytikv.client.requests.cluster import Cluster, cluster_config, connect_cluster
 from pytikv.client.txn.backend import TxnBackend, open_txn_backend
 from pytikv.client.txn.remote import RemoteTxn
+from pytikv.client.txn.shared_state import new_shared
 from pytikv.errors import ConfigError, TikvError
 from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig
@@ -81,7 +82,7 @@ async def _open_remote(site: Site, config: ClientConfig) -> None:
     async def txn() -> None:
         settled = cluster_config(config)
         cluster, codec = await connect_cluster(site.rt, site.target, settled, is_raw=False)
-        site.cluster, site.txn = cluster, cast("TxnBackend", RemoteTxn(cluster, settled, codec, {}))
+        site.cluster, site.txn = cluster, cast("TxnBackend", RemoteTxn(cluster, settled, codec, new_shared()))
 
     site.raw_error = await _reason(raw)
     # If raw data cannot be reached, transactional data cannot either: do not wait for another timeout.
