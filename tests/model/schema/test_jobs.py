@@ -11,6 +11,7 @@ import pytest
 import pytikv
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model import Progress, SchemaError, Table, UniqueViolation
+from pytikv.model.catalog.leases import LEASE_S
 from pytikv.model.catalog.row import CatalogRow
 from tests.model.schema.test_leases import simulated
 
@@ -173,6 +174,30 @@ def test_the_rate_holds_for_all_jobs_together(declare, jobs):
         start = rt.now()
         await table.check(db, jobs=jobs, rate=8)
         assert 200 / 8 - 2 < rt.now() - start < 200 / 8 + 2  # rows and entries
+
+    simulated(test)
+
+
+def test_jobs_wait_for_the_store_at_the_same_time(declare):
+    """The simulated clock counts only the time that messages take."""
+
+    async def test(rt, db, _):
+        await declare().put_many(db, [Person(at, f"e{at}", 0) for at in range(256)])
+        seconds = {}
+        for jobs, name in ((1, "age"), (8, "email")):
+            table, start = declare(index=["age", "email"][: 1 + (jobs > 1)], version=jobs), rt.now()
+            await table.build_index(db, name, jobs=jobs, batch=4)
+            built = rt.now()
+            await table.migrate(db, jobs=jobs, batch=4)
+            migrated = rt.now()
+            await table.check(db, jobs=jobs, batch=4)
+            seconds[jobs] = [
+                built - start - LEASE_S,
+                migrated - built,
+                (rt.now() - migrated) / (1 + len(table.schema.indexes)),
+            ]
+        speedups = [one / many for one, many in zip(seconds[1], seconds[8], strict=True)]
+        assert min(speedups) > 3
 
     simulated(test)
 

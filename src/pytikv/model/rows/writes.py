@@ -25,7 +25,7 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError, RowExists, UniqueViolation, shown
 from pytikv.model.rows.changes import Changes, NewRow, removing, replacing
-from pytikv.model.rows.drift import drift_of, with_record
+from pytikv.model.rows.drift import Drift, drift_of, with_record
 from pytikv.model.rows.new_rows import MAX_KEY, NewRows
 from pytikv.model.storage.layout import Entry, given_key
 from pytikv.model.storage.stored_rows import StoredRow
@@ -115,7 +115,7 @@ class Write:
         if not self._layout.schema.indexes:
             return {row.row_key: [] for row in rows}
         entries: dict[bytes, list[Entry]] = {}
-        guessed = []
+        guessed, drifted = [], []
         can_drift = self._rows.can_drift
         if can_drift:
             rows = [with_record(self._rows, row) for row in rows]
@@ -123,11 +123,12 @@ class Write:
             entries[row.row_key] = held.entries
             if held.is_guess:
                 guessed.append((row, held.unknown))
+            elif can_drift and any(drift := drift_of(self._rows, self._layout, row)):
+                drifted.append((row, drift))
         if len(self._duty.ready) < len(self._layout.schema.indexes):
             await self._leave_out_refused(entries)
-        if can_drift:
-            unfit = {row.row_key for row, _ in guessed}
-            guessed += await self._follow_drift([row for row in rows if row.row_key not in unfit], entries)
+        if drifted:
+            guessed += await self._follow_drift(drifted, entries)
         if guessed:
             await self._confirm(guessed, entries)
         return entries
@@ -146,10 +147,9 @@ class Write:
             held[:] = [one for one in held if one.key not in long]
 
     async def _follow_drift(
-        self, rows: Sequence[StoredRow], entries: dict[bytes, list[Entry]]
+        self, drifted: Sequence[tuple[StoredRow, Drift]], entries: dict[bytes, list[Entry]]
     ) -> list[tuple[StoredRow, Sequence[str]]]:
         """Correct the entries of drifted rows to those that exist. Return the rows whose entries must be searched."""
-        drifted = [(row, one) for row in rows if any(one := drift_of(self._rows, self._layout, row))]
         possible = {row.row_key: [*entries[row.row_key], *drift.entries] for row, drift in drifted}
         keys = {one.key for held in possible.values() for one in held if len(one.key) <= MAX_KEY}
         there = await self._read(sorted(keys)) if keys else {}
