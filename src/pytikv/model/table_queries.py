@@ -111,18 +111,21 @@ class TableQueries(Generic[R]):
         Args:
             txn: A transaction, a snapshot, or a client for the newest data.
             conditions: Expressions on the fields of `c`.
-            order_by: A field, `Desc(field)` or a tuple of these. The key or an index must give this order. None sorts
-                before all values. If the class has a field `order_by`, this is a condition unless it contains `Desc`
-                or a field of `c`.
-            index: The index to use. Required for a partial one.
-            reverse: Whether to start at the other end.
-            limit: Number of rows. None: all.
-            where: Function of a row, as a further condition. Or an expression, or a dict of keyword conditions.
-            scan: Whether to read the whole table if no key or index begins with a field of the conditions.
-            fields: Return dicts of these fields instead of records. If the index contains them and the class has no
-                validators, no rows are read.
             keywords: Fields and the values that they must have. A list is a choice of values and a pair a half-open
                 range; see also `Prefix` and `Not`. A keyword that is both a field and an option gives a `QueryWarning`.
+
+        Keyword Args:
+            order_by (object): A field, `Desc(field)` or a tuple of these. The key or an index must give this order.
+                None sorts before all values. If the class has a field `order_by`, this is a condition unless it
+                contains `Desc` or a field of `c`.
+            index (str): The index to use. Required for a partial one.
+            reverse (bool): Whether to start at the other end.
+            limit (int): Number of rows. None: all.
+            where (object): Function of a row, as a further condition. Or an expression, or a dict of keyword
+                conditions.
+            scan (bool): Whether to read the whole table if no key or index begins with a field of the conditions.
+            fields (Sequence[str]): Return dicts of these fields instead of records. If the index contains them and the
+                class has no validators, no rows are read.
 
         Raises:
             RowError: The query would read the whole table, and `scan` is not set. Or no index gives the order:
@@ -269,10 +272,12 @@ class TableQueries(Generic[R]):
             snapshot: A snapshot, or a client for a new one. A transaction is refused, because it may change between
                 two readings.
             conditions: As in `query`.
-            types: Other Arrow types for some fields, or their names: `{"price": "decimal(12, 2)"}`. "string" holds
-                any value. "datetime" and "Decimal" stand for all values of that class, so
-                `{"datetime": "timestamp[us]"}` is for a class whose times have no zone.
             keywords: The keywords and options of `query`, such as `fields`, `order_by` and `limit`.
+
+        Keyword Args:
+            types (Mapping[str, object]): Other Arrow types for some fields, or their names:
+                `{"price": "decimal(12, 2)"}`. "string" holds any value. "datetime" and "Decimal" stand for all values
+                of that class, so `{"datetime": "timestamp[us]"}` is for a class whose times have no zone.
         """
         from pytikv.model.arrow.rows import arrow_rows
 
