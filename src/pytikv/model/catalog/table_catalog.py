@@ -58,8 +58,8 @@ class Catalog:
         self.key = declaration.layout.catalog_key
         self._schema = declaration.schema
         self.comparisons = Comparisons(declaration.layout.everything())
-        self._readable: tuple[Callable[[], object], Leases, View] = (lambda: None, Leases(b""), View.none())
-        """The backend of the last read, and the view that allowed it."""
+        self._readable: tuple[Callable[[], object], Leases, int, int] = (lambda: None, Leases(b""), 0, 0)
+        """The backend of the last read, its leases, and `until` and `generation` of the view that allowed it."""
         self._proofs = UpgradeProofs(declaration, stored)
         names = (sorted(declaration.stored_names), declaration.renamed)
         self._identity = repr(
@@ -194,8 +194,8 @@ class Catalog:
 
     def may_read(self, txn: Reader) -> bool:
         """Tell whether `require_table` is known to pass. Every read by key asks this, so it is kept short."""
-        backend, leases, view = self._readable
-        return reads_before(txn, backend(), view.until) and view.generation == leases.generation
+        backend, leases, until, generation = self._readable
+        return reads_before(txn, backend(), until) and generation == leases.generation
 
     async def require_table(self, txn: Reader) -> None:
         """Raise SchemaError if the declaration would misread the rows. Writes nothing."""
@@ -208,7 +208,7 @@ class Catalog:
         if view is None:
             view = await leases.view(backend, await read_ts(txn))
         if await self._fits(backend, view):
-            self._readable = (weakref.ref(backend), leases, view)
+            self._readable = (weakref.ref(backend), leases, view.until, view.generation)
         else:
             await self._refuse_misfit(backend, await leases.read(backend))
 

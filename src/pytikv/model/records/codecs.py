@@ -233,9 +233,11 @@ class RowCodec(Framing[R]):
 
     def decode_one(self, value: bytes) -> R:
         """Decode a record that has a single value. Raises RowError."""
-        if self._whole is not None and value.startswith(self.frame_head):
+        # `removeprefix` is faster than `startswith` and a slice.
+        body = value.removeprefix(self.frame_head)
+        if self._whole is not None and len(body) < len(value):
             try:
-                return self._whole(value[len(self.frame_head) :])
+                return self._whole(body)
             except REFUSALS:
                 pass  # `decode` handles old fields, or raises a RowError that names the field
         return self.decode((value,))

@@ -34,7 +34,7 @@ from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.storage.digests import sha256
 from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema
-from pytikv.model.storage.tuples import Desc, decode, encode, prefix_range
+from pytikv.model.storage.tuples import Desc, decode, encode, encode_int, prefix_range
 
 __all__ = ["Entry", "Layout", "Range", "Span", "given_key"]
 
@@ -131,11 +131,13 @@ class Layout:
     def encoded(self, key: Any) -> bytes:
         """Encode a key that a caller passed. Raises RowError."""
         if type(key) in self._plain_keys:
-            return encode((key,))
+            return encode_int(key)
         return self.encoded_key(self.key_from(key))
 
     def encoded_key(self, key: Sequence[Any]) -> bytes:
         """Encode the key values of a row, without the head. Raises RowError."""
+        if len(key) == 1 and type(key[0]) in self._plain_keys:
+            return encode_int(key[0])
         return self.encode_parts(self.schema.key, key, "the key")
 
     def encode_parts(self, parts: tuple[Part, ...], values: Sequence[Any], what: str) -> bytes:

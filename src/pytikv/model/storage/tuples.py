@@ -48,7 +48,7 @@ from typing import Any, Final
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.records.scalars import SCALARS
 
-__all__ = ["PART_SIZES", "Desc", "decode", "encode", "part_ends", "prefix_range"]
+__all__ = ["PART_SIZES", "Desc", "decode", "encode", "encode_int", "part_ends", "prefix_range"]
 
 _INVERT: Final = bytes(range(255, -1, -1))
 _BYTES, _STR, _NESTED, _ZERO, _FLOAT, _DECIMAL = 1, 2, 5, 0x14, 0x21, 0x42
@@ -96,7 +96,7 @@ def encode(parts: Iterable[Any]) -> bytes:
     for part in parts:
         kind = type(part)
         if kind is int:  # int and str are the most common, so avoid the lookup
-            out += _SMALL[part] if 0 <= part < 256 else _encode_int(part)
+            out += _SMALL[part] if 0 <= part < 256 else encode_int(part)
         elif kind is str and part.isprintable():  # it has no zero and no lone surrogate
             out += f"\x02{part}\0".encode()
         else:
@@ -148,9 +148,10 @@ def _encode_text(part: str | bytes, end: bytes) -> bytes:
         raise InvalidArgument("a key cannot contain a str with lone surrogates") from None
 
 
-def _encode_int(part: int) -> bytes:
-    if part == 0:
-        return b"\x14"
+def encode_int(part: int) -> bytes:
+    """Return the same as `encode((part,))` for an int."""
+    if 0 <= part < 256:
+        return _SMALL[part]
     size = (part.bit_length() + 7) // 8
     if part > 0:
         body = part.to_bytes(size)
@@ -188,14 +189,14 @@ def _encode_decimal(part: decimal.Decimal) -> bytes:
     assert isinstance(exponent, int)
     kept = bytes(digits).lstrip(b"\0")
     exponent += len(kept)
-    body = _encode_int(exponent) + bytes(digit + 1 for digit in kept.rstrip(b"\0")) + b"\0"
+    body = encode_int(exponent) + bytes(digit + 1 for digit in kept.rstrip(b"\0")) + b"\0"
     return b"\x42\x01" + body.translate(_INVERT) if sign else b"\x42\x03" + body
 
 
 _ENCODERS: Final[dict[type, Callable[[Any], bytes]]] = {
     type(None): lambda _: b"\0",
     bool: lambda part: b"\x27" if part else b"\x26",
-    int: _encode_int,
+    int: encode_int,
     float: _encode_float,
     decimal.Decimal: _encode_decimal,
     **{scalar.cls: scalar.fixed_key.write for scalar in SCALARS if scalar.fixed_key},
