@@ -194,6 +194,20 @@ def test_apply_refuses_a_declaration_that_would_misread(db):
         apply(db, [declared([BASE, field("text", bytes, b"")])])
 
 
+def test_a_higher_version_is_not_held_to_the_types_of_a_lower_one(db):
+    binary, grouped = field("text", bytes, b""), field("notes", str, "") | {"groups": {"cold": ["notes"]}}
+    deployed(db, declared([BASE]))
+    # A write does not store this description, because it has a new group.
+    upgrading = declared([BASE, binary, grouped, {"version": 2, "upgrade": {1: lambda row: row | {"text": ""}}}])
+    upgrading.migrate(db)
+
+    cleaned_up = declared([BASE, binary, grouped, {"version": 2}])
+    assert {row.text for row in cleaned_up.query(db.snapshot())} == {b""}
+    apply(db, [cleaned_up])
+    with pytest.raises(SchemaError, match=r"type of text: bytes, now str.*raise its version"):
+        apply(db, [declared([BASE, grouped])])
+
+
 # --- what only the rows show ------------------------------------------------------------------------------------------
 
 

@@ -18,7 +18,7 @@ from pytikv.model.catalog.descriptions import read_description, save_description
 from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.description.changes import Change, Difference
 from pytikv.model.description.differences import GROUP_MOVE, differences
-from pytikv.model.description.misreads import misread
+from pytikv.model.description.misreads import MISREAD_ADVICE, misread
 from pytikv.model.description.value import Description
 from pytikv.model.dispatch import in_client
 from pytikv.model.errors import SchemaError, read_only, shown
@@ -190,7 +190,7 @@ async def _release_before(db: AsyncTransactionClient, table: Table[Any]) -> Desc
 async def _refuse_misread(db: AsyncTransactionClient, table: Table[Any], before: Description | None) -> None:
     reason = misread(before, table.description) if before and before.keys == table.description.keys else ""
     if reason and not await is_empty(snapshot_at(backend_of(db), None), table.rows.layout.ranges(None)):
-        raise SchemaError(f"table {table.name!r} would misread its stored rows ({reason}): declare it as before")
+        raise SchemaError(f"table {table.name!r} would misread its stored rows ({reason}): {MISREAD_ADVICE}")
 
 
 def _found_in_sample(table: Table[Any], trial: Trial, history: History) -> Iterable[Difference]:

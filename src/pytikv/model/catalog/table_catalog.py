@@ -39,6 +39,7 @@ from pytikv.model.catalog.leases import Leases, View
 from pytikv.model.catalog.row import BUILDING, MISSING, READY, CatalogRow, marked_version
 from pytikv.model.catalog.transitions import Transitions, is_empty
 from pytikv.model.catalog.upgrade_proofs import UpgradeProofs
+from pytikv.model.description.misreads import MISREAD_ADVICE
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.stored_rows import StoredRows
 from pytikv.types import MAX_TIMESTAMP
@@ -96,8 +97,8 @@ class Catalog:
         self._refuse_moved(self.duty_of(view).moved)
         if reason := await self.comparisons.misread(backend, view.row.description):
             raise SchemaError(
-                f"this program would misread the rows of table {self._schema.name!r} ({reason}): declare the table as "
-                "before. pytikv table plan lists the differences"
+                f"this program would misread the rows of table {self._schema.name!r} ({reason}): {MISREAD_ADVICE}. "
+                "pytikv table plan lists the differences"
             )
 
     async def load(self, backend: TxnBackend) -> View:

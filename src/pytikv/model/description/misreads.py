@@ -12,7 +12,9 @@ from pytikv.model.description.field_differences import has_upgrade, same_fields
 from pytikv.model.description.field_types import NULL, Schema, scalar_in
 from pytikv.model.description.value import Description
 
-__all__ = ["misread"]
+__all__ = ["MISREAD_ADVICE", "misread"]
+
+MISREAD_ADVICE: Final = "declare the table as before, or raise its version if the stored values do have these types"
 
 _WIRE_FORMS: Final = {
     **dict.fromkeys(("int32", "int64", "uint32", "uint64", "bool", "enum"), "varint"),
@@ -30,6 +32,8 @@ def misread(stored: Description, declared: Description) -> str:
         return f"shards: {stored.shards or 'none'}, now {declared.shards or 'none'}"
     if stored.codec != declared.codec or has_upgrade(stored, declared) != has_upgrade(declared, stored):
         return ""  # another codec raises RowError, and an upgrade may convert anything
+    if declared.version > stored.version:
+        return ""  # a release in between may have converted the rows, without storing its description
     for old, new in same_fields(stored, declared):
         if new.number and old.name != new.name and old.name in declared.fields and new.name in stored.fields:
             return f"number {new.number}: the field {old.name}, now {new.name}"
