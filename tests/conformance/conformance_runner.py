@@ -86,9 +86,10 @@ def new_run() -> str:
 class Runner:
     """Runs scenarios on one cluster, one after the other."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Cluster, last_base_ms: int = 0) -> None:
+        """`last_base_ms`: that of an earlier runner on the same cluster."""
         self._cluster = cluster
-        self._past = 0
+        self.last_base_ms = last_base_ms
         self._header = pdpb.RequestHeader(cluster_id=cluster.cluster_id)
 
     async def play(self, scenario: Tree) -> list[str]:
@@ -124,8 +125,8 @@ class Runner:
     async def _base(self) -> int:
         """Return a base for timestamps that no other scenario uses: PD's time minus 20 s."""
         answer = await self._tso(pdpb.TsoRequest(header=self._header, count=1))
-        self._past = max(answer.timestamp.physical - 20_000, self._past + 1)
-        return self._past << 18
+        self.last_base_ms = max(answer.timestamp.physical - 20_000, self.last_base_ms + 1)
+        return self.last_base_ms << 18
 
     async def _now(self) -> int:
         """Return the present time as the base. It is above all earlier timestamps, but in the past when it is used."""

@@ -49,13 +49,19 @@ def cluster_of(real_binaries):
         yield of
 
 
+@pytest.fixture(scope="module")
+def last_bases():
+    """PD's clock moves in steps of 50 ms, so two quick scenarios would otherwise get the same timestamps."""
+    return {}
+
+
 def is_before_9(cluster):
     (store,) = cluster.launcher.pd("stores")["stores"]
     return int(store["store"]["version"].partition(".")[0]) < 9
 
 
 @pytest.mark.parametrize(("scenario", "transport"), CASES)
-def test_on_real_tikv(cluster_of, scenario, transport):
+def test_on_real_tikv(cluster_of, last_bases, scenario, transport):
     cluster = cluster_of(scenario["api"])
     addresses = cluster.pd.address, cluster.stores[0].address
     is_older = is_before_9(cluster)
@@ -66,11 +72,12 @@ def test_on_real_tikv(cluster_of, scenario, transport):
         rt = ShiftedRuntime()
         try:
             async with external(rt, addresses, batch=transport == "batch") as wire:
-                runner = Runner(wire)
+                runner = Runner(wire, last_bases.get(cluster, 0))
                 # A split or an election also raises that timestamp, which spoils a scenario at the present.
                 for _ in range(3 if scenario.get("clock") == "now" else 1):
                     if not (differences := await runner.play(scenario)):
                         break
+                last_bases[cluster] = runner.last_base_ms
                 return differences
         finally:
             await rt.close()

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import inspect
+import itertools
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from typing import Any
 
@@ -111,10 +112,14 @@ def rows(name: str, *args: Any, locks: bool = False, **options: Any) -> tuple[st
 
 
 def commit(**options: Any) -> Use:
+    # An interrupted pipelined transaction may leave locks, for which the next one would wait 20 s.
+    suffixes = (b"%d" % number for number in itertools.count()) if "pipelined" in options else itertools.repeat(b"")
+
     async def use(clients: Clients) -> None:
+        suffix = next(suffixes)
         async with inside(clients.db.begin(**options)) as txn:
             for key in KEYS:
-                await done(txn.put(key, b"1"))
+                await done(txn.put(key + suffix, b"1"))
 
     return use
 
