@@ -55,6 +55,7 @@ def test_a_single_changed_row_among_thousands_is_found(db):
         upgraded(Renaming()).count(db.snapshot(), city="Oslo")
 
 
+@pytest.mark.own_server("on a cluster, each query tries all rows until a lease has passed")
 def test_each_row_is_tried_once(db):
     function = Renaming()
     new = upgraded(function)
