@@ -20,7 +20,12 @@ from pytikv.server.toml_file import read_toml
 STORE_KEYS = {
     *("storage.api-version", "storage.enable-ttl", "storage.reserve-space", "storage.reserve-raft-space"),
     *("storage.block-cache.capacity", "rocksdb.max-open-files", "raftdb.max-open-files", "log.level"),
-    *("server.graceful-shutdown-timeout", "cdc.min-ts-interval", "raftstore.pd-store-heartbeat-tick-interval"),
+    *(
+        "server.graceful-shutdown-timeout",
+        "cdc.min-ts-interval",
+        "causal-ts.alloc-ahead-buffer",
+        "raftstore.pd-store-heartbeat-tick-interval",
+    ),
 }
 
 

@@ -26,8 +26,8 @@ _MAX_IDLE_S: Final = 45.0
 _CREATE_S: Final = 60.0
 _FIRST_BORDERS: Final = {"", *(f"{mode}00000{number}00000000FB" for mode in ("72", "78") for number in (0, 1))}
 """Where regions begin in a new cluster of any API version: PD splits off the default keyspace."""
-# With TiKV's interval, an ordered watch would wait up to a second for each change.
-_STORE_CONFIG: Final = {"cdc": {"min-ts-interval": "100ms"}}
+# With TiKV's defaults, an ordered watch would wait more than three seconds for each change.
+_STORE_CONFIG: Final = {"cdc": {"min-ts-interval": "100ms"}, "causal-ts": {"alloc-ahead-buffer": "100ms"}}
 
 
 def real_cluster(binaries: str, api_version: str, stores: int) -> LocalCluster:
