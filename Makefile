@@ -56,7 +56,7 @@ test-long: $(STAMP) ## Run the long tests: fault runs, simulations and large inp
 test-tikv: $(STAMP) ## Run the tests on real PD and TiKV (BINARIES=~/.tiup, or a folder with pd-server and tikv-server)
 	@[ -n "$(BINARIES)" ] || { echo "make test-tikv needs real servers. Install them with \`tiup install pd:v8.5.7 tikv:v8.5.7\`" \
 	  "and pass BINARIES=~/.tiup, or pass a folder with pd-server and tikv-server." >&2; exit 2; }
-	$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal --long --pytikv-binaries="$(BINARIES)" $(ARGS)
+	$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal --pytikv-binaries="$(BINARIES)" $(ARGS)
 
 newest: ## Run the clients' tests on the newest supported Python, from PATH or conda-forge; without it, only name it
 	@python=$$(command -v python$(NEWEST)); \

@@ -21,7 +21,7 @@ from pytikv.tools.simulation.store_records import settle
 from pytikv.tools.simulation.txn_simulation import account_totals
 from pytikv.tools.simulation.txn_workload import TxnProcess, TxnWorkload
 
-pytestmark = [pytest.mark.long, pytest.mark.process, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.long(on_tikv=True), pytest.mark.process, pytest.mark.timeout(900)]
 
 CLIENTS = 5
 COMMITS_BETWEEN_FAULTS = 25

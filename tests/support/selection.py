@@ -2,7 +2,8 @@
 
 * `make test` runs those without the mark `long`, and `make test-long` the others.
 * `make test-tikv` passes `--pytikv-binaries`. It runs every test that gets its store from `tests/support/places.py` or
-  from the fixtures of pytikv's plugin, unless the test has the mark `own_server`.
+  from the fixtures of pytikv's plugin, unless the test has the mark `own_server`. Of the long tests, it runs only
+  those with `long(on_tikv=True)`, unless it gets `--long`.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    too_long = set() if config.getoption("--long") else _long_cases(items)
+    too_long = set() if config.getoption("--long") else _long_cases(items, config)
     wanted = {item: item not in too_long and _suits_the_servers(item, config) for item in items}
     config.hook.pytest_deselected(items=[item for item in items if not wanted[item]])
     items[:] = [item for item in items if wanted[item]]
@@ -44,13 +45,15 @@ def _api_version(item: pytest.Item) -> int:
     return 2 if "ttl" in case else 1 if re.search(r"v1\b|served-1\b|^1\b|-1\]", case) else 0
 
 
-def _long_cases(items: list[pytest.Item]) -> set[pytest.Item]:
+def _long_cases(items: list[pytest.Item], config: pytest.Config) -> set[pytest.Item]:
     seen, found = Counter[str](), set()
     for item in items:
         function = item.nodeid.partition("[")[0]
         seen[function] += 1
         mark = item.get_closest_marker("long")
-        if mark is not None and seen[function] > mark.kwargs.get("after", 0):
+        if mark is None or (mark.kwargs.get("on_tikv") and config.getoption("--pytikv-binaries")):
+            continue
+        if seen[function] > mark.kwargs.get("after", 0):
             found.add(item)
     return found
 

@@ -17,6 +17,7 @@ from pytikv.server.feed.hub import FeedSettings
 from pytikv.testing.sim import World
 from pytikv.tools.simulation.disk import Disk
 from tests.client.watch.watched import Watched
+from tests.support.places import EMBEDDED
 from tests.support.waiting import until_async
 
 QUICK = FeedSettings(min_ts_interval_s=0.01)
@@ -31,7 +32,7 @@ def quick(monkeypatch):
     monkeypatch.setattr(subscriptions, "CROWDED_PAUSE_S", 0.05)
 
 
-@pytest.fixture(params=["embedded", "served"])
+@pytest.fixture(params=[pytest.param("embedded", marks=EMBEDDED), "served"])
 def place(request, new_place, quick):
     return new_place("served v2", stores=3, feed=QUICK) if request.param == "served" else new_place()
 

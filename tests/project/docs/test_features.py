@@ -10,6 +10,7 @@ from pathlib import Path
 from tests.support.paths import ROOT
 
 PAGE = ROOT / "docs" / "completeness.md"
+LONG = {"pytest.mark.long", "pytest.mark.long(on_tikv=True)"}
 TESTS = Path(__file__).with_name("features.toml")
 
 
@@ -30,7 +31,7 @@ def is_quick(test: str) -> bool:
     if re.search(r"^pytestmark = .*mark\.long", text, re.MULTILINE):
         return False
     named = [node for node in ast.parse(text).body if getattr(node, "name", "").startswith(function or "test_")]
-    return not named or any("pytest.mark.long" not in map(ast.unparse, node.decorator_list) for node in named)
+    return not named or any(not LONG & set(map(ast.unparse, node.decorator_list)) for node in named)
 
 
 def test_every_feature_has_tests() -> None:

@@ -136,7 +136,7 @@ class Buyers:
             self.bought[id] = quantity
 
 
-@pytest.mark.long
+@pytest.mark.long(on_tikv=True)
 def test_stock_and_orders_add_up_although_a_leader_is_killed_under_load(real_binaries, tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
     (metrics := tmp_path / "metrics").mkdir()
