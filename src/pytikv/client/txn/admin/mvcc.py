@@ -91,10 +91,9 @@ def _lock(lock: kvrpcpb.MvccLock, values: dict[int, bytes], details: LockInfo | 
 def _version(write: kvrpcpb.MvccWrite, values: dict[int, bytes]) -> MvccVersion:
     kind = kvrpcpb.Op.Name(write.type)
     value: bytes | None = None
-    # A value that is not stored separately is in the record, even if the value is empty.
+    # The record's own value comes first, because an earlier flush of the transaction may have left a long one.
     if kind == "Put":
-        value = values.pop(write.start_ts, None)
-        value = write.short_value if value is None else value
+        value = write.short_value or values.pop(write.start_ts, b"")
     return MvccVersion(
         kind=kind,
         start_ts=Timestamp(write.start_ts),
