@@ -90,3 +90,4 @@ class ConnectOptions(TypedDict, total=False):
     slow_log: float | None
     gc_interval: float | None
     gc_life_time: float
+    forwarding: bool

@@ -246,6 +246,10 @@ class ClientConfig:
     gc_life_time: float = field(default=600.0, metadata=kinds.kind(kinds.seconds(1.0, 315_360_000.0)))
     """Seconds for which these garbage collections keep old versions readable."""
 
+    forwarding: bool = field(default=False, metadata=kinds.kind(kinds.boolean))
+    """Whether requests for a store that this client cannot reach go through another store, and requests for PD's leader
+    through another member. The client returns to the direct way when that works again."""
+
     def __post_init__(self) -> None:
         for option in dataclasses.fields(self):
             value = getattr(self, option.name)
