@@ -105,7 +105,7 @@ class _LanePool(_Pool):
         from pytikv.client.connections.middleware import MiddlewareChannel
 
         super().__init__()
-        self._middleware: Any = MiddlewareChannel(_Pool(), "127.0.0.1:20160", None, ())  # type: ignore[arg-type]
+        self._middleware: Any = MiddlewareChannel(_Pool(), "127.0.0.1:20160", None, ())  # type: ignore[arg-type]  # a stand-in
 
     async def channel(self, address: str, deadline: float) -> Any:
         return self._middleware

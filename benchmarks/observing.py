@@ -109,7 +109,7 @@ def measure() -> list[Line]:
     for _ in range(_ROUNDS):
         _take(least, "off", _seconds(_Null()))
         for name, (switch_on, _) in _WAYS.items():
-            observed = ObservedRaw(_Null(), Telemetry(time.monotonic, time.time, "tikv://127.0.0.1:2379"))  # type: ignore[arg-type]
+            observed = ObservedRaw(_Null(), Telemetry(time.monotonic, time.time, "tikv://127.0.0.1:2379"))  # type: ignore[arg-type]  # a stand-in
             with switch_on():
                 _take(least, name, _seconds(observed))
     off = least.pop("off")

@@ -48,6 +48,19 @@ def test_no_machine_paths() -> None:
         assert not re.search(r"/work/|/root/", path.read_text()), path
 
 
+def test_each_ignore_for_a_type_checker_has_its_code_and_a_reason() -> None:
+    ignore = re.compile(r"# *(type|pyright): *ignore")
+    explained = re.compile(r"ignore\[[^]]+\] +(# (?!noqa|type:|pyright:)|\()\S")
+    others = [path for folder in ("benchmarks", "examples", "tools") for path in (ROOT / folder).rglob("*.py")]
+    bare = [
+        f"{path.relative_to(ROOT)}:{number}"
+        for path in [*SOURCES, *others]
+        for number, line in enumerate(path.read_text().splitlines(), 1)
+        if ignore.search(line) and not explained.search(line)
+    ]
+    assert bare == [], "write it as `# type: ignore[code]  # reason`"
+
+
 def test_the_tests_have_the_folders_of_the_source() -> None:
     others = ("conformance", "interop", "project", "support")
     folders = {path.parent.relative_to(ROOT / "tests") for path in (ROOT / "tests").rglob("test_*.py")}

@@ -153,7 +153,7 @@ class LocalCluster:
         known.launcher, known.control = os.getpid(), ""
         given = {"stores": (self._stores, len(known.stores)), "pds": (self._pds, len(known.pds))}
         given["tls"] = self._tls, bool(known.certificates)
-        given["api_version"] = self._api_version, known.api_version  # type: ignore[assignment]
+        given["api_version"] = self._api_version, known.api_version  # type: ignore[assignment]  # the values differ in type
         for option, (wanted, has) in given.items():
             if wanted not in (None, has):
                 raise ClusterError(f"cluster {known.name} has {option} {has}, not {wanted}; choose another name")

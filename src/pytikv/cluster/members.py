@@ -93,7 +93,7 @@ def merged(base: Mapping[str, Any], over: Mapping[str, Any]) -> dict[str, Any]:
     for key, value in over.items():
         old = result.get(key)
         both_tables = isinstance(old, Mapping) and isinstance(value, Mapping)
-        result[key] = merged(old, value) if both_tables else value  # type: ignore[arg-type]
+        result[key] = merged(old, value) if both_tables else value  # type: ignore[arg-type]  # both are mappings
     return result
 
 

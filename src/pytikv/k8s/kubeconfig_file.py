@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
-import yaml  # type: ignore[import-untyped]
+import yaml  # type: ignore[import-untyped]  # it has no annotations
 
 from pytikv.errors import ConfigError
 
@@ -100,7 +100,7 @@ class Kubeconfig(msgspec.Struct, rename="kebab"):
     current_context: str | None = None
 
 
-class _Loader(yaml.SafeLoader):  # type: ignore[misc]
+class _Loader(yaml.SafeLoader):  # type: ignore[misc]  # yaml has no annotations
     """Reads dates and `!!binary` as text, because kubectl converts the file to JSON."""
 
 

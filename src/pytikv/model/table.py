@@ -375,9 +375,8 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
     def update(self, txn: Writable, key: object, **changes: object) -> R | None: ...
     @overload
     def update(self, txn: AsyncWritable, key: object, **changes: object) -> Coroutine[Any, Any, R | None]: ...
-    # Type checkers do not see that arguments by name arrive in `changes`.
-    @_also_by_name  # type: ignore[misc]
-    def update(self, txn: object = ..., key: object = ..., /, **changes: object) -> object:  # pyright: ignore[reportInconsistentOverload]
+    @_also_by_name  # type: ignore[misc]  # arguments by name arrive in `changes`
+    def update(self, txn: object = ..., key: object = ..., /, **changes: object) -> object:  # pyright: ignore[reportInconsistentOverload] (as above)
         """Change fields of a row and return the new row, or None if there is none.
 
         Stored fields that the class does not have stay as they are. A program of another release may need them. `put`

@@ -202,8 +202,8 @@ class Telemetry:
         contains, for calls that do not raise every failure.
         """
         if _is_idle is not None and _is_idle():
-            return coroutine  # type: ignore[return-value]
-        return self._observe(method, coroutine, facts, failure_of)  # type: ignore[return-value]
+            return coroutine  # type: ignore[return-value]  # a native coroutine
+        return self._observe(method, coroutine, facts, failure_of)  # type: ignore[return-value]  # a native coroutine
 
     def call(
         self, method: str, facts: dict[str, Any] | None, operation: Callable[..., Coroutine[Any, Any, T]], *args: Any
@@ -214,8 +214,8 @@ class Telemetry:
         awaited.
         """
         if _is_idle is not None and _is_idle():
-            return operation(*args)  # type: ignore[return-value]
-        return self._begin(method, facts, operation, args)  # type: ignore[return-value]
+            return operation(*args)  # type: ignore[return-value]  # a native coroutine
+        return self._begin(method, facts, operation, args)  # type: ignore[return-value]  # a native coroutine
 
     async def _begin(
         self,
@@ -301,8 +301,8 @@ def as_step(
     # No argument is keyword-only, because CPython 3.11 does not specialize the calls of such a function.
     record = current_record()
     if record is None:
-        return coroutine  # type: ignore[return-value]
-    return _timed(record, now, kind, name, coroutine, store, detail)  # type: ignore[return-value]
+        return coroutine  # type: ignore[return-value]  # a native coroutine
+    return _timed(record, now, kind, name, coroutine, store, detail)  # type: ignore[return-value]  # a native coroutine
 
 
 async def _timed(

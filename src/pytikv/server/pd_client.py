@@ -111,7 +111,7 @@ class PdClient:
         response: Any = await self._unary(path, request, response_type)
         if response.header.error.type:
             raise PdRefusal(response.header.error)
-        return response  # type: ignore[no-any-return]
+        return response  # type: ignore[no-any-return]  # it is a `response_type`
 
     # --- calls --------------------------------------------------------------------------------------------------------
 

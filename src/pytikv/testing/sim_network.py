@@ -235,7 +235,7 @@ class SimTransport:
         for side in (self, self.peer):
             side._held.clear()
             side._closing = True
-            side.runtime.ready.append(lambda side=side: side.lose(error))  # type: ignore[misc]
+            side.runtime.ready.append(lambda side=side: side.lose(error))  # type: ignore[misc]  # mypy cannot infer a lambda with a default
 
     def lose(self, error: BaseException | None) -> None:
         """Close this end."""

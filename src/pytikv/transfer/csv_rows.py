@@ -68,7 +68,7 @@ class _Reader:
 
     def records(self) -> Iterator[list[str]]:
         """Return the remaining records. After a csv.Error, call `push_back` and then this again."""
-        return csv.reader(self._feed(), **self._options)  # type: ignore[arg-type]
+        return csv.reader(self._feed(), **self._options)  # type: ignore[arg-type]  # the options differ in type
 
     def _feed(self) -> Iterator[str]:
         keep = self.kept.append
@@ -92,7 +92,7 @@ class _Reader:
     def one_a_line(self, lines: list[str], width: int) -> list[list[str]] | None:
         """Parse lines, each of which is a whole record with `width` cells. Return None if they are not."""
         try:
-            records = list(csv.reader(lines, **self._options))  # type: ignore[arg-type]
+            records = list(csv.reader(lines, **self._options))  # type: ignore[arg-type]  # the options differ in type
         except csv.Error:
             return None
         if len(records) != len(lines) or set(map(len, records)) != {width}:

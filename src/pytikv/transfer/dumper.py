@@ -79,7 +79,7 @@ def _json_writer(text: io.TextIOBase) -> Callable[[str, str], object]:
 
 @contextlib.contextmanager
 def _text(out: BinaryIO, *, compress: bool) -> Iterator[io.TextIOBase]:
-    data: BinaryIO = gzip.GzipFile(fileobj=out, mode="wb") if compress else out  # type: ignore[assignment]
+    data: BinaryIO = gzip.GzipFile(fileobj=out, mode="wb") if compress else out  # type: ignore[assignment]  # GzipFile has the methods of BinaryIO
     text = io.TextIOWrapper(data, encoding="utf-8", newline="", write_through=False)
     try:
         yield text

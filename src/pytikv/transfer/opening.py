@@ -57,7 +57,7 @@ class Source:
 def _refuse_bytes(error: UnicodeError) -> tuple[str, int]:
     data = error.object[error.start : error.start + 1].hex().upper() if isinstance(error, UnicodeDecodeError) else "?"
     raise InvalidArgument(
-        f"the file contains the byte {data}, which is not {error.encoding}: name its encoding, as in encoding='cp1252'"  # type: ignore[attr-defined]
+        f"the file contains the byte {data}, which is not {error.encoding}: name its encoding, as in encoding='cp1252'"  # type: ignore[attr-defined]  # each kind of UnicodeError has an encoding
     )
 
 
@@ -140,7 +140,7 @@ class _Checked(io.RawIOBase):
 
     def readinto(self, buffer: Any) -> int:
         try:
-            return cast("int", self._data.readinto(buffer))  # type: ignore[attr-defined]
+            return cast("int", self._data.readinto(buffer))  # type: ignore[attr-defined]  # binary files have it
         except (EOFError, zlib.error, gzip.BadGzipFile, zipfile.BadZipFile) as error:
             raise InvalidArgument(f"{self._name} is damaged or incomplete: {error}") from None
 

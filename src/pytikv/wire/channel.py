@@ -65,8 +65,7 @@ class ClientChannel(ClientConnection):
             and (sent := batch.send_now(slot, request)) is not None
         ):
             look = now + self.config.keepalive
-            # A channel that has sent a command has a transport, which the type checker does not know.
-            data = self.rt.receive(self.transport, look if look < deadline else deadline)  # type: ignore[arg-type]
+            data = self.rt.receive(self.transport, look if look < deadline else deadline)  # type: ignore[arg-type]  # after a send there is a transport
             answer = batch.answer_in(data, *sent)
             if answer is not None:
                 return answer

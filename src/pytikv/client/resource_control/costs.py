@@ -113,7 +113,7 @@ def read_of_answer(name: str, answer: bytes) -> tuple[int, float]:
     if name not in _WITH_DETAILS:
         return 0, 0.0
     try:
-        details = _WITH_DETAILS[name].FromString(answer).exec_details_v2  # type: ignore[attr-defined]
+        details = _WITH_DETAILS[name].FromString(answer).exec_details_v2  # type: ignore[attr-defined]  # each of these responses has it
     except DecodeError:
         return 0, 0.0
     return details.scan_detail_v2.processed_versions_size, details.time_detail_v2.process_wall_time_ns / 1e6

@@ -314,8 +314,7 @@ def _add_locks(request: kvrpcpb.PrewriteRequest, terms: Terms, batch: Sequence[M
         # The lock must not expire before the latest commit_ts: other clients could not see a fallback to 2PC.
         span_ms = Timestamp(terms.max_commit_ts).physical_ms - Timestamp(terms.start_ts).physical_ms
         request.lock_ttl = max(terms.lock_ttl_ms, span_ms + 1)
-    # The stub accepts only the enum's members, not ints.
-    request.pessimistic_actions.extend([intent.action for _, _, _, intent in batch])  # type: ignore[misc]
+    request.pessimistic_actions.extend([intent.action for _, _, _, intent in batch])  # type: ignore[misc]  # the stub accepts only the enum's members
     for index, (_, _, _, intent) in enumerate(batch):
         if intent.expected_for_update_ts:
             request.for_update_ts_constraints.add(index=index, expected_for_update_ts=intent.expected_for_update_ts)

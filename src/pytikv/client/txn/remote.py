@@ -66,7 +66,7 @@ def _encode_extra(context: RequestContext) -> Extra:
         not_fill_cache=context.not_fill_cache,
         task_id=context.task_id,
         txn_source=context.txn_source,
-        disk_full_opt=context.disk_full_opt,  # type: ignore[arg-type]
+        disk_full_opt=context.disk_full_opt,  # type: ignore[arg-type]  # the stub knows the enum's members only
         resolved_locks=context.resolved_locks,
         committed_locks=context.committed_locks,
     )

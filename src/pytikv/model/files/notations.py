@@ -377,4 +377,4 @@ class ColumnForm:
         if len(left) > 1:
             raise ValueError(f"contains {self._doubtful!r}, which is ambiguous: {which}")
         (one,) = left
-        return Form(order=one) if self.has_dates else Form(decimal=one)  # type: ignore[arg-type]
+        return Form(order=one) if self.has_dates else Form(decimal=one)  # type: ignore[arg-type]  # `one` is of the kind that `has_dates` says

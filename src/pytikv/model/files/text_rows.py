@@ -202,7 +202,7 @@ class TextRows(Generic[R]):
         try:
             message: Any = self.records.cls()
             json_format.Parse(line, message, ignore_unknown_fields=True)
-            return message  # type: ignore[no-any-return]
+            return message  # type: ignore[no-any-return]  # it is a `cls`
         except json_format.ParseError as error:
             raise ValueError(str(error)) from None
 
@@ -269,7 +269,7 @@ class TextRows(Generic[R]):
         if self.records.kind == "protobuf":
             from google.protobuf import json_format
 
-            found = json_format.MessageToDict(record, preserving_proto_field_name=True)  # type: ignore[arg-type]
+            found = json_format.MessageToDict(record, preserving_proto_field_name=True)  # type: ignore[arg-type]  # this record is a message
             return json.dumps(found or self._first_default(record), ensure_ascii=False).encode()
         reshaped = self._model.reshaped(record, self._to_plain) if self._model is not None else None
         return self._by_field(record) if reshaped is None else self._encoded(reshaped)

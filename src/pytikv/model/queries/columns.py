@@ -43,11 +43,10 @@ class Column:
     def __repr__(self) -> str:
         return f"c.{self.name}"
 
-    # `object.__eq__` returns a bool, and type checkers expect the same here.
-    def __eq__(self, value: object) -> Condition:  # type: ignore[override]
+    def __eq__(self, value: object) -> Condition:  # type: ignore[override]  # `==` builds a condition
         return one_of(self._type.subject, (_member(self._type, value),))
 
-    def __ne__(self, value: object) -> Condition:  # type: ignore[override]
+    def __ne__(self, value: object) -> Condition:  # type: ignore[override]  # `!=` builds a condition
         return ~(self == value)
 
     def __hash__(self) -> int:

@@ -45,7 +45,7 @@ def per_class(make: Callable[..., T]) -> Callable[..., T]:
 
     def cached(cls: Any, *arguments: Any) -> T:
         try:
-            return cls.__dict__["__pytikv_cache__"][make, arguments]  # type: ignore[no-any-return]
+            return cls.__dict__["__pytikv_cache__"][make, arguments]  # type: ignore[no-any-return]  # `make` returned it
         except KeyError:
             if "__pytikv_cache__" not in cls.__dict__:
                 cls.__pytikv_cache__ = _Cache()

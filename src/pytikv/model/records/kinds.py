@@ -68,7 +68,7 @@ class _Struct(Records[R]):
 
         self.refuse_unknown(changes)
         try:
-            return msgspec.structs.replace(record, **changes)  # type: ignore[type-var]
+            return msgspec.structs.replace(record, **changes)  # type: ignore[type-var]  # this kind of record is a struct
         except (TypeError, ValueError) as error:
             raise self.error(f"rejects the change: {explained(error)}") from error
 

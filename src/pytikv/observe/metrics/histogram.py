@@ -77,7 +77,7 @@ class Cell(list[float]):
 
 
 def _text_of(bound: float) -> str:
-    text: str = floatToGoString(bound)  # type: ignore[no-untyped-call]
+    text: str = floatToGoString(bound)  # type: ignore[no-untyped-call]  # it has no annotations
     return text
 
 

@@ -44,7 +44,7 @@ def _scraped(registry: CollectorRegistry | None) -> CollectorRegistry:
     if not IS_MULTIPROCESS:
         return REGISTRY
     together = CollectorRegistry()
-    MultiProcessCollector(together)  # type: ignore[no-untyped-call]
+    MultiProcessCollector(together)  # type: ignore[no-untyped-call]  # it has no annotations
     return together
 
 

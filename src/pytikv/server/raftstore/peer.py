@@ -209,7 +209,7 @@ class Peer:
                 end += 1
             group = written[at:end]
             data = encode_writes([modify for _, modifies in group for modify in modifies])
-            if not self._propose(lambda data=data: self.node.propose(data), writes=group):  # type: ignore[misc]
+            if not self._propose(lambda data=data: self.node.propose(data), writes=group):  # type: ignore[misc]  # mypy cannot infer a lambda with a default
                 self.stop_serving()
                 return
             at = end

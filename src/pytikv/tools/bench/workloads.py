@@ -202,7 +202,7 @@ def ycsb(letter: str, prefix: bytes, **options: object) -> Ycsb:
     mix = YCSB.get(letter.lower())
     if mix is None:
         raise ConfigError(f"unknown YCSB workload {letter!r}: use one of {', '.join(YCSB)}")
-    return Ycsb(f"ycsb-{letter.lower()}", mix, prefix, **options)  # type: ignore[arg-type]
+    return Ycsb(f"ycsb-{letter.lower()}", mix, prefix, **options)  # type: ignore[arg-type]  # the options are its fields
 
 
 class Points:

@@ -76,7 +76,7 @@ def add_group(
     """Add a group of commands to `app`. `function` runs if no subcommand is given."""
     options = {"help": _help(function), "epilog": _epilog(examples), "invoke_without_command": True}
     _name_values(function)
-    group.callback(**options, rich_help_panel=panel)(function)  # type: ignore[arg-type]
+    group.callback(**options, rich_help_panel=panel)(function)  # type: ignore[arg-type]  # the options differ in type
     app.add_typer(group, name=name, rich_help_panel=panel)
 
 

@@ -338,7 +338,7 @@ class _Run:
                 self.judge.look(reached)
             for member in self.members.values():
                 if member.node.raft.role is Role.LEADER:
-                    self._quietly(lambda node=member.node: node.propose(b"last"))  # type: ignore[misc]
+                    self._quietly(lambda node=member.node: node.propose(b"last"))  # type: ignore[misc]  # mypy cannot infer a lambda with a default
             if self.judge.last > start + 2:
                 return
         raise BrokenPromise(f"nothing was committed in {_CALM_ROUNDS} rounds without faults")
