@@ -15,7 +15,6 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import doctest
-import itertools
 import os
 import re
 import socket
@@ -27,6 +26,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.paths import ROOT
+from tests.support.serving import Serving
 
 PAGES = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")])
 FENCE = re.compile(r'^```(\w+)(?: title="([^"]+)")?[^\n]*\n(.*?)^```$', re.MULTILINE | re.DOTALL)
@@ -71,29 +71,11 @@ def check_output(page: Path, block: Block, printed: str) -> None:
         assert matches, f"{page}:{block.line}: the page shows\n{block.output}but the example printed\n{printed}"
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def server_url() -> Iterator[str]:
-    yield from serve()
-
-
-@pytest.fixture(scope="module")
-def keyspaces_url() -> Iterator[str]:
-    names = (f"{page.stem}-{number}" for page in ON_SERVERS for number in range(page.read_text().count(MEMORY)))
-    yield from serve(*(f"--keyspace={name}" for name in names))
-
-
-def serve(*options: str) -> Iterator[str]:
-    addresses = [f"--{name}=127.0.0.1:0" for name in ("pd-addr", "addr", "status-addr")]
-    command = [sys.executable, "-m", "pytikv", "serve", *addresses, *options]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as server:
-        assert server.stdout is not None
-        line = server.stdout.readline()
-        assert line.startswith("ready "), line
-        try:
-            yield line.split()[1]
-        finally:
-            server.terminate()
-            assert server.wait(timeout=20) == 0
+    """A server for one page, so that no page sees the data of another."""
+    with Serving("2") as server:
+        yield server.url
 
 
 @pytest.fixture(scope="module")
@@ -167,11 +149,12 @@ def test_python_examples(page: Path, server_url: str, closed_address: str, tmp_p
 
 @pytest.mark.process
 @pytest.mark.parametrize("page", with_python(ON_SERVERS, "python"), ids=lambda p: str(p.relative_to(ROOT)))
-def test_python_examples_on_a_server(page: Path, keyspaces_url: str, tmp_path: Path) -> None:
-    stores = itertools.count()
-    source = program(page, {DEFAULT_URL: keyspaces_url})
-    source = re.sub(MEMORY, lambda _: f"{keyspaces_url}/{page.stem}-{next(stores)}", source)
-    run_program(page, source, tmp_path)
+def test_python_examples_on_a_server(page: Path, tmp_path: Path) -> None:
+    keyspaces = [f"store-{number}" for number in range(page.read_text().count(MEMORY))]
+    with Serving("2", keyspaces=tuple(keyspaces)) as server:
+        source = program(page, {DEFAULT_URL: server.url})
+        source = re.sub(MEMORY, lambda _: f"{server.url}/{keyspaces.pop()}", source)
+        run_program(page, source, tmp_path)
 
 
 @pytest.mark.process
