@@ -14,7 +14,7 @@ from typing import Any, Final, Protocol, TypeVar
 
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.rt.interface import Future, Runtime
-from pytikv.rt.tls import TLS
+from pytikv.rt.tls import TLS, load_client_tls
 from pytikv.server.cleanup import ROUND_S
 from pytikv.server.engine.interface import Buffers, Engine
 from pytikv.server.engine.opening import open_engine
@@ -28,6 +28,7 @@ from pytikv.server.metrics.store import StoreMetrics
 from pytikv.server.metrics.store_families import store_families
 from pytikv.server.pd.members import VERSION
 from pytikv.server.ports import Port, open_port
+from pytikv.server.services.forwarding import Forwarder
 from pytikv.server.splits import SplitLimits
 from pytikv.server.status import StoreSettings, status_handler, timed
 from pytikv.server.storage.api_version import ApiVersion
@@ -74,6 +75,7 @@ class StoreHost(BaseServer[_C]):
         self.feeds = FeedHub(config.feed)
         self._split_limits = SplitLimits(config.region_split_size_bytes, config.region_split_keys)
         self._ports: dict[str, Port] = {}
+        self._forwarder: Forwarder | None = None
         self._started_s = int(rt.time())
         self._stopping: Future[None] = rt.create_future()
         self._background: Future[None] | None = None
@@ -103,8 +105,10 @@ class StoreHost(BaseServer[_C]):
         )
 
     def _serve_store(self, routes: Mapping[bytes, Route]) -> None:
-        """Serve `routes` and gRPC's health service on the store's port."""
-        served = {**routes, **health_routes()}
+        """Serve `routes`, forwarded calls and gRPC's health service on the store's port."""
+        tls = self.config.tls
+        forwarder = self._forwarder = Forwarder(self.rt, None if tls is None else load_client_tls(tls))
+        served = {**forwarder.around(routes), **health_routes()}
         self._ports["store"].serve(lambda: ServerConnection(self.rt, served))
 
     def _status_handler(
@@ -150,6 +154,8 @@ class StoreHost(BaseServer[_C]):
         if not self._stopping.done():
             self._stopping.set_result(None)
         await self.rt.gather(*(port.close(self.rt, deadline) for port in ports.values()))
+        if self._forwarder is not None:
+            self._forwarder.close()
         background, self._background = self._background, None
         if background is not None:
             # At most one step over some thousand keys is running. The closed engine rejects whatever it still does.
