@@ -15,7 +15,7 @@ import random
 import statistics
 import time
 import uuid
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 import fsspec
 
@@ -36,26 +36,40 @@ class User:
     note: str
 
 
-def fill(db: pytikv.TransactionClient, users: Table[User], rows: int) -> None:
+def table_of_users(name: str) -> Table[User]:
+    return Table(name, User, key="id", unique=["email"], index=["city"])
+
+
+def some_users(rows: int, cities: int = 1000) -> Iterator[User]:
     rng = random.Random(1)
+    for number in range(rows):
+        city, note = f"city {rng.randrange(cities)}", rng.randbytes(40).hex()
+        yield User(number, f"user{number}@example.org", city, rng.randrange(10**6), note)
+
+
+def fill(db: pytikv.TransactionClient, users: Table[User], rows: int) -> None:
     with db.batch() as batch:
-        for number in range(rows):
-            city, note = f"city {rng.randrange(1000)}", rng.randbytes(40).hex()
-            batch.put(users, User(number, f"user{number}@example.org", city, rng.randrange(10**6), note))
+        for user in some_users(rows):
+            batch.put(users, user)
+
+
+def times_of(call: Callable[[], object]) -> tuple[float, float]:
+    """Return the duration and the CPU time of a call."""
+    began, cpu = time.perf_counter(), time.process_time()
+    call()
+    return time.perf_counter() - began, time.process_time() - cpu
 
 
 def one_round(db: pytikv.TransactionClient, root: str, rows: int, jobs: int, *, encrypt: bool) -> Times:
     """Return the duration and the CPU time of each step."""
     name = f"bench_{uuid.uuid4().hex[:8]}"
-    users, restored = (Table(each, User, key="id", unique=["email"], index=["city"]) for each in (name, f"{name}_old"))
-    prefix, folder = _prefix(name), f"{root.rstrip('/')}/{name}"
+    users, restored = table_of_users(name), table_of_users(f"{name}_old")
+    prefix, folder = table_prefix(name), f"{root.rstrip('/')}/{name}"
     recipient, identity = _key() if encrypt else (None, None)
     times: Times = {}
 
     def timed(step: str, call: Callable[[], object]) -> None:
-        began, cpu = time.perf_counter(), time.process_time()
-        call()
-        times[step] = (time.perf_counter() - began, time.process_time() - cpu)
+        times[step] = times_of(call)
 
     try:
         timed("fill", lambda: fill(db, users, rows))
@@ -66,7 +80,7 @@ def one_round(db: pytikv.TransactionClient, root: str, rows: int, jobs: int, *, 
         timed("restore", lambda: restore(folder, db, tables=[name], rename=rename, jobs=jobs, identity=identity))
         assert restored.count(db.snapshot()) == rows
     finally:
-        for start in (prefix, _prefix(restored.name)):
+        for start in (prefix, table_prefix(restored.name)):
             db.delete_range(start, prefix_end(start))
         files, path = fsspec.url_to_fs(folder)
         if files.exists(path):
@@ -74,7 +88,7 @@ def one_round(db: pytikv.TransactionClient, root: str, rows: int, jobs: int, *, 
     return times
 
 
-def _prefix(table: str) -> bytes:
+def table_prefix(table: str) -> bytes:
     return b"\x02%b\x00" % table.encode()
 
 

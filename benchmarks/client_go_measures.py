@@ -51,8 +51,8 @@ ROWS = (
     Row("snapshot scan of 100,000 pairs", "scan", 1, goal=0.9),
 )
 _ON_TIKV = "6c95a557"
-_OURS = Contender("ours", "ours_like_go.py")
-_THEIRS = Contender("client-go", "client_go.go")
+OURS = Contender("ours", "ours_like_go.py")
+THEIRS = Contender("client-go", "client_go.go")
 
 
 @contextlib.contextmanager
@@ -60,11 +60,11 @@ def network(effort: Effort, arrangement: str, delay_ms: int = 0) -> Iterator[Net
     """Run the server and both workers, with the keys written. Raises Unavailable."""
     with (
         harness.neutral_server(arrangement, regions=2, txn=True, delay_ms=delay_ms) as server,
-        contextlib.closing(Network(server, [_OURS, _THEIRS], effort, arrangement)) as net,
+        contextlib.closing(Network(server, [OURS, THEIRS], effort, arrangement)) as net,
     ):
         if net.missing:
             raise Unavailable("; ".join(net.missing.values()))
-        net.workers[_OURS.name].run("load", 1)
+        net.workers[OURS.name].run("load", 1)
         yield net
 
 
@@ -72,7 +72,7 @@ def measure(effort: Effort, rows: Sequence[Row], versions: dict[str, str]) -> li
     """Return the lines of each row: its time on all cores and on one core, and its instructions."""
     try:
         with network(effort, harness.ONE_CORE) as net:
-            versions[_THEIRS.name] = net.workers[_THEIRS.name].about["version"]
+            versions[THEIRS.name] = net.workers[THEIRS.name].about["version"]
             on_one_core = [_time(net, row) for row in rows]
         delayed = [_time_with_delay(effort, row) for row in rows if row.delay_ms]
         with network(effort, harness.ALL_CORES) as net:
@@ -82,8 +82,8 @@ def measure(effort: Effort, rows: Sequence[Row], versions: dict[str, str]) -> li
 
 
 def _time(net: Network, row: Row) -> Line:
-    entries = net.compare((_OURS.name, row.case), (_THEIRS.name, row.case), probe=row.sample)
-    keys = f"{_OURS.name}/{row.case}", f"{_THEIRS.name}/{row.case}"
+    entries = net.compare((OURS.name, row.case), (THEIRS.name, row.case), probe=row.sample)
+    keys = f"{OURS.name}/{row.case}", f"{THEIRS.name}/{row.case}"
     line = net.against(entries, f"{row.title}, times client-go's time", *keys, goal=row.goal, lower=True)
     if not line.skipped:
         line.detail = ", ".join(
@@ -100,7 +100,7 @@ def _time_with_delay(effort: Effort, row: Row) -> Line:
 
 def _costs(url: str, rows: Sequence[Row]) -> list[Line]:
     try:
-        costs = instructions.of_cases(harness.ROOT / "src", _OURS.script, url, {row.case: row.sample for row in rows})
+        costs = instructions.of_cases(harness.ROOT / "src", OURS.script, url, {row.case: row.sample for row in rows})
         gains = [_gain(url, row, costs[row.case], row.on_tikv) for row in rows if row.on_tikv]
     except Unavailable as error:
         return [Line("client-go: pytikv's instructions", skipped=str(error))]
@@ -113,7 +113,7 @@ def _costs(url: str, rows: Sequence[Row]) -> list[Line]:
 def _gain(url: str, row: Row, now: instructions.Cost, on_tikv: float) -> Line:
     """Compare a row's instructions with `_ON_TIKV`. The goal assumes that the client is the limit on TiKV."""
     with instructions.source_at(_ON_TIKV) as before:
-        then = instructions.of_cases(before, _OURS.script, url, {row.case: row.sample})[row.case]
+        then = instructions.of_cases(before, OURS.script, url, {row.case: row.sample})[row.case]
     detail = f"{now.instructions:,.0f} against {then.instructions:,.0f}"
     name = f"{row.title}, instructions against {_ON_TIKV}"
     return Line(name, "times", now.instructions / then.instructions, 1 / on_tikv, detail=detail)

@@ -1,5 +1,6 @@
-// Worker for client-go. The argument is PD's address. It has the cases of `ours_like_go.py`, which writes the keys, and
-// follows the protocol of `loop.py`. It is built in the module interop/go, which pins the version of client-go.
+// Worker for client-go. The arguments are PD's address and an optional prefix of all keys. It has the cases of
+// `ours_like_go.py`, which writes the keys, and follows the protocol of `loop.py`. It is built in the module interop/go,
+// which pins the version of client-go.
 package main
 
 import (
@@ -12,6 +13,7 @@ import (
 	"os"
 	"runtime"
 	"runtime/debug"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -34,10 +36,11 @@ const (
 
 var (
 	value     = bytes.Repeat([]byte("v"), 100)
-	keys      = makeKeys("point_")
-	otherKeys = makeKeys("apart_") // in another region than keys
-	scanStart = []byte("scan_")
-	scanEnd   = []byte("scan`")
+	keyPrefix = strings.Join(os.Args[2:], "")
+	keys      = makeKeys(keyPrefix + "point_")
+	otherKeys = makeKeys(keyPrefix + "apart_") // in another region than keys
+	scanStart = []byte(keyPrefix + "scan_")
+	scanEnd   = []byte(keyPrefix + "scan`")
 
 	// client-go uses async commit and 1PC only with a session id.
 	ctx = util.SetSessionID(context.Background(), 1)
@@ -187,9 +190,9 @@ func main() {
 	must(err)
 	log.ReplaceGlobals(quiet, properties)
 	var c clients
-	c.raw, err = rawkv.NewClientWithOpts(ctx, []string{os.Args[1]})
+	c.raw, err = rawkv.NewClientWithOpts(ctx, strings.Split(os.Args[1], ","))
 	must(err)
-	c.db, err = txnkv.NewClient([]string{os.Args[1]})
+	c.db, err = txnkv.NewClient(strings.Split(os.Args[1], ","))
 	must(err)
 	serve(map[string]func(int) error{
 		"raw_get":        oneByOne(c.rawGet),

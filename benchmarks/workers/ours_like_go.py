@@ -1,7 +1,7 @@
-"""Worker for pytikv with the cases of `client_go.go`: the same keys, calls and checks. The argument is the URL.
+"""Worker for pytikv with the cases of `client_go.go`: the same keys, calls and checks.
 
-Calls that run one after the other use the blocking clients, and calls in flight use asyncio. All options are defaults,
-except in 2PC.
+The arguments are the URL and an optional prefix of all keys. Calls that run one after the other use the blocking
+clients, and calls in flight use asyncio. All options are defaults, except in 2PC.
 """
 
 from __future__ import annotations
@@ -17,19 +17,22 @@ import pytikv
 
 SCAN_PAIRS = 100_000
 VALUE = b"v" * 100
+PREFIX = "".join(sys.argv[2:]).encode() if __name__ == "__main__" else b""
 KEYS, OTHER_KEYS = (
-    [b"%s%08d" % (prefix, i * 7919 % loop.KEY_COUNT) for i in range(loop.KEY_COUNT)]
-    for prefix in (b"point_", b"apart_")
+    [b"%s%s%08d" % (PREFIX, name, i * 7919 % loop.KEY_COUNT) for i in range(loop.KEY_COUNT)]
+    for name in (b"point_", b"apart_")
 )
 """Keys in a scattered order. The two lists are in different regions."""
 
 
 def cases(url: str) -> dict[str, loop.Case]:
-    """Connect, and return the cases. `load` writes the keys that both workers read."""
+    """Connect, and return the cases. `load` writes the keys that both workers read, `load_txn` in transactions."""
     raw, db = pytikv.RawClient.connect(url), pytikv.TransactionClient.connect(url)
 
-    def load(_: int) -> None:
-        raw.batch_put(dict.fromkeys([*KEYS, *(b"scan_%08d" % i for i in range(SCAN_PAIRS))], VALUE))
+    def load_txn(_: int) -> None:
+        keys = sorted(_keys_to_read())
+        for start in range(0, len(keys), loop.TXN_KEYS):
+            write(keys[start : start + loop.TXN_KEYS])
 
     def raw_get(i: int) -> None:
         assert raw.get(KEYS[i % loop.KEY_COUNT]) == VALUE
@@ -43,7 +46,8 @@ def cases(url: str) -> dict[str, loop.Case]:
         write((KEYS[i % loop.KEY_COUNT], OTHER_KEYS[i % loop.KEY_COUNT]), async_commit=False, one_pc=False)
 
     operations: dict[str, Callable[[int], None]] = {
-        "load": load,
+        "load": lambda _: raw.batch_put(dict.fromkeys(_keys_to_read(), VALUE)),
+        "load_txn": load_txn,
         "raw_get": raw_get,
         "raw_put": lambda i: raw.put(KEYS[i % loop.KEY_COUNT], VALUE),
         "raw_batch_get": lambda i: _batch_get(raw, _part(i, loop.BATCH)),
@@ -74,6 +78,10 @@ def _asyncio_cases(url: str) -> dict[str, loop.Case]:
     }
 
 
+def _keys_to_read() -> list[bytes]:
+    return [*KEYS, *(b"%sscan_%08d" % (PREFIX, i) for i in range(SCAN_PAIRS))]
+
+
 def _part(i: int, size: int) -> list[bytes]:
     start = i * size % loop.KEY_COUNT
     return KEYS[start : start + size]
@@ -87,7 +95,7 @@ def _batch_get(reader: pytikv.RawClient | pytikv.Snapshot, keys: list[bytes]) ->
 
 def _scan(reader: pytikv.RawClient | pytikv.Snapshot) -> None:
     size = 0
-    for _, value in reader.scan(b"scan_", b"scan`"):
+    for _, value in reader.scan(PREFIX + b"scan_", PREFIX + b"scan`"):
         size += len(value)
     assert size == SCAN_PAIRS * len(VALUE)
 
