@@ -17,7 +17,7 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from pytikv.model import Index, SchemaError, Table, UniqueViolation, apply, plan
 from pytikv.model.description.changes import ARGUMENTS, Change
 from pytikv.model.description.differences import COMPARED, differences
-from pytikv.model.description.misreads import misread
+from pytikv.model.description.misreads import misreads
 from pytikv.model.description.stored_form import description_key
 from pytikv.model.description.value import Description, FieldDescription
 from tests.support.table_changes import (
@@ -172,7 +172,7 @@ def test_protobuf_fields_are_compared_by_their_numbers():
 
 def test_only_silent_errors_count_as_misreads():
     def reason(old, new):
-        return misread(old.description, new.description)
+        return next((one.reason for one in misreads(old.description, new.description)), "")
 
     old = message(("size", 2, "int64"), ("age", 3, "int64"))
     assert reason(old, message(("size", 3, "int64"), ("age", 2, "int64"))) == "number 3: the field age, now size"
@@ -184,7 +184,7 @@ def test_only_silent_errors_count_as_misreads():
     assert reason(text, declared(binary)) == "type of text: str, now bytes"
     assert reason(text, declared([*binary, {"version": 2, "upgrade": {1: dict}}])) == ""
     for example in EXAMPLES:
-        if example.change is not Change.SHARDS_CHANGED:
+        if example.change not in (Change.SHARDS_CHANGED, Change.CODEC_CHANGED):
             assert reason(*releases(example)) == reason(*reversed(releases(example))) == ""
 
 
@@ -198,13 +198,13 @@ def test_a_higher_version_is_not_held_to_the_types_of_a_lower_one(db):
     binary, grouped = field("text", bytes, b""), field("notes", str, "") | {"groups": {"cold": ["notes"]}}
     deployed(db, declared([BASE]))
     # A write does not store this description, because it has a new group.
-    upgrading = declared([BASE, binary, grouped, {"version": 2, "upgrade": {1: lambda row: row | {"text": ""}}}])
+    upgrading = declared([BASE, binary, grouped, {"version": 2, "upgrade": {1: lambda row: row | {"text": "YQ=="}}}])
     upgrading.migrate(db)
 
     cleaned_up = declared([BASE, binary, grouped, {"version": 2}])
-    assert {row.text for row in cleaned_up.query(db.snapshot())} == {b""}
+    assert {row.text for row in cleaned_up.query(db.snapshot())} == {b"a"}
     apply(db, [cleaned_up])
-    with pytest.raises(SchemaError, match=r"type of text: bytes, now str.*raise its version"):
+    with pytest.raises(SchemaError, match=r"type of text: bytes, now str.*raise the table's version"):
         apply(db, [declared([BASE, grouped])])
 
 

@@ -15,10 +15,10 @@ from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import WrongType
 from pytikv.model.catalog.descriptions import read_description, save_description
-from pytikv.model.catalog.transitions import is_empty
+from pytikv.model.catalog.transitions import Transitions
 from pytikv.model.description.changes import Change, Difference
 from pytikv.model.description.differences import GROUP_MOVE, differences
-from pytikv.model.description.misreads import MISREAD_ADVICE, misread
+from pytikv.model.description.misreads import misreads
 from pytikv.model.description.value import Description
 from pytikv.model.dispatch import in_client
 from pytikv.model.errors import SchemaError, read_only, shown
@@ -188,9 +188,10 @@ async def _release_before(db: AsyncTransactionClient, table: Table[Any]) -> Desc
 
 
 async def _refuse_misread(db: AsyncTransactionClient, table: Table[Any], before: Description | None) -> None:
-    reason = misread(before, table.description) if before and before.keys == table.description.keys else ""
-    if reason and not await is_empty(snapshot_at(backend_of(db), None), table.rows.layout.ranges(None)):
-        raise SchemaError(f"table {table.name!r} would misread its stored rows ({reason}): {MISREAD_ADVICE}")
+    found = misreads(before, table.description) if before and before.keys == table.description.keys else []
+    rows, snapshot = table.rows.catalog.comparisons.rows, await db.snapshot()
+    if misread := await rows.confirmed(snapshot, found, reads_all=True):
+        raise SchemaError(misread.text(table.name))
 
 
 def _found_in_sample(table: Table[Any], trial: Trial, history: History) -> Iterable[Difference]:
@@ -251,7 +252,7 @@ async def _carry_out(
     for step in planned.warnings:
         logger.warning("applying a change that plan reports: %s", step)
     # This makes the indexes of an empty table ready, before an older release writes the first row.
-    await table.rows.catalog.load(backend_of(db))
+    await Transitions(table.rows.catalog.declaration, backend_of(db)).introduce()
     await save_description(backend_of(db), table.description)
     steps = [step for step in planned.due if step.action != "drop"]
     repaired: Progress | None = None

@@ -11,6 +11,7 @@ from pytikv.model import SchemaError, Table
 from pytikv.model.catalog import comparisons, leases
 from pytikv.model.catalog.descriptions import save_description
 from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.description.misreads import Misread
 from pytikv.model.description.stored_form import decode, description_key, digest_of
 from pytikv.model.export import export
 from pytikv.model.storage import registry
@@ -149,7 +150,7 @@ def test_every_call_of_a_program_that_would_misread_is_refused(db, cause, expire
     fields, options = (NAME, ("until", datetime.datetime | None, None)), {"index": ["name"], "expires": expires}
     write(db, release(*fields, **options))
     if cause == "description":
-        monkeypatch.setattr(comparisons, "misread", lambda old, new: "" if old == new else "a reason")
+        monkeypatch.setattr(comparisons, "misreads", lambda old, new: [] if old == new else [Misread("a reason", "")])
     other = release(*fields, **options, **({"shards": 2} if cause == "shards" else {"compress": True}))
     before = list(db.snapshot().scan())
     for call in CALLS.values():

@@ -39,7 +39,6 @@ from pytikv.model.catalog.leases import Leases, View
 from pytikv.model.catalog.row import BUILDING, MISSING, READY, CatalogRow, marked_version
 from pytikv.model.catalog.transitions import Transitions, is_empty
 from pytikv.model.catalog.upgrade_proofs import UpgradeProofs
-from pytikv.model.description.misreads import MISREAD_ADVICE
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.stored_rows import StoredRows
 from pytikv.types import MAX_TIMESTAMP
@@ -58,7 +57,7 @@ class Catalog:
         self.declaration = declaration
         self.key = declaration.layout.catalog_key
         self._schema = declaration.schema
-        self.comparisons = Comparisons(declaration.layout.everything())
+        self.comparisons = Comparisons(declaration.layout, stored)
         self._readable: tuple[Callable[[], object], Leases, int, int] = (lambda: None, Leases(b""), 0, 0)
         """The backend of the last read, its leases, and `until` and `generation` of the view that allowed it."""
         self._proofs = UpgradeProofs(declaration, stored)
@@ -86,7 +85,7 @@ class Catalog:
 
     async def _fits(self, backend: TxnBackend, view: View) -> bool:
         """Tell whether the declaration finds and understands the rows that a view describes."""
-        return not self.duty_of(view).moved and not await self.comparisons.misread(backend, view.row.description)
+        return not self.duty_of(view).moved and not await self.comparisons.misread(backend, view)
 
     async def _refuse_misfit(self, backend: TxnBackend, view: View) -> None:
         """Raise SchemaError if the declaration would misread the table. An empty table takes any declaration."""
@@ -95,11 +94,8 @@ class Catalog:
         if await is_empty(snapshot_at(backend, None), self.declaration.layout.everything()):
             return
         self._refuse_moved(self.duty_of(view).moved)
-        if reason := await self.comparisons.misread(backend, view.row.description):
-            raise SchemaError(
-                f"this program would misread the rows of table {self._schema.name!r} ({reason}): {MISREAD_ADVICE}. "
-                "pytikv table plan lists the differences"
-            )
+        if misread := await self.comparisons.misread(backend, view):
+            raise SchemaError(f"{misread.text(self._schema.name)}. pytikv table plan lists the differences")
 
     async def load(self, backend: TxnBackend) -> View:
         """Note the declaration in the row, and return the row as it is now. Raises SchemaError like `_view`."""

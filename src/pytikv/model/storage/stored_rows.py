@@ -129,6 +129,11 @@ class StoredRows(Generic[R]):
         except RowError as error:
             raise self.named(error, row_key) from error.__cause__
 
+    def untyped(self, values: Sequence[bytes]) -> dict[str, Any]:
+        """Return the stored fields without their declared types, or none for protobuf. Raises RowError."""
+        self._codec.stored_fields(values, ())
+        return plain_fields(self._codec, self._records, values, by_field=True)
+
     def is_old(self, value: bytes) -> bool:
         """Tell whether a value needs an upgrade."""
         return self.upgrades is not None and self.upgrades.is_due(value)

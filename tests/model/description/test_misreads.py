@@ -1,0 +1,107 @@
+"""A description refuses a program only if the stored rows do not prove that program right."""
+
+import pytest
+
+from pytikv.client.txn.access import backend_of, core_of
+from pytikv.model import SchemaError, Table, apply, plan
+from pytikv.model.catalog import misread_rows
+from pytikv.model.catalog.leases import Leases
+from tests.model.description.test_storing import CALLS, KEY, NAME, release, stored, write
+
+TEXT, BINARY = ("data", str | None, None), ("data", bytes | None, None)
+
+
+def filled(db, table, values):
+    table.put_many(db, [table.cls(id=at, data=value) for at, value in enumerate(values)])
+    return table
+
+
+def without_description(db, table, values):
+    """Write rows as the releases without descriptions did."""
+    filled(db, table, values)
+    key = table.rows.catalog.key
+    with db.begin() as txn:
+        txn.delete(KEY)
+        txn.put(key, txn.get(key).partition(b', "description"')[0] + b"}")
+    Leases.of(backend_of(core_of(db)), key).revoke()
+
+
+@pytest.mark.parametrize("options", [{}, {"groups": {"cold": ["data"]}}, {"keys": "text"}], ids=["", "group", "text"])
+@pytest.mark.parametrize(("old", "new", "value"), [(TEXT, BINARY, b"\xff"), (BINARY, TEXT, "abcd")])
+def test_a_field_without_values_takes_another_type(db, old, new, value, options):
+    filled(db, release(old, **options), [None, None])
+    changed = release(new, **options)
+    assert changed.get(db, 1).data is None
+    changed.update(db, 1, data=value)
+    assert release(new, **options).get(db, 1).data == Table.reflect(db, "user").get(db, 1)["data"] == value
+    with pytest.raises(SchemaError, match="type of data"):
+        release(old, **options).get(db, 1)
+
+
+def test_one_field_without_values_does_not_excuse_another(db):
+    write(db, release(TEXT, ("name", str, "abcd")))
+    with pytest.raises(SchemaError, match="type of name"):
+        release(BINARY, ("name", bytes, b"")).get(db, 1)
+
+
+def test_a_first_writer_with_a_wrong_type_does_not_lock_out_the_right_program(db):
+    without_description(db, release(TEXT), ["Ada Lovelace"])
+    wrong, right = release(BINARY), release(TEXT)
+    wrong.put(db, wrong.cls(id=7))
+    assert right.get(db, 0).data == "Ada Lovelace"
+    right.put(db, right.cls(id=8))
+    assert stored(db) == right.description
+    with pytest.raises(SchemaError, match="type of data: str, now bytes"):
+        wrong.get(db, 7)
+
+
+def test_apply_admits_a_program_if_only_all_rows_prove_it_right(db, monkeypatch):
+    monkeypatch.setattr(misread_rows, "FIRST_ROWS", 2)
+    filled(db, release(TEXT), [None] * 3)
+    changed = release(BINARY)
+    with pytest.raises(SchemaError, match="If the field has no values, run pytikv table apply"):
+        changed.get(db, 1)
+    assert [(step.action, step.name) for step in plan(db, [changed])] == [("unsafe", "data")]
+    apply(db, [changed])
+    assert changed.get(db, 1).data is None
+
+
+def test_a_higher_version_admits_a_program_that_no_row_can_prove_right(db):
+    without_description(db, release(BINARY), [b"\xff"])
+    wrong = release(TEXT)
+    wrong.put(db, wrong.cls(id=7))
+    for refused in (lambda table: table.get(db, 0), lambda table: apply(db, [table])):
+        with pytest.raises(SchemaError, match="raise the table's version"):
+            refused(release(BINARY))
+    right = release(BINARY, version=1)
+    assert right.get(db, 0).data == b"\xff"
+    apply(db, [right])
+    assert Table.reflect(db, "user").get(db, 0)["data"] == b"\xff"
+
+
+@pytest.mark.parametrize("options", [{}, {"version": 1, "upgrade": {0: dict}}], ids=["", "upgrade"])
+def test_every_call_with_another_codec_is_refused(db, options):
+    write(db, release(NAME, index=["name"]))
+    other, before = release(NAME, index=["name"], codec="msgpack", **options), list(db.snapshot().scan())
+    for call in CALLS.values():
+        with pytest.raises(SchemaError, match=r"codec: json, now msgpack.*copy the rows"):
+            call(db, other)
+    assert list(db.snapshot().scan()) == before
+
+
+def test_another_codec_is_not_written_to_a_table_without_a_description(db):
+    without_description(db, release(TEXT), ["a"])
+    other = release(TEXT, codec="msgpack")
+    with pytest.raises(SchemaError, match="codec: json, now msgpack"):
+        other.put(db, other.cls(id=7))
+    assert stored(db) is None
+
+
+def test_rows_that_an_earlier_release_has_given_another_codec_are_read(db):
+    filled(db, release(TEXT), ["a"])
+    other = release(TEXT, codec="msgpack")
+    layout, row = other.rows.layout, other.cls(id=0, data="b")
+    db.run(lambda txn: txn.put(layout.row_key(layout.encoded(0)), other.rows.codec.encode(row)))
+    assert other.get(db, 0) == row
+    other.put(db, row)
+    assert stored(db) == other.description
