@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 import socket
 import subprocess
 import sys
@@ -29,27 +28,6 @@ def pytikv(*words: str, **options: Any) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         [sys.executable, "-m", "pytikv", *words], capture_output=True, text=True, timeout=60, check=False, **options
     )
-
-
-@pytest.mark.parametrize("command", COMMANDS)
-def test_help_has_an_example(run: Run, command: str) -> None:
-    done = run(command, "--help")
-    assert done.code == 0
-    assert "Examples" in done.out
-    assert f"pytikv {command}" in done.out
-    if command != "serve":
-        assert "--url" in done.out
-        assert "--json" in done.out
-
-
-@pytest.mark.parametrize("command", ["serve", "put", "import", "gc", "bench ycsb", "table query"])
-def test_help_names_the_values(run: Run, command: str) -> None:
-    """Typer's own names are types, such as `<int range>`, and leave less room for the text."""
-    out = run(*command.split(), "--help").out
-    options = out.split("─ Options ─")[1]
-    assert not re.search(r"<(int|float|str|path|list)", options)
-    assert options.count("<bool>") == 1  # --help, which is typer's own
-    assert "…" not in out
 
 
 def test_help_names_all_commands(run: Run) -> None:

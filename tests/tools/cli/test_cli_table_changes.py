@@ -217,3 +217,10 @@ def test_a_uuid_stays_on_one_line_of_any_terminal(capsys, monkeypatch, width):
     assert all(one in text for one in ids)
     assert text.count("words") == 3
     assert max(map(len, text.splitlines())) <= width
+
+
+@pytest.mark.parametrize(("row", "needed"), [('{"id": 9}', "the field 'email'"), ("{}", "fields")])
+def test_put_names_a_missing_field_without_advice_for_files(shop, row, needed):
+    done = shop("table", "put", "user", row)
+    advice = "give the whole row, or change some fields with `pytikv table update`"
+    assert (done.code, done.err) == (2, f"error: a row of table 'user' needs {needed}; {advice}\n")

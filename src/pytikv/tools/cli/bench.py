@@ -324,4 +324,4 @@ def register(app: typer.Typer) -> None:
     add_command(group, tpcb, "pytikv bench tpcb --scale 4 --threads 16 --pessimistic", panel=panel)
     add_command(group, table, "pytikv bench table booking --threads 16 --pessimistic", panel=panel)
     add_command(group, compare, "pytikv bench compare a.json b.json --fail-over 10%", panel=panel)
-    add_group(app, group, bench, *examples, name="bench", panel="Start here")
+    add_group(app, group, bench, *examples, name="bench", panel="Operate")

@@ -6,7 +6,7 @@ import copy
 import enum
 import inspect
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal, get_args, get_origin, get_type_hints
 
@@ -15,6 +15,7 @@ from typer.core import TyperCommand
 from typer.models import ArgumentInfo, ParameterInfo
 
 from pytikv.tools.cli.failures import USAGE, Failure
+from pytikv.tools.cli.help_pages import epilog_of, escaped
 
 DEFAULT_URL = "tikv://127.0.0.1:2379"
 
@@ -67,14 +68,14 @@ def add_command(
 ) -> None:
     """Add a command to `app`. The function's docstring and the examples become its help."""
     _name_values(function)
-    app.command(name, cls=cls, help=_help(function), epilog=_epilog(examples), rich_help_panel=panel)(function)
+    app.command(name, cls=cls, help=_help(function), epilog=epilog_of(examples), rich_help_panel=panel)(function)
 
 
 def add_group(
     app: typer.Typer, group: typer.Typer, function: Callable[..., None], *examples: str, panel: str, name: str
 ) -> None:
     """Add a group of commands to `app`. `function` runs if no subcommand is given."""
-    options = {"help": _help(function), "epilog": _epilog(examples), "invoke_without_command": True}
+    options = {"help": _help(function), "epilog": epilog_of(examples), "invoke_without_command": True}
     _name_values(function)
     group.callback(**options, rich_help_panel=panel)(function)  # type: ignore[arg-type]  # the options differ in type
     app.add_typer(group, name=name, rich_help_panel=panel)
@@ -102,8 +103,4 @@ def _value_name(kind: Any) -> str:
 
 def _help(function: Callable[..., None]) -> str:
     paragraphs = inspect.cleandoc(function.__doc__ or "").split("\n\n")
-    return "\n\n".join(" ".join(paragraph.split()) for paragraph in paragraphs).replace("[", r"\[")
-
-
-def _epilog(examples: Sequence[str]) -> str:
-    return "\n\n".join(["[bold]Examples[/bold]", *(example.replace("[", r"\[") for example in examples)])
+    return escaped("\n\n".join(" ".join(paragraph.split()) for paragraph in paragraphs))

@@ -77,5 +77,5 @@ def register(app: typer.Typer) -> None:
         "pytikv pd-server --data-dir /var/lib/pd-dev",
         "pytikv pd-server --client-urls http://127.0.0.1:0 --config pd.toml",
     ]
-    add_command(app, pd_server, *examples, panel="Cluster", name="pd-server")
+    add_command(app, pd_server, *examples, panel="Single servers", name="pd-server")
     tikv_server.register(app)

@@ -182,7 +182,7 @@ def _show_pair(key: bytes, value: bytes, shown: output.Shown, *, keys_only: bool
 
 
 def register(app: typer.Typer) -> None:
-    panel = "Data"
+    panel = "Raw keys"
     add_command(app, get, "pytikv get user_1", r"pytikv get 'bin\x00key' --raw", panel=panel)
     add_command(
         app,

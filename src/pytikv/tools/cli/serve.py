@@ -88,8 +88,8 @@ def serve(
 
 def register(app: typer.Typer) -> None:
     examples = [
-        "pytikv serve",
+        "pytikv serve --api-version 2",
         "pytikv serve /var/lib/tikv-dev --api-version 2 --pd-addr 127.0.0.1:0",
-        "pytikv serve --cert server.pem --key server.key --ca ca.pem",
+        "pytikv serve --api-version 2 --cert server.pem --key server.key --ca ca.pem",
     ]
     add_command(app, serve, *examples, panel="Start here")

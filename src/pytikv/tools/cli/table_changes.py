@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from pytikv.errors import InvalidArgument
 from pytikv.tools.cli import output
 from pytikv.tools.cli.confirmation import YesOption, confirm_deletion
 from pytikv.tools.cli.failures import USAGE, Failure
@@ -17,6 +19,7 @@ from pytikv.tools.cli.table_modules import NameArgument, TablesOption, find_tabl
 
 if TYPE_CHECKING:
     from pytikv import Transaction
+    from pytikv.model import Table
 
 __all__ = ["delete", "drop", "put", "truncate", "update"]
 
@@ -29,14 +32,10 @@ def put(
     as_json: JsonOption = False,
 ) -> None:
     """Write a row and its index entries. This replaces the row with the same key, even if that row cannot be read."""
-    from pytikv.model.files.json_objects import ObjectReader
     from pytikv.model.storage.layout import given_key
 
     table = find_table(tables, name)
-    texts, unknown = texts_of(table), list[str]()
-    record = ObjectReader(texts, table.rows.records, unknown.append)(row)
-    if unknown:
-        raise Failure(unknown[0].removesuffix(" and is ignored"), advice="nothing was written", code=USAGE)
+    record = _record(table, row)
 
     def replace(txn: Transaction) -> bool:
         existed = table.exists(txn, given_key(table.rows.layout.key_of(record)))
@@ -49,6 +48,23 @@ def put(
         output.print_json({"table": name, "replaced": existed})
     else:
         output.line("1 row replaced" if existed else "1 row added")
+
+
+def _record(table: Table[Any], row: str) -> Any:
+    """Return the record of a JSON object. The reader's messages are meant for files, so two are replaced."""
+    from pytikv.model.files.json_objects import ObjectReader
+
+    def refuse_unknown(note: str) -> None:
+        raise Failure(note.removesuffix(" and is ignored"), advice="nothing was written", code=USAGE)
+
+    try:
+        return ObjectReader(texts_of(table), table.rows.records, refuse_unknown)(row)
+    except InvalidArgument as error:
+        if not (missing := re.search(r"needs the column ('.*?'), but|no member is a field", str(error))):
+            raise
+        needed = f"the field {missing[1]}" if missing[1] else "fields"
+        advice = "give the whole row, or change some fields with `pytikv table update`"
+        raise Failure(f"a row of table {table.name!r} needs {needed}", advice=advice, code=USAGE) from None
 
 
 def update(

@@ -76,4 +76,4 @@ def register(app: typer.Typer) -> None:
         "pytikv tikv-server --pd 127.0.0.1:2379 --data-dir /var/lib/tikv-dev",
         "pytikv tikv-server --pd 127.0.0.1:2379 --addr 127.0.0.1:0 --config tikv.toml",
     ]
-    add_command(app, tikv_server, *examples, panel="Cluster", name="tikv-server")
+    add_command(app, tikv_server, *examples, panel="Single servers", name="tikv-server")
