@@ -82,6 +82,23 @@ class AsyncLocalServer:
         """
         await asyncio.to_thread(self.server.restart, wait=wait)
 
+    async def cut_off(self, *, silently: bool = False) -> None:
+        """Cut the server off from clients until `heal`. The other servers still reach it.
+
+        Its connections are reset, also new ones. With `silently` they stay open, but no data passes.
+
+        This needs a proxy in front of the server. Unless the cluster has `proxies`, the first call restarts the server
+        behind one, and then gives it its leaderships back.
+        """
+        await asyncio.to_thread(self.server.cut_off, silently=silently)
+
+    async def delay(self, latency: float) -> None:
+        """Delay the server's responses to clients by `latency` seconds, at most 60; 0 ends the delay.
+
+        This needs a proxy, like `cut_off`.
+        """
+        await asyncio.to_thread(self.server.delay, latency)
+
 
 class AsyncLocalStore(AsyncLocalServer):
     """The asyncio twin of `LocalStore`."""
@@ -129,6 +146,7 @@ class AsyncLocalCluster:
         pd_config: Options of PD's configuration file, as nested dicts. None: those that a named cluster had last.
         store_config: Options of the stores' configuration file, as nested dicts. None: as for `pd_config`.
         timeout: Seconds that each start may take.
+        proxies: Start all servers behind proxies, so that `cut_off` and `delay` need not restart them.
     """
 
     def __init__(
@@ -144,6 +162,7 @@ class AsyncLocalCluster:
         pd_config: Mapping[str, Any] | None = None,
         store_config: Mapping[str, Any] | None = None,
         timeout: float = 60.0,
+        proxies: bool = False,
     ) -> None:
         self.cluster = LocalCluster(
             stores,
@@ -156,6 +175,7 @@ class AsyncLocalCluster:
             pd_config=pd_config,
             store_config=store_config,
             timeout=timeout,
+            proxies=proxies,
         )
 
     async def __aenter__(self) -> AsyncLocalCluster:
@@ -222,6 +242,10 @@ class AsyncLocalCluster:
         """The first PD."""
         return AsyncLocalServer(self.cluster.pd)
 
+    async def pd_leader(self) -> AsyncLocalServer:
+        """Return the PD that leads. During an election, wait for the new leader."""
+        return AsyncLocalServer(await asyncio.to_thread(self.cluster.pd_leader))
+
     @property
     def pds(self) -> list[AsyncLocalServer]:
         """All PDs."""
@@ -257,7 +281,7 @@ class AsyncLocalCluster:
         )
 
     async def heal(self) -> None:
-        """End all faults: reconnect stores, and restart servers that are paused or down."""
+        """End all faults: reconnect stores and clients, and restart servers that are paused or down."""
         await asyncio.to_thread(self.cluster.heal)
 
     async def add_store(self) -> AsyncLocalStore:

@@ -31,6 +31,7 @@ from urllib.parse import urlencode
 from pytikv.cluster.certificates import certificate_files
 from pytikv.cluster.errors import ClusterError
 from pytikv.cluster.members import Member
+from pytikv.codec.address import split_address
 from pytikv.rt.descriptors import close_own, own
 
 __all__ = ["Description", "Home", "choosing_ports", "clusters", "running_cluster"]
@@ -72,7 +73,7 @@ class Description:
     @property
     def pd_addresses(self) -> list[str]:
         """The addresses of the PDs. Running PDs come first, because a request to a paused PD waits for its timeout."""
-        return [pd.address for pd in sorted(self.pds, key=lambda pd: pd.state != "running")]
+        return [pd.direct for pd in sorted(self.pds, key=lambda pd: pd.state != "running")]
 
     @property
     def stores(self) -> list[Member]:
@@ -88,7 +89,8 @@ class Description:
 
     def ports(self) -> set[int]:
         """Return the ports of all members."""
-        return {port for member in self.members for port in member.ports}
+        inner = {split_address(member.inner)[1] for member in self.members if member.inner}
+        return inner | {port for member in self.members for port in member.ports}
 
 
 def _root() -> Path:
@@ -206,7 +208,11 @@ class Home:
 
     def write(self, description: Description) -> None:
         """Replace the cluster's description in one step. Raises ClusterError."""
-        record = {"format": _FORMAT, **dataclasses.asdict(description)}
+        record: dict[str, Any] = {"format": _FORMAT, **dataclasses.asdict(description)}
+        for member in record["members"]:
+            # Older versions cannot read this field, which only a running cluster needs.
+            if not member["inner"]:
+                del member["inner"]
         new, path = self.path / "cluster.json.new", self.path / "cluster.json"
         try:
             new.write_text(json.dumps(record, indent=2) + "\n")

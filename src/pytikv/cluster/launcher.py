@@ -16,7 +16,7 @@ from pytikv.cluster.certificates import certificate_files, write_certificates
 from pytikv.cluster.endpoints import pages_of
 from pytikv.cluster.errors import ClusterError
 from pytikv.cluster.faults import Faults
-from pytikv.cluster.home import Description, Home
+from pytikv.cluster.home import Description, Home, choosing_ports
 from pytikv.cluster.leaders import add_leaders
 from pytikv.cluster.members import (
     Member,
@@ -27,8 +27,9 @@ from pytikv.cluster.members import (
     store_command,
     store_settings,
 )
-from pytikv.cluster.ports import is_free
+from pytikv.cluster.ports import choose_ports, is_free, reserved_ports
 from pytikv.cluster.processes import Processes
+from pytikv.cluster.proxies import Proxies, need_psutil
 from pytikv.cluster.readiness import (
     can_catch_up,
     leader_of,
@@ -37,6 +38,7 @@ from pytikv.cluster.readiness import (
     serving_voters,
     store_of,
 )
+from pytikv.codec.address import split_address
 from pytikv.rt.locks import mutex
 from pytikv.settings.toml_text import to_toml
 
@@ -76,6 +78,7 @@ class Launcher:
             write_certificates(description.certificates)
         self.pages = pages_of(description)
         self.processes = Processes()
+        self.proxies = Proxies()
 
     # --- servers ------------------------------------------------------------------------------------------------------
 
@@ -97,11 +100,20 @@ class Launcher:
             command = pd_command(self.programs, member, pds, str(directory), is_encrypted=bool(self._tls))
         else:
             command = store_command(self.programs, member, pds, str(directory))
+        self.proxies.open(member, self.description.members)
         with self._changing:
             self._started[member.name] = time.time()
             self._told.pop(member.name, None)
             member.pid = self.processes.start(member.name, command, directory / "log.txt")
             self.mark(member, "running")
+
+    def plan_proxy(self, member: Member) -> None:
+        """Let a server listen behind a proxy from its next start on. Raises ClusterError."""
+        need_psutil()
+        with choosing_ports():
+            (port,) = choose_ports([None], self.description.ports() | reserved_ports(self.home))
+            member.inner = f"127.0.0.1:{port}"
+            self.save()
 
     def mark(self, member: Member, state: str) -> None:
         """Save the state of a server."""
@@ -115,14 +127,16 @@ class Launcher:
         """Remove a store from the description and delete its data."""
         self._faults.forget(name)
         self.ids.pop(name, None)
-        self.description.members = [member for member in self.description.members if member.name != name]
+        self.proxies.close(name)
+        # The proxies refer to this list.
+        self.description.members[:] = [member for member in self.description.members if member.name != name]
         self.save()
         shutil.rmtree(self.home.member(name))
 
     def save(self) -> None:
         """Write the description, which other processes read. If the disk is full, the cluster keeps running anyway."""
         with self._changing, contextlib.suppress(ClusterError):
-            self.description.faults = self._faults.describe()
+            self.description.faults = self._faults.describe() + self.proxies.describe()
             self.home.write(self.description)
 
     def log_tail(self, member: Member) -> str:
@@ -144,13 +158,17 @@ class Launcher:
 
     def stop(self) -> None:
         """Stop all servers, stores first."""
-        self.processes.stop([store.name for store in self.description.stores])
-        self.processes.stop([pd.name for pd in self.description.pds])
+        try:
+            self.processes.stop([store.name for store in self.description.stores])
+            self.processes.stop([pd.name for pd in self.description.pds])
+        finally:
+            for member in self.description.members:
+                self.proxies.close(member.name)
 
     def has_lost_port(self) -> bool:
         """Return whether a server has ended by itself and another program has one of its ports now."""
         gone = [member for member in self.description.members if member.state == "exited"]
-        return any(not is_free(port) for member in gone for port in member.ports)
+        return any(not is_free(split_address(one)[1]) for member in gone for one in (member.direct, member.second))
 
     # --- waiting ------------------------------------------------------------------------------------------------------
 
@@ -186,7 +204,7 @@ class Launcher:
             for member in members:
                 # Each PD member is asked directly, because another member could otherwise respond for it.
                 if member.is_pd:
-                    self.pages.pd([member.address], "members")
+                    self.pages.pd([member.direct], "members")
             shown = self.pd("stores")
             self._learn_ids(shown)
             why = missing_stores(stores, shown, self._started)
@@ -219,6 +237,17 @@ class Launcher:
     def pd(self, path: str, method: str = "GET", body: object = None) -> Any:
         """Return the JSON from an endpoint of PD's API. Raises ClusterError."""
         return self.pages.pd(self.description.pd_addresses, path, method, body)
+
+    def pd_leader(self) -> str:
+        """Return the name of PD's leader. Waits during an election. Raises ClusterError."""
+        names: list[str] = []
+
+        def missing() -> str | None:
+            names.append(self.pd("leader").get("name"))
+            return None if any(pd.name == names[-1] for pd in self.description.pds) else "PD has no leader"
+
+        self.wait(missing)
+        return names[-1]
 
     def regions(self) -> Any:
         """Return PD's list of all regions, with the leaders that PD has not learned yet. Raises ClusterError."""
@@ -267,6 +296,17 @@ class Launcher:
             raise ClusterError(f"region {region['id']} has no leader, because most of its stores cannot be reached")
         return leader_of(region, running, cut)
 
+    def transfer_leaders(self, region_ids: Sequence[int], store_id: int) -> None:
+        """Make a store the leader of regions, and wait for the transfers. Raises ClusterError."""
+        for region_id in region_ids:
+            self.pd("operators", "POST", {"name": "transfer-leader", "region_id": region_id, "to_store_id": store_id})
+
+        def missing() -> str | None:
+            others = (one for one in region_ids if self.leader(self.region(one)) != store_id)
+            return next((f"region {region_id} has another leader" for region_id in others), None)
+
+        self.wait(missing)
+
     @property
     def faults(self) -> Faults:
         """The simulated faults. Call `tell_faults` after a change. Raises ClusterError for real servers."""
@@ -277,11 +317,12 @@ class Launcher:
     @property
     def has_faults(self) -> bool:
         """Whether faults are simulated."""
-        return bool(self._faults)
+        return bool(self._faults or self.proxies.describe())
 
     def clear_faults(self) -> None:
         """End all faults. Call `tell_faults` or wait for `missing` afterwards."""
         self._faults.clear()
+        self.proxies.heal()
         self.save()
 
     def tell_faults(self) -> None:

@@ -32,7 +32,7 @@ def add_leaders(regions: Sequence[dict[str, Any]], description: Description, ids
     unknown = [region for region in regions if not region.get("leader", {}).get("store_id")]
     if not unknown:
         return
-    addresses = {ids[one.name]: one.address for one in description.stores if one.state == "running" and one.name in ids}
+    addresses = {ids[one.name]: one.direct for one in description.stores if one.state == "running" and one.name in ids}
     # The calling thread may already run an event loop.
     with ThreadPoolExecutor(1) as thread:
         thread.submit(asyncio.run, _ask(unknown, addresses, certificate_files(description.certificates))).result()

@@ -55,6 +55,7 @@ class LocalCluster:
         pd_config: Options of PD's configuration file, as nested dicts. None: those that a named cluster had last.
         store_config: Options of the stores' configuration file, as nested dicts. None: as for `pd_config`.
         timeout: Seconds that each start may take.
+        proxies: Start all servers behind proxies, so that `cut_off` and `delay` need not restart them.
     """
 
     def __init__(
@@ -70,6 +71,7 @@ class LocalCluster:
         pd_config: Mapping[str, Any] | None = None,
         store_config: Mapping[str, Any] | None = None,
         timeout: float = 60.0,
+        proxies: bool = False,
     ) -> None:
         for option, count in (("stores", stores), ("pds", pds)):
             if count is not None and count < 1:
@@ -82,6 +84,7 @@ class LocalCluster:
         self._port_offset = port_offset
         self._configs = pd_config, store_config
         self._timeout = timeout
+        self._has_proxies = proxies
         self._launcher: Launcher | None = None
         self.notes: list[str] = []
         """Notes about the start for the user, such as ports that were in use."""
@@ -137,10 +140,15 @@ class LocalCluster:
             launcher.home.write(description)
         launcher.write_configs(description.members)
         for member in description.members:
-            launcher.spawn(member)
+            self._spawn_new(member)
         # The write below needs this module, so it is loaded while the servers start.
         importlib.import_module("pytikv.client.raw.blocking")
         launcher.wait(lambda: launcher.missing(description.members) or self._refused_write(), description.members)
+
+    def _spawn_new(self, member: Member) -> None:
+        if self._has_proxies:
+            self.launcher.plan_proxy(member)
+        self.launcher.spawn(member)
 
     def _describe(self, home: Home) -> Description:
         """Return the description that a named cluster has, or a new description.
@@ -151,6 +159,8 @@ class LocalCluster:
         if known is None:
             return self._new(home)
         known.launcher, known.control = os.getpid(), ""
+        for member in known.members:
+            member.inner = ""
         given = {"stores": (self._stores, len(known.stores)), "pds": (self._pds, len(known.pds))}
         given["tls"] = self._tls, bool(known.certificates)
         given["api_version"] = self._api_version, known.api_version  # type: ignore[assignment]  # the values differ in type
@@ -214,7 +224,7 @@ class LocalCluster:
         finally:
             launcher.processes.close()
             for member in description.members:
-                member.state, member.pid = "stopped", 0
+                member.state, member.pid, member.inner = "stopped", 0, ""
             try:
                 if description.is_temporary:
                     launcher.home.delete()
@@ -252,6 +262,12 @@ class LocalCluster:
     def pd(self) -> LocalServer:
         """The first PD."""
         return self.pds[0]
+
+    def pd_leader(self) -> LocalServer:
+        """Return the PD that leads. During an election, wait for the new leader."""
+        launcher = self.launcher
+        launcher.need_pd()
+        return self.server(launcher.pd_leader())
 
     @property
     def pds(self) -> list[LocalServer]:
@@ -304,7 +320,7 @@ class LocalCluster:
         launcher.tell_faults()
 
     def heal(self) -> None:
-        """End all faults: reconnect stores, and restart servers that are paused or down."""
+        """End all faults: reconnect stores and clients, and restart servers that are paused or down."""
         launcher = self.launcher
         if self._is_whole(launcher):
             return
@@ -342,7 +358,7 @@ class LocalCluster:
             launcher.save()
         try:
             launcher.write_configs([member])
-            launcher.spawn(member)
+            self._spawn_new(member)
             launcher.wait(lambda: launcher.missing([member]), [member])
         except BaseException:
             # A member that has an id has joined, and PD may have given it replicas.
@@ -381,13 +397,7 @@ class LocalCluster:
             raise ClusterError(f"{store.name} is {store.state}")
         if self.leader(region_id).name == store.name:
             return
-        launcher.pd("operators", "POST", {"name": "transfer-leader", "region_id": region_id, "to_store_id": store_id})
-
-        def missing() -> str | None:
-            leads = launcher.leader(launcher.region(region_id)) == store_id
-            return None if leads else f"region {region_id} has another leader"
-
-        launcher.wait(missing)
+        launcher.transfer_leaders([region_id], store_id)
 
     def split(self, keys: Sequence[bytes]) -> list[int]:
         """Split regions at these transactional keys. Return the ids of the new regions."""

@@ -50,6 +50,13 @@ class Member:
     state: str = "stopped"
     """running, paused, stopped or killed on request, or exited by itself"""
     pid: int = 0
+    inner: str = ""
+    """Where the server listens while a proxy has its `address`."""
+
+    @property
+    def direct(self) -> str:
+        """The address at which no proxy is in the way."""
+        return self.inner or self.address
 
     @property
     def is_pd(self) -> bool:
@@ -143,10 +150,10 @@ def pd_command(
         "--config",
         f"{directory}/config.toml",
     ]
-    command += ["--client-urls", client, "--peer-urls", peer]
+    command += ["--client-urls", f"{scheme}://{member.direct}", "--advertise-client-urls", client, "--peer-urls", peer]
     if programs.are_real:
         together = ",".join(f"{one.name}={scheme}://{one.second}" for one in pds)
-        command += ["--advertise-client-urls", client, "--advertise-peer-urls", peer, "--initial-cluster", together]
+        command += ["--advertise-peer-urls", peer, "--initial-cluster", together]
     return command
 
 
@@ -155,6 +162,6 @@ def store_command(programs: Programs, member: Member, pds: Sequence[Member], dir
     return [
         *programs.store,
         *("--pd", ",".join(pd.address for pd in pds)),
-        *("--addr", member.address, "--advertise-addr", member.address, "--status-addr", member.second),
+        *("--addr", member.direct, "--advertise-addr", member.address, "--status-addr", member.second),
         *("--data-dir", f"{directory}/data", "--config", f"{directory}/config.toml"),
     ]

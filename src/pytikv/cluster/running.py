@@ -15,7 +15,9 @@ from pytikv.cluster.servers import LocalStore
 __all__ = ["perform", "run_cluster"]
 
 _LOOK_S: Final = 0.5
-_OF_SERVERS: Final = frozenset({"kill", "stop", "restart", "pause", "resume", "isolate", "slow", "fill_disk"})
+_OF_SERVERS: Final = frozenset(
+    {"kill", "stop", "restart", "pause", "resume", "cut_off", "delay", "isolate", "slow", "fill_disk"}
+)
 
 
 def run_cluster(cluster: LocalCluster, ready: Callable[[str], None], note: Callable[[str], None]) -> None:
@@ -89,6 +91,10 @@ def perform(cluster: LocalCluster, wanted: Mapping[str, Any]) -> Any:
 
 def _outcome(command: str, options: Mapping[str, Any]) -> str:
     """Return the line to print about a server after a command."""
+    if command == "cut_off":
+        return "{name} is cut off from clients"
+    if command == "delay":
+        return f"{{name}} responds to clients after {options['latency'] * 1000:g} ms"
     if command == "isolate":
         return "{name} is disconnected from the other stores"
     if command == "slow":

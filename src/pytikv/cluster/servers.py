@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
 import signal
+from collections.abc import Iterator
 from typing import Final
 
 from pytikv.cluster.errors import ClusterError
 from pytikv.cluster.launcher import Launcher
 from pytikv.cluster.members import Member
+from pytikv.cluster.proxies import need_psutil
 
 __all__ = ["LocalServer", "LocalStore"]
 
@@ -90,6 +93,53 @@ class LocalServer:
         if wait:
             launcher.wait(lambda: launcher.missing([member]), [member])
 
+    def cut_off(self, *, silently: bool = False) -> None:
+        """Cut the server off from clients until `heal`. The other servers still reach it.
+
+        Its connections are reset, also new ones. With `silently` they stay open, but no data passes.
+
+        This needs a proxy in front of the server. Unless the cluster has `proxies`, the first call restarts the server
+        behind one, and then gives it its leaderships back.
+        """
+        self._need_proxy()
+        self._launcher.proxies.cut(self.name, silently=silently)
+        self._launcher.save()
+
+    def delay(self, latency: float) -> None:
+        """Delay the server's responses to clients by `latency` seconds, at most 60; 0 ends the delay.
+
+        This needs a proxy, like `cut_off`.
+        """
+        _check_latency(latency)
+        self._need_proxy()
+        self._launcher.proxies.delay(self.name, latency)
+        self._launcher.save()
+
+    def _need_proxy(self) -> None:
+        if self._member.inner:
+            return
+        need_psutil()
+        if self.state != "running":
+            raise ClusterError(f"{self.name} is {self.state}")
+        with self._keeping_leaderships():
+            self.stop()
+            self._launcher.plan_proxy(self._member)
+            self.restart()
+
+    @contextlib.contextmanager
+    def _keeping_leaderships(self) -> Iterator[None]:
+        launcher = self._launcher
+        has_led = launcher.pd_leader() == self.name
+        yield
+        if has_led and launcher.pd_leader() != self.name:
+            launcher.pd(f"leader/transfer/{self.name}", "POST")
+            launcher.wait(lambda: None if launcher.pd_leader() == self.name else "PD has another leader")
+
+
+def _check_latency(latency: float) -> None:
+    if not 0 <= latency <= _MAX_LATENCY_S:
+        raise ClusterError(f"latency must be from 0 to {_MAX_LATENCY_S} seconds, not {latency}")
+
 
 class LocalStore(LocalServer):
     """A store. A real TiKV raises ClusterError for the faults that only pytikv's own stores can simulate."""
@@ -108,13 +158,23 @@ class LocalStore(LocalServer):
         """The address of its status endpoints, as `host:port`."""
         return self._member.second
 
+    def _led_regions(self) -> set[int]:
+        regions = self._launcher.regions().get("regions") or ()
+        return {region["id"] for region in regions if region.get("leader", {}).get("store_id") == self.id}
+
+    @contextlib.contextmanager
+    def _keeping_leaderships(self) -> Iterator[None]:
+        self._launcher.need_pd()
+        led = self._led_regions()
+        yield
+        self._launcher.transfer_leaders(sorted(led - self._led_regions()), self.id)
+
     def slow(self, latency: float) -> None:
         """Delay every message to other stores by `latency` seconds, at most 60; 0 ends the delay.
 
         Only for pytikv's own stores.
         """
-        if not 0 <= latency <= _MAX_LATENCY_S:
-            raise ClusterError(f"latency must be from 0 to {_MAX_LATENCY_S} seconds, not {latency}")
+        _check_latency(latency)
         self._launcher.faults.latency_s[self.name] = latency
         self._launcher.tell_faults()
 

@@ -14,7 +14,7 @@ from pytikv.errors import TikvError
 from pytikv.rt.main import log_to_stderr
 
 _FLAGS: Final = {
-    "pd-server": {name: name for name in ("name", "data-dir", "client-urls", "peer-urls")},
+    "pd-server": {name: name for name in ("name", "data-dir", "client-urls", "advertise-client-urls", "peer-urls")},
     "tikv-server": {
         "pd": "pd.endpoints",
         "addr": "server.addr",

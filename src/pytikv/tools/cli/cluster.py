@@ -76,6 +76,9 @@ def up(
         Path | None, typer.Option(metavar="FILE", dir_okay=False, help="TOML file with the stores' options.")
     ] = None,
     tls: Annotated[bool, typer.Option("--tls", help="Encrypt all connections, with generated certificates.")] = False,
+    proxies: Annotated[
+        bool, typer.Option("--proxies", help="Start the servers behind proxies, for `cut-off` and `delay`.")
+    ] = False,
     background: Annotated[bool, typer.Option("--background", help="Return when ready. Stop it with `down`.")] = False,
     timeout: Annotated[float, typer.Option(min=1.0, help="Seconds to wait until it is ready.")] = 60.0,
     as_json: JsonOption = False,
@@ -104,6 +107,7 @@ def up(
         pd_config=_read_toml(config_pd),
         store_config=_read_toml(config_store),
         timeout=timeout,
+        proxies=proxies,
     )
     run_cluster(cluster, lambda url: _say(f"ready {url}", as_json, cluster=cluster.name, ready=url), output.note)
 
@@ -323,6 +327,32 @@ def resume(server: ServerArgument, cluster: ClusterOption = None, as_json: JsonO
     _do(cluster, as_json, "resume", server=server)
 
 
+def cut_off(
+    server: ServerArgument,
+    silently: Annotated[bool, typer.Option("--silently", help="Keep connections open, but let no data pass.")] = False,
+    cluster: ClusterOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Cut a server off from clients. The other servers can still reach it.
+
+    Unless the cluster was started with `--proxies`, the server first restarts behind a proxy.
+    """
+    _do(cluster, as_json, "cut_off", server=server, silently=silently)
+
+
+def delay(
+    server: ServerArgument,
+    latency: Annotated[float, typer.Option(min=0.0, max=60.0, help="Delay in seconds. 0 ends it.")] = 0.2,
+    cluster: ClusterOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Delay the responses of a server to clients.
+
+    Unless the cluster was started with `--proxies`, the server first restarts behind a proxy.
+    """
+    _do(cluster, as_json, "delay", server=server, latency=latency)
+
+
 def isolate(store: StoreArgument, cluster: ClusterOption = None, as_json: JsonOption = False) -> None:
     """Disconnect a store from the other stores. Clients and PD can still reach the store."""
     _do(cluster, as_json, "isolate", server=store)
@@ -420,6 +450,8 @@ def register(app: typer.Typer) -> None:
     add_command(group, restart, "pytikv cluster restart 2", panel=faults)
     add_command(group, pause, "pytikv cluster pause 2", panel=faults)
     add_command(group, resume, "pytikv cluster resume 2", panel=faults)
+    add_command(group, cut_off, "pytikv cluster cut-off 2", "pytikv cluster cut-off 2 --silently", panel=faults)
+    add_command(group, delay, "pytikv cluster delay 2 --latency 0.2", panel=faults)
     add_command(group, isolate, "pytikv cluster isolate 2", panel=faults)
     add_command(group, partition, "pytikv cluster partition 1 2,3", panel=faults)
     add_command(group, slow, "pytikv cluster slow 2 --latency 0.1", panel=faults)
