@@ -109,6 +109,7 @@ class TableUpkeep(Generic[R]):
         on_progress: OnProgress | None = None,
         jobs: int = 1,
         rate: float | None = None,
+        after: bytes | None = None,
     ) -> CheckReport: ...
     @overload
     def check(
@@ -120,6 +121,7 @@ class TableUpkeep(Generic[R]):
         on_progress: OnProgress | None = None,
         jobs: int = 1,
         rate: float | None = None,
+        after: bytes | None = None,
     ) -> Coroutine[Any, Any, CheckReport]: ...
     def check(
         self,
@@ -130,17 +132,21 @@ class TableUpkeep(Generic[R]):
         on_progress: OnProgress | None = None,
         jobs: int = 1,
         rate: float | None = None,
+        after: bytes | None = None,
     ) -> Any:
         """Compare the rows with the entries of all indexes. `repair` corrects the entries.
 
         The table may be in use. Indexes that are not built are skipped. The report contains the differences, and the
         rows that do not fit the class. Expired rows count until they are swept. If a validator changes an indexed
         value, `repair` stores the row with the new value. `jobs` and `rate` are those of `build_index`.
+
+        To continue an interrupted check, pass the last `position` that `on_progress` got as `after`. That position
+        stays before the first problem that was not repaired. The report then counts from there.
         """
         from pytikv.model.schema.checks import Check
 
         check = Check(self.rows, repair, Pace(batch, jobs, rate), on_progress)
-        return on_whole_table(self.rows.schema, "check", db, check.run)
+        return on_whole_table(self.rows.schema, "check", db, check.run, after)
 
     @overload  # generated
     def migrate(

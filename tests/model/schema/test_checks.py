@@ -4,6 +4,7 @@ import dataclasses
 
 import pytest
 
+from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model import Table
 from pytikv.model.schema import checks
 
@@ -101,3 +102,63 @@ def test_the_entries_of_a_row_in_the_wrong_shard_are_dangling(db):
         txn.put(wrong, txn.get(right))
         txn.delete(right)
     assert [(one.kind, one.key) for one in table.check(db).problems] == [("dangling", entry_of(table, person).key)]
+
+
+class Interruption:
+    """Ends a check at its nth report, and keeps the last position."""
+
+    def __init__(self, reports):
+        self.left, self.position = reports, None
+
+    def __call__(self, progress):
+        self.left, self.position = self.left - 1, progress.position
+        if not self.left:
+            raise InterruptedError
+
+
+def continued(db, table, reports, **options):
+    """Return the report that ends a check which is interrupted again and again."""
+    after = None
+    for _ in range(100):
+        stop = Interruption(reports)
+        try:
+            return table.check(db, batch=8, after=after, on_progress=stop, **options)
+        except InterruptedError:
+            after = stop.position
+    pytest.fail("the check gets no further")
+
+
+@pytest.fixture(params=[{}, {"shards": 3}, {"keys": "text"}], ids=["plain", "shards", "text"])
+def twice_indexed(db, request):
+    table = Table(f"t{request.param_index}", Person, key="id", index=[("id", "age"), "age"], **request.param)
+    table.put_many(db, PEOPLE)
+    return table
+
+
+@pytest.mark.parametrize("jobs", [1, 3])
+def test_an_interrupted_check_continues(db, twice_indexed, jobs):
+    report = continued(db, twice_indexed, 4, jobs=jobs)
+    assert (report.is_sound, report.rows) == (True, 0)
+
+
+@pytest.mark.parametrize("jobs", [1, 3])
+def test_a_continued_check_finds_and_repairs_all_damage(db, twice_indexed, jobs):
+    table, layout = twice_indexed, twice_indexed.rows.layout
+    for reports in (1, 4, 6, 9, 13):
+        with db.begin() as txn:
+            txn.delete(entry_of(table, PEOPLE[reports]).key)
+            for entry in layout.entries(Person(20, 3), layout.encoded(20), (20,)):
+                txn.put(entry.key, entry.value)
+        stop = Interruption(reports)
+        with pytest.raises(InterruptedError):
+            table.check(db, batch=8, jobs=jobs, on_progress=stop)
+        assert table.check(db, after=stop.position).found == 3
+        assert continued(db, table, 4, jobs=jobs, repair=True).is_sound
+        assert table.check(db).problems == []
+
+
+def test_a_check_does_not_continue_at_a_key_of_something_else(db, people):
+    with pytest.raises(InvalidArgument, match="is no position of a check of table 'person'"):
+        people.check(db, after=b"other")
+    with pytest.raises(WrongType, match="after must be bytes"):
+        people.check(db, after="ab")

@@ -7,6 +7,10 @@ that its entries also suit the releases that read it unchanged. If it is a dupli
 The pass over the rows finds the entries that are missing or wrong, and sums up the others (`_Balance`). The pass over
 an index subtracts all its entries. An entry can be dangling only where a difference remains, so only the rows of such
 entries are read again.
+
+A check writes no position into the store: the next check, say of a restored backup, would skip rows in silence. Its
+caller can pass on the reported position, which never moves past a problem that is left. A continued check lacks the
+sums, so it reads the row of each entry.
 """
 
 from __future__ import annotations
@@ -22,11 +26,13 @@ from pytikv.client.txn.access import backend_of, write_all
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.catalog.row import READY
-from pytikv.model.errors import RowError, UniqueViolation
+from pytikv.model.errors import RowError, UniqueViolation, shown
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.rows.expiry import late_notes
 from pytikv.model.rows.writes import read_to_write
+from pytikv.model.storage.jobs import Spans, behind
 from pytikv.model.storage.layout import Entry
 from pytikv.model.storage.stored_rows import Held, Read, StoredRow
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Walk, repeatable
@@ -154,44 +160,73 @@ class Check:
         self._report = CheckReport()
         self._known: set[bytes] = set()  # the keys of the problems so far, so that none is counted twice
         self._balances: defaultdict[str, _Balance] = defaultdict(_Balance)  # by index
-        self._has_misplaced_rows = False
+        self._doubts_all = False
+        self._position = b""
 
-    async def run(self, db: AsyncTransactionClient) -> CheckReport:
-        """Check all rows, then all entries."""
+    async def run(self, db: AsyncTransactionClient, after: bytes | None = None) -> CheckReport:
+        """Check all rows, then all entries, or only what follows the position `after`."""
         rows, report = self._rows, self._report
         indexes = rows.schema.indexes
         catalog = (await rows.catalog.load(backend_of(db))).row if indexes else None
         names = [name for name in indexes if catalog and rows.catalog.declaration.state(catalog, name) == READY]
         report.skipped = [name for name in indexes if name not in names]
-
-        async def look(snapshot: AsyncSnapshot, found: list[Found]) -> None:
-            report.rows += len(found)
-            whole = await rows.stored.whole(snapshot.batch_get, [rows.stored.at(*pair) for pair in found])
-            await self._deal_with(db, await self._wrong_rows(snapshot, names, whole), found)
-
-        await Walk(db, self._pace).look(rows.layout.ranges(None), look)
-        for name in names:
-            await self._check_entries(db, name)
+        self._position, self._doubts_all = after or b"", bool(after)
+        for name, spans in self._passes(after).items():
+            if name is None:
+                await self._check_rows(db, names, spans)
+            elif name in names:
+                await self._check_entries(db, name, spans)
         return report
 
-    async def _check_entries(self, db: AsyncTransactionClient, name: str) -> None:
+    def _passes(self, after: bytes | None) -> dict[str | None, Spans]:
+        """Return the keys to read of the rows (None) and of each index. Raises InvalidArgument for a foreign key."""
+        if not isinstance(after, bytes | None):
+            raise WrongType(f"after must be bytes, not {type(after).__name__}")
+        passes = [(name, self._rows.layout.ranges(name)) for name in (None, *self._rows.schema.indexes)]
+        for at, (name, spans) in enumerate(passes):
+            if not after or after == spans[0][0]:
+                return dict(passes[at:])
+            if any(low <= after < high for low, high in spans):
+                return {name: behind(spans, after), **dict(passes[at + 1 :])}
+        raise InvalidArgument(f"{shown(after)} is no position of a check of table {self._rows.schema.name!r}")
+
+    async def _check_rows(self, db: AsyncTransactionClient, names: Sequence[str], spans: Spans) -> None:
+        stored = self._rows.stored
+
+        async def look(snapshot: AsyncSnapshot, found: list[Found]) -> None:
+            self._report.rows += len(found)
+            whole = await stored.whole(snapshot.batch_get, [stored.at(*pair) for pair in found])
+            await self._deal_with(db, await self._wrong_rows(snapshot, names, whole))
+
+        await Walk(db, self._pace).look(spans, look, self._tell)
+
+    async def _check_entries(self, db: AsyncTransactionClient, name: str, spans: Spans) -> None:
         """Find the entries of an index that belong to no row."""
-        ranges, balance = self._rows.layout.ranges(name), self._balances[name]
+        balance, is_summed = self._balances[name], not self._doubts_all
 
         async def count(snapshot: AsyncSnapshot, found: list[Found]) -> None:
             self._report.entries += len(found)
             balance.add(found, -1)
-            await self._deal_with(db, (), found)
 
         async def search(snapshot: AsyncSnapshot, found: list[Found]) -> None:
-            doubted = found if self._has_misplaced_rows else balance.in_doubt(found)
+            self._report.entries += 0 if is_summed else len(found)
+            doubted = balance.in_doubt(found) if is_summed else found
             keys = await Claims(self._rows, snapshot, name).dangling(doubted, trusts_unknown=True)
-            problems = [Problem("dangling", name, key, None) for key in keys if key not in self._known]
-            await self._deal_with(db, problems, found)
+            await self._deal_with(db, [Problem("dangling", name, key, None) for key in keys if key not in self._known])
 
-        await Walk(db, self._pace).look(ranges, count)
-        if self._has_misplaced_rows or not balance.is_even:
-            await Walk(db, self._pace).look(ranges, search)
+        if is_summed:
+            # Counting proves nothing before its end, so the position stays at the start of the index.
+            await Walk(db, self._pace).look(spans, count, lambda _: self._tell(spans[0][0]))
+        if not is_summed or not balance.is_even:
+            await Walk(db, self._pace).look(spans, search, self._tell)
+
+    def _tell(self, position: bytes | None) -> None:
+        """Report progress. `position` is a key up to which the present pass is finished, if there is one."""
+        report = self._report
+        if position and report.is_sound:
+            self._position = position
+        if self._on_progress is not None:
+            self._on_progress(Progress(report.rows, report.repaired, self._position))
 
     async def _wrong_rows(self, txn: Reader, names: Sequence[str], rows: Sequence[StoredRow]) -> list[Problem]:
         """Return the rows that cannot be read, and the entries that the other rows should have but do not."""
@@ -209,7 +244,7 @@ class Check:
                 wanted += stored.entries_of(layout, row, names, is_whole=True).entries if is_old else entries
                 # Entries lead to the proper key of a row. If the row is stored elsewhere, they may all be dangling.
                 if row.row_key != layout.row_key(row.encoded_key):
-                    self._has_misplaced_rows = True
+                    self._doubts_all = True
         held = await txn.batch_get([entry.key for entry in wanted]) if wanted else {}
         right: defaultdict[str, list[Found]] = defaultdict(list)
         for entry in wanted:
@@ -226,7 +261,7 @@ class Check:
             self._balances[name].add(pairs, 1)
         return problems
 
-    async def _deal_with(self, db: AsyncTransactionClient, problems: Sequence[Problem], found: Sequence[Found]) -> None:
+    async def _deal_with(self, db: AsyncTransactionClient, problems: Sequence[Problem]) -> None:
         report = self._report
         report.found += len(problems)
         report.problems += problems[: _KEPT_PROBLEMS - len(report.problems)]
@@ -235,8 +270,6 @@ class Check:
             if self._repairs and problem.index:
                 is_repaired = await repeatable(db, self._repair, problem, pessimistic=True, attempts=_ATTEMPTS)
                 report.repaired += is_repaired  # after the wait, in which other jobs may have counted
-        if self._on_progress is not None and found:
-            self._on_progress(Progress(report.rows, report.repaired, found[-1][0]))
 
     async def _repair(self, txn: AsyncTransaction, problem: Problem) -> bool:
         """Correct one entry according to the current rows. Return False if two rows claim it, or the index is gone."""

@@ -143,8 +143,16 @@ class Walk:
             await self._pass(up_to(spans, after), again, None, is_first=False)
         return self._report(None)
 
-    async def look(self, spans: Spans, look: Callable[[AsyncSnapshot, list[Found]], Awaitable[None]]) -> None:
-        """Pass all pairs to `look` in batches, each with the snapshot that it was read from."""
+    async def look(
+        self,
+        spans: Spans,
+        look: Callable[[AsyncSnapshot, list[Found]], Awaitable[None]],
+        on_position: Callable[[bytes | None], None] | None = None,
+    ) -> None:
+        """Pass all pairs to `look` in batches, each with the snapshot that it was read from.
+
+        `on_position` gets `Jobs.position` after each batch.
+        """
 
         async def one(part: Spans) -> Stepped:
             snapshot, size = await self._db.snapshot(), self._pace.step_rows
@@ -152,7 +160,12 @@ class Walk:
             await look(snapshot, found)
             return Stepped(len(found), found[-1][0] if len(found) == size else None)
 
-        await Jobs(self._db, spans, None, self._pace, one).run(_nothing)
+        async def after_step() -> None:
+            if on_position is not None:
+                on_position(jobs.position)
+
+        jobs = Jobs(self._db, spans, None, self._pace, one)
+        await jobs.run(after_step)
 
     async def _pass(self, spans: Spans, step: Step, after: bytes | None, *, is_first: bool) -> None:
         is_alone, now = self._pace.jobs == 1, backend_of(self._db).rt.now
@@ -197,10 +210,6 @@ async def walk(
 ) -> Progress:
     """Process all pairs of some ranges in order, with one job. Return the last progress."""
     return await Walk(db, Pace(batch), on_progress).run(spans, step)
-
-
-async def _nothing() -> None:
-    pass
 
 
 async def _one(spans: Spans, step: Step, stores: bool, txn: AsyncTransaction, size: int) -> tuple[Stepped, int]:

@@ -35,7 +35,8 @@ def plan(
     from pytikv import model
 
     declared = find_tables(tables).values()
-    with transaction_client(url, reads=True) as db:
+    with transaction_client(url, reads=True) as db, output.progress(known=False) as bar:
+        bar.add_task("compare", total=None, detail="")
         steps = model.plan(db, declared, sample=sample or None)
     for step in steps:
         _show(step, as_json=as_json)

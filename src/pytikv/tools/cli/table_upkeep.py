@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import sys
 import threading
 import time
+from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
@@ -34,21 +36,18 @@ def check(
     batch: BatchOption = 256,
     jobs: JobsOption = 1,
     rate: RateOption = None,
+    after: Annotated[
+        str, typer.Option(metavar="POSITION", help="Continue an interrupted check at the position that it printed.")
+    ] = "",
     tables: TablesOption = None,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
 ) -> None:
     """Compare the rows with the entries of all indexes. The exit code is 1 if they differ."""
     table = find_table(tables, name)
-    with transaction_client(url, reads=True) as db, output.progress(known=False) as bar:
-        task = bar.add_task(f"check {name}", total=None, detail="")
+    with transaction_client(url, reads=True) as db, _check_progress(name, after) as tell:
         report = table.check(
-            db,
-            repair=repair,
-            batch=batch,
-            jobs=jobs,
-            rate=rate,
-            on_progress=lambda at: bar.update(task, detail=f"{at.rows:,} rows"),
+            db, repair=repair, batch=batch, jobs=jobs, rate=rate, after=_position(after), on_progress=tell
         )
     if as_json:
         output.print_json(
@@ -74,6 +73,34 @@ def check(
     if not report.is_sound:
         advice = "" if repair else "repair the indexes with --repair"
         raise Failure(f"rows and indexes of table {name!r} do not agree", advice=advice)
+
+
+def _position(text: str) -> bytes:
+    try:
+        return bytes.fromhex(text)
+    except ValueError:
+        raise Failure(f"--after takes the position that a check has printed, not {text!r}", code=USAGE) from None
+
+
+@contextlib.contextmanager
+def _check_progress(name: str, after: str) -> Iterator[Callable[[Progress], None]]:
+    """Show the progress of a check, and how to continue it. A job that is killed has that in its log."""
+    reached = ""
+
+    def tell(at: Progress) -> None:
+        nonlocal reached
+        reached = at.position.hex() if at.position else after
+        hint = f", continue with --after {reached}" if reached and not bar.console.is_terminal else ""
+        bar.update(task, detail=f"{at.rows:,} rows{hint}")
+
+    try:
+        with output.progress(known=False) as bar:
+            task = bar.add_task(f"check {name}", total=None, detail="")
+            yield tell
+    except BaseException:
+        if reached:
+            output.note(f"to continue the check, add --after {reached}")
+        raise
 
 
 def _described(problem: Problem) -> dict[str, str]:
