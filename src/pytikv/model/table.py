@@ -421,6 +421,7 @@ class ReflectedTable(Table[dict[str, Any]]):
 
     Attributes:
         missing: If the store has no description of the table, a sentence that says what is unknown. Otherwise empty.
+        seen_types: Without a description, the classes that the values of each field have in the first rows, by name.
     """
 
     def __init__(self, reflection: Reflection) -> None:
@@ -430,6 +431,7 @@ class ReflectedTable(Table[dict[str, Any]]):
 
         self._reflection = reflection
         self.missing = reflection.missing
+        self.seen_types = reflection.seen
         self.rows = reflected_rows(reflection)
         self.schema = self.rows.schema
         self.cls = dict

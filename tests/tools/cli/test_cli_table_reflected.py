@@ -105,3 +105,25 @@ def test_tables_of_one_name_need_a_prefix(run, write):
     assert json.loads(change.out)["record"] == FIRST
     assert "pytikv table ls" in run("table", "get", "other", "1").err
     assert "has no field 'nope'" in run("table", "query", "order", "--prefix", "a/", "--field", "nope").err
+
+
+def test_show_and_csv_follow_the_first_rows_of_a_table_without_a_description(run, url):
+    fields = [("id", int), ("name", str | None), ("size", int | str), ("tags", list[str])]
+    cls = dataclasses.make_dataclass("Item", fields)
+    with pytikv.TransactionClient.connect(url) as db:
+        items = Table("item", cls, key="id", groups={"cold": ["tags"]})
+        items.put_many(db, [cls(1, "Ada", 5, ["a"]), cls(2, None, "5", [])])
+        db.run(lambda txn: txn.delete(description_key("item", b"", "tuple")))
+    shown = run("table", "show", "item", "--json").json()
+    assert shown["groups"] == {"cold": ["tags"]}
+    assert shown["fields"] == {
+        "id": "int",
+        "name": "stored as str | None",
+        "size": "stored as int | str",
+        "tags": "stored as list",
+    }
+    assert run("table", "export", "item", "-", "--format", "csv").out.splitlines() == [
+        "id,name,size:json,tags,model_extra:json",
+        '1,Ada,5,"[""a""]",{}',
+        '2,,"""5""",[],{}',
+    ]

@@ -88,6 +88,8 @@ class TextRows(Generic[R]):
         self._from_json = self._object_reader()
 
     def _is_ambiguous(self, name: str) -> bool:
+        if name in self.records.plain_cells:
+            return False
         if self.records.kind == "protobuf":
             return is_wrapper(self.records.cls, name)
         return is_ambiguous(self.records.fields[name]) or (self._model is not None and name in self._model.encoded)

@@ -38,6 +38,8 @@ class Records(ABC, Generic[R]):
     default_codec = "json"
     has_extras = False
     """Whether records may have fields that the class does not declare."""
+    plain_cells: frozenset[str] = frozenset()
+    """The fields of an unknown type that CSV has as plain text all the same."""
 
     def __init__(self, cls: type[R], table: str, fields: tuple[Field, ...]) -> None:
         self.cls = cls

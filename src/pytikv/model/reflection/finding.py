@@ -91,18 +91,38 @@ def _guessed(
         codec=_codec([value for _, value in pairs], is_text=place.is_text),
         fields={},
     )
-    rows = _decoded(bare, [*(value for _, value in pairs), *groups.values()])
+    of_groups = {group: _decoded(bare, [value]) for group, value in groups.items()}
+    rows = [*_decoded(bare, [value for _, value in pairs]), *(row for one in of_groups.values() for row in one)]
     names = [*(part.field for part in bare.key), *(name for row in rows for name in row)]
     types = _text_key_types(bare, rows) if place.is_text else _types_in_keys(catalog)
     fields = {name: FieldDescription(name, name, types.get(name, {})) for name in names}
-    description = dataclasses.replace(bare, fields=fields, groups=dict.fromkeys(groups, ()))
+    held = {group: tuple(name for row in one for name in row if name != BODY) for group, one in of_groups.items()}
+    description = dataclasses.replace(bare, fields=fields, groups=held)
     unknown = ["the types and defaults of its fields", "whether rows have expired"]
     if not catalog.rows:
         unknown.insert(0, "the names of its key and its indexes")
     if bare.codec == "protobuf":
         unknown.insert(0, f"its protobuf message (rows have its bytes in {BODY!r})")
     text = f"table {place.name!r} has no description, so values are shown as stored. Unknown are {'; '.join(unknown)}"
-    return Reflection(description, catalog, f"{text}. {_ADVICE}")
+    return Reflection(description, catalog, f"{text}. {_ADVICE}", _seen_types([*_unnamed_keys(bare, pairs), *rows]))
+
+
+def _unnamed_keys(description: Description, pairs: Sequence[tuple[bytes, bytes]]) -> list[Row]:
+    """Return the keys of some rows as dicts, if the names of their parts are unknown."""
+    names = [part.field for part in description.key]
+    if not names[0].startswith("@") or description.keys == "text":
+        return []
+    keys = [[part.value if isinstance(part, Desc) else part for part in decode(key)] for key, _ in pairs]
+    return [dict(zip(names, parts, strict=False)) for parts in keys]
+
+
+def _seen_types(rows: Sequence[Row]) -> dict[str, list[str]]:
+    """Return the names of the classes that each member has in some rows, with "None" last."""
+    seen: dict[str, set[str]] = {}
+    for row in rows:
+        for name, value in row.items():
+            seen.setdefault(name, set()).add("None" if value is None else type(value).__name__)
+    return {name: sorted(classes, key=lambda one: (one == "None", one)) for name, classes in seen.items()}
 
 
 def _key(catalog: CatalogRow, pairs: Sequence[tuple[bytes, bytes]], *, is_text: bool) -> tuple[Part, ...]:
@@ -146,7 +166,8 @@ def _types_in_keys(catalog: CatalogRow) -> dict[str, Schema]:
     for form in (*catalog.forms.values(), catalog.rows):
         for field, names in zip(form.get("fields", ()), form.get("types", ()), strict=False):
             if names and not form.get("each"):
-                types[field.removeprefix("-")] = union([NULL, *(by_name.get(one, {}) for one in names.split("|"))])
+                arms = [by_name.get(one, {}) for one in names.split("|")]
+                types[field.removeprefix("-")] = union(arms if form is catalog.rows else [NULL, *arms])
     return types
 
 

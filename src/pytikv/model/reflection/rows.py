@@ -33,6 +33,8 @@ class Reflection(NamedTuple):
     description: Description
     catalog: CatalogRow
     missing: str = ""
+    seen: Mapping[str, Sequence[str]] = {}
+    """Without a description: the names of the classes that the values of each field have in the first rows."""
 
 
 def key_shape(rows: Form) -> tuple[list[bool], int]:
@@ -42,10 +44,11 @@ def key_shape(rows: Form) -> tuple[list[bool], int]:
 
 def reflected_rows(reflection: Reflection) -> Rows[Row]:
     """Return the rows of a table."""
-    description, catalog, missing = reflection
+    description, catalog, missing, seen = reflection
     waits_below = max(description.upgrades, default=-1) + 1
     may_wait = waits_below > catalog.oldest_version(max(catalog.since.values(), default=0))
     records = DictRecords(description, has_extras=description.has_extras or may_wait or bool(missing))
+    records.plain_cells = frozenset(name for name, classes in seen.items() if _is_of_one_kind(classes))
     body = DictBody(description, records)
     codec, schema = dict_codec(description, records, body), _schema(reflection, records)
     layout = (TextLayout if schema.is_text else Layout)(schema, records, codec)
@@ -57,8 +60,13 @@ def reflected_rows(reflection: Reflection) -> Rows[Row]:
     return rows
 
 
+def _is_of_one_kind(classes: Sequence[str]) -> bool:
+    kinds = set(classes) - {"None"}
+    return len(kinds) <= 1 or kinds == {"int", "float"}
+
+
 def _schema(reflection: Reflection, records: DictRecords) -> TableSchema:
-    one, catalog, missing = reflection
+    one, catalog, missing, _ = reflection
     # A later release may have added groups, which its first write has noted in the catalog row.
     groups = dict.fromkeys(catalog.rows.get("groups", ()), ()) | dict(one.groups)
     main = tuple(name for name in one.fields if one.group_of(name) is None)

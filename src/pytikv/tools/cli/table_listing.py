@@ -137,7 +137,9 @@ def _declaration(table: Table[Any]) -> dict[str, Any]:
     """Return what a declaration or a stored description says, as JSON values."""
     one, records = table.description, table.rows.records
     if is_reflected := records.kind == "reflected":
+        seen = {name: f"stored as {' | '.join(classes)}" for name, classes in getattr(table, "seen_types", {}).items()}
         types = {name: one.type_text(field.schema) for name, field in one.fields.items()}
+        types |= {name: text for name, text in seen.items() if not one.fields[name].schema}
     else:
         types = {name: _type_name(field.hint) for name, field in records.fields.items()}
     return {
@@ -227,5 +229,5 @@ def _print_described(described: dict[str, Any]) -> None:
     for field, value in described["defaults"].items():
         output.line(f"default {field}\t{output.json_text(value)}")
     for index in described["indexes"]:
-        words = [index["parts"], "unique" if index["unique"] else "", "partial" if index["partial"] else ""]
+        words = [index["parts"] or "?", "unique" if index["unique"] else "", "partial" if index["partial"] else ""]
         output.line(f"index {index['name']}\t{' '.join(filter(None, words))}\t{index['state']}")
