@@ -32,7 +32,7 @@ class Data:
     def new(self, query=""):
         """Return the URL of a new store in memory. `query` has the options of its URL."""
         version = "1ttl" if "ttl=" in query else "1" if "api_version=1" in query else "2"
-        return self._new_place(f"embedded v{version}").url
+        return self._new_place(f"embedded v{version}", any_safe_point=True).url
 
     def filled(self, url=None, *, txn=200, raw=60):
         url = url or self.new()
@@ -82,5 +82,5 @@ def folder(tmp_path):
 @pytest.fixture
 def keyspaces(new_place):
     """Return a function that gives the URL of an unused keyspace of a server with API v2."""
-    place, numbers = new_place("served v2"), itertools.count()
+    place, numbers = new_place("served v2", any_safe_point=True), itertools.count()
     return lambda: place.other_keyspace(f"space{next(numbers)}")

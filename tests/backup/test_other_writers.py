@@ -41,18 +41,18 @@ CHANGES = {
 
 
 @pytest.mark.parametrize("kind", ["txn", "raw"])
-def test_a_change_between_two_runs_is_refused_before_any_write(data, run, kind):
-    for change in CHANGES.values():
-        target = data.new("?api_version=1")
-        with pytest.raises(KeyboardInterrupt):
-            run(target, kind, on_progress=data.stop_after(10))
-        for key, value in change.items():
-            write(data, target, kind, key, value)
-        before = getattr(data, kind)(target)
-        with pytest.raises(RangeChanged, match=r"has changed since .* --start-over") as caught:
-            run(target, kind)
-        assert caught.value.outcome is pytikv.Outcome.NOT_APPLIED
-        assert getattr(data, kind)(target) == before
+@pytest.mark.parametrize("change", CHANGES.values(), ids=CHANGES)
+def test_a_change_between_two_runs_is_refused_before_any_write(data, run, kind, change):
+    target = data.new("?api_version=1")
+    with pytest.raises(KeyboardInterrupt):
+        run(target, kind, on_progress=data.stop_after(10))
+    for key, value in change.items():
+        write(data, target, kind, key, value)
+    before = getattr(data, kind)(target)
+    with pytest.raises(RangeChanged, match=r"has changed since .* --start-over") as caught:
+        run(target, kind)
+    assert caught.value.outcome is pytikv.Outcome.NOT_APPLIED
+    assert getattr(data, kind)(target) == before
 
 
 @pytest.mark.parametrize("kind", ["txn", "raw"])

@@ -74,7 +74,13 @@ NewPlace = Callable[..., Place]
 
 @contextlib.contextmanager
 def _opened(
-    real: RealStores | None, kind: str = "embedded", *, stores: int = 1, unsplit: bool = False, **server_options: Any
+    real: RealStores | None,
+    kind: str = "embedded",
+    *,
+    stores: int = 1,
+    unsplit: bool = False,
+    any_safe_point: bool = False,
+    **server_options: Any,
 ) -> Iterator[Place]:
     where, _, version = kind.partition(" v")
     assert where in ("embedded", "served"), kind
@@ -84,7 +90,9 @@ def _opened(
         with contextlib.ExitStack() as stack:
 
             def new_url() -> str:
-                return stack.enter_context(real.empty(mode, stores=stores, unsplit=unsplit))
+                return stack.enter_context(
+                    real.empty(mode, stores=stores, unsplit=unsplit, any_safe_point=any_safe_point)
+                )
 
             yield Place(new_url(), options, neighbour=new_url)
     elif where == "served":
@@ -100,7 +108,8 @@ def _opened(
 def _places(_real_stores: RealStores | None) -> Iterator[NewPlace]:
     """`new_place(kind="embedded")` returns an empty store.
 
-    `stores` and `unsplit` apply to real TiKV; see `RealStores.empty`. Other keywords apply to our own server.
+    `stores`, `unsplit` and `any_safe_point` apply to real TiKV; see `RealStores.empty`. Other keywords apply to our own
+    server.
     """
     with contextlib.ExitStack() as stack:
         yield lambda *kind, **options: stack.enter_context(_opened(_real_stores, *kind, **options))

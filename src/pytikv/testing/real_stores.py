@@ -2,6 +2,7 @@
 
 A cluster needs seconds to start, so tests reuse it. With API v2 each store is a new keyspace. API v1 has no keyspaces,
 so a store is a whole cluster, which is wiped afterwards. A cluster is replaced once a test has changed it for good.
+The stores of unused clusters are paused, because even an idle store takes some percent of a core.
 """
 
 from __future__ import annotations
@@ -9,8 +10,9 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import time
+import urllib.parse
 from collections.abc import Generator
-from typing import Any, Final
+from typing import Final
 
 from pytikv.cluster import ClusterError, LocalCluster
 from pytikv.cluster.binaries import find_binaries
@@ -21,8 +23,9 @@ __all__ = ["RealStores", "real_cluster"]
 
 _MAX_KEYSPACES: Final = 150
 """Each keyspace adds regions, and PD needs longer for the next one."""
-_MAX_IDLE_S: Final = 45.0
-"""Even an idle store takes some percent of a core."""
+_MAX_IDLE_S: Final = 90.0
+_SAFE_POINTS: Final = {"", "gc_worker"}
+"""The safe points of garbage collection itself. They cannot be deleted or moved back."""
 _CREATE_S: Final = 60.0
 _FIRST_BORDERS: Final = {"", *(f"{mode}00000{number}00000000FB" for mode in ("72", "78") for number in (0, 1))}
 """Where regions begin in a new cluster of any API version: PD splits off the default keyspace."""
@@ -48,6 +51,21 @@ class _Pooled:
         has_room = self.api_version == "2" or not self.users
         return has_room and (self.api_version, self.stores) == (api_version, stores)
 
+    def pause(self) -> None:
+        for store in self.cluster.stores:
+            store.pause()
+
+    def resume(self) -> None:
+        for store in self.cluster.stores:
+            if store.state == "paused":
+                store.resume()
+
+    def discard(self) -> None:
+        """End the cluster. Its data is deleted, so nobody needs to wait for a clean stop."""
+        for server in (*self.cluster.stores, self.cluster.pd):
+            server.kill()
+        self.cluster.close()
+
 
 class RealStores:
     """Lends empty stores, and starts clusters for them as needed. Call `close` at the end.
@@ -62,12 +80,15 @@ class RealStores:
         self._pool: list[_Pooled] = []
 
     @contextlib.contextmanager
-    def empty(self, api_version: str = "2", *, stores: int = 1, unsplit: bool = False) -> Generator[str]:
+    def empty(
+        self, api_version: str = "2", *, stores: int = 1, unsplit: bool = False, any_safe_point: bool = False
+    ) -> Generator[str]:
         """Yield the URL of an empty store with API version "1", "1ttl" or "2", on a cluster of `stores` stores.
 
-        With API v1, the regions that earlier tests have split remain, unless `unsplit` is true.
+        With API v1, the regions that earlier tests have split remain, unless `unsplit` is true. With
+        `any_safe_point`, an earlier test may have collected garbage in the cluster.
         """
-        pooled = self._find(api_version, stores, unsplit)
+        pooled = self._find(api_version, stores, unsplit, any_safe_point)
         pooled.users += 1
         self._stop_idle_clusters()
         try:
@@ -82,15 +103,18 @@ class RealStores:
         """Stop all clusters and delete their data."""
         with contextlib.ExitStack() as stack:
             while self._pool:
-                stack.callback(self._pool.pop().cluster.close)
+                stack.callback(self._pool.pop().discard)
 
-    def _find(self, api_version: str, stores: int, unsplit: bool) -> _Pooled:
-        found = next((pooled for pooled in self._pool if pooled.can_serve(api_version, stores)), None)
-        if found is not None:
-            if api_version == "2" or not unsplit or _borders(found.cluster) <= _FIRST_BORDERS:
+    def _find(self, api_version: str, stores: int, unsplit: bool, any_safe_point: bool) -> _Pooled:
+        for found in [pooled for pooled in self._pool if pooled.can_serve(api_version, stores)]:
+            is_too_split = unsplit and api_version != "2" and not _borders(found.cluster) <= _FIRST_BORDERS
+            is_collected = not any_safe_point and any(_safe_points(found.cluster).values())
+            if not is_too_split and not is_collected:
+                found.resume()
                 return found
-            self._pool.remove(found)
-            found.cluster.close()
+            if not found.users:
+                self._pool.remove(found)
+                found.discard()
         cluster = real_cluster(self.binaries, api_version, stores)
         cluster.start()
         self._pool.append(_Pooled(cluster, api_version, stores))
@@ -103,16 +127,17 @@ class RealStores:
         since = time.monotonic() - _MAX_IDLE_S
         for pooled in [one for one in self._pool if not one.users and one.last_used < since]:
             self._pool.remove(pooled)
-            pooled.cluster.close()
+            pooled.discard()
 
     def _put_back(self, pooled: _Pooled) -> None:
         """Keep a cluster for the next test, or stop it. Raises ClusterError if one of its servers has crashed."""
         self._pool.remove(pooled)
         with contextlib.ExitStack() as stack:
-            stack.callback(pooled.cluster.close)
+            stack.callback(pooled.discard)
             if crashes := pooled.cluster.watch():
                 raise ClusterError(crashes[0])
             if _reset(pooled):
+                pooled.pause()
                 self._pool.append(pooled)
                 stack.pop_all()
 
@@ -132,7 +157,7 @@ def _new_keyspace(pooled: _Pooled) -> str:
 def _reset(pooled: _Pooled) -> bool:
     """Prepare a cluster for the next test. Return False if that test could notice the earlier ones."""
     cluster = pooled.cluster
-    if _has_safe_points(cluster.launcher.pd("gc/safepoint")):
+    if not _delete_barriers(cluster):
         return False
     if pooled.api_version == "2":
         return pooled.keyspaces < _MAX_KEYSPACES
@@ -143,9 +168,19 @@ def _reset(pooled: _Pooled) -> bool:
     return not _has_raw_borders(cluster)
 
 
-def _has_safe_points(shown: Any) -> bool:
-    services = shown.get("service_gc_safe_points") or ()
-    return bool(shown.get("gc_safe_point")) or any(service["safe_point"] for service in services)
+def _delete_barriers(cluster: LocalCluster) -> bool:
+    """Delete the barriers that a test has left, and return whether all are gone."""
+    for name in _safe_points(cluster).keys() - _SAFE_POINTS:
+        with contextlib.suppress(ClusterError):
+            cluster.launcher.pd(f"gc/safepoint/{urllib.parse.quote(name, safe='')}", "DELETE")
+    return _safe_points(cluster).keys() <= _SAFE_POINTS
+
+
+def _safe_points(cluster: LocalCluster) -> dict[str, int]:
+    """Return the safe points by service. The cluster's own has the name ""."""
+    shown = cluster.launcher.pd("gc/safepoint")
+    services = {one["service_id"]: one["safe_point"] for one in shown.get("service_gc_safe_points") or ()}
+    return services | {"": shown.get("gc_safe_point") or 0}
 
 
 def _borders(cluster: LocalCluster) -> set[str]:
