@@ -20,9 +20,9 @@ RTT_S = 0.002
 class Scene:
     """The simulated cluster and the clients of a script."""
 
-    def __init__(self, seed: int, capacity: Capacity | None) -> None:
+    def __init__(self, seed: int, capacity: Capacity | None, api_version: str = "1") -> None:
         self.world = World(seed, link=Link(min_delay=RTT_S / 2, max_delay=RTT_S / 2))
-        self.fleet = Fleet(self.world, borders=(b"j", b"q"), capacity=capacity)
+        self.fleet = Fleet(self.world, borders=(b"j", b"q"), capacity=capacity, api_version=api_version)
         self.rt: SimRuntime = self.world.process("client")
         self.clients: list[AsyncRawClient] = []
 
@@ -66,9 +66,9 @@ class Scene:
 def play() -> Callable[..., None]:
     """Run a script in the client's process. A script is a coroutine function with a Scene as its argument."""
 
-    def run(script: Script, *, seed: int = 1, capacity: Capacity | None = None) -> None:
+    def run(script: Script, *, seed: int = 1, capacity: Capacity | None = None, api_version: str = "1") -> None:
         failures: list[BaseException] = []
-        scene = Scene(seed, capacity)
+        scene = Scene(seed, capacity, api_version)
         done: list[bool] = []
 
         async def client() -> None:

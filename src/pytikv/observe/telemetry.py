@@ -50,7 +50,8 @@ class Step(NamedTuple):
     at a store; connection, for a connection from the pool), ``lock_wait`` (name: read, write, pessimistic: from the
     first encounter of the lock until it was released or the wait ended), ``phase`` (of a transaction: prewrite, commit
     of the primary key, rollback; after the call: secondaries, cleanup), ``hedge`` (a second request for a read was
-    sent; name: won or lost).
+    sent; name: won or lost), ``forward`` (a request went through another store; name: that store's address),
+    ``divert`` (a read avoided the store that its `replica_read` prefers; name: slow or unreachable).
     """
 
     kind: str

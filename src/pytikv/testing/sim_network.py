@@ -6,6 +6,7 @@ connections. Faults:
 
 * *partition*, in one or both directions: segments are held until `heal`, as if TCP retransmitted them. New connections
   time out.
+* *refusal*, as by a firewall that rejects packets: connections are reset, and new ones are refused until `heal`.
 * *break*: both ends see a reset, and data in flight is lost. Use `break_connections`, or the link's `break_chance`.
 * *crash* of a process: its ends disappear. The other side sees a reset, or nothing if `silent` (a lost machine).
 
@@ -265,6 +266,7 @@ class Network:
         self._default = link
         self._links: dict[tuple[str, str], Link] = {}
         self._cut: dict[tuple[str, str], None] = {}
+        self._refused: set[tuple[str, str]] = set()
         self._listeners: dict[tuple[str, int], SimListener] = {}
         self._transports: dict[SimTransport, None] = {}
         self._next_port: dict[str, int] = {}
@@ -287,8 +289,16 @@ class Network:
                 if not one_way:
                     self._cut[b, a] = None
 
+    def refuse(self, side: list[str], other: list[str]) -> None:
+        """Break the connections between two sides, and refuse those that `side` opens to `other`."""
+        for a in side:
+            for b in other:
+                self._refused.add((a, b))
+                self.break_connections(a, b)
+
     def heal(self) -> None:
-        """End all partitions and send what was held back."""
+        """End all partitions and refusals, and send what was held back."""
+        self._refused.clear()
         self._cut.clear()
         for transport in list(self._transports):
             transport.release_held()
@@ -384,7 +394,7 @@ class Network:
         else:
             self._travel(runtime.name, target, ask)
         listener = await runtime.wait(met, deadline)
-        if listener is None or listener.runtime.dead:
+        if listener is None or listener.runtime.dead or (runtime.name, name) in self._refused:
             raise ConnectionRefusedError(f"{host}:{port} refused the connection")
         return self._join(runtime, listener, protocol, f"{host}:{port}")
 

@@ -8,6 +8,7 @@ from typing import Final
 
 from pytikv.wire import grpc
 from pytikv.wire.http2.headers import Header, encode_headers
+from pytikv.wire.ways import FORWARDED_HOST, split_way
 
 __all__ = ["Metadata", "RequestHeaders"]
 
@@ -18,12 +19,15 @@ _AUTHORIZATION: Final = "authorization"
 
 
 class RequestHeaders:
-    """The headers of the requests on one connection. `authorization` is added to all of them."""
+    """The headers of the requests on one connection. `authorization` is added to all of them.
+
+    `address` may be a way through a forwarder (`ways`).
+    """
 
     def __init__(self, address: str, user_agent: str) -> None:
         self.is_secure = False
         self.authorization: Metadata = ()
-        self._address = address
+        self._address, self._forwarder = split_way(address)
         self._user_agent = user_agent
         self._blocks: dict[bytes, bytes] = {}
 
@@ -47,14 +51,20 @@ class RequestHeaders:
                 (b":method", b"POST"),
                 (b":scheme", b"https" if self.is_secure else b"http"),
                 (b":path", path),
-                (b":authority", self._address.encode("idna" if not self._address.isascii() else "ascii")),
+                (b":authority", _encode_address(self._forwarder or self._address)),
                 (b"te", b"trailers"),
                 (b"content-type", b"application/grpc"),
                 (b"user-agent", self._user_agent.encode()),
                 (b"grpc-accept-encoding", b"identity,gzip"),
             ]
+            if self._forwarder:
+                headers.append((FORWARDED_HOST, _encode_address(self._address)))
             block = self._blocks[path] = encode_headers(headers)
         return block
+
+
+def _encode_address(address: str) -> bytes:
+    return address.encode("ascii" if address.isascii() else "idna")
 
 
 def _encode_metadata(metadata: Iterable[tuple[str, str | bytes]]) -> list[Header]:

@@ -236,7 +236,7 @@ def proxied(serving):
     ):
         cluster = kv._core._backend._cluster
         for store in cluster.stores.entries():
-            store.address = proxy.address
+            store.address = store.way = proxy.address
         # The store keeps the proxy's address.
         cluster.stores.put = lambda meta: cluster.stores.entry(meta.id)
         kv.put(b"warm", b"v")

@@ -26,7 +26,7 @@ def through(client, proxy):
     """Send a client's requests to the store through a proxy."""
     cluster = client._backend._cluster
     for store in cluster.stores.entries():
-        store.address = proxy.address
+        store.address = store.way = proxy.address
     # The store keeps the proxy's address.
     cluster.stores.put = lambda meta: cluster.stores.entry(meta.id)
 

@@ -31,6 +31,7 @@ from pytikv.rt.tls import TlsContext
 from pytikv.settings.url import split_endpoint
 from pytikv.wire.channel import ChannelConfig, ClientChannel
 from pytikv.wire.errors import ConnectFailed
+from pytikv.wire.ways import split_way
 
 __all__ = ["Address", "Connector", "PoolSettings"]
 
@@ -58,12 +59,16 @@ class PoolSettings:
 
 
 class Address:
-    """The state of one address. `channels`: those in shared use. `idle`: a `leases.Lease` for each that can be leased,
-    the last returned one last. `every`: all channels, for `ConnectionPool.stats`."""
+    """The state of one address, or of one way to it (`wire.ways`).
+
+    `channels`: those in shared use. `idle`: a `leases.Lease` for each that can be leased, the last returned one last.
+    `every`: all channels, for `ConnectionPool.stats`.
+    """
 
     def __init__(self, name: str) -> None:
         self.name = name
-        self.host, self.port = split_endpoint(name, default_port=None)
+        address, forwarder = split_way(name)
+        self.host, self.port = split_endpoint(forwarder or address, default_port=None)
         self.channels: list[ClientChannel] = []
         self.cursor = 0
         self.growing = False

@@ -18,6 +18,8 @@ Without interceptors, limits and sinks, the plain pool is used and nothing here 
 middleware with the first sink, and removes it with the last sink if nothing else needs the middleware. Running requests
 finish with the channel that they have.
 
+A forwarded request (`wire.ways`) counts for the store that it is meant for, not for the forwarder.
+
 RPCs to PD are limited and recorded, but not intercepted. Streams (timestamps) use the guard themselves.
 """
 
@@ -44,6 +46,7 @@ from pytikv.observe.telemetry import CallRecord, current_record, status_of
 from pytikv.wire.batch_commands import Tell
 from pytikv.wire.channel import ClientChannel, Metadata
 from pytikv.wire.errors import ConnectionLost, MessageTooLarge, RpcError, Status
+from pytikv.wire.ways import split_way
 
 _STORE_SERVICE: Final = b"/tikvpb.Tikv/"
 _OLD_S: Final = 1.0
@@ -69,10 +72,11 @@ class MiddlewareChannel:
     RpcError; nothing was sent), and those of interceptors.
     """
 
-    __slots__ = ("_channel", "_guard", "_now", "_outer", "address", "batch")
+    __slots__ = ("_channel", "_forwarder", "_guard", "_now", "_outer", "_way", "address", "batch")
 
-    def __init__(self, pool: Channels, address: str, guard: Guard | None, outer: tuple[Interceptor, ...]) -> None:
-        self.address = address
+    def __init__(self, pool: Channels, way: str, guard: Guard | None, outer: tuple[Interceptor, ...]) -> None:
+        self.address, self._forwarder = split_way(way)
+        self._way = way
         self._channel = pool.channel
         self._now = pool.now
         self._guard = guard
@@ -111,7 +115,7 @@ class MiddlewareChannel:
                 began, ticket = await self._queue(guard, slot, began, deadline)
         channel: ClientChannel | None = None
         try:
-            channel = await self._channel(self.address, deadline)
+            channel = await self._channel(self._way, deadline)
             if slot:
                 data = await channel.batch(slot, request, deadline)
             else:
@@ -163,6 +167,8 @@ class MiddlewareChannel:
         met: bytes | BaseException,
     ) -> None:
         name = _name_of(slot, path)
+        if self._forwarder:
+            record.step("forward", self._forwarder, began, ended, "ok", self.address)
         if isinstance(met, BaseException):
             record.step("rpc", name, began, ended, _status_of(met), self.address, (request, None))
             return
@@ -335,7 +341,7 @@ class MiddlewarePool:
         channel.close()
 
     def _guard(self, address: str) -> Guard | None:
-        return self._guards.of(address) if self._guards is not None else None
+        return self._guards.of(split_way(address)[0]) if self._guards is not None else None
 
 
 AnyPool = ConnectionPool | MiddlewarePool

@@ -126,7 +126,7 @@ class StoreConfigs:
 
     async def _ask(self, store: CachedStore, until: float) -> Storage:
         """Request a store's version. Raises TikvError, RpcError, ValueError."""
-        channel = await self._pool.channel(store.address, until)
+        channel = await self._pool.channel(store.way, until)
         answer = RAW_GET.read(await channel.unary(RAW_GET.path, _QUESTION, deadline=until))
         found = _ANSWER.search(answer.error)
         if found is None:

@@ -15,6 +15,7 @@ once, and the fast path reads plain attributes.
 * **Doubted.** A call that ends early, by a short deadline or a cancellation, cannot tell whether its store has frozen.
   The next caller starts a health check, and still uses the store meanwhile.
 * **Slow.** `mark_slow` avoids a store for some seconds if there is another replica. There is no probe.
+* **Forwarded.** Requests reach the store through another store. Only `forwarding.ForwardingStores` arranges this.
 
 If all replicas are avoided, callers still use one of them. Times are values of `rt.now()`.
 
@@ -23,6 +24,7 @@ Sources: client-go internal/locate/store_cache.go for the 15 s and the 1 s.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from pytikv._interrupts import ignore_timeout
@@ -35,6 +37,7 @@ from pytikv.rt.interface import Runtime
 from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
 from pytikv.types import Store
+from pytikv.wire.ways import join_way
 
 __all__ = ["CachedStore", "StoreCache"]
 
@@ -58,14 +61,22 @@ class CachedStore:
     """One store. Only `StoreCache` and these methods change the attributes."""
 
     __slots__ = (
-        *("address", "avoid_until", "failures", "git_hash", "id", "is_doubted", "labels"),
-        *("resolved_at", "slow_until", "sound_until", "state", "version"),
+        *("address", "avoid_until", "failures", "forwarder", "git_hash", "id", "is_doubted", "labels"),
+        *("recheck_at", "resolved_at", "search", "slow_until", "sound_until", "state", "version", "way"),
     )
 
     def __init__(self, store_id: int) -> None:
         self.id = store_id
         self.address = ""
         """`host:port`, or empty if unknown or a tombstone."""
+        self.forwarder = ""
+        """The address of the store that passes requests on to this one, or empty."""
+        self.way = ""
+        """What requests for a region use instead of the address (`wire.ways`)."""
+        self.search: SharedFuture[None] | None = None
+        """The running search for a way."""
+        self.recheck_at = float("-inf")
+        """With a forwarder: when the direct way is due for a test."""
         self.labels: tuple[tuple[str, str], ...] = ()
         self.state = 0
         """metapb.StoreState: 0 Up, 1 Offline (being emptied, still serving), 2 Tombstone."""
@@ -92,9 +103,11 @@ class CachedStore:
         return now < self.avoid_until or now < self.slow_until or self.state == _TOMBSTONE
 
     def changed(self) -> None:
-        """Update `sound_until` after a change of the address or the health."""
-        is_sound = not self.failures and not self.is_doubted and self.address != ""
-        self.sound_until = self.resolved_at + RE_RESOLVE_S if is_sound else float("-inf")
+        """Update `way` and `sound_until` after a change of the address, the forwarder or the health."""
+        self.way = join_way(self.address, self.forwarder)
+        is_sound = not self.failures and not self.is_doubted and self.search is None and self.address != ""
+        until = self.resolved_at + RE_RESOLVE_S if is_sound else float("-inf")
+        self.sound_until = min(until, self.recheck_at) if self.forwarder else until
 
     def doubt(self) -> None:
         """Note that a call has given up before the store responded."""
@@ -154,10 +167,10 @@ class StoreCache:
             if meta.address != store.address:
                 store.address = meta.address
                 # A new address means another process, whose health is unknown.
-                store.failures = 0
+                store.failures, store.forwarder = 0, ""
                 store.avoid_until = store.slow_until = float("-inf")
             if meta.state == _TOMBSTONE:
-                store.address = ""
+                store.address = store.forwarder = ""
             store.resolved_at = self._rt.now()
             store.changed()
         if before and meta.address and meta.address != before:
@@ -217,7 +230,7 @@ class StoreCache:
         """Request the address again before the next use, because the process there is another store."""
         store = self.entry(store_id)
         with self._lock:
-            store.address = ""
+            store.address = store.forwarder = ""
             store.resolved_at = float("-inf")
             store.changed()
 
@@ -246,6 +259,22 @@ class StoreCache:
                 store.failures = 0
                 store.avoid_until = float("-inf")
                 store.changed()
+
+    def on_failure(self, store: CachedStore, neighbours: Sequence[int]) -> None:
+        """Note that a request got no connection or no response. `neighbours`: the stores of its region.
+
+        This matters only with forwarding.
+        """
+
+    def recheck_soon(self, store: CachedStore) -> None:
+        """Note that a request considers a store that has a forwarder, so that the direct way is tested again."""
+
+    async def wait_for_way(self, store: CachedStore, deadline: float) -> None:
+        """Wait for a running search for a way, at most half of the time until `deadline`."""
+        search = store.search
+        if search is not None:
+            with ignore_timeout():
+                await self._rt.wait(search, (self._rt.now() + deadline) / 2)
 
     async def probe(self, store_id: int, deadline: float) -> bool:
         """Check the store's health, record the result, and return whether the store works."""

@@ -169,6 +169,15 @@ def _guards(rt: Runtime, config: ClientConfig) -> Guards | None:
     )
 
 
+def _stores(rt: Runtime, config: ClientConfig, pd: PdClient, pool: ConnectionPool, guards: Guards | None) -> StoreCache:
+    if not config.forwarding:
+        return StoreCache(rt, pd, pool)
+    # The import is here because the option is off by default.
+    from pytikv.client.regions.forwarding import ForwardingStores
+
+    return ForwardingStores(rt, pd, pool, guards)
+
+
 def cluster_config(config: ClientConfig) -> ClientConfig:
     """Set api_version 2 if there is a keyspace, and check the options. Raises ConfigError."""
     if config.api_version is None and config.keyspace is not None:
@@ -238,7 +247,7 @@ async def _open(
     )
     try:
         await pd.connect(deadline)
-        stores = feedbacks.stores = StoreCache(rt, pd, pool)
+        stores = feedbacks.stores = _stores(rt, config, pd, pool, guards)
         for meta in await pd.get_all_stores(deadline):
             stores.put(meta)
     except BaseException:

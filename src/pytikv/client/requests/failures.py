@@ -118,6 +118,7 @@ class FailureHandler:
             if not (is_from_stranger(error) and self._asks_for_address(request, peer)):
                 self._on_final_error(request, store, error, cause)
             return
+        self._look_for_way(request, peer)
         is_first = request.selector.attempts(peer) == 1
         is_timeout = error.status == Status.DEADLINE_EXCEEDED
         # The store is doubted first, because the call may end below.
@@ -175,6 +176,7 @@ class FailureHandler:
                 return
             # A retry cannot help.
             raise to_raise(error)
+        self._look_for_way(request, peer)
         # An attempt that ended at the deadline had too little time to blame the store.
         if self._rt.now() >= backoffer.deadline:
             self._stores.entry(peer.store_id).doubt()
@@ -183,6 +185,11 @@ class FailureHandler:
         _prefer_others(request, peer)
         # The pool limits the connection attempts, so a short wait is enough.
         await backoffer.backoff(backoff.TIKV_RPC, error, at_most_s=_UNREACHABLE_S)
+
+    def _look_for_way(self, request: Request, peer: Peer) -> None:
+        """With forwarding, search for a way to the store in the background, whatever becomes of this call."""
+        neighbours = [one.store_id for one in request.region.meta.peers]
+        self._stores.on_failure(self._stores.entry(peer.store_id), neighbours)
 
     def _asks_for_address(self, request: Request, peer: Peer) -> bool:
         """Forget a store's address after its first failure, because the store may have moved, and another server may

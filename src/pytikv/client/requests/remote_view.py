@@ -129,7 +129,7 @@ class RemoteView:
             if context:
                 result: RpcResult
                 try:
-                    channel = await self._channel(route.store.address, deadline)
+                    channel = await self._channel(route.store.way, deadline)
                     result = await channel.batch(rpc.slot, context + body, deadline)
                 except (RpcError, ConnectionFailed) as error:
                     result = to_keep(error)

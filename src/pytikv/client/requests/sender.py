@@ -26,12 +26,12 @@ from pytikv._interrupts import is_interrupt
 from pytikv.calls.current import current_context
 from pytikv.client.connections.backoff import Backoffer, RetryRules
 from pytikv.client.connections.middleware import AnyPool
-from pytikv.client.connections.rpcs import Kind, Rpc
+from pytikv.client.connections.rpcs import RAW_COPROCESSOR, Kind, Rpc
 from pytikv.client.connections.slots import NoFreeConnection
 from pytikv.client.regions.cache import CachedRegion, RegionCache, Route
 from pytikv.client.regions.loader import RegionLoader
 from pytikv.client.regions.replica_selector import Choice, Health, ReplicaSelector, StoreView, is_tiflash
-from pytikv.client.regions.stores import StoreCache
+from pytikv.client.regions.stores import CachedStore, StoreCache
 from pytikv.client.requests.attempt_time import LONG_AND_REPEATABLE, attempt_deadline, second_replica_delay_s
 from pytikv.client.requests.background_limits import current_limits
 from pytikv.client.requests.call import Asked, Call, RegionStale, Request, RpcResult, response_in
@@ -133,7 +133,7 @@ class RequestSender(FailureHandler):
         deadline = now + self._config.rpc_timeout
         context = self._contexts.make(region.meta, leader, deadline - now, extra, call.context)
         try:
-            channel = await self._pool.channel(leader.store.address, deadline)
+            channel = await self._pool.channel(leader.store.way, deadline)
         except (ConnectionFailed, NoFreeConnection):
             return False
         return channel.post(rpc.slot, context + body, deadline, tell)
@@ -220,11 +220,13 @@ class RequestSender(FailureHandler):
             if call.prepare is not None:
                 data += await call.prepare(store.id, deadline)
             if is_dedicated:
-                return await self._ask_alone(request, store.address, data, deadline)
-            channel = await self._pool.channel(store.address, deadline)
+                return await self._ask_alone(request, store.way, data, deadline)
             if rpc.slot and not call.needs_own_stream:
+                channel = await self._pool.channel(store.way, deadline)
                 answer = await channel.batch(rpc.slot, data, deadline)
             else:
+                # TiKV forwards this RPC only within BatchCommands. A forwarder would run the unary call itself.
+                channel = await self._pool.channel(store.address if rpc is RAW_COPROCESSOR else store.way, deadline)
                 answer = await _unary(channel, request, data, deadline)
         except (RpcError, ConnectionFailed) as error:
             request.waited_s = self._rt.now() - now
@@ -262,18 +264,19 @@ class RequestSender(FailureHandler):
     async def _ask_again(self, request: Request, route: Route, read_as: ReadAs, is_dedicated: bool) -> RpcResult:
         """Ask a store that was late before, and wait for as long as it is alive and leads the region."""
         attempt = self._ask_now(request, route, read_as, is_dedicated)
-        watch = partial(self._watch, request.region, route.store.id, route.store.address)
+        watch = partial(self._watch, request.region, route.store)
         return (await race(self._rt, attempt, watch, 0.0, lambda _: True))[0]
 
-    async def _watch(self, region: CachedRegion, store_id: int, address: str) -> RpcResult:
+    async def _watch(self, region: CachedRegion, store: CachedStore) -> RpcResult:
         """Check a store once in each `rpc_timeout`. Return the error of an attempt that is not worth waiting for."""
+        address, way = store.address, store.way
         while True:
             until = self._rt.now() + self._config.rpc_timeout
-            is_alive = await self._pool.shows_life(address, until)
+            is_alive = await self._pool.shows_life(way, until)
             await self._rt.sleep(max(0.0, until - self._rt.now()))
             if not is_alive:
                 return RpcError(Status.DEADLINE_EXCEEDED, "no response, not even to a health check")
-            if not await self._still_leads(region, store_id, address):
+            if not await self._still_leads(region, store.id, address):
                 return RpcError(Status.DEADLINE_EXCEEDED, _MOVED)
 
     async def _still_leads(self, region: CachedRegion, store_id: int, address: str) -> bool:
@@ -295,8 +298,8 @@ class RequestSender(FailureHandler):
                 if self._rt.now() >= request.call.backoffer.deadline:
                     raise
 
-    async def _ask_alone(self, request: Request, address: str, data: bytes, deadline: float) -> bytes:
-        channel: Any = await self._pool.open_dedicated(address, deadline)  # each kind of pool closes its own kind
+    async def _ask_alone(self, request: Request, way: str, data: bytes, deadline: float) -> bytes:
+        channel: Any = await self._pool.open_dedicated(way, deadline)  # each kind of pool closes its own kind
         try:
             return await _unary(channel, request, data, deadline)
         finally:
@@ -386,6 +389,9 @@ class RequestSender(FailureHandler):
         is_refusing = self._guards is not None and self._guards.is_refusing(store.address, now)
         if now < store.avoid_until or is_refusing:
             return StoreView(Health.UNREACHABLE, store.labels)
+        if store.forwarder:
+            self._stores.recheck_soon(store)
+            return StoreView(Health.SLOW, store.labels)
         return StoreView(Health.SLOW if now < store.slow_until else Health.GOOD, store.labels)
 
     async def _is_usable(self, request: Request, choice: Choice) -> bool:
@@ -397,7 +403,13 @@ class RequestSender(FailureHandler):
             return False
         if store.is_doubted:
             self._stores.settle_doubt(store, has_alternative=len(request.region.meta.peers) > 1)
-        is_suspect = store.needs_probe(self._rt.now()) and request.selector.attempts(choice.peer) == 1
+        is_first = request.selector.attempts(choice.peer) == 1
+        # The present way has just failed, so a request that has no better replica waits for the next way.
+        if store.search is not None and (
+            not is_first or (store.failures and not request.selector.has_other(choice.peer))
+        ):
+            await self._stores.wait_for_way(store, deadline)
+        is_suspect = store.needs_probe(self._rt.now()) and is_first
         # A health check of a suspect store is cheaper than a request that hangs. The check is skipped if the region has
         # no other replica, or a circuit breaker already tests the store.
         if not is_suspect or len(request.region.meta.peers) == 1:

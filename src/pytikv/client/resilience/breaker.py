@@ -55,7 +55,7 @@ class Breaker:
     def __init__(self, policy: BreakerPolicy, rng: random.Random) -> None:
         self.state: BreakerState = "closed"
         self.epoch = 0
-        """The number of openings, which is also the ticket of calls in the closed state."""
+        """The number of openings and restarts, which is also the ticket of calls in the closed state."""
         self.reason = ""
         """Why the breaker last opened."""
         self.transitions: dict[str, int] = {"closed": 0, "half_open": 0, "open": 0}
@@ -139,6 +139,13 @@ class Breaker:
         """Note a call whose end says nothing about the address."""
         self._probes.pop(ticket, None)
 
+    def restart(self) -> None:
+        """Close, and forget all calls so far, including those that still run."""
+        self.epoch += 1
+        self._forget_calls()
+        if self.state != "closed":
+            self._set_state("closed")
+
     def _on_bad(self, ticket: int, now: float, failed: int, late: int = 0) -> None:
         if ticket == self.epoch and self.state == "closed":
             if not self.since <= now < self.until:
@@ -190,10 +197,13 @@ class Breaker:
 
     def _close(self, now: float) -> None:
         self._closed_at = now
+        self._forget_calls()
+        self._set_state("closed")
+
+    def _forget_calls(self) -> None:
         self._probes.clear()
         for bucket in self._ring:
             bucket[:] = (0, 0, 0, 0)
-        self._set_state("closed")
 
     def _set_state(self, state: BreakerState) -> None:
         self.state = state

@@ -272,6 +272,11 @@ class Guard:
             with self._lock:
                 self._breaker.on_unknown(ticket)
 
+    def restart(self) -> None:
+        """Close the breaker, because requests now take another way to the address."""
+        if self._breaker is not None:
+            self._tell(self._breaker, self._rt.now(), self._breaker.restart)
+
     def done_refused(self, ticket: int, now: float, took_s: float) -> None:
         """Note a status that the server chose itself, such as UNIMPLEMENTED, which shows that the server works."""
         breaker = self._breaker

@@ -72,6 +72,12 @@ class Families:
         # Both series are created now, so that their rates exist from the start.
         for result in ("won", "lost"):
             self.hedges.labels(result)
+        self.forwarded = count(
+            "tikv_forwarded_requests", "Requests that went to a store through another store.", "store", "via"
+        )
+        self.diverted = count(
+            "tikv_diverted_reads", "Reads that went to another replica, by the avoided store.", "store", "reason"
+        )
         self.frames = CellHistogram("tikv_batch_commands_size", "Commands per message to a store.", (), SIZES)
         self.connects = seconds("tikv_connect_duration_seconds", "Time to open a connection.", "store", "status")
         self.queued = seconds(

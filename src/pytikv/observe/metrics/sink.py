@@ -63,6 +63,8 @@ class Metrics(Sink, Collector):
             "phase": lambda step: families.phases.labels(step.name).observe(step.ended - step.began),
             "lock_wait": lambda step: families.lock_wait.labels(step.name).observe(step.ended - step.began),
             "hedge": lambda step: families.hedges.labels(step.name).inc(),
+            "forward": lambda step: families.forwarded.labels(step.store, step.name).inc(),
+            "divert": lambda step: families.diverted.labels(step.store, step.name).inc(),
             "connect": lambda step: families.connects.labels(step.store, step.status).observe(step.ended - step.began),
             "queue": lambda step: families.queued.labels(step.store).observe(step.ended - step.began),
         }

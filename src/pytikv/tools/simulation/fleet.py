@@ -38,6 +38,7 @@ from pytikv.server.pd.scheduling.cluster_view import Schedule
 from pytikv.server.pd.server import PdConfig, PdServer
 from pytikv.server.pd.services import pd_routes
 from pytikv.server.regions import Claim, RegionEntry, RegionError, RegionTable
+from pytikv.server.services.forwarding import Forwarder
 from pytikv.server.services.kv_service import Handler, KvService
 from pytikv.server.services.results import Blocking, Durable, Result, Unfinished
 from pytikv.server.services.tikv import AsyncKvService, routes_of
@@ -234,7 +235,7 @@ class Fleet:
         self._stations[number] = station
         health = {path: _guarded(route, station.suffer) for path, route in health_routes().items()}
         on_loop = _QueuedKv(rt, KvService(store, sync=False, now=rt.now), station)
-        self._listen(rt, _STORE_PORT, {**routes_of(on_loop), **health})
+        self._listen(rt, _STORE_PORT, {**Forwarder(rt, None).around(routes_of(on_loop)), **health})
 
     @staticmethod
     def _listen(rt: SimRuntime, port: int, routes: dict[bytes, Route]) -> None:
