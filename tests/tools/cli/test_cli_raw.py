@@ -145,3 +145,21 @@ def test_scan(run: Run) -> None:
 def test_keys_with_a_dash(run: Run) -> None:
     assert run("put", "--", "-k", "-v").code == 0
     assert run("get", "--", "-k").out == "-v\n"
+
+
+def test_json_of_get_has_the_ttl_of_keys_that_expire(run, new_place):
+    place = new_place("served v2")
+    with place.connect_raw() as kv:
+        kv.batch_put([(b"brief", b"v", 5000), (b"lasting", b"v")])
+    brief, lasting, missing = run("get", "brief", "lasting", "missing", "--json", "--url", place.url).json_lines()
+    assert 4000 < brief.pop("ttl") <= 5000
+    assert [brief, lasting] == [{"key": "brief", "value": "v"}, {"key": "lasting", "value": "v"}]
+    assert missing == {"key": "missing", "value": None}
+
+
+def test_json_of_get_on_a_store_without_ttl(run, new_place):
+    place = new_place("served v1")
+    with place.connect_raw() as kv:
+        kv.put(b"k", b"v")
+    done = run("get", "k", "--json", "--url", place.url)
+    assert (done.code, done.json(), done.err) == (0, {"key": "k", "value": "v"}, "")

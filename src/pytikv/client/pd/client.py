@@ -441,7 +441,7 @@ class PdClient:
         if error is not None:
             raise ConfigError(
                 f"could not load keyspace {name!r}: {error.message or 'no such keyspace'}; "
-                "create it in PD, or with `pytikv serve --keyspace NAME`"
+                "create it with `pytikv keyspace create NAME`"
             )
         if answer.keyspace.state != keyspacepb.ENABLED:
             state = keyspacepb.KeyspaceState.Name(answer.keyspace.state)

@@ -15,6 +15,7 @@ from pytikv.tools.cli.word_order import in_usual_order
 COMMANDS: Final = {
     "demo": ["demo"],
     "serve": ["serve"],
+    "shell": ["shell"],
     "cluster": ["cluster"],
     "table": ["table"],
     "raw": ["get", "put", "delete", "scan"],
@@ -26,6 +27,7 @@ COMMANDS: Final = {
     "backup": ["backup", "verify"],
     "backups": ["backups"],
     "restore": ["restore", "copy"],
+    "keyspace": ["keyspace"],
     "topology": ["regions", "stores"],
     "config": ["config"],
     "doctor": ["doctor"],

@@ -100,7 +100,7 @@ def fail(error: BaseException, *, as_json: bool) -> int:
     else:
         line = f"error: {message.rstrip('.')}" + (f"; {advice}" if advice else "")
     sys.stderr.write(line + "\n")
-    return _code(error)
+    return exit_code(error)
 
 
 def _text(error: BaseException) -> str:
@@ -142,7 +142,8 @@ def _advice(error: BaseException) -> str:
     return next((advice for kind, advice in _ADVICE if isinstance(error, kind)), "")
 
 
-def _code(error: BaseException) -> int:
+def exit_code(error: BaseException) -> int:
+    """Return the exit code for an error."""
     if isinstance(error, Failure):
         return error.code
     if _is_in_doubt(error):

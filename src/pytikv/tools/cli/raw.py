@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterable
 from itertools import islice
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from pytikv.errors import ConfigError, UnsupportedByServer
 from pytikv.tools.cli import output
 from pytikv.tools.cli.confirmation import confirm_deletion, keys_text
 from pytikv.tools.cli.failures import FAILED, USAGE, Failure
@@ -25,6 +27,9 @@ from pytikv.tools.cli.options import (
 from pytikv.tools.cli.session import raw_client
 from pytikv.transfer.escape import escape, unescape
 
+if TYPE_CHECKING:
+    from pytikv import RawClient
+
 _KEY_HELP = r"Key, escaped: \xNN for a byte, \\ for a backslash."
 _DEFAULT_LIMIT = 100
 _DELETE_BATCH = 512
@@ -37,14 +42,21 @@ def get(
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
 ) -> None:
-    """Print the values of one or more keys. The exit code is 1 if a key does not exist."""
+    """Print the values of one or more keys. The exit code is 1 if a key does not exist.
+
+    With --json, a key that expires has `ttl`, the seconds that are left.
+    """
     shown = output.Shown(encoding, raw).check(as_json=as_json)
     wanted = [unescape(key) for key in keys]
     with raw_client(url, reads=True) as client:
         found = client.batch_get(wanted) if len(wanted) > 1 else _single(wanted[0], client.get(wanted[0]))
+        ttls = _ttls(client, found) if as_json else {}
     missing = [key for key in wanted if key not in found]
     for key in wanted if as_json else found:
-        _show_value(key, found.get(key), shown, as_json=as_json, alone=len(wanted) == 1)
+        if as_json:
+            output.print_json(shown.pair(key, found.get(key)) | ({"ttl": ttls[key]} if ttls.get(key) else {}))
+        else:
+            _show_value(key, found[key], shown, alone=len(wanted) == 1)
     if missing and not as_json:
         output.note("\n".join(f"not found: {escape(key)}" for key in missing))
     if missing:
@@ -55,12 +67,20 @@ def _single(key: bytes, value: bytes | None) -> dict[bytes, bytes]:
     return {} if value is None else {key: value}
 
 
-def _show_value(key: bytes, value: bytes | None, shown: output.Shown, *, as_json: bool, alone: bool) -> None:
-    if as_json:
-        output.print_json(shown.pair(key, value))
-    elif value is not None and shown.raw and alone:
+def _ttls(client: RawClient, keys: Iterable[bytes]) -> dict[bytes, int | None]:
+    try:
+        return client.batch_get_ttl(keys)
+    except UnsupportedByServer:
+        return {}
+    except ConfigError as error:
+        output.note(f"expiry times are not shown: {error}")
+        return {}
+
+
+def _show_value(key: bytes, value: bytes, shown: output.Shown, *, alone: bool) -> None:
+    if shown.raw and alone:
         output.write_raw(value)
-    elif value is not None:
+    else:
         text = shown.value(value)
         output.line(text if alone else f"{shown.text(key)}\t{text}")
 

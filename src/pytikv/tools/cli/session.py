@@ -16,7 +16,7 @@ def raw_client(url: str, *, reads: bool = False, **options: Any) -> RawClient:
     import pytikv
 
     if reads:
-        _refuse_missing(url)
+        refuse_missing(url)
     return pytikv.RawClient.connect(url, **options)
 
 
@@ -25,11 +25,11 @@ def transaction_client(url: str, *, reads: bool = False, **options: Any) -> Tran
     import pytikv
 
     if reads:
-        _refuse_missing(url)
+        refuse_missing(url)
     return pytikv.TransactionClient.connect(url, **options)
 
 
-def _refuse_missing(url: str) -> None:
+def refuse_missing(url: str) -> None:
     """Raise Failure if an embedded store does not exist, so that reading does not create an empty store."""
     from pytikv.settings.url import parse_target
 

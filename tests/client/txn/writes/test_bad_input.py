@@ -258,7 +258,7 @@ def test_regions_that_were_cut_for_raw_data(serving: Any, monkeypatch: pytest.Mo
 
 
 def test_a_keyspace_that_does_not_exist(serving: Any) -> None:
-    with serving("2") as server, pytest.raises(pytikv.ConfigError, match=r"'nobodys'.*pytikv serve --keyspace"):
+    with serving("2") as server, pytest.raises(pytikv.ConfigError, match=r"'nobodys'.*pytikv keyspace create"):
         pytikv.TransactionClient.connect(server.url, api_version=2, keyspace="nobodys")
 
 
