@@ -132,8 +132,10 @@ class AsyncBase(Generic[BackendT]):
         raise not_picklable(self)
 
     def __repr__(self) -> str:
-        state = "closed" if isinstance(self._backend, Closed) else "open"
-        return f"<{type(self).__name__} {self._connection.target} {state}>"
+        state, keyspace = ("closed", None) if isinstance(self._backend, Closed) else ("open", self.config.keyspace)
+        url = self._connection.target
+        place = url if keyspace is None or url.endswith(f"/{keyspace}") else f"{url} keyspace={keyspace!r}"
+        return f"<{type(self).__name__} {place} {state}>"
 
     @classmethod
     def connect(cls: type[_Self], target: ConnectTarget, **options: Unpack[ConnectOptions]) -> Connecting[_Self]:

@@ -232,7 +232,7 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
         return self.rows.records.fields
 
     def __repr__(self) -> str:
-        return f"Table({self.name!r}, {self.cls.__name__}, key={self.schema.key_fields!r})"
+        return f"Table({self.name!r}, {self.cls.__name__}, {self.schema.summary})"
 
     # --- reading ------------------------------------------------------------------------------------------------------
 
@@ -443,7 +443,7 @@ class ReflectedTable(Table[dict[str, Any]]):
         return ReflectedTable, (self._reflection,)
 
     def __repr__(self) -> str:
-        return f"ReflectedTable({self.name!r}, key={self.schema.key_fields!r})"
+        return f"ReflectedTable({self.name!r}, fields={list(self.rows.records.fields)!r}, {self.schema.summary})"
 
 
 def _refuse(table: ReflectedTable, /, *args: object, **options: object) -> None:

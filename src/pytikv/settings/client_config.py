@@ -52,7 +52,7 @@ _INTERCEPTORS: Final = kinds.Kind(_INTERCEPTOR.allowed, _read_interceptors)
 _PROVIDER: Final = kinds.function("a callable that returns the user token")
 
 
-@dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
+@dataclasses.dataclass(frozen=True, slots=True, kw_only=True, repr=False)
 class ClientConfig:
     """All options of a client. Each is a keyword of `connect`, a parameter of the URL and a key of the TOML file.
 
@@ -256,6 +256,13 @@ class ClientConfig:
             if value is not None or option.default is not None:
                 object.__setattr__(self, option.name, option.metadata["check"](option.name, value))
 
+    def __repr__(self) -> str:
+        """Show the options that differ from their defaults. A function may hold a secret, so only its name is shown."""
+        default = ClientConfig()
+        values = {option.name: getattr(self, option.name) for option in dataclasses.fields(self)}
+        changed = [f"{name}={_shown(value)}" for name, value in values.items() if value != getattr(default, name)]
+        return f"ClientConfig({', '.join(changed)})"
+
     def replace(self, **options: Any) -> ClientConfig:
         """Return a copy with `options` changed. Raises ConfigError for an unknown or invalid option."""
         known = frozenset(_schema().checks)
@@ -263,6 +270,12 @@ class ClientConfig:
             if name not in known:
                 raise ConfigError(f"unknown option {name!r} in the options{kinds.relatives(name, known)}")
         return dataclasses.replace(self, **options)
+
+
+def _shown(value: object) -> str:
+    if isinstance(value, tuple) and any(map(callable, value)):
+        return f"({', '.join(map(_shown, value))},)"
+    return f"<{getattr(value, '__qualname__', type(value).__name__)}>" if callable(value) else repr(value)
 
 
 def view_options(*views: str) -> frozenset[str]:

@@ -100,6 +100,11 @@ class Index:
         self.each = each
         self.name = name
 
+    def __repr__(self) -> str:
+        options = {name: getattr(self, name) for name in ("unique", "covering", "where", "each", "name")}
+        shown = [*map(repr, self.parts), *(f"{name}={value!r}" for name, value in options.items() if value)]
+        return f"Index({', '.join(shown)})"
+
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class IndexSchema:
@@ -140,6 +145,17 @@ class TableSchema:
     def key_fields(self) -> tuple[str, ...]:
         """The names of the key's fields."""
         return tuple(part.field for part in self.key)
+
+    @property
+    def summary(self) -> str:
+        """The key, the names of the indexes, and the prefix, for the `repr` of a table."""
+        shown = {
+            "key": self.key_fields,
+            "unique": [name for name, index in self.indexes.items() if index.is_unique],
+            "index": [name for name, index in self.indexes.items() if not index.is_unique],
+            "prefix": self.prefix,
+        }
+        return ", ".join(f"{name}={value!r}" for name, value in shown.items() if value)
 
     @property
     def row_layout(self) -> str:
