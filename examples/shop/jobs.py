@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
 import pytikv
-from pytikv import AsyncTransaction, AsyncTransactionClient, TikvError
+from pytikv import AsyncTransaction, AsyncTransactionClient, TikvError, UnsupportedByServer
 from pytikv.model.patterns import Lease
 
 from .tables import Order, orders
@@ -46,6 +46,7 @@ async def follow_orders(db: AsyncTransactionClient, lease: Lease) -> None:
 
 async def work_in_turn(db: AsyncTransactionClient, lease: Lease) -> None:
     """Follow the orders whenever this worker gets the lease, and start again after any error."""
+    has_warned = False
     while True:
         try:
             if await lease.acquire(db):
@@ -54,6 +55,11 @@ async def work_in_turn(db: AsyncTransactionClient, lease: Lease) -> None:
                     while True:
                         await asyncio.sleep(LEASE_S / 3)
                         await lease.renew(db)
+        except* UnsupportedByServer as refusal:
+            # A store that cannot watch stays that way. Each new start still confirms the orders that wait.
+            if not has_warned:
+                logger.warning("%s. Until then, orders are confirmed every %g s", refusal.exceptions[0], RETRY_S)
+            has_warned = True
         except* Exception as failure:
             logger.warning("confirming orders failed and will start again: %r", failure.exceptions[0])
         await asyncio.sleep(RETRY_S)

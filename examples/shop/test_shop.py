@@ -134,6 +134,25 @@ def test_orders_are_confirmed_although_the_mailer_fails_once(async_tikv_db, monk
     assert sent.empty()
 
 
+def test_a_store_that_cannot_watch_gets_one_warning_and_its_orders_are_confirmed(monkeypatch, capsys):
+    async def send_confirmation(order):
+        sent.put(str(order.id))
+
+    sent = queue.Queue()
+    monkeypatch.setattr(jobs, "send_confirmation", send_confirmation)
+    monkeypatch.setattr(jobs, "RETRY_S", 0.01)
+    with (
+        pytikv.testing.ServerProcess(api_version="1") as server,
+        TestClient(make_app(lambda: pytikv.AsyncTransactionClient.connect(server.url))) as shop,
+    ):
+        log_in(shop)
+        for _ in range(3):
+            assert buy(shop).json()["id"] == sent.get(timeout=30)
+    lines = [json.loads(line) for line in capsys.readouterr().err.splitlines()]
+    (warning,) = (line["message"] for line in lines if "API v2" in line["message"] + str(line.get("error")))
+    assert warning.startswith("a watch needs API v2: start `pytikv serve`")
+
+
 def test_logs_have_the_trace_id_and_metrics_count_calls(async_tikv_db, capsys):
     trace_id = uuid4().hex
     with TestClient(make_app(lambda: async_tikv_db)) as shop:

@@ -32,8 +32,8 @@ class MixedDataWarning:
         if self._is_due and self._has_any(_RAW_WRITES) and self._has_any(_TXN_WRITES):
             self._is_due = False
             _log.warning(
-                "both raw and transactional data are written to this store of API v1, where they damage each other: "
-                "use only one kind, or a store with --api-version 2"
+                "use a store with --api-version 2, or only one kind of data: both raw and transactional data are "
+                "written to this store of API v1, where they damage each other"
             )
 
     def _has_any(self, commands: tuple[str, ...]) -> bool:

@@ -108,8 +108,13 @@ class Server(StoreHost[ServeConfig]):
         return PdServer(EngineMeta(engine), config, time=self.rt.time, getrandbits=self.rt.rng.getrandbits)
 
     def _open_store(self, engine: Engine, pd: PdServer) -> Store:
-        api = self.config.api_version or stored_api_version(engine) or ("2" if self.config.keyspaces else "1")
-        return open_store(engine, pd, ApiVersion(api), meta=self._store_meta, now_s=self.rt.time)
+        api = self.config.api_version or stored_api_version(engine) or ("2" if self.config.keyspaces else None)
+        if api is None:
+            _log.warning(
+                "add --api-version 2 for TTLs, watches and keyspaces: this new store has API v1, which lacks them%s",
+                "" if self.config.path is None else ". A directory keeps its version, so use an empty one",
+            )
+        return open_store(engine, pd, ApiVersion(api or "1"), meta=self._store_meta, now_s=self.rt.time)
 
     def _serve(self, pd: PdServer, store: Store) -> None:
         rt, counts = self.rt, PdMetrics(self.rt.now)

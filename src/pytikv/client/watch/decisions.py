@@ -88,10 +88,9 @@ def check_api_v1(start_key: bytes, end_key: bytes, *, is_allowed: bool) -> None:
     move = "Move the data to a store with API v2 (`pytikv copy FROM_URL TO_URL`)"
     if not is_allowed:
         raise UnsupportedByServer(
-            "a watch is dangerous with API v1: a raw put of a short key into a watched region ends the TiKV process, "
-            f"and changes of keys that begin with b'r' are lost. {move}, or pass api_v1=True if no program writes raw "
-            "keys and no key begins with b'r'. For development, start `pytikv serve` or `pytikv cluster up` with "
-            "--api-version 2"
+            "a watch needs API v2: start `pytikv serve` or `pytikv cluster up` with --api-version 2. With API v1, a "
+            "raw put of a short key into a watched region ends the TiKV process, and changes of keys that begin with "
+            f"b'r' are lost. {move}, or pass api_v1=True if no program writes raw keys and no key begins with b'r'"
         )
     if start_key < b"s" and (not end_key or end_key > b"r"):
         raise InvalidArgument(

@@ -1,0 +1,81 @@
+"""Whoever follows the README or a guide has all that its examples need: the packages, and a store with API v2."""
+
+import ast
+import re
+import sys
+import tomllib
+from importlib import metadata
+
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
+
+from tests.support.paths import ROOT
+
+README = (ROOT / "README.md").read_text()
+PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+EXTRAS = re.compile(r"(?:pytikv|\"\.)\[([a-z0-9,]+)\]")
+OF_THE_USER = {"pydantic", "pydantic_core", "pytest"}
+"""pytikv imports these only for a user who has them: for a model of pydantic, and as a plugin."""
+
+
+def needed(requirements, extra=""):
+    """Return the requirements of a distribution that apply with an extra."""
+    parsed = map(Requirement, requirements)
+    return [one for one in parsed if one.marker is None or one.marker.evaluate({"extra": extra})]
+
+
+def installed_by(extras):
+    """Return the pairs of distribution and extra that `pip install pytikv[extras]` brings."""
+    found, todo = set(), [Requirement(f"pytikv[{extras}]")]
+    while todo:
+        requirement = todo.pop()
+        name = canonicalize_name(requirement.name)
+        for extra in {"", *requirement.extras}:
+            if (name, extra) in found:
+                continue
+            found.add((name, extra))
+            if name == "pytikv":
+                todo += needed(PROJECT["optional-dependencies"][extra] if extra else PROJECT["dependencies"])
+            else:
+                todo += needed(metadata.requires(name) or (), extra)
+    return found
+
+
+def imports(source):
+    for node in ast.walk(ast.parse(source)):
+        if isinstance(node, ast.Import):
+            yield from (alias.name.partition(".")[0] for alias in node.names)
+        elif isinstance(node, ast.ImportFrom) and not node.level:
+            yield node.module.partition(".")[0]
+
+
+def test_the_install_command_of_the_readme_brings_all_that_its_examples_and_guides_need():
+    (extras,) = set(EXTRAS.findall("\n".join(line for line in README.splitlines() if "pip install" in line)))
+    installed = installed_by(extras)
+    source = "\n".join(path.read_text() for path in (ROOT / "src").rglob("*.py") if "_pb2" not in path.name)
+
+    # The README leads to every command and guide, so no error may ask for another extra.
+    asked_for = {extra for names in EXTRAS.findall(source) for extra in names.split(",")}
+    assert {"demo", "backup", "arrow"} <= asked_for
+    assert asked_for - {extra for name, extra in installed if name == "pytikv"} == set()
+
+    examples = re.findall(r"^```python\b.*?\n(.*?)^```", README, re.MULTILINE | re.DOTALL)
+    modules = {module for example in examples for module in imports(example)}
+    statements = re.findall(r"^ *(?:import (\w+)[\w.]*(?: as \w+)?(?:$|  #)|from (\w+)[\w.]* import )", source, re.M)
+    modules |= {plain or partial for plain, partial in statements} - OF_THE_USER
+    homes, names = metadata.packages_distributions(), {name for name, _ in installed}
+    others = modules - sys.stdlib_module_names - {"pytikv"}
+    assert {module for module in others if names.isdisjoint(map(canonicalize_name, homes[module]))} == set()
+
+
+def test_examples_start_servers_with_api_v2():
+    """The default is API v1, but the embedded store has v2. With v1, more than the URL would change."""
+    start = re.compile(r"^(?:\$ )?pytikv (?:serve|cluster up)\b(?!.*--api-version|.*--keyspace).*", re.MULTILINE)
+    pages = [ROOT / "README.md", *(ROOT / "docs").rglob("*.md"), *(ROOT / "examples").rglob("*.md")]
+    found = [
+        f"{page.relative_to(ROOT)}: {command}"
+        for page in pages
+        for block in re.findall(r"^```(?:console|sh)\b.*?^```", page.read_text(), re.MULTILINE | re.DOTALL)
+        for command in start.findall(block)
+    ]
+    assert found == []
