@@ -6,7 +6,7 @@ import dataclasses
 import datetime
 from typing import Any, Final
 
-__all__ = ["Unreadable", "cell_text", "check_digits", "is_exact_integer"]
+__all__ = ["Code", "LongNumber", "Unreadable", "cell_text", "check_digits", "is_exact_integer", "significant"]
 
 _EXACT: Final = 2.0**53
 """From here on, a float stands for several whole numbers."""
@@ -21,6 +21,38 @@ class Unreadable:
 
     def __repr__(self) -> str:
         return self.text
+
+
+@dataclasses.dataclass(frozen=True, slots=True, repr=False)
+class Code:
+    """A number of a workbook whose format makes a code of it: 2494, shown as `02494`."""
+
+    number: float
+    text: str
+
+    def __repr__(self) -> str:
+        return self.text
+
+
+@dataclasses.dataclass(frozen=True, slots=True, repr=False)
+class LongNumber:
+    """A number of a workbook with more digits than a spreadsheet shows. Only a float keeps the others."""
+
+    number: float
+
+    def __repr__(self) -> str:
+        return cell_text(self)
+
+
+def significant(number: float) -> float:
+    """Round to the 15 digits that spreadsheets show. Further digits are the errors of binary arithmetic.
+
+    Digits before the point are kept.
+
+    >>> significant(4.35 * 100), significant(0.1 + 0.2)
+    (435.0, 0.3)
+    """
+    return float(f"{number:.15g}") if abs(number) < 1e15 else number
 
 
 def is_exact_integer(value: float) -> bool:
@@ -42,6 +74,10 @@ def cell_text(value: Any) -> str:
     """
     if isinstance(value, Unreadable):
         raise ValueError(value.reason)
+    if isinstance(value, Code):
+        return value.text
+    if isinstance(value, LongNumber):
+        return cell_text(significant(value.number))
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, float) and is_exact_integer(value):

@@ -12,22 +12,24 @@ from typing import Final
 from pytikv.errors import InvalidArgument
 from pytikv.transfer.opening import guess_format
 
-__all__ = ["WORKBOOKS", "input_format", "output_format"]
+__all__ = ["WORKBOOKS", "input_format", "is_parquet", "output_format"]
 
-WORKBOOKS: Final = ("xlsx", "xls", "ods")
+WORKBOOKS: Final = ("xlsx", "xlsb", "xls", "ods")
 _BINARY: Final = (*WORKBOOKS, "parquet")
 _SUFFIXES: Final = {".xlsm": "xlsx", ".pq": "parquet"} | {f".{name}": name for name in _BINARY}
 _PARQUET: Final = b"PAR1"
 _COMPOUND_FILE: Final = bytes.fromhex("d0cf11e0a1b11ae1")
 """Begins an `.xls` file and an encrypted `.xlsx` file (MS-CFB)."""
-_MEMBERS: Final = {"xl/workbook.xml": "xlsx", "META-INF/manifest.xml": "ods"}
+_MAIN_PARTS: Final = {"workbook.xml": "xlsx", "workbook.bin": "xlsb"}
 
 
 def input_format(name: str, given: str | None, note: Callable[[str], None]) -> str:
-    """Return csv, jsonl, parquet, xlsx, xls or ods. `given` is the user's choice. Raises InvalidArgument, OSError."""
+    """Return csv, jsonl, parquet or one of `WORKBOOKS`. `given`: the user's choice. Raises InvalidArgument, OSError."""
     if given not in (None, "csv", "jsonl", *_BINARY):
-        raise InvalidArgument(f"format must be csv, jsonl, parquet, xlsx, xls or ods, not {given!r}")
+        raise InvalidArgument(f"format must be csv, jsonl, parquet, xlsx, xlsb, xls or ods, not {given!r}")
     path = Path(name)
+    if name != "-" and path.is_dir():
+        raise InvalidArgument(f"{name} is a folder: name a file. Only a table can be loaded from a folder, of Parquet")
     is_file = name != "-" and path.is_file()
     if is_file and (found := _by_content(path)):
         return found
@@ -37,7 +39,7 @@ def input_format(name: str, given: str | None, note: Callable[[str], None]) -> s
     if name != "-":
         path.stat()
     if not is_file or _is_packed(path):
-        raise InvalidArgument(f"{claimed} cannot be read from a stream, a directory or an archive: name a plain file")
+        raise InvalidArgument(f"{claimed} cannot be read from a stream or an archive: name a plain file")
     if claimed == "parquet" or not _is_text(path):
         return claimed
     note(f"{path.name} is not a workbook but a text file, and is read as CSV")
@@ -56,6 +58,11 @@ def output_format(name: str, given: str | None) -> str:
     return chosen
 
 
+def is_parquet(path: Path) -> bool:
+    """Tell whether a file begins and ends as Parquet does. Raises OSError."""
+    return _by_content(path) == "parquet"
+
+
 def _is_packed(path: Path) -> bool:
     return path.suffix.lower() in (".gz", ".zip")
 
@@ -72,8 +79,18 @@ def _by_content(path: Path) -> str | None:
             return "parquet" if file.read() == _PARQUET else None
         if start.startswith(b"PK"):
             with contextlib.suppress(zipfile.BadZipFile), zipfile.ZipFile(file) as archive:
-                return next((_MEMBERS[member] for member in archive.namelist() if member in _MEMBERS), None)
+                return _by_members(archive.namelist())
     return "xls" if start == _COMPOUND_FILE else None
+
+
+def _by_members(members: list[str]) -> str | None:
+    """Tell the format of an archive. The main part of a workbook may be in any folder, and have any case."""
+    if "META-INF/manifest.xml" in members:
+        return "ods"
+    paths = [member.replace("\\", "/").lower() for member in members]
+    if not any(path.endswith(".rels") for path in paths):
+        return None
+    return next(filter(None, (_MAIN_PARTS.get(path.rpartition("/")[2]) for path in paths)), None)
 
 
 def _is_text(path: Path) -> bool:

@@ -1,7 +1,8 @@
-"""Read one sheet of an `.xlsx`, `.xls` or `.ods` workbook with python-calamine (extra `excel`).
+"""Read one sheet of an `.xlsx`, `.xlsb`, `.xls` or `.ods` workbook with python-calamine (extra `excel`).
 
-The header is found as in CSV. Cells keep their types, and a whole number is an int. The line of a record is the number
-of its row in the sheet. The whole sheet is held in memory.
+The header is found as in CSV. Cells keep their types, and a whole number is an int. A number that the sheet shows with
+other digits than it holds is a `Code` or a `LongNumber`. The line of a record is the number of its row in the sheet.
+The whole sheet is held in memory.
 """
 
 from __future__ import annotations
@@ -13,16 +14,18 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from pytikv.errors import ConfigError, InvalidArgument
-from pytikv.transfer.cells import cell_text, is_exact_integer
+from pytikv.transfer.cells import LongNumber, cell_text, is_exact_integer, significant
 from pytikv.transfer.csv_head import MAX_ABOVE, Head, Wanted, head_of_rows, match_names
 
 if TYPE_CHECKING:
-    from pytikv.transfer.misread_cells import Corrections
+    from pytikv.transfer.misread.corrections import Corrections
 
 __all__ = ["Sheet", "read_sheet"]
 
 _PIECE_ROWS: Final = 256
 _SIXTEEN_DIGITS: Final = 10**15
+_WITHOUT_CENTS: Final = 10**13
+"""From here on, 15 digits do not reach to the second decimal."""
 Note = Callable[[str], None]
 
 
@@ -36,7 +39,7 @@ class Sheet:
         self._corrections = corrections
         self._note = note
         self._line = 0
-        self._has_warned = False
+        self._warned: set[str] = set()
 
     def position(self) -> int:
         """Return the share of `size_bytes` that stands for the rows that were read."""
@@ -50,12 +53,26 @@ class Sheet:
             yield [line for line, _ in piece], [list(map(self._value, cells)) for _, cells in piece]
 
     def _value(self, cell: Any) -> Any:
-        if type(cell) is float and is_exact_integer(cell):
-            if abs(cell) >= _SIXTEEN_DIGITS and not cell % 10 and not self._has_warned:
-                self._has_warned = True
-                self._note(f"{cell:.0f} may have lost its last digit, because Excel keeps 15: store long IDs as text")
-            return int(cell)
+        if type(cell) is float:
+            return self._number(cell)
         return cell.strip() if self.head.is_padded and type(cell) is str else cell
+
+    def _number(self, number: float) -> int | float | LongNumber:
+        if is_exact_integer(number):
+            if abs(number) >= _SIXTEEN_DIGITS and not number % 10:
+                self._warn(int(number), "may have lost its last digit, because Excel keeps 15: store long IDs as text")
+            return int(number)
+        if significant(number) == number:
+            return number
+        if abs(number) >= _WITHOUT_CENTS:
+            self._warn(number, "is rounded to 15 digits, as in Excel, unless its field is a float: store it as text")
+        return LongNumber(number)
+
+    def _warn(self, number: float, text: str) -> None:
+        """Report the first number that a text applies to."""
+        if text not in self._warned:
+            self._warned.add(text)
+            self._note(f"{number} {text}")
 
 
 def read_sheet(
@@ -65,7 +82,7 @@ def read_sheet(
 
     `columns`: names for a sheet without a header. Raises InvalidArgument, ConfigError, OSError.
     """
-    from pytikv.transfer.misread_cells import Corrections
+    from pytikv.transfer.misread.corrections import Corrections
 
     try:
         import python_calamine as library
@@ -75,7 +92,8 @@ def read_sheet(
     # With a name instead of a file, calamine would trust the suffix.
     with path.open("rb") as file, _refusing_damage(name, format):
         book = library.CalamineWorkbook.from_filelike(file)
-        visible = [one.name for one in book.sheets_metadata if one.visible == library.SheetVisibleEnum.Visible]
+        with_cells = (one for one in book.sheets_metadata if one.typ != library.SheetTypeEnum.ChartSheet)
+        visible = [one.name for one in with_cells if one.visible == library.SheetVisibleEnum.Visible]
         names = visible if sheet is None else [_named(book.sheet_names, str(sheet))]
         cells = _only_sheet(map(book.get_sheet_by_name, names), wanted, columns, note)
         corrections = Corrections(file, format, cells)

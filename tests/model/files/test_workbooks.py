@@ -14,7 +14,7 @@ import pytest
 from pytikv.errors import ConfigError, InvalidArgument
 from pytikv.model import Table
 from pytikv.model.bulk import load
-from pytikv.transfer import misread_cells
+from pytikv.transfer.misread import xlsx
 from tests.support.workbooks import ERROR, FORMATS, write_workbook
 
 D = decimal.Decimal
@@ -67,7 +67,7 @@ def test_cells_keep_their_values(db, items, path):
 
 
 SAMPLES = Path(__file__).with_name("samples")
-"""One workbook, saved in each format by LibreOffice 7.4.
+"""One workbook, saved in three formats by LibreOffice 7.4.
 
 Its sheet of articles has a title, a header from B5 on, and merged, grouped, empty and coloured cells. Most values of
 the articles 2 and 3 are formulas. A sheet of notes is before it, and a hidden sheet with the same header after it.
@@ -88,7 +88,7 @@ class Article:
     code: str = ""
 
 
-@pytest.mark.parametrize("format", FORMATS)
+@pytest.mark.parametrize("format", ["xlsx", "xls", "ods"])
 def test_a_workbook_of_libreoffice(db, format):
     table, day, hour = Table("article", Article, key="id"), datetime.date(2026, 3, 25), datetime.timedelta(hours=1)
     at, midnight = datetime.datetime(2026, 3, 25, 9, 30, 15), datetime.datetime(2026, 3, 25)
@@ -100,7 +100,9 @@ def test_a_workbook_of_libreoffice(db, format):
     rows, reasons = rows_of(db, table), dict(report.errors)
     assert rows[:4] == [
         Article(1, "Київ 😀", D("19.99"), 0.075, True, day, at, datetime.time(9, 30), 30.25 * hour, "007"),
-        Article(2, "merged", D("-39.98"), 0.25, False, day + 24 * hour, midnight, datetime.time(), 1.25 * hour, "501"),
+        Article(
+            2, "merged", D("-39.98"), 0.25, False, day + 24 * hour, midnight, datetime.time(), 1.25 * hour, "00501"
+        ),
         Article(3, "", D(-3), -3, opens=datetime.time(8, 50), lasts=1208 * hour, code="123456789012345"),
         Article(5, is_new=False, lasts=-6 * hour, code="PT30H15M00S"),
     ]
@@ -113,7 +115,7 @@ def test_a_workbook_of_libreoffice(db, format):
         assert (rows[4:], [line for line in reasons if "before 1900" in reasons[line]]) == ([], [15, 16, 17, 18])
 
 
-@pytest.mark.parametrize("format", ["xlsx", "xls"])
+@pytest.mark.parametrize("format", ["xlsx", "xlsb", "xls"])
 def test_an_early_date_is_not_taken_for_a_time_of_day(db, items, tmp_path, format):
     early = [datetime.datetime(1850, 6, 1, hours, minutes) for hours, minutes in ((0, 0), (6, 0), (7, 1))]
     cells = [*early, datetime.date(1899, 12, 1), -18109, -1.5, datetime.time(6)]
@@ -188,8 +190,8 @@ def test_formatted_empty_cells_are_not_parsed_and_shift_no_error(db, items, tmp_
     with zipfile.ZipFile(header) as old, zipfile.ZipFile(path, "w") as new:
         for member in old.namelist():
             new.writestr(member, old.read(member).replace(b"</row>", b"</row>" + "".join(map(row, lines)).encode()))
-    parsed, of_row = [], misread_cells._of_xlsx_row
-    monkeypatch.setattr(misread_cells, "_of_xlsx_row", lambda cells: parsed.extend(cells) or of_row(cells))
+    parsed, of_row = [], xlsx._of_row
+    monkeypatch.setattr(xlsx, "_of_row", lambda cells, codes: parsed.extend(cells) or of_row(cells, codes))
     report = load(db, items, path, max_errors=100)
     assert [error.line for error in report.errors] == list(lines[1::2])
     assert all("price" in error.reason and "#N/A" in error.reason for error in report.errors)

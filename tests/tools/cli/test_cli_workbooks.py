@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from tests.support.workbooks import ERROR, FORMATS, write_workbook
+from tests.support.workbooks import ERROR, FORMATS, Formatted, write_workbook
 
 
 @pytest.mark.parametrize("format", FORMATS)
@@ -18,6 +18,12 @@ def test_cells_become_texts_without_a_spreadsheets_formats(run, tmp_path, format
     done = run("import", str(path), "--key", "flight/{no:03}", "--value-json")
     assert (done.code, done.err) == (0, "line 1 is above the header and is ignored\n")
     assert json.loads(run("get", "flight/007").out) == {"No": "7", "day": "2026-03-04", "share": "0.25", "late": "true"}
+
+
+def test_codes_and_calculated_numbers_become_the_texts_that_are_shown(run, tmp_path):
+    path = write_workbook(tmp_path / "a.xlsx", [["key", "value"], [Formatted(2494, "00000", "02494"), 4.35 * 100]])
+    assert run("import", str(path)).code == 0
+    assert run("get", "02494").out == "435\n"
 
 
 def test_bad_cells_count_only_in_columns_that_are_used(run, tmp_path):

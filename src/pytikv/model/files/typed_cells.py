@@ -2,15 +2,18 @@
 
 A value of the field's own class is taken as it is. A text is read as in CSV, and a list or a map like its JSON. Any
 other value is read from its exact text, so 5.0 fits an int and 0.1 a Decimal, but nothing is rounded to fit an int.
+A number of a workbook counts with the 15 digits that a spreadsheet shows, except in a float.
 """
 
 from __future__ import annotations
 
+import contextlib
 import datetime
 import decimal
+import enum
 import uuid
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Literal, TypeVar, get_origin
 
 from pytikv.model.files.columns import DEFAULT, Column, RowReader
 from pytikv.model.files.notations import Form, in_zone
@@ -19,7 +22,7 @@ from pytikv.model.records.classes import Records, fits
 from pytikv.model.records.fields import Field
 from pytikv.model.records.hints import arms, class_of, reachable
 from pytikv.model.records.scalars import BY_CLASS
-from pytikv.transfer.cells import Unreadable, cell_text, check_digits
+from pytikv.transfer.cells import Code, LongNumber, Unreadable, cell_text, check_digits, is_exact_integer, significant
 from pytikv.transfer.csv_rows import QuotedText
 
 __all__ = ["allows_none", "null_is_none", "typed_reader"]
@@ -106,6 +109,10 @@ class _TypedCells:
         self._is_open = field.classes is None and field.name in texts.ambiguous and not is_message
         self._has_open_parts = not is_message and any(arm in (Any, list, dict) for arm in reachable(field.hint))
         self._only_floats = float in classes and int not in arms(field.hint)
+        self._takes_texts = str in classes or any(arm in (str, Any) for arm in arms(field.hint))
+        self._has_members = any(
+            isinstance(arm, enum.EnumType) or get_origin(arm) is Literal for arm in arms(field.hint)
+        )
         self._as_they_are: set[type] = {one for one in classes if one in _PLAIN or one is type(None)}
         if self._only_floats:
             self._as_they_are.discard(int)
@@ -134,6 +141,10 @@ class _TypedCells:
             raise ValueError(value.reason)
         if type(value) is str:
             return self._of_text(value)
+        if type(value) is Code:
+            return self._of_code(value)
+        if type(value) is LongNumber:
+            return self._of_sheet_number(value.number)
         if isinstance(value, datetime.datetime):
             value = in_zone(value, self._texts.form.zone)
         if self._is_open:
@@ -151,6 +162,19 @@ class _TypedCells:
         if self._is_open:
             return None if is_null else text
         return self._text_cells.one(text if is_null or text not in self._texts.nulls else QuotedText(text))
+
+    def _of_code(self, code: Code) -> Any:
+        if self._takes_texts:
+            return code.text
+        if self._has_members:
+            with contextlib.suppress(ValueError):
+                return self._exact_cells.one(QuotedText(code.text))
+        return self._of_sheet_number(code.number)
+
+    def _of_sheet_number(self, number: float) -> Any:
+        if not self._is_open and float not in self._classes:
+            number = significant(number)
+        return self.one(int(number) if is_exact_integer(number) else number)
 
     def _of_scalar(self, value: Any) -> Any:
         classes = self._classes

@@ -22,6 +22,7 @@ class ImportFormat(enum.StrEnum):
     XLSX = "xlsx"
     XLS = "xls"
     ODS = "ods"
+    XLSB = "xlsb"
 
 
 class LoadFormat(enum.StrEnum):
@@ -31,6 +32,7 @@ class LoadFormat(enum.StrEnum):
     XLSX = "xlsx"
     XLS = "xls"
     ODS = "ods"
+    XLSB = "xlsb"
 
 
 class TableExportFormat(enum.StrEnum):

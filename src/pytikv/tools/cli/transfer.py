@@ -55,7 +55,7 @@ def import_(
     file: Annotated[
         str,
         typer.Argument(
-            help="File (.xlsx, .xls, .ods; .csv, .tsv, .json, .jsonl, also .gz or .zip). - reads standard input."
+            help="File (.xlsx, .xlsb, .xls, .ods; .csv, .tsv, .json, .jsonl, also .gz or .zip). - reads standard input."
         ),
     ],
     key: Annotated[

@@ -1,0 +1,98 @@
+"""The misread cells of `.xls` (MS-XLS, in a compound file of MS-CFB)."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, BinaryIO, Final
+
+from pytikv.transfer.misread.code_formats import CodeFormat, code_styles
+from pytikv.transfer.misread.values import ERRORS, Found, error, of_number, rk_number
+
+__all__ = ["find"]
+
+_BOUND_SHEET, _FORMAT, _STYLE, _END = 0x85, 0x41E, 0xE0, 0x0A
+_BOOL_ERR, _FORMULA, _NUMBER, _RK, _MUL_RK = 0x205, 0x06, 0x203, 0x27E, 0xBD
+_LAST_SECTOR: Final = 0xFFFFFFFA
+
+
+def find(file: BinaryIO, sheet: Any) -> Found:
+    """Yield the misread cells of a sheet."""
+    file.seek(0)
+    stream = _workbook_stream(file.read())
+    head = list(_records(stream, 0))
+    formats = {int.from_bytes(body[:2], "little"): _text(body[4:]) for kind, body in head if kind == _FORMAT}
+    codes = code_styles(formats, [int.from_bytes(body[2:4], "little") for kind, body in head if kind == _STYLE])
+    for kind, body in head:
+        if kind == _BOUND_SHEET and _text(body[7:]) == sheet.name:
+            yield from _of_sheet(stream, int.from_bytes(body[:4], "little"), codes)
+
+
+def _text(data: bytes) -> str:
+    """Decode a text that follows its flags."""
+    return data[1:].decode("utf-16-le" if data and data[0] & 1 else "latin-1", "replace")
+
+
+def _of_sheet(stream: bytes, start: int, codes: Mapping[int, CodeFormat]) -> Found:
+    for kind, body in _records(stream, start):
+        is_result = kind == _FORMULA and body[6] == 2 and body[12:14] == b"\xff\xff"
+        if is_result or (kind == _BOOL_ERR and body[7]):
+            row, column = struct.unpack_from("<HH", body)
+            yield row, column, error(ERRORS.get(body[8 if is_result else 6]))
+        for at, (style, number) in enumerate(_cell_numbers(kind, body)):
+            if held := of_number(number, codes.get(style)):
+                row, column = struct.unpack_from("<HH", body)
+                yield row, column + at, held
+
+
+def _cell_numbers(kind: int, body: bytes) -> Sequence[tuple[int, float]]:
+    """Return the style and the number of each cell in a record. A formula with a non-numeric result gives NaN."""
+    if kind in (_NUMBER, _FORMULA):
+        return [struct.unpack_from("<Hd", body, 4)]
+    if kind in (_RK, _MUL_RK):
+        cells = (struct.unpack_from("<Hi", body, at) for at in range(4, len(body) - 5, 6))
+        return [(style, rk_number(bits)) for style, bits in cells]
+    return ()
+
+
+def _records(stream: bytes, at: int) -> Iterator[tuple[int, bytes]]:
+    """Yield the types and bodies of records, up to the end of the substream."""
+    while at + 4 <= len(stream):
+        kind, size = struct.unpack_from("<HH", stream, at)
+        if kind == _END:
+            return
+        yield kind, stream[at + 4 : at + 4 + size]
+        at += 4 + size
+
+
+def _workbook_stream(data: bytes) -> bytes:
+    """Return the stream `Workbook` of a compound file. It is empty for the formats before Excel 97."""
+    size = 1 << struct.unpack_from("<H", data, 30)[0]
+    directory, _, small, small_table, _, more, more_count = struct.unpack_from("<7I", data, 48)
+    sectors = data[size:]
+    places = list(_numbers(data[76:512]))
+    for _ in range(min(more_count, len(sectors) // size)):
+        *listed, more = _numbers(sectors[more * size :][:size])
+        places += listed
+    table = _numbers(b"".join(sectors[at * size : (at + 1) * size] for at in places if at <= _LAST_SECTOR))
+    entries = list(struct.iter_unpack("<64s52xII4x", _chain(sectors, size, table, directory)))
+    for name, first, length in entries:
+        if name.decode("utf-16-le", "replace").lower().startswith("workbook\0"):
+            if length >= small:
+                return _chain(sectors, size, table, first)
+            pieces, links = (_chain(sectors, size, table, one) for one in (entries[0][1], small_table))
+            return _chain(pieces, 64, _numbers(links), first)
+    return b""
+
+
+def _numbers(data: bytes) -> tuple[int, ...]:
+    return struct.unpack(f"<{len(data) // 4}I", data)
+
+
+def _chain(sectors: bytes, size: int, table: Sequence[int], at: int) -> bytes:
+    """Join the sectors of a stream. `table` names the sector that follows each one."""
+    pieces: list[bytes] = []
+    while at <= _LAST_SECTOR and len(pieces) < len(table):
+        pieces.append(sectors[at * size : (at + 1) * size])
+        at = table[at]
+    return b"".join(pieces)

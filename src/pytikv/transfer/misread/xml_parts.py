@@ -1,0 +1,33 @@
+"""Read the XML in the archive of a workbook."""
+
+from __future__ import annotations
+
+import re
+from typing import IO, Final
+from xml.etree import ElementTree
+
+__all__ = ["attributes", "contains", "local_name"]
+
+_PIECE_BYTES: Final = 1 << 20
+_LONGEST_MATCH: Final = 512
+
+
+def contains(data: IO[bytes], sign: re.Pattern[bytes]) -> bool:
+    """Search the bytes of a member, which is much faster than parsing them. This also verifies its checksum."""
+    tail = b""
+    with data:
+        while piece := data.read(_PIECE_BYTES):
+            if sign.search(tail + piece):
+                return True
+            tail = piece[-_LONGEST_MATCH:]
+    return False
+
+
+def local_name(name: str) -> str:
+    """Return a name without its namespace."""
+    return name.rpartition("}")[2]
+
+
+def attributes(element: ElementTree.Element) -> dict[str, str]:
+    """Return the attributes of an element by their local names."""
+    return {local_name(name): value for name, value in element.items()}
