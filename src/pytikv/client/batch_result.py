@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import dataclasses
+import logging
 from collections.abc import Hashable
-from typing import Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 from pytikv.calls.outcome import settle
 from pytikv.errors import Outcome, TikvError
 from pytikv.rt.tracebacks import to_keep, to_raise
 
-__all__ = ["MAX_BYTES", "BatchResult", "unanswered"]
+__all__ = ["MAX_BYTES", "BatchResult", "unanswered", "warn_of_errors"]
+
+logger: Final = logging.getLogger("pytikv")
 
 ItemT = TypeVar("ItemT", bound=Hashable)
 
@@ -46,6 +49,14 @@ class BatchResult(Generic[ItemT]):
         self.errors[item] = to_keep(error)
         if error.retryable:
             self.unprocessed.append(item)
+
+
+def warn_of_errors(result: BatchResult[Any]) -> None:
+    """Log the errors of a batch that has ended. They are not raised, so a program may not notice them."""
+    if result.errors:
+        failed, first = len(result.errors), next(iter(result.errors.values()))
+        text = "a batch has ended with errors (items written: %d, failed: %d), see its `result`. The first: %s"
+        logger.warning(text, result.written, failed, first)
 
 
 def unanswered() -> TikvError:

@@ -15,8 +15,8 @@ twice do no harm. The file is removed when the load is complete.
 
 *Errors.* Rows that do not fit the class or that the table refuses (UniqueViolation) are reported with their line (with
 their number, from 1, for an iterable) and skipped, up to `max_errors`. One more stops the load, and so does an error of
-the store. These errors are in the report and are not raised: check `is_complete`. Ctrl-C is raised as usual; the
-checkpoint then holds the last complete wave.
+the store. These errors are in the report and are not raised: check `is_complete`. A load that stopped or skipped rows
+also logs a warning. Ctrl-C is raised as usual; the checkpoint then holds the last complete wave.
 
 *Ids and revisions.* A row replaces the stored one whatever its revision is, and gets a higher revision than that. If
 the table has `ids`, its sequence is moved past the ids of each wave, or gives the rows their ids if they have none.
@@ -31,6 +31,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import itertools
+import logging
 import operator
 import random
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
@@ -57,6 +58,8 @@ from pytikv.transfer.readers import BadRow
 __all__ = ["LoadReport", "Refused", "load"]
 
 R = TypeVar("R")
+
+logger: Final = logging.getLogger("pytikv.load")
 
 _WAVE_BYTES: Final = 192 << 10  # on a cluster, two transactions for each of the eight that run at once
 _CONCURRENCY: Final = 8
@@ -191,13 +194,15 @@ def load(
 ) -> Any:
     """Write rows into a table. They replace rows with the same keys.
 
+    A bad row or an error of the store is not raised. The report has it, and a warning is logged: check `is_complete`.
+
     Args:
         db: The client.
         table: The table.
-        rows: Records, mappings by field name, a data frame, an Arrow stream, or the name of a file: `.parquet`,
-            `.xlsx`, `.xls`, `.ods`, or `.csv`, `.tsv`, `.json`, `.jsonl`, these also as `.gz` or `.zip`; `-` is
-            standard input.
-        format: "csv", "jsonl", "parquet", "xlsx", "xls" or "ods". None: by the name and the content of the file.
+        rows: Records, mappings by field name, a data frame, an Arrow stream, a folder of Parquet files, or the name of
+            a file: `.parquet`, `.xlsx`, `.xlsb`, `.xls`, `.ods`, or `.csv`, `.tsv`, `.json`, `.jsonl`, these also as
+            `.gz` or `.zip`; `-` is standard input.
+        format: "csv", "jsonl", "parquet", "xlsx", "xlsb", "xls" or "ods". None: by the file's name and content.
         delimiter: Separator in CSV. None: detected.
         columns: Names of the columns, for CSV or a sheet without a header.
         null: The only text that means None in CSV; "" is the empty cell. None: an empty cell, `NULL` or `\\N`.
@@ -325,6 +330,8 @@ class _Loader:
                 self._state.remove()
             else:
                 self._state.save(report.acknowledged, now=True)
+        if report.errors or not report.is_complete:
+            logger.warning("the load into table %r %s", self._table.name, _shortfall(report))
         return report
 
     def _fill(self, opened: OpenedRows) -> object:
@@ -402,6 +409,18 @@ class _Loader:
         if self._on_progress is not None:
             self._on_progress(report)
         return True
+
+
+def _shortfall(report: LoadReport) -> str:
+    """Say what a load has not written, and why."""
+    counts = f"rows written: {report.rows:,}, bad rows: {len(report.errors):,}"
+    if report.error is not None:
+        return f"has stopped ({counts}): {report.error}"
+    if report.is_complete:
+        line, reason = report.errors[0]
+        return f"has skipped bad rows ({counts}), the first in line {line}: {reason}"
+    line, reason = report.errors[-1]
+    return f"has stopped at a bad row ({counts}), in line {line}: {reason}"
 
 
 # --- pre-split --------------------------------------------------------------------------------------------------------

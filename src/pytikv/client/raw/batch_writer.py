@@ -27,7 +27,7 @@ from types import TracebackType
 from typing import Final
 
 from pytikv.client.arguments import check_count, check_key, check_ttl, check_value
-from pytikv.client.batch_result import BatchResult, unanswered
+from pytikv.client.batch_result import BatchResult, unanswered, warn_of_errors
 from pytikv.client.raw.backend import RawBackend, Write
 from pytikv.errors import InvalidArgument, Outcome, TikvError
 from pytikv.rt.caller import CallerRuntime
@@ -155,6 +155,7 @@ class AsyncRawBatchWriter:
         if error is None:
             await self.flush()
         self._is_closed = True
+        warn_of_errors(self.result)
 
 
 class RawBatchWriter:

@@ -44,7 +44,7 @@ from types import TracebackType
 from typing import Any, Final, Protocol, TypeVar
 
 from pytikv.client.arguments import check_count
-from pytikv.client.batch_result import BatchResult, unanswered
+from pytikv.client.batch_result import BatchResult, unanswered, warn_of_errors
 from pytikv.client.txn import engine
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.shared_state import Slot
@@ -331,6 +331,7 @@ class AsyncBatchWriter:
         if error is None:
             await self.flush()
         self._is_closed = True
+        warn_of_errors(self.result)
 
 
 def _by_table(operations: Sequence[Operation]) -> _Tables:

@@ -4,22 +4,42 @@ from __future__ import annotations
 
 import functools
 import inspect
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
 
+from pytikv.errors import InvalidArgument
 from pytikv.model.errors import shown
 from pytikv.model.files.text_values import has_texts
 from pytikv.model.records.classes import Records
 from pytikv.model.records.fields import Field
+from pytikv.transfer.csv_rows import BadRow
 
-__all__ = ["DEFAULT", "Cells", "Column", "RowReader"]
+__all__ = [
+    "DEFAULT",
+    "Cells",
+    "Column",
+    "Numbered",
+    "Pieces",
+    "RowReader",
+    "UnclearColumn",
+    "read_by_pieces",
+    "read_each",
+]
 
 R = TypeVar("R")
+Numbered = tuple[int, Any]
+"""A line number and its record."""
+Pieces = Iterable[tuple[Sequence[int], Sequence[Sequence[Any]]] | BadRow]
+"""Rows by the hundreds: their lines and their cells."""
 
 DEFAULT: Final = object()
 """Stands for the default of a field that cannot be None."""
 _UNUSUAL: Final = (ValueError, TypeError, LookupError, ArithmeticError)
 """Raised by the readers of columns for a cell that must be read on its own."""
+
+
+class UnclearColumn(InvalidArgument):
+    """The format of a column is ambiguous. This ends the load, unlike the error of one row."""
 
 
 class Cells:
@@ -162,3 +182,32 @@ class RowReader(Generic[R]):
             return lambda columns: [cls(**dict(zip(names, row, strict=True))) for row in zip(*columns, strict=True)]
         order = [names.index(name) for name in parameters]
         return lambda columns: list(map(cls, *[columns[at] for at in order]))
+
+
+def read_by_pieces(pieces: Pieces, reader: RowReader[Any]) -> Iterator[Numbered | BadRow]:
+    """Yield the records of rows. A piece is converted at once unless it has an unusual cell."""
+    for piece in pieces:
+        if isinstance(piece, BadRow):
+            yield piece
+            continue
+        lines, rows = piece
+        found = reader.many(rows)
+        if found is None:
+            yield from read_each(zip(lines, rows, strict=True), reader.one)
+        else:
+            yield from zip(lines, found, strict=True)
+
+
+def read_each(rows: Iterable[Any], convert: Callable[[Any], Any]) -> Iterator[Numbered | BadRow]:
+    """Convert rows, which are pairs of a line and its content, one by one."""
+    for row in rows:
+        if isinstance(row, BadRow):
+            yield row
+            continue
+        line, content = row
+        try:
+            yield line, convert(content)
+        except UnclearColumn as error:
+            raise InvalidArgument(str(error)) from None
+        except InvalidArgument as error:
+            yield BadRow(line, str(error))

@@ -1,4 +1,4 @@
-"""The rows of a load: an iterable of records or mappings, a data frame or Arrow stream, or a file."""
+"""The rows of a load: an iterable of records or mappings, a data frame or Arrow stream, a file or a folder."""
 
 from __future__ import annotations
 
@@ -11,10 +11,12 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.model.files.arrow_input import Frame, is_frame, open_frame, open_parquet
-from pytikv.model.files.columns import RowReader
+from pytikv.model.files.arrow_input import is_frame, open_frame
+from pytikv.model.files.columns import Numbered, Pieces, UnclearColumn, read_by_pieces, read_each
+from pytikv.model.files.frame_rows import FrameRows, ParquetRows
 from pytikv.model.files.json_objects import ObjectReader
 from pytikv.model.files.notations import ColumnForm, Form, date_order, decimal_mark, time_zone
+from pytikv.model.files.parquet_folders import ParquetFile, fingerprint, parquet_files, partitions_above
 from pytikv.model.files.text_rows import TextRows
 from pytikv.model.files.text_values import has_dates, has_numbers
 from pytikv.model.files.typed_cells import typed_reader
@@ -28,10 +30,6 @@ from pytikv.transfer.workbooks import read_sheet
 __all__ = ["Numbered", "OpenedRows", "Reading", "RowStream", "row_source"]
 
 Note = Callable[[str], None]
-Numbered = tuple[int, Any]
-"""A line number and its record."""
-Pieces = Iterable[tuple[Sequence[int], Sequence[Sequence[Any]]] | BadRow]
-"""Rows by the hundreds: their lines and their cells."""
 
 
 class Reading(NamedTuple):
@@ -72,12 +70,24 @@ def row_source(records: Records[Any], rows: Any, reading: Reading, note: Note) -
         if not isinstance(rows, Iterable):
             raise WrongType(f"rows must be an iterable, a data frame or the name of a file, not {type(rows).__name__}")
         return RowStream("an iterable", lambda: contextlib.nullcontext(_iterated(records, rows)))
-    name = str(rows)
-    format = input_format(name, reading.format, note)
+    return _file_source(_text_rows(records, reading), str(rows), reading, note)
+
+
+def _file_source(texts: TextRows[Any], name: str, reading: Reading, note: Note) -> RowStream:
+    is_folder = name != "-" and os.path.isdir(name) and reading.format in (None, "parquet")
+    format = "parquet" if is_folder else input_format(name, reading.format, note)
     if reading.sheet is not None and format not in WORKBOOKS:
         raise InvalidArgument(f"{name} is not a workbook, so it has no sheet {reading.sheet!r}")
     place = os.path.abspath(name) if name != "-" else name
-    opened = functools.partial(_opened_file, _text_rows(records, reading), name, format, reading, note)
+    if format == "parquet":
+        files = parquet_files(name)
+        # A checkpoint counts rows, so it must not outlive a change of the folder.
+        place = f"{place} (files {fingerprint(files)})" if is_folder else place
+        return RowStream(place, functools.partial(_opened_parquet, texts, name, files, reading, note))
+    for column in texts.wanted.columns_of(list(partitions_above(name)) if name != "-" else []):
+        if column in texts.fields:
+            note(f"the folder {column}=... is ignored: only Parquet files get columns from the names of folders")
+    opened = functools.partial(_opened_file, texts, name, format, reading, note)
     return RowStream(place if reading.sheet is None else f"sheet {reading.sheet!r} of {place}", opened)
 
 
@@ -90,9 +100,6 @@ def _text_rows(records: Records[Any], reading: Reading) -> TextRows[Any]:
 def _opened_file(texts: TextRows[Any], name: str, format: str, reading: Reading, note: Note) -> Iterator[OpenedRows]:
     if format in WORKBOOKS:
         yield _sheet_rows(texts, name, format, reading, note)
-    elif format == "parquet":
-        with open_parquet(name) as frame:
-            yield _frame_rows(texts, frame, os.path.getsize(name), reading, note)
     else:
         with contextlib.closing(open_source(name, reading.encoding)) as source:
             if source.note:
@@ -108,7 +115,20 @@ def _opened_file(texts: TextRows[Any], name: str, format: str, reading: Reading,
 @contextlib.contextmanager
 def _opened_frame(texts: TextRows[Any], rows: Any, reading: Reading, note: Note) -> Iterator[OpenedRows]:
     with open_frame(rows) as frame:
-        yield _frame_rows(texts, frame, None, reading, note)
+        yield OpenedRows(_frame_rows(texts, reading, note).rows(frame, {}), None, lambda: 0)
+
+
+@contextlib.contextmanager
+def _opened_parquet(
+    texts: TextRows[Any], name: str, files: Sequence[ParquetFile], reading: Reading, note: Note
+) -> Iterator[OpenedRows]:
+    source = ParquetRows(_frame_rows(texts, reading, note), files, partitions_above(name))
+    with contextlib.closing(source.rows()) as rows:
+        yield OpenedRows(rows, source.size_bytes, source.position)
+
+
+def _frame_rows(texts: TextRows[Any], reading: Reading, note: Note) -> FrameRows:
+    return FrameRows(texts, _given_form(reading), note, has_null_text=reading.null is not None)
 
 
 def _given_form(reading: Reading) -> Form:
@@ -136,7 +156,7 @@ def _csv_rows(
     head = file.head
     for line in head.notes:
         note(line)
-    _note_ignored(texts, head.columns, note)
+    texts.note_ignored(head.columns, note)
     forms = dict.fromkeys(head.columns, given)
     looks = _column_forms(texts.records, head.columns, given)
     if looks and source.again is not None:
@@ -145,52 +165,18 @@ def _csv_rows(
             forms |= _detected(opened(again).records.pieces(), looks, given)
         finally:
             again.close()
-    return _read_by_pieces(file.records.pieces(), texts.columns(head.columns, forms, note if dump is None else None))
-
-
-def _note_ignored(texts: TextRows[Any], columns: Sequence[str], note: Note) -> None:
-    known, table = texts.wanted.known, texts.records.table
-    for at, name in enumerate(columns, 1):
-        if name not in known:
-            what = f"column {name!r} is not a field of table {table!r}" if name else f"column {at} has no name"
-            note(f"{what} and is ignored")
+    return read_by_pieces(file.records.pieces(), texts.columns(head.columns, forms, note if dump is None else None))
 
 
 def _sheet_rows(texts: TextRows[Any], name: str, format: str, reading: Reading, note: Note) -> OpenedRows:
     sheet = read_sheet(name, format, texts.wanted, note, sheet=reading.sheet, columns=reading.columns)
     columns, given = sheet.head.columns, _given_form(reading)
-    _note_ignored(texts, columns, note)
+    texts.note_ignored(columns, note)
     forms = dict.fromkeys(columns, given)
     if looks := _column_forms(texts.records, columns, given):
         forms |= _detected(sheet.pieces(), looks, given)
     reader = typed_reader(texts, columns, forms, note, has_null_texts=True)
-    return OpenedRows(_read_by_pieces(sheet.pieces(), reader), sheet.size_bytes, sheet.position)
-
-
-def _frame_rows(texts: TextRows[Any], frame: Frame, size_bytes: int | None, reading: Reading, note: Note) -> OpenedRows:
-    columns = texts.wanted.columns_of(frame.names)
-    if twice := [name for name in texts.wanted.known if columns.count(name) > 1]:
-        raise InvalidArgument(f"the source has the column {twice[0]!r} twice")
-    _note_ignored(texts, columns, note)
-    if missing := [name for name in texts.wanted.required if name not in columns]:
-        table = texts.records.table
-        raise InvalidArgument(
-            f"table {table!r} needs the column {missing[0]!r}, but the columns are {', '.join(columns)}"
-        )
-    forms = dict.fromkeys(columns, _given_form(reading))
-    reader = typed_reader(texts, columns, forms, None, has_null_texts=reading.null is not None)
-    done = 0
-
-    def pieces() -> Pieces:
-        nonlocal done
-        for values in frame.read(reader.used):
-            rows = list(zip(*(values.get(at, itertools.repeat(None)) for at in range(len(columns))), strict=False))
-            done += len(rows)
-            yield range(done - len(rows) + 1, done + 1), rows
-
-    return OpenedRows(
-        _read_by_pieces(pieces(), reader), size_bytes, lambda: (size_bytes or 0) * done // (frame.rows or 1)
-    )
+    return OpenedRows(read_by_pieces(sheet.pieces(), reader), sheet.size_bytes, sheet.position)
 
 
 def _json_rows(texts: TextRows[Any], source: Source, given: Form, note: Note) -> Iterator[Numbered | BadRow]:
@@ -207,7 +193,7 @@ def _json_rows(texts: TextRows[Any], source: Source, given: Form, note: Note) ->
         return dict(_forms(looks, given))
 
     reader = ObjectReader(texts, texts.records, note, date_forms)
-    return _converted(read_objects(source.text), reader)
+    return read_each(read_objects(source.text), reader)
 
 
 def _members(text: str, reader: ObjectReader[Any]) -> dict[str, Any]:
@@ -217,10 +203,6 @@ def _members(text: str, reader: ObjectReader[Any]) -> dict[str, Any]:
     except (ValueError, RecursionError):
         return {}
     return dict(zip(reader.fields_of(tuple(row)), row.values(), strict=True)) if isinstance(row, dict) else {}
-
-
-class _UnclearColumn(InvalidArgument):
-    """The format of a column is ambiguous. This ends the load, unlike the error of one row."""
 
 
 Looks = list[tuple[int, str, ColumnForm]]
@@ -258,7 +240,7 @@ def _forms(looks: Looks, given: Form) -> Iterator[tuple[str, Form]]:
         try:
             yield name, look.form()._replace(zone=given.zone)
         except ValueError as error:
-            raise _UnclearColumn(f"column {name!r} {error}") from None
+            raise UnclearColumn(f"column {name!r} {error}") from None
 
 
 def _iterated(records: Records[Any], rows: Iterable[Any]) -> OpenedRows:
@@ -271,31 +253,4 @@ def _iterated(records: Records[Any], rows: Iterable[Any]) -> OpenedRows:
             texts.append(TextRows(records))
         return texts[0].from_mapping(row)
 
-    return OpenedRows(_converted(enumerate(rows, 1), converted), None, lambda: 0)
-
-
-def _read_by_pieces(pieces: Pieces, reader: RowReader[Any]) -> Iterator[Numbered | BadRow]:
-    for piece in pieces:
-        if isinstance(piece, BadRow):
-            yield piece
-            continue
-        lines, rows = piece
-        found = reader.many(rows)
-        if found is None:
-            yield from _converted(zip(lines, rows, strict=True), reader.one)
-        else:
-            yield from zip(lines, found, strict=True)
-
-
-def _converted(rows: Iterable[Any], convert: Callable[[Any], Any]) -> Iterator[Numbered | BadRow]:
-    for row in rows:
-        if isinstance(row, BadRow):
-            yield row
-            continue
-        line, content = row
-        try:
-            yield line, convert(content)
-        except _UnclearColumn as error:
-            raise InvalidArgument(str(error)) from None
-        except InvalidArgument as error:
-            yield BadRow(line, str(error))
+    return OpenedRows(read_each(enumerate(rows, 1), converted), None, lambda: 0)

@@ -163,6 +163,14 @@ class TextRows(Generic[R]):
             )
         return RowReader(self.records, taken, self._make)
 
+    def note_ignored(self, columns: Sequence[str], note: Callable[[str], None]) -> None:
+        """Tell `note` of each column that is no field."""
+        known, table = self.wanted.known, self.records.table
+        for at, name in enumerate(columns, 1):
+            if name not in known:
+                what = f"column {name!r} is not a field of table {table!r}" if name else f"column {at} has no name"
+                note(f"{what} and is ignored")
+
     def value(self, name: str, text: str) -> Any:
         """Convert the text of a field, as in CSV. Raises RowError."""
         if self.records.part(name) is None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -31,9 +32,13 @@ if TYPE_CHECKING:
 __all__ = ["export", "load"]
 
 _ERRORS_SHOWN = 10
+_SILENT = logging.NullHandler()
 _SourceArgument = Annotated[
     str,
-    typer.Argument(help="File (.parquet, .xlsx, .xls, .ods; .csv, .jsonl, also .gz or .zip). - reads standard input."),
+    typer.Argument(
+        help="File (.parquet, .xlsx, .xlsb, .xls, .ods; .csv, .jsonl, also .gz or .zip) or folder of Parquet files. "
+        "- reads standard input."
+    ),
 ]
 _NullOption = Annotated[
     str | None, typer.Option(help="The only text that means None. Default: an empty cell, NULL or \\\\N.")
@@ -72,6 +77,8 @@ def load(
     from pytikv.model.bulk import load as load_rows
     from pytikv.transfer.collector import fewer_collections
 
+    # The command prints the report itself. Without a handler, Python would print the load's warning as well.
+    logging.getLogger("pytikv.load").addHandler(_SILENT)
     table = find_table(tables, name)
     with fewer_collections(), transaction_client(url) as db, output.progress(known=file != "-") as bar:
         task = bar.add_task(f"load {name}", total=None, detail="")

@@ -1,0 +1,159 @@
+"""Convert the columns of data frames, Arrow streams and Parquet files to records."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from typing import Any
+
+from pytikv.errors import InvalidArgument
+from pytikv.model.files.arrow_input import Frame, open_parquet
+from pytikv.model.files.columns import Numbered, RowReader, read_by_pieces
+from pytikv.model.files.notations import Form
+from pytikv.model.files.parquet_folders import ParquetFile, Partitions
+from pytikv.model.files.text_rows import TextRows
+from pytikv.model.files.typed_cells import typed_reader
+from pytikv.transfer.csv_rows import BadRow
+
+__all__ = ["FrameRows", "ParquetRows"]
+
+Note = Callable[[str], None]
+
+
+class FrameRows:
+    """Reads frames for one class. `has_null_text`: the caller has named a text that means None."""
+
+    def __init__(self, texts: TextRows[Any], form: Form, note: Note, *, has_null_text: bool) -> None:
+        self.texts = texts
+        self.note = note
+        self._form = form
+        self._has_null_text = has_null_text
+        self._readers: dict[tuple[tuple[str, ...], int], RowReader[Any]] = {}
+
+    def reader(self, names: Sequence[str], constants: Sequence[str] = ()) -> RowReader[Any]:
+        """Return the reader of a frame's columns and then `constants`. Raises InvalidArgument if they do not fit."""
+        key = (*names, *constants), len(names)
+        if key not in self._readers:
+            self._readers[key] = self._new_reader(*key)
+        return self._readers[key]
+
+    def _new_reader(self, names: Sequence[str], stored: int) -> RowReader[Any]:
+        texts, wanted = self.texts, self.texts.wanted
+        columns = wanted.columns_of(names)
+        if twice := [name for name in wanted.known if columns.count(name) > 1]:
+            raise InvalidArgument(f"the source has the column {twice[0]!r} twice")
+        texts.note_ignored(columns, self.note)
+        if missing := [name for name in wanted.required if name not in columns]:
+            table = texts.records.table
+            raise InvalidArgument(
+                f"table {table!r} needs the column {missing[0]!r}, but the columns are {', '.join(columns)}"
+            )
+        # Programs write the names of folders, always with a decimal point.
+        forms = dict.fromkeys(columns, self._form) | dict.fromkeys(columns[stored:], self._form._replace(decimal="."))
+        return typed_reader(texts, columns, forms, None, has_null_texts=self._has_null_text)
+
+    def rows(self, frame: Frame, constants: Mapping[str, Any]) -> Iterator[Numbered | BadRow]:
+        """Return the records of a frame, numbered from 1. `constants`: further columns with one value in all rows."""
+        reader = self.reader(frame.names, list(constants))
+        return read_by_pieces(_pieces(frame, reader.used, list(constants.values())), reader)
+
+
+def _pieces(frame: Frame, used: Sequence[int], constants: list[Any]) -> Iterator[tuple[range, list[Any]]]:
+    width, done = len(frame.names), 0
+    # Some column must be read, or nothing would count the rows.
+    for values in frame.read([at for at in used if at < width] or [0]):
+        columns = [values.get(at, itertools.repeat(None)) for at in range(width)]
+        rows = list(zip(*columns, *map(itertools.repeat, constants), strict=False))
+        yield range(done + 1, done + len(rows) + 1), rows
+        done += len(rows)
+
+
+class ParquetRows:
+    """The records of Parquet files, numbered through all of them. `above`: the columns in the path to all files.
+
+    The columns of every file are checked first, so that a load does not stop half-way for them. A column of the file
+    takes precedence over that of a folder. Raises InvalidArgument, OSError.
+    """
+
+    def __init__(self, frames: FrameRows, files: Sequence[ParquetFile], above: Partitions) -> None:
+        self.size_bytes = sum(file.size_bytes for file in files)
+        self._frames = frames
+        self._files = files
+        self._wanted = frames.texts.wanted
+        self._above = {name: text for name, text in above.items() if self._column(name) in self._wanted.known}
+        self._done = self._total = 0
+        self._differing: set[str] = set()
+        self._check()
+
+    def position(self) -> int:
+        """Return the share of `size_bytes` that stands for the rows that were read."""
+        return self.size_bytes * self._done // (self._total or 1)
+
+    def _column(self, name: str) -> str:
+        return self._wanted.columns_of([name])[0]
+
+    def _check(self) -> None:
+        first_with: dict[frozenset[str], str] = {}
+        for file in self._files:
+            with open_parquet(str(file.path)) as frame, self._naming(file):
+                self._total += frame.rows or 0
+                constants, _ = self._partitions(file, frame)
+                self._frames.reader(frame.names, list(constants))
+                if frame.rows:
+                    first_with.setdefault(frozenset(self._wanted.columns_of([*frame.names, *constants])), file.name)
+            for name, text in constants.items():
+                if name not in file.partitions:
+                    self._frames.note(f"column {name!r} is {text!r} in all rows, from the name of their folder")
+        for column in filter(frozenset[str]().union(*first_with).__contains__, self._wanted.known):
+            if lacking := [name for columns, name in first_with.items() if column not in columns]:
+                self._frames.note(f"column {column!r} gets its default in files that lack it, such as {lacking[0]}")
+
+    @contextlib.contextmanager
+    def _naming(self, file: ParquetFile) -> Iterator[None]:
+        try:
+            yield
+        except InvalidArgument as error:
+            if len(self._files) == 1:
+                raise
+            raise InvalidArgument(f"{file.name}: {error}") from None
+
+    def _partitions(self, file: ParquetFile, frame: Frame) -> tuple[Partitions, Partitions]:
+        """Return the columns that only the folders have, and by field those that the file has too."""
+        stored = self._wanted.columns_of(frame.names)
+        innermost = {self._column(name): (name, text) for name, text in (self._above | file.partitions).items()}
+        constants = dict(pair for column, pair in innermost.items() if column not in stored)
+        fields = self._frames.texts.records.fields
+        return constants, {name: text for name, (_, text) in innermost.items() if name in stored and name in fields}
+
+    def rows(self) -> Generator[Numbered | BadRow, None, None]:
+        """Yield the records, with one file open at a time."""
+        for file in self._files:
+            with open_parquet(str(file.path)) as frame:
+                constants, in_both = self._partitions(file, frame)
+                expected = self._values(in_both)
+                for row in self._frames.rows(frame, constants):
+                    self._done += 1
+                    if isinstance(row, BadRow):
+                        where = f"row {row.line} of {file.name}: " if len(self._files) > 1 else ""
+                        yield BadRow(self._done, where + row.reason)
+                        continue
+                    if expected:
+                        self._compare(row[1], expected, file)
+                    yield self._done, row[1]
+
+    def _values(self, partitions: Partitions) -> dict[str, Any]:
+        """Convert the texts of fields. One that does not fit stays a text, and so differs from every row."""
+        values = {name: text for name, text in partitions.items() if text is not None}
+        for name, text in values.items():
+            with contextlib.suppress(InvalidArgument):
+                values[name] = self._frames.texts.value(name, text) if text else text
+        return values
+
+    def _compare(self, record: Any, expected: Mapping[str, Any], file: ParquetFile) -> None:
+        for name, value in expected.items():
+            if name not in self._differing and self._frames.texts.records.get(record, name) != value:
+                self._differing.add(name)
+                self._frames.note(
+                    f"column {name!r} of {file.name} differs from the name of its folder, which is ignored"
+                )

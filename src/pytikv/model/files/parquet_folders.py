@@ -1,0 +1,95 @@
+"""Find the Parquet files of a load, and the columns that the names of their folders hold.
+
+Hive, Spark, pandas, Polars and DuckDB write the rows of each value of a column into a folder `column=value`, and most
+of them leave the column out of the files. Names and values are percent-encoded.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import urllib.parse
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from pytikv.errors import InvalidArgument
+from pytikv.transfer.formats import is_parquet
+
+__all__ = ["ParquetFile", "Partitions", "fingerprint", "parquet_files", "partitions_above"]
+
+Partitions = dict[str, str | None]
+"""The texts of some columns. None is null."""
+
+_NULL: Final = "__HIVE_DEFAULT_PARTITION__"
+_LOGS: Final = {"_delta_log": "Delta Lake", ".hoodie": "Hudi", "metadata/*.metadata.json": "Iceberg"}
+"""A folder with such a log also has the files of deleted and replaced rows."""
+
+
+class ParquetFile(NamedTuple):
+    """A file of a load. `name` and `partitions` begin below the folder that is loaded."""
+
+    path: Path
+    name: str
+    size_bytes: int
+    partitions: Partitions
+
+
+def parquet_files(source: str) -> list[ParquetFile]:
+    """Return a file, or all files in a folder in the order of their paths. Raises InvalidArgument, OSError."""
+    top = Path(source)
+    if not top.is_dir():
+        return [ParquetFile(top, top.name, top.stat().st_size, {})]
+    files = []
+    for path in _walk(top, set()):
+        if not path.is_file() or not is_parquet(path):
+            raise InvalidArgument(
+                f"{path} is no complete Parquet file: a folder can be loaded only if all its files are"
+            )
+        below = path.relative_to(top)
+        files.append(ParquetFile(path, below.as_posix(), path.stat().st_size, _partitions(below.parent.parts)))
+    if not files:
+        raise InvalidArgument(f"the folder {source} has no Parquet files")
+    return files
+
+
+def partitions_above(source: str) -> Partitions:
+    """Return the columns in the path of a file or a folder, the folder's own name included."""
+    path = Path(os.path.abspath(source))
+    return _partitions((path if path.is_dir() else path.parent).parts)
+
+
+def fingerprint(files: Sequence[ParquetFile]) -> str:
+    """Return a short text that changes with the names and sizes of the files."""
+    return hashlib.sha256(ascii([(file.name, file.size_bytes) for file in files]).encode()).hexdigest()[:12]
+
+
+def _walk(folder: Path, seen: set[Path]) -> Iterator[Path]:
+    if folder.resolve() in seen:
+        raise InvalidArgument(f"a link leads to the folder {folder.resolve()} twice, the second time as {folder}")
+    seen.add(folder.resolve())
+    for pattern, kind in _LOGS.items():
+        if any(folder.glob(pattern)):
+            raise InvalidArgument(
+                f"{folder} is a table of {kind}, whose files also have deleted rows: "
+                "read it with a library for that format, and load its Arrow stream"
+            )
+    for path in sorted(folder.iterdir()):
+        if not _is_marker(path.name):
+            yield from _walk(path, seen) if path.is_dir() else (path,)
+
+
+def _is_marker(name: str) -> bool:
+    """Tell whether a name is that of a checksum, of `_SUCCESS` or of something else that holds no finished rows."""
+    return name.startswith(".") or (name.startswith("_") and "=" not in name) or name.endswith("_$folder$")
+
+
+def _partitions(folders: Iterable[str]) -> Partitions:
+    found: Partitions = {}
+    for folder in folders:
+        name, _, value = folder.partition("=")
+        if name and name != folder:
+            # An invalid byte stays in the text, so that the row is refused only if the column is used.
+            name, text = (urllib.parse.unquote(one, errors="surrogateescape") for one in (name, value))
+            found[name] = None if text == _NULL else text
+    return found
