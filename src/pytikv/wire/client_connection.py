@@ -7,7 +7,7 @@ closes itself after the last call.
 After `authorize`, new streams carry the new credential. A BatchCommands stream opened with an older credential is
 *retired*: it still receives responses, but new commands use another stream.
 
-Nothing waits for the peer's SETTINGS or for its acknowledgement of ours.
+Nothing waits for the peer's acknowledgement of our SETTINGS, and only `waits_for_settings` for its own.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from typing import Final
 
 from pytikv._interrupts import pass_interrupt
 from pytikv._version import __version__
-from pytikv.rt.interface import Runtime, Transport
+from pytikv.rt.interface import Future, Runtime, Transport
 from pytikv.rt.timers import LazyTimer
 from pytikv.rt.tls import TlsContext
 from pytikv.wire import grpc
@@ -61,6 +61,8 @@ class ChannelConfig:
     batch_max_bytes: int = 1 << 20
     user_agent: str = f"pytikv/{__version__}"
     on_health_feedback: Callable[[bytes], None] | None = None
+    waits_for_settings: bool = False
+    """Whether `connect` succeeds only when the server has responded, which takes one more round trip."""
 
 
 class ClientConnection:
@@ -81,6 +83,7 @@ class ClientConnection:
         """Whether new calls may start."""
         self._exclusive = rt.exclusive_connections
         self._error: ConnectionLost | None = None
+        self._greeted: Future[None] | None = None
         self._secure = False
         self._blocked = False
         self._flush_queued = False
@@ -100,7 +103,7 @@ class ClientConnection:
     # --- life -------------------------------------------------------------------------------------------------------
 
     async def connect(self, host: str, port: int, deadline: float, tls: TlsContext | None = None) -> None:
-        """Connect and send the preface, without waiting for the server's.
+        """Connect and send the preface.
 
         Raises ConnectFailed, which names the address, the cause and the remedy.
         """
@@ -120,8 +123,30 @@ class ClientConnection:
         self.usable = True
         self.engine.start()
         self._write_out()
+        if self.config.waits_for_settings and not self.engine.settings_seen:
+            await self._wait_for_settings(deadline)
         if self.config.keepalive_without_calls and not self._exclusive:
             self._arm(math.inf)
+
+    async def _wait_for_settings(self, deadline: float) -> None:
+        """Wait for the server's first frame. Raises ConnectFailed."""
+        greeted = self._greeted = self.rt.create_future()
+        try:
+            await self.rt.wait(greeted, deadline, self.transport)
+        except TimeoutError:
+            self.abort("the server did not respond")
+            pass_interrupt()
+            text = f"{self.address}: the connection was accepted, but the server did not respond in time"
+            raise ConnectFailed(text, reason="timeout") from None
+        except BaseException:
+            self.abort("the call that opened the connection was cancelled")
+            raise
+        if (error := self._error) is not None:
+            raise ConnectFailed(error.details, reason=error.reason if isinstance(error, ConnectFailed) else "refused")
+
+    def _end_greeting(self) -> None:
+        if self._greeted is not None and not self._greeted.done():
+            self._greeted.set_result(None)
 
     @property
     def in_flight(self) -> int:
@@ -349,6 +374,7 @@ class ClientConnection:
         self._error = error
         self.usable = False
         self.engine.closed = True
+        self._end_greeting()
         self._timer.cancel()
         self._waiting.clear()
         for batch in (*self._retired, self._batch):
@@ -380,6 +406,7 @@ class ClientConnection:
 
     def on_settings(self) -> None:
         """Start waiting calls: the server may allow more streams now."""
+        self._end_greeting()
         if self._waiting:
             self._begin_waiting()
 
