@@ -17,6 +17,9 @@ region with a down peer expires that long after loading, so that the peer's retu
 region at once but keeps it for 10 s as a guard, so that an outdated response from PD cannot replace the region. Later
 inserts remove expired regions, one chunk for every 16 inserts; an idle client does nothing.
 
+**Reloads.** A region that is used more than 60 s after it was loaded is passed to `on_old`. This is checked at one use
+in up to 60 s, together with the expiry.
+
 **Limit.** `max_regions` (2^20; a region takes about a kilobyte). Above this limit, the chunk that is checked next is
 emptied.
 
@@ -41,6 +44,7 @@ __all__ = ["CachedRegion", "RegionCache", "Route"]
 
 TTL_S: Final = 600.0
 JITTER_S: Final = 60.0
+RELOAD_S: Final = 60.0
 GUARD_S: Final = 10.0
 MOVED_S: Final = 1.0
 MAX_REGIONS: Final = 1 << 20
@@ -75,6 +79,7 @@ class CachedRegion:
         "guard_until",
         "id",
         "leader",
+        "loaded_at",
         "meta",
         "named",
         "renew_at",
@@ -94,6 +99,7 @@ class CachedRegion:
         self.leader = leader
         """The route to the last known leader."""
         self.valid = True
+        self.loaded_at = _NEVER
         self.expires_at = _NEVER
         self.renew_at = _NEVER
         self.guard_until = _NEVER
@@ -145,6 +151,8 @@ class RegionCache:
         ttl_s: float = TTL_S,
         max_regions: int = MAX_REGIONS,
     ) -> None:
+        self.on_old: Callable[[CachedRegion, float], None] | None = None
+        """Gets a region in use that is due for a reload, and the time. It must not wait."""
         self._store_of = store_of
         self._rng = rng
         self._max_regions = max_regions
@@ -228,19 +236,21 @@ class RegionCache:
         """Return whether the region is still valid, and if so, postpone its expiry."""
         if not region.valid or now >= region.expires_at:
             return False
-        if not region.meta.down_peer_ids:
-            self._set_expiry(region, now)
-            # Another thread may have just invalidated the region.
-            if not region.valid:
-                region.renew_at = region.expires_at = _NEVER
-                return False
+        self._set_expiry(region, now)
+        # Another thread may have just invalidated the region.
+        if not region.valid:
+            region.renew_at = region.expires_at = _NEVER
+            return False
+        if self.on_old is not None and now - region.loaded_at >= RELOAD_S:
+            self.on_old(region, now)
         return True
 
     def _set_expiry(self, region: CachedRegion, now: float) -> None:
         # Not at each use, to save time.
         jitter_s = self._rng.random() * JITTER_S
-        region.expires_at = self._shared(now + self._ttl_s + jitter_s)
-        region.renew_at = self._shared(now + jitter_s if not region.meta.down_peer_ids else now + self._ttl_s)
+        since = region.loaded_at if region.meta.down_peer_ids else now
+        region.expires_at = self._shared(since + self._ttl_s + jitter_s)
+        region.renew_at = min(self._shared(now + jitter_s), region.expires_at)
 
     def _shared(self, when: float) -> float:
         """Round a time to seconds and return one shared object for it, which makes look-ups faster (CPU cache)."""
@@ -270,6 +280,7 @@ class RegionCache:
                 return None
             for entry in old:
                 self._drop(entry)
+            region.loaded_at = now
             self._set_expiry(region, now)
             self._splice(low, high, region)
             if same is not None and self._by_id.get(meta.id) is same:
