@@ -29,8 +29,8 @@ def test_nothing_is_hedged_before_enough_was_seen():
     hedger = Hedger("p95", 0.1)
     for number in range(31):
         assert hedger.begin("s:1", "RawGet") is None
-        hedger.note("s:1", "RawGet", 0.001 * number, None)
-    hedger.note("s:1", "RawGet", 0.031, None)
+        hedger.note("s:1", "RawGet", 0.001 * number)
+    hedger.note("s:1", "RawGet", 0.031)
     assert hedger.begin("s:1", "RawGet") == pytest.approx(0.03)
     assert hedger.begin("s:1", "KvScan") is None
 
@@ -38,7 +38,7 @@ def test_nothing_is_hedged_before_enough_was_seen():
 def test_an_unknown_store_is_hedged_by_what_the_others_need():
     hedger = Hedger("p95", 0.1)
     for _ in range(32):
-        hedger.note("s:1", "RawGet", 0.002, None)
+        hedger.note("s:1", "RawGet", 0.002)
     assert hedger.begin("s:2", "RawGet") == pytest.approx(0.02)
 
 
@@ -69,27 +69,17 @@ def test_hedged_reads_stay_within_their_ratio():
 def test_the_number_of_percentiles_is_limited():
     hedger = Hedger("p99", 0.1)
     for number in range(5000):
-        hedger.note(f"s:{number}", "RawGet", 0.001, None)
+        hedger.note(f"s:{number}", "RawGet", 0.001)
     assert len(hedger._learnt) <= 1024
 
 
 def test_a_slow_store_does_not_raise_the_hedging_delay():
     hedger = Hedger("p90", 0.1)
     for _ in range(64):
-        hedger.note("well:1", "RawGet", 0.002, None)
-        hedger.note("slow:1", "RawGet", 2.0, None)
+        hedger.note("well:1", "RawGet", 0.002)
+        hedger.note("slow:1", "RawGet", 2.0)
     assert hedger.begin("slow:1", "RawGet") == pytest.approx(0.02)
     assert hedger.begin("well:1", "RawGet") == pytest.approx(0.002)
-
-
-def test_several_late_reads_in_a_row_are_reported():
-    hedger = Hedger(20.0, 0.1)
-    assert [hedger.on_late("s:1") for _ in range(4)] == [False, False, True, True]
-    # This read was late too.
-    hedger.note("s:1", "RawGet", 0.5, 0.02)
-    assert hedger.on_late("s:1")
-    hedger.note("s:1", "RawGet", 0.01, 0.02)
-    assert not hedger.on_late("s:1")
 
 
 def run(case):

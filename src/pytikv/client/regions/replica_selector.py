@@ -10,9 +10,9 @@ Rules, in order of precedence:
 2. Writes, and reads with the policy `leader`, go to the leader. If the leader cannot be reached, does not respond or is
    not the leader any more, the other voters are asked in turn, once each, as if they were the leader. The real leader
    responds; the others name the leader (`on_not_leader`).
-3. Replica reads prefer healthy stores, then untried peers, matching labels, and the peers of the policy (`follower`:
-   followers; `learner`: learners; `prefer_leader`: the leader while its store is healthy; `mixed`: any; `closest`: a
-   replica with matching labels, else the leader). The caller passes a random `rotation` for ties, to spread the load.
+3. Replica reads prefer healthy stores, then untried peers, the fastest of slow stores, and the peers of the policy
+   and with matching labels (`follower`: followers; `learner`: learners; `prefer_leader`: the leader; `mixed`: any;
+   `closest`: a replica with matching labels, else the leader). The caller passes a random `rotation` for ties.
    Learners count as followers. If nobody else is left, the leader serves. A stale read is a replica read that allows
    old data. If a replica cannot serve the read, it becomes a normal read at the leader.
 4. Stores that have left the cluster or are unknown are never asked, nor are those of TiFlash. Its peers look like other
@@ -56,6 +56,8 @@ class StoreView(NamedTuple):
 
     health: Health = Health.GOOD
     labels: Labels = ()
+    latency_s: float = 0.0
+    """The time of a read, if the store is slow for that reason."""
 
 
 def is_tiflash(labels: Labels) -> bool:
@@ -102,6 +104,7 @@ class ReplicaSelector:
         self._labels = labels
         self._rotation = rotation
         self._is_stale_read = is_stale_read
+        self._places = {peer.id: index for index, peer in enumerate(region.peers)}
         self._tried: dict[int, _Tried] = {}
 
     def next(self) -> Choice | None:
@@ -119,6 +122,12 @@ class ReplicaSelector:
         choice = self._best(peers)
         self._of(choice.peer).attempts += 1
         return choice
+
+    def avoided(self, choice: Choice) -> Peer | None:
+        """Return the peer that a replica read would have chosen instead of `choice` if all stores were healthy."""
+        peers = [choice.peer, *self._readable()]
+        wanted = min(peers, key=lambda one: (self._preference(one), self._turn(one)))
+        return wanted if self._health(wanted) > self._health(choice.peer) else None
 
     @property
     def has_more(self) -> bool:
@@ -220,28 +229,33 @@ class ReplicaSelector:
         ]
 
     def _best(self, peers: list[Peer]) -> Choice:
-        count = len(self.region.peers)
-        order = {peer.id: (index + self._rotation) % count for index, peer in enumerate(self.region.peers)}
-        peer = min(peers, key=lambda one: (*self._preference(one), order[one.id]))
+        peer = min(peers, key=self._rank)
         is_leader = self.leader is not None and peer.id == self.leader.id
         if self._is_stale_read:
             return Choice(peer, is_leader, False, True)
         return Choice(peer, is_leader, not is_leader)
 
-    def _preference(self, peer: Peer) -> tuple[int, ...]:
+    def _rank(self, peer: Peer) -> tuple[float, ...]:
         """Return the sort key of a peer; the smallest is asked first."""
+        store = self._store(peer.store_id)
+        return (store.health, self._of(peer).attempts, store.latency_s, *self._preference(peer), self._turn(peer))
+
+    def _turn(self, peer: Peer) -> int:
+        return (self._places[peer.id] + self._rotation) % len(self._places)
+
+    def _preference(self, peer: Peer) -> tuple[int, ...]:
+        """Return the sort key of a peer by policy and labels alone."""
         is_leader = self.leader is not None and peer.id == self.leader.id
-        health, attempts = self._health(peer), self._of(peer).attempts
         foreign = not self._labels_match(peer)
         if self._policy == "follower":
-            return (health, attempts, is_leader, foreign)
+            return (is_leader, foreign)
         if self._policy == "learner":
-            return (health, attempts, peer.role != _LEARNER, foreign)
+            return (peer.role != _LEARNER, foreign)
         if self._policy == "prefer_leader":
-            return (health, attempts, not is_leader, foreign)
+            return (not is_leader, foreign)
         if self._policy == "closest":
-            return (health, attempts, foreign, foreign and not is_leader)
-        return (health, attempts, foreign)
+            return (foreign, foreign and not is_leader)
+        return (foreign,)
 
     def _labels_match(self, peer: Peer) -> bool:
         if not self._labels:

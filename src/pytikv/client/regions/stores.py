@@ -14,7 +14,8 @@ once, and the fast path reads plain attributes.
   (`probe`).
 * **Doubted.** A call that ends early, by a short deadline or a cancellation, cannot tell whether its store has frozen.
   The next caller starts a health check, and still uses the store meanwhile.
-* **Slow.** `mark_slow` avoids a store for some seconds if there is another replica. There is no probe.
+* **Slow.** `mark_slow` avoids a store for some seconds if there is another replica. There is no probe. A store is
+  also avoided while its reads take much longer than those of other replicas (`slowness`).
 * **Forwarded.** Requests reach the store through another store. Only `forwarding.ForwardingStores` arranges this.
 
 If all replicas are avoided, callers still use one of them. Times are values of `rt.now()`.
@@ -31,6 +32,8 @@ from pytikv._interrupts import ignore_timeout
 from pytikv.client.connections.pool import ConnectionPool
 from pytikv.client.connections.shared_loads import SharedLoads
 from pytikv.client.pd.client import PdClient
+from pytikv.client.regions.replica_selector import Health, StoreView
+from pytikv.client.regions.slowness import Pace
 from pytikv.errors import RegionUnavailable, TikvError
 from pytikv.observe.state import StoreStats
 from pytikv.rt.interface import Runtime
@@ -61,7 +64,7 @@ class CachedStore:
     """One store. Only `StoreCache` and these methods change the attributes."""
 
     __slots__ = (
-        *("address", "avoid_until", "failures", "forwarder", "git_hash", "id", "is_doubted", "labels"),
+        *("_good", "address", "avoid_until", "failures", "forwarder", "git_hash", "id", "is_doubted", "labels", "pace"),
         *("recheck_at", "resolved_at", "search", "slow_until", "sound_until", "state", "version", "way"),
     )
 
@@ -90,6 +93,8 @@ class CachedStore:
         self.is_doubted = False
         self.avoid_until = float("-inf")
         self.slow_until = float("-inf")
+        self.pace = Pace()
+        self._good = StoreView()
         self.sound_until = float("-inf")
         """Until then, requests need no check: the address is new, and no call has failed."""
 
@@ -100,7 +105,22 @@ class CachedStore:
 
     def is_avoided(self, now: float) -> bool:
         """Return whether to prefer another replica."""
-        return now < self.avoid_until or now < self.slow_until or self.state == _TOMBSTONE
+        return now < self.avoid_until or now < self.slow_until or self.pace.is_avoided(now) or self.state == _TOMBSTONE
+
+    def view(self, now: float, *, is_refusing: bool) -> StoreView:
+        """Sum up all that is known about the store for the choice of a replica. `is_refusing`: its breaker is open."""
+        if self.state == _TOMBSTONE:
+            return StoreView(Health.GONE)
+        if is_refusing or now < self.avoid_until:
+            return StoreView(Health.UNREACHABLE, self.labels)
+        if self.pace.is_avoided(now):
+            return StoreView(Health.SLOW, self.labels, self.pace.latency_s)
+        if self.forwarder or now < self.slow_until:
+            return StoreView(Health.SLOW, self.labels)
+        # Each replica read asks several times, and a new tuple is slow.
+        if self._good.labels is not self.labels:
+            self._good = StoreView(Health.GOOD, self.labels)
+        return self._good
 
     def changed(self) -> None:
         """Update `way` and `sound_until` after a change of the address, the forwarder or the health."""
@@ -169,6 +189,7 @@ class StoreCache:
                 # A new address means another process, whose health is unknown.
                 store.failures, store.forwarder = 0, ""
                 store.avoid_until = store.slow_until = float("-inf")
+                store.pace = Pace()
             if meta.state == _TOMBSTONE:
                 store.address = store.forwarder = ""
             store.resolved_at = self._rt.now()

@@ -22,6 +22,7 @@ from pytikv.client.pd.client import PdClient
 from pytikv.client.regions.cache import RegionCache
 from pytikv.client.regions.health_feedback import HealthFeedbacks
 from pytikv.client.regions.loader import RegionLoader
+from pytikv.client.regions.refresher import RegionRefresher
 from pytikv.client.regions.store_config import StoreConfigs, agreed_version
 from pytikv.client.regions.stores import StoreCache
 from pytikv.client.resilience.guard import Guards
@@ -145,6 +146,8 @@ def _pool(rt: Runtime, config: ClientConfig, tls: TlsContext | None, feedbacks: 
         keepalive=config.keepalive_time,
         keepalive_timeout=config.keepalive_timeout,
         on_health_feedback=feedbacks.take,
+        # Behind a proxy, a cut link still accepts connections. A write that is sent into one has an unknown outcome.
+        waits_for_settings=config.forwarding,
     )
     settings = PoolSettings(
         grpc_concurrency=config.grpc_concurrency,
@@ -255,6 +258,7 @@ async def _open(
         await pool.close()
         raise
     regions = RegionCache(stores.entry, rt.rng)
+    regions.on_old = RegionRefresher(rt, pd, regions, stores).reload_soon
     locator = RegionLoader(rt, pd, regions, rules, pd.loads)
     interceptors = config.interceptors
     control = None

@@ -5,7 +5,8 @@
 `replica_selector` chooses the replicas, and `requests.failures` handles what goes wrong. Most requests for single keys
 need none of this: `requests.remote_view` asks the leader, and only a failure comes here.
 
-A read may be hedged (`hedge_after_ms`): if the first replica takes long, a second replica is asked too.
+Reads that may use any replica are measured (`read_times`), so that they leave a slow store. They may also be hedged
+(`hedge_after_ms`): if the first replica takes long, a second replica is asked too.
 
 `send` raises `RegionStale` if the caller must locate its keys again; the wait for this is already over.
 
@@ -25,7 +26,7 @@ from typing import Any, Final
 from pytikv._interrupts import is_interrupt
 from pytikv.calls.current import current_context
 from pytikv.client.connections.backoff import Backoffer, RetryRules
-from pytikv.client.connections.middleware import AnyPool
+from pytikv.client.connections.middleware import AnyPool, MiddlewarePool
 from pytikv.client.connections.rpcs import RAW_COPROCESSOR, Kind, Rpc
 from pytikv.client.connections.slots import NoFreeConnection
 from pytikv.client.regions.cache import CachedRegion, RegionCache, Route
@@ -37,10 +38,11 @@ from pytikv.client.requests.background_limits import current_limits
 from pytikv.client.requests.call import Asked, Call, RegionStale, Request, RpcResult, response_in
 from pytikv.client.requests.contexts import NO_EXTRA, ContextMaker, Extra, ReadAs
 from pytikv.client.requests.failures import FailureHandler
+from pytikv.client.requests.read_times import ReadTimes
 from pytikv.client.resilience.guard import Guards
 from pytikv.client.resilience.hedging import Hedger, race
 from pytikv.errors import ConnectionFailed, TikvError
-from pytikv.observe.telemetry import current_record
+from pytikv.observe.telemetry import CallRecord, current_record
 from pytikv.rt.interface import Runtime
 from pytikv.rt.tracebacks import to_keep
 from pytikv.settings.client_config import ClientConfig, ReplicaRead
@@ -49,7 +51,6 @@ from pytikv.wire.errors import RpcError, Status
 
 __all__ = ["Call", "RegionStale", "RequestSender"]
 
-_LATE_AVOIDED_S: Final = 2.0
 _LOOK_EVERY_S: Final = 0.1
 _MOVED: Final = "no response, and PD names another leader"
 # Each request needs these. Looking up a member of an enum is slow.
@@ -79,6 +80,7 @@ class RequestSender(FailureHandler):
         is_hedged = after is not None and config.replica_read == "leader"
         self._usual_policy: ReplicaRead = "prefer_leader" if is_hedged else config.replica_read
         self._contexts = contexts
+        self._times = ReadTimes(rt, pool.plain if isinstance(pool, MiddlewarePool) else pool, contexts)
 
     def use_pool(self, pool: AnyPool) -> None:
         """See `PoolUser`."""
@@ -166,12 +168,21 @@ class RequestSender(FailureHandler):
         if choice is None:
             raise await self._relocation(request, "no replica is left to ask")
         if not request.is_for_leader:
+            if (record := current_record()) is not None:
+                self._record_diversion(record, request, choice)
             if self._hedger is not None:
                 return await self._ask_twice(self._hedger, request, choice)
             delay_s = second_replica_delay_s(request, self._rt.now(), self._config.rpc_timeout)
             if delay_s is not None:
                 return await self._ask_another_after(delay_s, request, choice)
         return choice.peer, await self._ask_replica(request, choice)
+
+    def _record_diversion(self, record: CallRecord, request: Request, choice: Choice) -> None:
+        peer = request.selector.avoided(choice)
+        if peer is not None:
+            store, now = self._stores.entry(peer.store_id), self._rt.now()
+            is_slow = self._view(store.id).health is Health.SLOW and not store.forwarder
+            record.step("divert", "slow" if is_slow else "unreachable", now, now, "ok", store.address)
 
     async def _ask_replica(self, request: Request, choice: Choice, *, is_dedicated: bool = False) -> RpcResult | None:
         """Ask a replica once. Return None if the replica cannot be used."""
@@ -180,13 +191,16 @@ class RequestSender(FailureHandler):
             return None
         if self._rt.now() >= route.store.sound_until and not await self._is_usable(request, choice):
             return None
-        read_as = _read_as(choice)
+        region, read_as, began = request.region, _read_as(choice), self._rt.now()
         result = await self._ask(request, route, read_as, is_dedicated)
-        region = request.region
-        is_news = read_as is ReadAs.LEADER and (route is not region.leader or not region.valid)
+        data = response_in(request.rpc, result)
+        if data is None:
+            return result
         # Only the leader serves such a request, so a response confirms the leader.
-        if is_news and response_in(request.rpc, result) is not None:
+        if read_as is ReadAs.LEADER and (route is not region.leader or not region.valid):
             self._regions.confirm_leader(region, choice.peer, self._rt.now())
+        if not request.is_for_leader and len(region.routes) > 1:
+            self._times.on_response(request, route, read_as, began, len(data))
         return result
 
     def _ask(
@@ -336,9 +350,8 @@ class RequestSender(FailureHandler):
 
         def second() -> Coroutine[Any, Any, RpcResult | None] | None:
             nonlocal hedge_began, is_hedged, other
-            # A store is avoided after several late reads in a row.
-            if hedger.on_late(address):
-                self._stores.mark_slow(choice.peer.store_id, self._rt.now(), _LATE_AVOIDED_S)
+            if (route := request.region.route_to(choice.peer.store_id)) is not None:
+                self._times.on_late(request, route, _read_as(choice))
             if not hedger.withdraw():
                 return None
             hedge_began, is_hedged = self._rt.now(), True
@@ -353,7 +366,7 @@ class RequestSender(FailureHandler):
                 self._rt, first, second, delay_s, lambda met: response_in(request.rpc, met) is not None
             )
         now = self._rt.now()
-        hedger.note(address, method, now - began, delay_s)
+        hedger.note(address, method, now - began)
         record = current_record()
         if record is not None and is_hedged:
             store = self._stores.entry(other.peer.store_id)
@@ -384,15 +397,9 @@ class RequestSender(FailureHandler):
     def _view(self, store_id: int) -> StoreView:
         store = self._stores.entry(store_id)
         now = self._rt.now()
-        if store.is_tombstone:
-            return StoreView(Health.GONE)
-        is_refusing = self._guards is not None and self._guards.is_refusing(store.address, now)
-        if now < store.avoid_until or is_refusing:
-            return StoreView(Health.UNREACHABLE, store.labels)
         if store.forwarder:
             self._stores.recheck_soon(store)
-            return StoreView(Health.SLOW, store.labels)
-        return StoreView(Health.SLOW if now < store.slow_until else Health.GOOD, store.labels)
+        return store.view(now, is_refusing=self._guards is not None and self._guards.is_refusing(store.address, now))
 
     async def _is_usable(self, request: Request, choice: Choice) -> bool:
         """Return False if a store has left the cluster, or is down while others can serve. Finds its address."""

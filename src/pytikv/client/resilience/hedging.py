@@ -6,8 +6,8 @@ with the time until then. A percentile is limited to `_OUTLIER` times the smalle
 is slow for long does not raise its own limit, and the first reads from another replica are hedged too.
 
 *How often:* each read adds `ratio` of a token, a second attempt costs a whole token, and at most `_MAX_TOKENS` are
-saved. So the extra load is at most that share, even if a store stops. Hedging does not help there: after
-`_LATE_IN_A_ROW` late reads in a row, the sender treats the store as slow and prefers other replicas for a while.
+saved. So the extra load is at most that share, even if a store stops. Hedging does not help there, but
+late reads count against the store (`regions.slowness`), so that reads soon go to other replicas first.
 
 *What:* reads only. The sender chooses the second replica, which must serve linearizable reads. `race` runs both
 attempts and cancels the loser.
@@ -40,7 +40,6 @@ _MIN_DELAY_S: Final = 0.001
 _MAX_KEYS: Final = 1024
 _MAX_TOKENS: Final = 10.0
 _OUTLIER: Final = 10.0
-_LATE_IN_A_ROW: Final = 3
 
 
 class Percentile:
@@ -70,7 +69,7 @@ class Percentile:
 class Hedger:
     """Decides when to send reads a second time, for one set of options."""
 
-    __slots__ = ("_fixed_s", "_late", "_learnt", "_least", "_ratio", "_share", "_tokens")
+    __slots__ = ("_fixed_s", "_learnt", "_least", "_ratio", "_share", "_tokens")
 
     def __init__(self, after: HedgeAfter, ratio: float) -> None:
         self._fixed_s = None if isinstance(after, str) else after / 1000
@@ -79,7 +78,6 @@ class Hedger:
         self._tokens = 1.0
         self._learnt: dict[tuple[str, str], Percentile] = {}
         self._least: dict[str, float] = {}  # the smallest percentile of each RPC over all addresses
-        self._late: dict[str, int] = {}
 
     def begin(self, address: str, name: str) -> float | None:
         """Count a new read, and return the seconds after which to hedge it, or None."""
@@ -91,11 +89,6 @@ class Hedger:
         delay_s = min(usual, _OUTLIER * self._least.get(name, math.inf))
         return None if delay_s == math.inf else max(_MIN_DELAY_S, delay_s)
 
-    def on_late(self, address: str) -> bool:
-        """Count a late read, and return whether the last `_LATE_IN_A_ROW` were late."""
-        late = self._late[address] = self._late.get(address, 0) + 1
-        return late >= _LATE_IN_A_ROW
-
     def withdraw(self) -> bool:
         """Take a token for a second attempt, and return whether a token was available."""
         if self._tokens < 1.0:
@@ -103,10 +96,8 @@ class Hedger:
         self._tokens -= 1.0
         return True
 
-    def note(self, address: str, name: str, took_s: float, delay_s: float | None) -> None:
-        """Note how long a read took, or how long until the second attempt won. `delay_s`: the result of `begin`."""
-        if self._late and (delay_s is None or took_s < delay_s):
-            self._late.pop(address, None)
+    def note(self, address: str, name: str, took_s: float) -> None:
+        """Note how long a read took, or how long until the second attempt won."""
         if self._fixed_s is not None:
             return
         learnt = self._learnt.get((address, name))
