@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from pytikv.calls.current import effective
 from pytikv.client.base import gathered_config
-from pytikv.client.pd.http import ask_pd
+from pytikv.client.pd_http import ask_pd
 from pytikv.client.regions.store_config import Storage
 from pytikv.client.requests.cluster import Cluster, open_cluster
 from pytikv.errors import InvalidArgument, Outcome, ServerError, UnsupportedByServer
