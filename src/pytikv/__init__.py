@@ -13,8 +13,9 @@ Each client has an `Async` twin. `connect` takes a URL: a store in this process 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
+from pytikv._lazy import LazyNames
 from pytikv._version import __version__
 from pytikv.calls.current import context, deadline
 from pytikv.calls.interceptors import Interceptor, Proceed, RpcInfo
@@ -187,18 +188,7 @@ _LAZY = {
 _MODULES = frozenset({"backup", "cluster", "k8s", "logging", "metrics", "model", "observe", "testing", "tracing"})
 """Only `logging` is in `__all__`, because others need packages that may not be installed."""
 
-
-def __getattr__(name: str) -> Any:
-    module = _LAZY.get(name)
-    if module is None and name not in _MODULES:
-        raise AttributeError(f"module 'pytikv' has no attribute {name!r}")
-    import importlib
-
-    if module is None:
-        return importlib.import_module(f"pytikv.{name}")
-    value = getattr(importlib.import_module(module), name)
-    globals()[name] = value
-    return value
+__getattr__ = LazyNames(globals(), _LAZY, _MODULES).get
 
 
 def __dir__() -> list[str]:

@@ -11,7 +11,6 @@ import sys
 import pytest
 import typer
 
-from pytikv.client.txn import engine
 from pytikv.tools.cli.commands import COMMANDS
 
 OPTIONAL = "asyncio grpc pyarrow prometheus_client opentelemetry rich rocksdict uvloop"
@@ -86,11 +85,19 @@ print(*set(sys.modules) - before)
     assert [name for name in done.stdout.split() if not (is_remote and name.startswith("google.protobuf."))] == []
 
 
-def test_the_engine_has_the_names_that_type_checkers_see():
-    [block] = [node for node in ast.parse(inspect.getsource(engine)).body if isinstance(node, ast.If)]
-    declared = {name.name: line.module for line in block.body for name in line.names}
-    assert declared == engine._HOMES
-    assert not hasattr(engine, "nonsense")
+@pytest.mark.parametrize("name", ["pytikv", "pytikv.model", "pytikv.testing", "pytikv.client.txn.engine"])
+def test_late_names_are_those_that_type_checkers_see(name):
+    module = importlib.import_module(name)
+    [block] = [node for node in ast.parse(inspect.getsource(module)).body if isinstance(node, ast.If)]
+    declared = {
+        one.asname or one.name: line.module if one.asname in (None, one.name) else f"{line.module}:{one.name}"
+        for line in block.body
+        for one in line.names
+        if line.module != name
+    }
+    assert declared == (vars(module).get("_LAZY") or module._HOMES)
+    assert all(hasattr(module, late) for late in declared)
+    assert not hasattr(module, "nonsense")
 
 
 def test_names_that_are_imported_late_can_be_reached():

@@ -8,9 +8,9 @@ More tools are in modules of their own: `batch` (write records of several tables
 
 from __future__ import annotations
 
-import importlib
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
+from pytikv._lazy import LazyNames
 from pytikv.model.catalog.duties import IndexStatus
 from pytikv.model.errors import CursorError, RowError, RowExists, SchemaError, StaleRow, UniqueViolation
 from pytikv.model.queries.columns import Column, Columns
@@ -81,13 +81,7 @@ _LAZY = {
 """Names that few programs need. They are imported when they are first used."""
 _MODULES = frozenset({"batch", "bulk", "deployment", "export", "maintain", "patterns", "regions"})
 
-
-def __getattr__(name: str) -> Any:
-    if name in _MODULES:
-        return importlib.import_module(f"pytikv.model.{name}")
-    if name not in _LAZY:
-        raise AttributeError(f"module 'pytikv.model' has no attribute {name!r}")
-    return getattr(importlib.import_module(_LAZY[name]), name)
+__getattr__ = LazyNames(globals(), _LAZY, _MODULES).get
 
 
 def __dir__() -> list[str]:

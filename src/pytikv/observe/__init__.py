@@ -5,15 +5,6 @@ The request path reports to `telemetry`, which passes calls on to exporters (sin
 
 from __future__ import annotations
 
-from types import ModuleType
+from pytikv._lazy import LazyNames
 
-_MODULES = frozenset({"metrics", "profile", "telemetry", "tracing"})
-
-
-def __getattr__(name: str) -> ModuleType:
-    """Import a module of this package at its first use, such as `pytikv.observe.tracing`."""
-    if name not in _MODULES:
-        raise AttributeError(f"module 'pytikv.observe' has no attribute {name!r}")
-    import importlib
-
-    return importlib.import_module(f"pytikv.observe.{name}")
+__getattr__ = LazyNames(globals(), {}, ("metrics", "profile", "telemetry", "tracing")).get

@@ -5,8 +5,9 @@ The pytest fixtures are in `pytest_plugin`. Modules are imported when a name of 
 
 from __future__ import annotations
 
-import importlib
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
+
+from pytikv._lazy import LazyNames
 
 if TYPE_CHECKING:
     from pytikv.testing.history import History, Kind, Operation
@@ -36,28 +37,22 @@ __all__ = [
     "check_linearizability",
 ]
 
-_PLACES = {
-    "FaultProxy": "proxy",
-    "History": "history",
-    "Kind": "history",
-    "LeakGuard": "leaks",
-    "Level": "isolation",
-    "NotIsolated": "isolation",
-    "NotLinearizable": "linearizability",
-    "Operation": "history",
-    "ServerProcess": "server",
-    "SimRuntime": "sim",
-    "TxnHistory": "isolation",
-    "World": "sim",
-    "check_bank": "isolation",
-    "check_isolation": "isolation",
-    "check_linearizability": "linearizability",
+_LAZY = {
+    "FaultProxy": "pytikv.testing.proxy",
+    "History": "pytikv.testing.history",
+    "Kind": "pytikv.testing.history",
+    "LeakGuard": "pytikv.testing.leaks",
+    "Level": "pytikv.testing.isolation",
+    "NotIsolated": "pytikv.testing.isolation",
+    "NotLinearizable": "pytikv.testing.linearizability",
+    "Operation": "pytikv.testing.history",
+    "ServerProcess": "pytikv.testing.server",
+    "SimRuntime": "pytikv.testing.sim",
+    "TxnHistory": "pytikv.testing.isolation",
+    "World": "pytikv.testing.sim",
+    "check_bank": "pytikv.testing.isolation",
+    "check_isolation": "pytikv.testing.isolation",
+    "check_linearizability": "pytikv.testing.linearizability:check",
 }
 
-
-def __getattr__(name: str) -> Any:
-    if name not in _PLACES:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    module = importlib.import_module(f"{__name__}.{_PLACES[name]}")
-    found = globals()[name] = getattr(module, "check" if name == "check_linearizability" else name)
-    return found
+__getattr__ = LazyNames(globals(), _LAZY).get

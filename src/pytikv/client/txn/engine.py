@@ -8,8 +8,9 @@ Each name is listed twice: in `_HOMES` for the interpreter, and as an import for
 
 from __future__ import annotations
 
-import importlib
 from typing import TYPE_CHECKING, Final
+
+from pytikv._lazy import LazyNames
 
 _HOMES: Final = {
     "ASSERTION_LEVELS": "pytikv.client.txn.writes.ending",
@@ -30,10 +31,12 @@ _HOMES: Final = {
     "run_bounded": "pytikv.client.requests.by_region",
 }
 
+_PARTS: Final = LazyNames(globals(), _HOMES)
+
 
 def load() -> None:
     """Import all parts, so that no request or finalizer has to."""
-    globals().update({name: getattr(importlib.import_module(home), name) for name, home in _HOMES.items()})
+    _PARTS.load()
 
 
 if TYPE_CHECKING:
@@ -56,7 +59,6 @@ if TYPE_CHECKING:
 else:
     # A transaction on a backend that `connect` did not open, as in a simulation, loads the parts at their first use.
     def __getattr__(name: str) -> object:
-        if name not in _HOMES:
-            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        part = _PARTS.get(name)
         load()
-        return globals()[name]
+        return part
