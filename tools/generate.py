@@ -12,6 +12,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
+import gen_config_page
 import gen_options
 import gen_overloads
 import gen_twins
@@ -22,6 +23,8 @@ RUFF = str(Path(sys.executable).with_name("ruff"))
 
 def formatted(path: Path, text: str) -> str:
     """Return `text` in the project's format, with sorted imports and without unused ones."""
+    if path.suffix != ".py":
+        return text
     for command in (["check", "--select", "I,F401", "--fix-only"], ["format"]):
         ruff = [RUFF, *command, "--quiet", "--stdin-filename", str(path)]
         text = subprocess.run(ruff, input=text, stdout=subprocess.PIPE, encoding="utf-8", check=True, cwd=ROOT).stdout
@@ -30,7 +33,7 @@ def formatted(path: Path, text: str) -> str:
 
 def drafts(package: Path) -> Iterator[tuple[Path, str]]:
     """Yield each generated file with its new text. A generator reads its sources after the earlier ones have run."""
-    for generator in (gen_options, gen_twins, gen_overloads):
+    for generator in (gen_options, gen_twins, gen_overloads, gen_config_page):
         yield from generator.files(package)
 
 

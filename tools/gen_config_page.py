@@ -1,0 +1,64 @@
+"""Generate docs/reference/config.md from the dataclasses of the options, so that it can be read without the site."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Literal, get_args, get_origin, get_type_hints
+
+import pytikv
+from pytikv.settings.explain import meanings
+
+HEAD = """\
+<!-- `make generate` writes this page from the fields of the classes that it names. Do not edit it. -->
+# Configuration
+
+[Connect and configure](../howto/connect.md) explains where options can be given. `pytikv config show` prints those of a
+client with their present values.
+"""
+
+OBVIOUS = ("", "a string", "true or false")
+"""Allowed values that the meaning of an option already implies."""
+
+SECTIONS = {
+    "Clients": ("ClientConfig", "Keywords of `connect`, parameters of the URL and keys of the TOML file"),
+    "Transactions": ("TxnOptions", "Keywords of `begin`, `run` and `attempts`"),
+    "Snapshots": ("ReadOptions", "Keywords of `snapshot`"),
+    "Circuit breaker": ("BreakerPolicy", "Fields of the option `breaker`"),
+    "Bulkhead": ("BulkheadPolicy", "Fields of the option `bulkhead`"),
+    "Adaptive limit": ("LimitPolicy", "Fields of the option `adaptive_limit`"),
+    "Retries": ("RetryPolicy", "Fields of the option `retry`"),
+    "Waits of one kind": ("KindPolicy", "Fields of each entry in `retry.kinds`"),
+    "Retry budget": ("RetryBudgetPolicy", "Fields of the option `retry_budget`"),
+}
+
+
+def files(package: Path) -> Iterator[tuple[Path, str]]:
+    """Yield the page with its new text. The options are imported, so a copy of the package has no page."""
+    if package.resolve() == Path(pytikv.__file__).resolve().parent:
+        sections = [section(title, name, use) for title, (name, use) in SECTIONS.items()]
+        yield package.parent.parent / "docs" / "reference" / "config.md", "\n".join([HEAD, *sections])
+
+
+def section(title: str, name: str, use: str) -> str:
+    cls = getattr(pytikv, name)
+    texts, hints = meanings(cls), get_type_hints(cls)
+    rows = [row(option, texts[option.name], hints[option.name]) for option in dataclasses.fields(cls) if option.init]
+    head = f"## {title}\n\n{use}. In Python: `pytikv.{name}`.\n\n| option | default | meaning |\n|---|---|---|"
+    return "\n".join([head, *rows, ""])
+
+
+def row(option: dataclasses.Field[Any], meaning: str, hint: Any) -> str:
+    default = option.default_factory() if callable(option.default_factory) else option.default
+    allowed = getattr(option.metadata["check"], "allowed", "") or choices(hint)
+    if allowed not in OBVIOUS:
+        meaning += f" Allowed: {allowed}."
+    cells = [f"`{option.name}`", f"`{default!r}`", meaning.replace("``", "`")]
+    return "| " + " | ".join(cell.replace("|", r"\|") for cell in cells) + " |"
+
+
+def choices(hint: Any) -> str:
+    """Return the values of a `Literal`, also of an optional one."""
+    values = [value for one in (hint, *get_args(hint)) if get_origin(one) is Literal for value in get_args(one)]
+    return f"one of {', '.join(map(repr, values))}" if values else ""
