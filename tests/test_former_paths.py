@@ -9,6 +9,7 @@ import pytest
     ("path", "name"),
     [
         ("pytikv.demo.tables", "Flight"),
+        ("pytikv.server.raft.script", "run_script"),
         ("pytikv.testing.fleet", "Fleet"),
         ("pytikv.testing.simulate", "main"),
         ("pytikv.testing.simulation", "run_raw"),

@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from pytikv.server.raft.script import run_script
+from pytikv.tools.simulation.raft_script import run_script
 
 SCRIPTS = sorted((Path(__file__).parent / "scripts").glob("*.txt"))
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from pytikv.server.raft.script import ScriptError, run_script
+from pytikv.tools.simulation.raft_script import ScriptError, run_script
 
 
 def states(text: str, *fields: str) -> list[tuple[Any, ...]]:
