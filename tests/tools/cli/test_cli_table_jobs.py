@@ -1,12 +1,14 @@
 """How long table commands report progress without a terminal, and how a check continues."""
 
 import re
+import sys
 
+import pytikv
 from pytikv import model
 from pytikv.model.schema.checks import Check
 from pytikv.tools.cli import progress_lines
 from tests.support.table_fixtures import tables_of_others_are_unknown
-from tests.tools.cli.test_cli_table_changes import shop
+from tests.tools.cli.test_cli_table_changes import MODULE, shop
 
 __all__ = ["shop", "tables_of_others_are_unknown"]
 
@@ -21,7 +23,7 @@ def test_an_interrupted_check_says_how_to_continue(shop, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(Check, "_tell", interrupt)
         stopped = shop("table", "check", "user2", "--batch", "2")
-    (position,) = re.findall(r"to continue the check, add --after (\w+)", stopped.err)
+    (position,) = re.findall(r"to continue the check of table user2, add --after (\w+)", stopped.err)
     assert stopped.code == 130
     assert shop("table", "check", "user2", "--after", position).out == "3 rows, 5 entries, 0 wrong, 0 repaired\n"
     for wrong in ("nothing", position):
@@ -35,3 +37,22 @@ def test_plan_reports_progress_while_it_reads(shop, monkeypatch):
     monkeypatch.setattr(model, "plan", lambda *_, **__: lines.extend(map(logs[0]._line, logs[0].tasks)) or [])
     assert shop("table", "plan", "--sample", "0").code == 0
     assert [line.partition(" after")[0] for line in lines] == ["compare:"]
+
+
+def test_check_without_a_name_repairs_all_tables_as_restore_advises(shop, url):
+    with pytikv.TransactionClient.connect(url) as db:
+        for table in (sys.modules["changed_tables"].users, sys.modules["changed_tables"].others):
+            ((entry, _),) = db.snapshot().scan(*table.rows.layout.index_range("age"), limit=1)
+            db.run(lambda txn, key: txn.delete(key), entry)
+    found = shop("table", "check", "--json")
+    assert (found.code, "tables 'user', 'user2'" in found.err) == (1, True)
+    assert [(one["table"], one["found"]) for one in found.json_lines()] == [("user", 1), ("text", 0), ("user2", 1)]
+    repaired = shop("table", "check", "--repair")
+    assert (repaired.code, repaired.out.splitlines()[1]) == (0, "text: 5 rows, 5 entries, 0 wrong, 0 repaired")
+    assert shop("table", "check").code == 0
+    assert "--after needs a table" in shop("table", "check", "--after", "00").err
+
+
+def test_check_names_the_indexes_that_it_skips(shop, tmp_path):
+    (tmp_path / "changed_tables.py").write_text(MODULE.replace('index=["age"])', 'index=["age", "email"])'))
+    assert "index email of table user2 is not built" in shop("table", "check", "user2").err

@@ -15,11 +15,11 @@ from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
 from pytikv.tools.cli.session import transaction_client
-from pytikv.tools.cli.table_modules import NameArgument, TablesOption, find_table
+from pytikv.tools.cli.table_modules import NameArgument, TablesOption, find_table, find_tables
 from pytikv.transfer.escape import escape
 
 if TYPE_CHECKING:
-    from pytikv.model import Problem, Progress, Table
+    from pytikv.model import CheckReport, Problem, Progress, Table
 
 __all__ = ["build_index", "check", "drop_index", "migrate", "sweep"]
 
@@ -31,7 +31,7 @@ RateOption = Annotated[float | None, typer.Option(metavar="ROWS", min=1, help="L
 
 
 def check(
-    name: NameArgument,
+    name: Annotated[str | None, typer.Argument(metavar="[TABLE]", help="Name of the table. Default: all.")] = None,
     repair: Annotated[bool, typer.Option("--repair", help="Repair the indexes.")] = False,
     batch: BatchOption = 256,
     jobs: JobsOption = 1,
@@ -44,35 +44,48 @@ def check(
     as_json: JsonOption = False,
 ) -> None:
     """Compare the rows with the entries of all indexes. The exit code is 1 if they differ."""
-    table = find_table(tables, name)
-    with transaction_client(url, reads=True) as db, _check_progress(name, after) as tell:
-        report = table.check(
-            db, repair=repair, batch=batch, jobs=jobs, rate=rate, after=_position(after), on_progress=tell
-        )
-    if as_json:
-        output.print_json(
-            {
-                "rows": report.rows,
-                "entries": report.entries,
-                "found": report.found,
-                "repaired": report.repaired,
-                "sound": report.is_sound,
-                "problems": [_described(one) for one in report.problems],
-            }
-        )
-    else:
-        for one in report.problems[:_PROBLEMS_SHOWN]:
-            output.note(one.reason or f"{one.kind} entry of index {one.index}: {escape(one.key)}")
-        output.line(
-            f"{output.amount(report.rows, 'row')}, {report.entries:,} entries, {report.found:,} wrong, "
-            f"{report.repaired:,} repaired"
-        )
-    if any(one.kind == "unreadable" for one in report.problems):
+    if after and name is None:
+        raise Failure("--after needs a table", code=USAGE)
+    chosen = find_tables(tables).values() if name is None else [find_table(tables, name)]
+    reports: dict[str, CheckReport] = {}
+    with transaction_client(url, reads=True) as db:
+        for table in chosen:
+            with _check_progress(table.name, after) as tell:
+                reports[table.name] = table.check(
+                    db, repair=repair, batch=batch, jobs=jobs, rate=rate, after=_position(after), on_progress=tell
+                )
+            _show_report(table.name, reports[table.name], is_named=name is None, as_json=as_json)
+    if unfit := [table for table, report in reports.items() if _has_unreadable(report)]:
         advice = "replace them with `pytikv table put`, or remove them with `pytikv table delete`"
-        raise Failure(f"table {name!r} has rows that do not fit its class", advice=advice)
-    if not report.is_sound:
+        fault = "have rows that do not fit their class" if unfit[1:] else "has rows that do not fit its class"
+        raise Failure(f"{_named(unfit)} {fault}", advice=advice)
+    if unsound := [table for table, report in reports.items() if not report.is_sound]:
         advice = "" if repair else "repair the indexes with --repair"
-        raise Failure(f"rows and indexes of table {name!r} do not agree", advice=advice)
+        raise Failure(f"rows and indexes of {_named(unsound)} do not agree", advice=advice)
+
+
+def _has_unreadable(report: CheckReport) -> bool:
+    return any(one.kind == "unreadable" for one in report.problems)
+
+
+def _named(tables: list[str]) -> str:
+    return f"table{'s' if tables[1:] else ''} {', '.join(map(repr, tables))}"
+
+
+def _show_report(table: str, report: CheckReport, *, is_named: bool, as_json: bool) -> None:
+    for index in report.skipped:
+        output.note(f"index {index} of table {table} is not built, so it was not checked")
+    if as_json:
+        counts = {"rows": report.rows, "entries": report.entries, "found": report.found, "repaired": report.repaired}
+        result = {"sound": report.is_sound, "problems": [_described(one) for one in report.problems]}
+        output.print_json(({"table": table} if is_named else {}) | counts | result)
+        return
+    for one in report.problems[:_PROBLEMS_SHOWN]:
+        output.note(one.reason or f"{one.kind} entry of index {one.index}: {escape(one.key)}")
+    output.line(
+        f"{f'{table}: ' if is_named else ''}{output.amount(report.rows, 'row')}, {report.entries:,} entries, "
+        f"{report.found:,} wrong, {report.repaired:,} repaired"
+    )
 
 
 def _position(text: str) -> bytes:
@@ -99,7 +112,7 @@ def _check_progress(name: str, after: str) -> Iterator[Callable[[Progress], None
             yield tell
     except BaseException:
         if reached:
-            output.note(f"to continue the check, add --after {reached}")
+            output.note(f"to continue the check of table {name}, add --after {reached}")
         raise
 
 
