@@ -137,3 +137,10 @@ def test_a_message_is_described_with_its_descriptor():
 def test_an_unreadable_description_is_named(value, text):
     with pytest.raises(SchemaError, match=f"table 'user' .*{text}"):
         decode(value, "user", b"", "tuple")
+
+
+def test_the_type_of_a_map_s_keys_does_not_constrain_their_json():
+    cls = dataclasses.make_dataclass("Counts", [("id", int), ("by_hour", dict[int, int])])
+    schema = Table("counts", cls, key="id").description.fields["by_hour"].schema
+    # A validator applies `propertyNames` to the names, which are texts, so it would refuse every row.
+    assert schema == {"type": "object", "additionalProperties": {"type": "integer"}, "x-keys": {"type": "integer"}}

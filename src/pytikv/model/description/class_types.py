@@ -92,7 +92,7 @@ class ClassTypes:
         inner = [self.schema(one, within) for one in arguments if one is not ...]
         if issubclass(cls, abc.Mapping):
             keys, values = inner if len(inner) == 2 else (self.schema(str), {})
-            named = {} if keys == self.schema(str) else {"propertyNames": keys}
+            named = {} if keys == self.schema(str) else {"x-keys": keys}
             return {"type": "object", "additionalProperties": values, **named}
         if issubclass(cls, tuple) and arguments and ... not in arguments:
             return {"type": "array", "prefixItems": inner}

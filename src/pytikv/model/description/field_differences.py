@@ -16,7 +16,7 @@ __all__ = ["FieldComparison", "FieldPair", "has_upgrade", "same_fields"]
 FieldPair = tuple[FieldDescription, FieldDescription]
 """One field, as it is stored and as it is declared."""
 
-_INNER: Final = ("items", "additionalProperties", "propertyNames")
+_INNER: Final = ("items", "additionalProperties", "x-keys")
 _ONLY_IN_PYTHON: Final = ("x-tuple",)
 
 

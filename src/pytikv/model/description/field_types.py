@@ -6,7 +6,7 @@
 {"anyOf": [...]}                                  a union
 {"type": "array", "items": ...}                   a list; a set has "uniqueItems", and a tuple "x-tuple"
 {"type": "array", "prefixItems": [...]}           a tuple of fixed length
-{"type": "object", "additionalProperties": ...}   a dict; "propertyNames" has the type of keys that are no str
+{"type": "object", "additionalProperties": ...}   a dict; "x-keys" has the type of keys that are no str
 {"$ref": "#/$defs/Address"}                       a record, defined with "properties" and "required"
 """
 
@@ -67,7 +67,7 @@ def type_text(schema: Schema) -> str:
     if schema.get("type") == "array":
         return _array_text(schema)
     if schema.get("type") == "object":
-        keys = schema.get("propertyNames", {"type": "string"})
+        keys = schema.get("x-keys", {"type": "string"})
         return f"dict[{type_text(keys)}, {type_text(schema.get('additionalProperties', {}))}]"
     scalar = scalar_in(schema)
     return "None" if schema.get("type") == "null" else scalar.name if scalar else "Any"

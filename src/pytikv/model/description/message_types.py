@@ -28,7 +28,7 @@ class MessageTypes:
         entry = field.message_type
         if entry is not None and entry.GetOptions().map_entry:
             keys, values = map(self._element, entry.fields)
-            return {"type": "object", "additionalProperties": values, "propertyNames": keys}
+            return {"type": "object", "additionalProperties": values, "x-keys": keys}
         if field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED:
             return {"type": "array", "items": self._element(field)}
         return union([self._element(field), NULL]) if field.has_presence else self._element(field)

@@ -90,7 +90,7 @@ class TypedValues:
         return lambda value: kind([item(one) for one in _listed(value)])
 
     def _map(self, arm: Schema) -> Convert:
-        key = self._converter(arm.get("propertyNames", {}), is_key=True)
+        key = self._converter(arm.get("x-keys", {}), is_key=True)
         item = self._converter(arm.get("additionalProperties", {}))
         return lambda value: {key(name): item(one) for name, one in _mapped(value).items()}
 
@@ -163,7 +163,7 @@ def _hint(schema: Schema) -> Any:
         return types.GenericAlias(generic, (item, ...) if generic is tuple else item)
     if "$ref" in schema or schema.get("type") == "object":
         generic = dict
-        keys = _hint(schema["propertyNames"]) if "propertyNames" in schema else str
+        keys = _hint(schema["x-keys"]) if "x-keys" in schema else str
         return generic[keys, _hint(schema.get("additionalProperties", {}))]
     scalar = scalar_in(schema)
     return scalar.cls if scalar else type(None) if schema.get("type") == "null" else Any

@@ -193,7 +193,9 @@ class NewRows(RowReads[R]):
         return next((name for name in self.schema.key_fields if name in changes), "")
 
     def _no_key_change(self, old: R, new: R) -> str:
-        was, wish = (shown(given_key(self.layout.key_of(one))) for one in (old, new))
+        # A message cuts long values, so the parts that stay could hide the one that changes.
+        pairs = list(zip(self.layout.key_of(old), self.layout.key_of(new), strict=True))
+        was, wish = map(shown, next((pair for pair in pairs if pair[0] != pair[1]), pairs[0]))
         return f"is part of the key, which cannot change from {was} to {wish}: delete the row and insert a new one"
 
     def encoded_of(self, record: R) -> bytes:

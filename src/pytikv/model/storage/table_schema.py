@@ -266,9 +266,9 @@ class _Checker:
         what = f"index {name!r}"
         if not _NAME.fullmatch(name):
             raise self.error(f"{name!r} is not a valid name for an index: {_NAME_RULE}")
-        parts = self.parts(spec.parts, what, spec.each)
         if spec.each is not None and spec.each not in fields:
             raise self.error(f"{what}: each={spec.each!r} must be one of its fields")
+        parts = self.parts(spec.parts, what, spec.each)
         for covered in spec.covering:
             self.field(covered, what)
         return IndexSchema(name, parts, spec.unique or is_unique, spec.covering, spec.where, spec.each)
