@@ -137,7 +137,7 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument("target", help="a folder with pd-server and tikv-server, or the URL of a cluster")
     parser.add_argument("--parts", nargs="+", choices=PARTS, help="default: all; with a URL, all but raw")
     parser.add_argument("--turns", type=int, default=15, help="turns of each client in each row")
-    parser.add_argument("--rows", type=int, default=20_000, help="rows of the table")
+    parser.add_argument("--rows", type=int, default=10_000, help="rows of the table")
     parser.add_argument("--rounds", type=int, default=3, help="rounds of each step with the table")
     given = parser.parse_args()
     is_url = "://" in given.target
