@@ -20,6 +20,7 @@ from pytikv.k8s import Cluster, Forbidden, NotFound, OperatorClient, Secret, Tid
 from pytikv.k8s.locate import find_cluster
 from pytikv.testing.server import ServerProcess
 from pytikv.tools.cli.app import app
+from tests.support.forking import forked
 from tests.support.kube.api_server import ApiServer
 from tests.support.kube.certificates import Authority
 from tests.support.kube.fake_kubelet import FakeKubelet, add_pod, add_service
@@ -141,7 +142,9 @@ def test_from_outside_through_the_api_server(
         url = f"k8s://{pods.namespace}/orders?port_forward=1"
         with pytikv.RawClient.connect(url) as client:
             client.put(b"k", b"v" * 200_000)
-            assert client.get(b"k") == b"v" * 200_000
+            # A forked child makes its own port forwards.
+            forked(lambda: (client.put(b"child", b"v"), client.close()))
+            assert client.batch_get([b"k", b"child"]) == {b"k": b"v" * 200_000, b"child": b"v"}
 
         async def read() -> bytes | None:
             async with await pytikv.AsyncRawClient.connect(url) as client:

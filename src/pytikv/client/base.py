@@ -170,7 +170,7 @@ class AsyncBase(Generic[BackendT]):
         close_runtime: Callable[[], Awaitable[None]] | None = None,
         drop_runtime: Callable[[], None] | None = None,
     ) -> _Self:
-        given: Any = getattr(target, "_core", target)
+        given: Any = getattr(target, "_last_core", target)
         is_client = isinstance(given, AsyncBase)
         place, gathered = _config_like(given, options) if is_client else gathered_config(given, options)
         config = gathered.config
@@ -178,6 +178,18 @@ class AsyncBase(Generic[BackendT]):
             install_metrics()
         if config.tracing:
             install_tracing()
+        return await cls._open_place(rt, place, config, close_runtime=close_runtime, drop_runtime=drop_runtime)
+
+    @classmethod
+    async def _open_place(
+        cls: type[_Self],
+        rt: Runtime,
+        place: Target,
+        config: ClientConfig,
+        *,
+        close_runtime: Callable[[], Awaitable[None]] | None = None,
+        drop_runtime: Callable[[], None] | None = None,
+    ) -> _Self:
         backend = await cls._open_backend(rt, place, config)
         connection = Connection(rt, backend, target=str(place), close_runtime=close_runtime, drop_runtime=drop_runtime)
         connection.place = _anchored(place)
@@ -188,7 +200,7 @@ class AsyncBase(Generic[BackendT]):
     async def close(self) -> None:
         """Close the client and its connections. Running calls may finish, and new calls raise ClientClosed. A client
         from `with_options` closes only itself. May be called again."""
-        if self.is_owner:
+        if self.is_owner and self._connection.inheritance is None:
             self._connection.rt.check_loop()
             await self._connection.close(self._finish)
         else:

@@ -3,6 +3,7 @@
 """The common base of the blocking clients.
 
 Each method runs the coroutine of its asyncio twin in the calling thread (`rt.caller`), without an event loop thread.
+After a fork, `client.inherited` replaces the twin and the runtime.
 """
 
 from __future__ import annotations
@@ -14,9 +15,12 @@ from typing import TYPE_CHECKING, Any, ClassVar, Generic, NoReturn, TypeVar
 
 from pytikv.calls.service_classes import Sla
 from pytikv.client.base import AsyncBase, ConnectTarget, not_picklable
+from pytikv.client.inherited import close_unused, disconnect
+from pytikv.client.lifetime import Forked
 from pytikv.client.pages import Pages, Pair
 from pytikv.errors import ClientClosed, WrongType
 from pytikv.rt.caller import CallerRuntime
+from pytikv.rt.forks import in_child
 from pytikv.settings.client_config import ClientConfig
 from pytikv.types import KeyRange
 
@@ -44,7 +48,7 @@ def iterate(rt: CallerRuntime, pages: Pages, owner: object) -> Iterator[Pair]:
 class BlockingBase(Generic[CoreT]):
     """Made by `connect`; closed by `close` or `with`."""
 
-    __slots__ = ("__weakref__", "_core", "_rt")
+    __slots__ = ("__weakref__", "_core", "_last_core", "_rt")
 
     _CORE: ClassVar[type[AsyncBase[Any]]]
 
@@ -54,12 +58,16 @@ class BlockingBase(Generic[CoreT]):
             raise WrongType(f"open a {type(self).__name__} with {type(self).__name__}.connect(url)")
         self._core = core
         self._rt = rt
+        self._last_core = core
+        """Like `_core`, but reading it does not connect again after a fork."""
+        in_child(self, disconnect)
 
     def __reduce__(self) -> NoReturn:
         raise not_picklable(self)
 
     def __repr__(self) -> str:
-        return repr(self._core).replace("Async", "", 1)
+        text = repr(self._last_core).replace("Async", "", 1)
+        return text.replace(" closed>", " inherited>") if isinstance(self._last_core._backend, Forked) else text
 
     def __enter__(self: _Self) -> _Self:
         return self
@@ -90,7 +98,9 @@ class BlockingBase(Generic[CoreT]):
         """Close the client and its connections. Running calls may finish, and new calls raise ClientClosed. A client
         from `with_options` closes only itself. May be called again."""
         # By hand: the runtime can be closed only after its last call.
-        # The client may be closed already, or this may be a forked child.
+        if close_unused(self):
+            return
+        # The client may be closed already.
         with contextlib.suppress(ClientClosed):
             self._rt.run(self._core.close())
         if self._core.is_owner:
@@ -109,17 +119,20 @@ class BlockingBase(Generic[CoreT]):
     @property
     def config(self) -> ClientConfig:
         """The options in use, with the API version of the stores."""
-        return self._core.config
+        # By hand: this needs no connection after a fork.
+        return self._last_core.config
 
     @property
     def sla(self) -> Sla:
         """The seconds that calls of each service class may take. Changes apply to the next calls of all views."""
-        return self._core.sla
+        # By hand: this needs no connection after a fork.
+        return self._last_core.sla
 
     @property
     def url(self) -> str:
         """The URL of the store and keyspace, without options."""
-        return self._core.url
+        # By hand: this needs no connection after a fork.
+        return self._last_core.url
 
     @property
     def cluster_id(self) -> int:

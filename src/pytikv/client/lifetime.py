@@ -4,9 +4,10 @@ Views share the connection that `connect` opened. The client that `connect` retu
 client closes all views, and closing a view closes only the view. The backend of a closed client is replaced by a
 backend that raises ClientClosed from every method, so open clients need no check.
 
-After a fork, the child's copies of all clients are closed in the same way, by a hook that runs first: sockets and
-threads belong to the parent, and two processes on one connection would read each other's responses. An owner that is
-dropped without `close` emits a ResourceWarning and releases its connections at once.
+After a fork, the child's copy of a connection is closed in the same way: sockets and threads belong to the parent, and
+two processes on one connection would read each other's responses. Blocking clients then open another one
+(`client.inherited`). An owner that is dropped without `close` emits a ResourceWarning and releases its connections at
+once.
 
 Recording of calls is switched on and off here for all views of all connections, when `observe.telemetry` gets its first
 sink or loses its last one (`client.observed`).
@@ -14,27 +15,32 @@ sink or loses its last one (`client.observed`).
 
 from __future__ import annotations
 
-import os
-import threading
 import warnings
 import weakref
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from pytikv.errors import ClientClosed
 from pytikv.observe import state, telemetry
 from pytikv.observe.state import ClusterStats
 from pytikv.observe.telemetry import Telemetry
+from pytikv.rt.forks import in_child
 from pytikv.rt.interface import Runtime
+from pytikv.rt.locks import mutex
 from pytikv.rt.turns import Turns
 from pytikv.settings.client_config import ClientConfig
 
 if TYPE_CHECKING:
     from pytikv.settings.url import Target
 
-__all__ = ["Backend", "Closed", "Connection", "View", "open_connections"]
+__all__ = ["CLOSED", "Backend", "Closed", "Connection", "Forked", "View", "open_connections"]
 
-_CLOSED: Final = "the client was closed"
+CLOSED: Final = "the client was closed"
+_ASYNC_FORKED: Final = "an asyncio client belongs to its event loop and cannot be used after a fork: connect again"
+_EMBEDDED_FORKED: Final = (
+    "an embedded store belongs to the process that opened it and cannot be used after a fork: to share a store between "
+    "processes, run `pytikv serve` and connect to its URL"
+)
 
 
 class Backend(Protocol):
@@ -91,6 +97,21 @@ class Closed:
         raise ClientClosed(self._message)
 
 
+class Forked(Closed):
+    """The backend of a client that was open when the process was forked. Only its options remain."""
+
+    def __init__(self, message: str, config: ClientConfig) -> None:
+        super().__init__(message)
+        self.config = config
+
+
+class Inheritance(NamedTuple):
+    """What a forked child needs to replace a connection. `refusal` says why it cannot, or is empty."""
+
+    config: ClientConfig
+    refusal: str
+
+
 class Connection:
     """The runtime and backend that `connect` opened, and the clients that use them."""
 
@@ -114,12 +135,17 @@ class Connection:
         """Orders the calls of all views that read a key and then swap it."""
         self.expiries: dict[bytes, int] = {}
         """The Unix times at which recently swapped keys expire (`client.raw.expiries`)."""
+        self.inheritance: Inheritance | None = None
+        """Set in a forked child, until the owner is closed there."""
+        self.successor: Connection | None = None
+        """The connection that has replaced this one after a fork."""
         self._close_runtime = close_runtime
         self._drop_runtime = drop_runtime
         self._backend: Backend | None = backend
         self._views: weakref.WeakSet[View] = weakref.WeakSet()
-        self._lock = threading.Lock()
+        self._lock = mutex()
         _open.add(self)
+        in_child(self, Connection._leave_to_parent)
         self._slow_s = backend.config.slow_log
         self._hold_slow_log(self._slow_s is not None)
         self.observe()
@@ -148,7 +174,7 @@ class Connection:
     def end(self, view: View) -> None:
         """Close one view."""
         with self._lock:
-            view._backend = Closed(_CLOSED)
+            view._backend = Closed(CLOSED)
 
     def observe(self) -> None:
         """Switch recording on or off for all views, depending on whether there are sinks."""
@@ -174,7 +200,7 @@ class Connection:
 
     async def close(self, finish: Callable[[Backend], Awaitable[None]]) -> None:
         """Close all clients, run `finish`, and close the connection. May be called again."""
-        backend = self._take(_CLOSED)
+        backend = self._take(CLOSED)
         if backend is not None:
             state.changed()
             try:
@@ -186,15 +212,26 @@ class Connection:
                 if self._close_runtime is not None:
                     await self._close_runtime()
 
-    def abandon(self, message: str, *, forked: bool = False) -> None:
+    def abandon(self, message: str) -> None:
         """Like `close`, without waiting."""
         backend = self._take(message)
         if backend is not None:
-            backend.abandon(forked=forked)
-            if not forked:
-                state.changed()
-                if self._drop_runtime is not None:
-                    self._drop_runtime()
+            backend.abandon(forked=False)
+            state.changed()
+            if self._drop_runtime is not None:
+                self._drop_runtime()
+
+    def _leave_to_parent(self) -> None:
+        """Close the copy of a forked child, without sending anything."""
+        if (backend := self._backend) is None:
+            return
+        configs = [(view, view._backend.config) for view in self._views if not isinstance(view._backend, Closed)]
+        self._take(CLOSED)
+        backend.abandon(forked=True)
+        is_embedded = self.place is not None and self.place.scheme == "embedded"
+        self.inheritance = Inheritance(backend.config, _EMBEDDED_FORKED if is_embedded else "")
+        for view, config in configs:
+            view._backend = Forked(self.inheritance.refusal or _ASYNC_FORKED, config)
 
     def _take(self, message: str) -> Backend | None:
         with self._lock:
@@ -209,7 +246,7 @@ class Connection:
         # At interpreter exit `warnings` may be gone; the OS closes the sockets then.
         if self.__dict__.get("_backend") is not None and warnings is not None:
             warnings.warn("a pytikv client was not closed", ResourceWarning, source=self, stacklevel=2)
-            self.abandon(_CLOSED)
+            self.abandon(CLOSED)
 
 
 _open: weakref.WeakSet[Connection] = weakref.WeakSet()
@@ -233,16 +270,3 @@ def _on_sinks(is_observed: bool) -> None:
 
 
 telemetry.on_change(_on_sinks)
-
-
-def _after_fork_in_child() -> None:
-    for connection in list(_open):
-        # A thread of the parent may have held the lock.
-        connection._lock = threading.Lock()
-        connection.abandon(
-            "this client was opened by the parent process and cannot be used after a fork: connect again", forked=True
-        )
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_after_fork_in_child)

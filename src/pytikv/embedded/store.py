@@ -20,7 +20,7 @@ outcome is UNDETERMINED: the write is visible, but a crash of the machine may un
 
 *Watching*: `feeds` has the streams of changes.
 
-*Fork*: a child process must not touch the engine. A hook of `client.lifetime` closes its clients, and the store is
+*Fork*: a child process must not touch the engine. `client.lifetime` closes its clients there, and the store is
 never freed there, because its destructor would wait for threads of the parent.
 """
 

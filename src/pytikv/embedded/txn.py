@@ -49,6 +49,7 @@ from pytikv.embedded.txn_commands import Commands, fill_context, is_commit_point
 from pytikv.embedded.txn_pd import EmbeddedPd, OwnVisibility
 from pytikv.errors import ConfigError, DeadlineExceeded, Outcome, StorageError, TikvError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+from pytikv.rt.forks import FORKED
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SharedFuture
 from pytikv.server.engine.interface import ScanTooLarge
@@ -97,7 +98,7 @@ class EmbeddedTxn(EmbeddedPd):
         await super().close()
 
     def abandon(self, *, forked: bool) -> None:
-        self._commands.disable("this client belongs to another process" if forked else "the client was closed")
+        self._commands.disable(FORKED if forked else "the client was closed")
         super().abandon(forked=forked)
 
     def observe(self, is_observed: bool) -> None:

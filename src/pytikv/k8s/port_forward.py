@@ -32,6 +32,7 @@ from pytikv.k8s.loop_thread import LoopThread
 from pytikv.k8s.resource import Pod, Resource, Service
 from pytikv.k8s.resources import AsyncResources, Selector
 from pytikv.k8s.transport import AsyncHttp, Request, arguments, refusal, translated
+from pytikv.rt.forks import in_child
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -87,6 +88,7 @@ class PortForwarder:
             local = self._ports.get((host, port))
             if local is None:
                 listening = socket.create_server(("127.0.0.1", 0))
+                in_child(listening, type(listening).close)
                 local = self._ports[host, port] = listening.getsockname()[1]
                 self._thread.call(self._start, self._accept(listening, host, port))
             return "127.0.0.1", local

@@ -30,6 +30,7 @@ from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.query import Query
 from pytikv.model.storage.layout import Span
 from pytikv.model.table import Table
+from pytikv.rt.caller import CallerRuntime
 
 __all__ = ["TablePart", "arrow_part", "part_pages", "part_plan", "regions", "scan_part", "table_parts"]
 
@@ -94,12 +95,12 @@ def scan_part(
     table or declaration.
     """
     if isinstance(db, TransactionClient):
-        return _scan_blocking(db, part_pages(core_of(db), table, part, where))
+        return _scan_blocking(runtime_of(db), part_pages(core_of(db), table, part, where))
     return iterate_rows(part_pages(db, table, part, where))
 
 
-def _scan_blocking(db: TransactionClient, pages: RowPages[R]) -> Iterator[R]:
-    while page := runtime_of(db).run(pages.next_records()):
+def _scan_blocking(rt: CallerRuntime, pages: RowPages[R]) -> Iterator[R]:
+    while page := rt.run(pages.next_records()):
         yield from page
 
 

@@ -69,15 +69,19 @@ class Sweeper:
             raise WrongType(f"a Sweeper needs a transaction client, not {type(db).__name__}")
         check_count("batch", batch, low=1, high=10_240)
         self._given = db
-        self._db = core_of(db)
-        self._rt = backend_of(self._db).rt
         self._every_s = check_seconds("every_s", every_s, high=_MAX_EVERY_S)
         if not self._every_s:
             raise InvalidArgument("every_s must be more than 0 seconds")
         self._batch = batch
         self._on_sweep = on_sweep
-        self._leases = {table: self._lease_of(table) for table in checked_tables(tables)}
         self._tasks: list[Task[None]] | None = None
+        self._bind(checked_tables(tables))
+
+    def _bind(self, tables: Iterable[Table[Any]]) -> None:
+        """Use the connection that the client has now. After a fork it has another one."""
+        self._db = core_of(self._given)
+        self._rt = backend_of(self._db).rt
+        self._leases = {table: self._lease_of(table) for table in tables}
 
     def _lease_of(self, table: Table[Any]) -> Lease:
         expiry_index(table.rows)
@@ -87,12 +91,16 @@ class Sweeper:
     def __enter__(self) -> Self:
         if not isinstance(self._given, TransactionClient):
             raise WrongType("the client is asynchronous: use async with Sweeper(...)")
+        if self._db is not core_of(self._given):
+            self._tasks = None
+            self._bind(self._leases)
+        self._caller = runtime_of(self._given)
         return self._start()
 
     def __exit__(self, *exception: object) -> None:
-        assert isinstance(self._given, TransactionClient)
+        # In a forked child, the runtime of `__enter__` refuses, and the parent's sweeps go on.
         with contextlib.suppress(ClientClosed):
-            runtime_of(self._given).run(self._stop())
+            self._caller.run(self._stop())
 
     async def __aenter__(self) -> Self:
         if isinstance(self._given, TransactionClient):
@@ -100,7 +108,8 @@ class Sweeper:
         return self._start()
 
     async def __aexit__(self, *exception: object) -> None:
-        await self._stop()
+        with contextlib.suppress(ClientClosed):
+            await self._stop()
 
     def _start(self) -> Self:
         if self._tasks is not None:

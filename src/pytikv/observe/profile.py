@@ -32,6 +32,7 @@ from pytikv.observe.attribution import Call, Part, Slot, attribute, move_cpu
 from pytikv.observe.report import MethodStats, Report, StoreStats
 from pytikv.observe.telemetry import CallRecord, Sink
 from pytikv.rt.clock import ambient_clock
+from pytikv.rt.locks import mutex
 
 KEPT_CALLS: Final = 5_000
 
@@ -70,7 +71,7 @@ class _Collector(Sink):
     def __init__(self, began: float, now: Callable[[], float], *, everywhere: bool) -> None:
         self._now = now
         self._everywhere = everywhere
-        self._lock = threading.Lock()
+        self._lock = mutex()
         self._from = began
         self._number = 0
         self.cpu = _Cpu()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import threading
+from pytikv.rt.locks import mutex
 
 
 class RateLimit:
@@ -10,7 +10,7 @@ class RateLimit:
 
     def __init__(self, per_second: int) -> None:
         self._per_second = per_second
-        self._lock = threading.Lock()
+        self._lock = mutex()
         self._began = float("-inf")
         self._passed = 0
         self._suppressed = 0

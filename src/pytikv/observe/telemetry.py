@@ -23,8 +23,6 @@ of the runtime's `now()`; `Telemetry.wall_time` converts them to Unix seconds.
 from __future__ import annotations
 
 import logging
-import os
-import threading
 from collections.abc import Callable, Coroutine, Sequence
 from contextvars import ContextVar
 from types import CoroutineType
@@ -34,6 +32,7 @@ from pytikv._interrupts import pass_interrupt
 from pytikv.calls.context import CallContext
 from pytikv.calls.current import current_ambient
 from pytikv.errors import TikvError
+from pytikv.rt.locks import mutex
 
 T = TypeVar("T")
 
@@ -104,8 +103,8 @@ _on_frame: tuple[Callable[[int], None], ...] = ()
 _is_idle: Callable[[], bool] | None = None
 _listeners: list[Callable[[bool], None]] = []
 _faulty: set[int] = set()
-_lock = threading.Lock()
-_notifying = threading.RLock()
+_lock = mutex()
+_notifying = mutex()
 
 
 class CallRecord:
@@ -422,16 +421,6 @@ def _notify() -> None:
     with _notifying:
         for listener in _listeners:
             listener(bool(_sinks))
-
-
-def _after_fork_in_child() -> None:
-    global _lock, _notifying
-    # Threads of the parent may hold the old locks.
-    _lock, _notifying = threading.Lock(), threading.RLock()
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_after_fork_in_child)
 
 
 # --- trace ids of calls -----------------------------------------------------------------------------------------------

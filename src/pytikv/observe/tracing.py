@@ -26,7 +26,6 @@ on after a call, such as committing secondary keys, has child spans that start a
 
 from __future__ import annotations
 
-import threading
 from contextlib import suppress
 from contextvars import Token
 from typing import Any, Final
@@ -38,6 +37,7 @@ from pytikv.observe import telemetry
 from pytikv.observe.log_lines import error_text
 from pytikv.observe.semconv import MAX_TEXT, call_attributes, span_name, step_attributes, step_name, target_attributes
 from pytikv.observe.telemetry import MAX_STEPS, CallRecord, Sink, Step
+from pytikv.rt.locks import mutex
 
 try:
     from opentelemetry import context as contexts
@@ -216,7 +216,7 @@ def current_ids() -> tuple[str, str] | None:
 # --- on and off, for the process --------------------------------------------------------------------------------------
 
 _on: Tracing | None = None
-_lock = threading.Lock()
+_lock = mutex()
 
 
 def enable(tracer_provider: TracerProvider | None = None) -> Tracing:

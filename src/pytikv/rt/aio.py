@@ -21,10 +21,11 @@ import weakref
 from collections.abc import Callable, Coroutine
 from concurrent import futures
 from functools import partial
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, NoReturn, TypeVar, cast
 
 from pytikv.codec.address import join_address
-from pytikv.errors import InvalidArgument
+from pytikv.errors import ClientClosed, InvalidArgument
+from pytikv.rt.forks import FORKED, in_child
 from pytikv.rt.interface import Extend, Future, SharedFutureLike, StreamProtocol
 from pytikv.rt.names import connect_to_name
 from pytikv.rt.tls import TlsContext
@@ -239,15 +240,24 @@ class AioRuntime:
         self.create_future: Callable[[], asyncio.Future[Any]] = self._create_first_future
         self.call_soon: Callable[[Callable[[], None]], object] = self._call_soon_first
         self._own_loop = loop
+        self._is_forked = False
         self._spawned: set[asyncio.Task[Any]] = set()
         self._blocking_threads = blocking_threads
         self._executor: futures.Executor | None = None
         self._connected: weakref.WeakSet[AioTransport] = weakref.WeakSet()
         _keep_reads_on_the_heap()
+        in_child(self, AioRuntime._leave_to_parent)
+
+    def _leave_to_parent(self) -> None:
+        """Refuse all work in a forked child: the loop and its sockets belong to the parent."""
+        self._is_forked, self._own_loop = True, None
+        self.now = self.create_future = self.call_soon = _refuse_after_fork
 
     @property
     def _loop(self) -> asyncio.AbstractEventLoop:
         if self._own_loop is None:
+            if self._is_forked:
+                _refuse_after_fork()
             self._own_loop = asyncio.get_running_loop()
             self.create_future = _creator_of_futures(self._own_loop)
             self.call_soon = self._own_loop.call_soon
@@ -549,6 +559,10 @@ class AioRuntime:
                 return
             for transport in open_ones:
                 transport.abort()
+
+
+def _refuse_after_fork(*_: object) -> NoReturn:
+    raise ClientClosed(FORKED)
 
 
 def _format_peer(name: object) -> str:

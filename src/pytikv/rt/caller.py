@@ -14,7 +14,8 @@ Then the callbacks of `at_call_end` run, and the housekeeper takes over the conn
   lost bytes, so that transport is aborted. If Python code was interrupted, all transports of the call are aborted. The
   thread's context variables are as before the call. The same applies to exceptions of signal handlers
   (`pytikv._interrupts`). `gevent.Timeout` also cancels the call.
-* Fork: in the child every use raises ClientClosed, because sockets and housekeeper belong to the parent.
+* Fork: in the child every use raises ClientClosed, because sockets and housekeeper belong to the parent. That includes
+  the calls of other greenlets, which go on in the child under gevent.
 * Threads: any number may call at the same time. Each has its own loop, and they share the idle transports.
 * gevent: with `monkey.patch_all()` each greenlet counts as a thread. Its loop waits in gevent's `poll`, never in a
   receive (see `rt.sockets`), so that other greenlets can run.
@@ -24,7 +25,6 @@ from __future__ import annotations
 
 import atexit
 import contextlib
-import os
 import random
 import sys
 import threading
@@ -37,6 +37,7 @@ from typing import Any, Final, NoReturn, TypeVar, cast
 from pytikv._interrupts import is_interrupt
 from pytikv.errors import ClientClosed, InvalidArgument, TikvError
 from pytikv.rt.connecting import open_connection
+from pytikv.rt.forks import FORKED, in_child
 from pytikv.rt.housekeeper import BackgroundTask, Housekeeper, HousekeeperLoop
 from pytikv.rt.interface import Extend, Future, SharedFutureLike, StreamProtocol
 from pytikv.rt.polling import CallScope, SocketLoop
@@ -51,7 +52,6 @@ T = TypeVar("T")
 
 _GRACE_S: Final = 1.0
 _RECHECK_AFTER_S: Final = 0.1
-_FORKED: Final = "this process was forked, and the client belongs to its parent: create a new client"
 _monotonic: Final = time.monotonic
 
 
@@ -200,7 +200,7 @@ class _Forked:
 
     @property
     def loop(self) -> NoReturn:
-        raise ClientClosed(_FORKED)
+        raise ClientClosed(FORKED)
 
 
 class CallerRuntime:
@@ -217,7 +217,6 @@ class CallerRuntime:
         self.is_closed = False
         """Whether `run` raises ClientClosed. Running calls go on, except in a forked child."""
         self._why_closed = "the client is closed"
-        self._pid = os.getpid()
         per_thread: Any = _per_thread()
         self._thread: Any = per_thread
         self._housekeeper = Housekeeper(lambda loop: setattr(per_thread, "loop", loop))
@@ -226,6 +225,7 @@ class CallerRuntime:
         # `_at_exit` closes all runtimes.
         self._finalizer.atexit = False
         _runtimes.add(self)
+        in_child(self, CallerRuntime._leave_to_parent)
 
     def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Run `coroutine` in this thread and return its value or raise its error.
@@ -252,6 +252,13 @@ class CallerRuntime:
             if is_interrupt(sys.exception()):
                 _restore(before)
             raise
+
+    def leave(self, coroutine: Coroutine[Any, Any, None], error: BaseException | None) -> None:
+        """Like `run`, for the end of a `with` block. ClientClosed does not replace the `error` that ends the block."""
+        if self.is_closed and error is not None:
+            coroutine.close()
+        else:
+            self.run(coroutine)
 
     def _refuse(self, coroutine: Coroutine[Any, Any, Any]) -> NoReturn:
         coroutine.close()
@@ -409,29 +416,24 @@ class CallerRuntime:
     def close(self) -> None:
         """Cancel background tasks (waiting up to a second), close idle connections, end the thread. Idempotent.
 
-        Running calls in other threads go on and close their connections at their end. In a forked child, this only
-        closes the descriptors and sends nothing to the servers.
+        Running calls in other threads go on and close their connections at their end. In a forked child, this does
+        nothing.
         """
         self.is_closed = True
         self._finalizer.detach()
-        if self._pid == os.getpid():
+        if not self._housekeeper.is_forked:
             self._housekeeper.stop()
-        else:
-            self._housekeeper.abandon()
 
-    def forget(self) -> None:
+    def _leave_to_parent(self) -> None:
         """Refuse all further calls, in a forked child."""
-        self.is_closed, self._why_closed = True, _FORKED
+        if not self.is_closed:
+            self.is_closed, self._why_closed = True, FORKED
+        self._housekeeper.leave_to_parent()
         self._thread = _Forked()
         self._finalizer.detach()
 
 
 _runtimes: Final[weakref.WeakSet[CallerRuntime]] = weakref.WeakSet()
-
-
-def _after_fork_in_child() -> None:
-    for runtime in list(_runtimes):
-        runtime.forget()
 
 
 def _at_exit() -> None:
@@ -444,10 +446,7 @@ def _at_exit() -> None:
     # Daemon threads are about to get ClientClosed. Python aborts if it exits while one of them prints a traceback.
     threading.excepthook = report_unless_closed
     for runtime in list(_runtimes):
-        if runtime._pid == os.getpid():
-            runtime.close()
+        runtime.close()
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_after_fork_in_child)
 atexit.register(_at_exit)

@@ -10,6 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from pytikv.codec.address import join_address
+from pytikv.rt.forks import in_child
 from pytikv.rt.interface import StreamProtocol
 from pytikv.rt.names import connect_to_name
 from pytikv.rt.polling import Connecting, SocketLoop
@@ -67,6 +68,8 @@ async def _connect_any(loop: SocketLoop, host: str, port: int, deadline: float) 
 async def _connect(loop: SocketLoop, family: int, address: Any, until: float) -> socket.socket:
     raw = socket.socket(family, socket.SOCK_STREAM)
     try:
+        # A copy in a child would keep the connection open after this process has closed it.
+        in_child(raw, type(raw).close)
         raw.setblocking(False)
         raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         error = raw.connect_ex(address)

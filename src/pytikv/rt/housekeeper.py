@@ -25,6 +25,8 @@ from contextvars import Context, copy_context
 from functools import partial
 from typing import Any, Final
 
+from pytikv.errors import ClientClosed
+from pytikv.rt.locks import mutex
 from pytikv.rt.polling import CallScope, Pollable, SocketLoop, Waker
 from pytikv.rt.sockets import SocketTransport
 from pytikv.rt.tasks import Cancelled, LoopTask
@@ -115,7 +117,7 @@ class HousekeeperLoop(SocketLoop):
 
     def __init__(self, keeper: Housekeeper) -> None:
         super().__init__(keeper)
-        self.lock = threading.RLock()
+        self.lock = mutex()
         self.parked: dict[Pollable, None] = {}
         self.begin_outside_wait()
 
@@ -163,6 +165,7 @@ class Housekeeper:
         self._expecting: dict[SocketTransport, Callable[[], bool]] = {}
         self._is_reading_soon = False
         self._stopping = False
+        self.is_forked = False
         self._unstarted: set[BackgroundTask] = set()
 
     # --- called in any thread ---
@@ -221,14 +224,9 @@ class Housekeeper:
         if join and not sys.is_finalizing() and thread.is_alive() and thread is not threading.current_thread():
             thread.join()
 
-    def abandon(self) -> None:
-        """Close only the descriptors: for a forked child, which must not write to its parent's connections."""
-        self._stopping = True
-        for transport in [*self.idle, *self.loop.attached]:
-            transport.closed = True
-            if isinstance(transport, SocketTransport):
-                transport.socket.close()
-        self.idle.clear()
+    def leave_to_parent(self) -> None:
+        """End in a forked child. The tasks stay as they are, because their clean-up is the parent's job."""
+        self.is_forked = self._stopping = True
         self._drop_wakers()
 
     # --- called in the housekeeper's thread ---
@@ -245,12 +243,19 @@ class Housekeeper:
         assert self._enter_thread is not None
         self._enter_thread(self.loop)
         self._enter_thread = None
-        while not self._stopping:
-            self.loop.run_ready()
-            for task in self.tasks:
-                task.pause()
-            if not self.loop.ready:
-                self.loop.wait_once()
+        try:
+            while not self._stopping:
+                self.loop.run_ready()
+                for task in self.tasks:
+                    task.pause()
+                if not self.loop.ready:
+                    self.loop.wait_once()
+        except ClientClosed:
+            if not self.is_forked:
+                raise
+        if self.is_forked:
+            # Under gevent this thread is a greenlet, which goes on in the child. If it ended, its tasks would clean up.
+            threading.Event().wait()
         self._shut_down()
 
     def _shut_down(self) -> None:

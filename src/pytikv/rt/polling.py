@@ -25,6 +25,7 @@ from typing import Any, Final, Protocol
 
 from pytikv._interrupts import pass_interrupt
 from pytikv.errors import ClientClosed
+from pytikv.rt.forks import FORKED
 from pytikv.rt.sockets import DIRECT_FROM_S, SocketTransport
 from pytikv.rt.tasks import Loop, LoopFuture
 
@@ -196,6 +197,7 @@ class Keeper(Protocol):
 
     idle: dict[SocketTransport, bool]
     is_watching: bool
+    is_forked: bool
     wakers: deque[Waker]
     """Those that no loop uses now."""
 
@@ -354,6 +356,9 @@ class SocketLoop(Loop):
             timeout = 0.0
         events = poller.poll(None if timeout is None else max(0.0, timeout * 1000))
         self.sleeping = False
+        if self._keeper.is_forked:
+            # Under gevent a waiting call goes on in a forked child, where it must not take the parent's events.
+            raise ClientClosed(FORKED)
         if self.outside:
             self._take_inbox(events)
         for fd, event in events:

@@ -366,18 +366,15 @@ def test_a_forgotten_client_warns_and_does_not_hang(serving) -> None:
         assert any("not closed" in str(warning.message) for warning in caught)
 
 
-def test_a_forked_child_gets_an_error_and_the_parent_continues(serving) -> None:
+def test_a_forked_child_connects_again_and_the_parent_continues(serving) -> None:
     code = """
 import os, sys, pytikv
 kv = pytikv.RawClient.connect(sys.argv[1])
 kv.put(b"k", b"v")
 pid = os.fork()
 if pid == 0:
-    try:
-        kv.get(b"k")
-    except pytikv.ClientClosed as error:
-        assert "fork" in str(error), error
-        kv.close()
+    assert kv.get(b"k") == b"v"
+    kv.close()
     with pytikv.RawClient.connect(sys.argv[1]) as own:
         assert own.get(b"k") == b"v"
     raise SystemExit(0)

@@ -171,7 +171,7 @@ class RawBatchWriter:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        self._rt.run(self._core.__aexit__(kind, error, traceback))
+        self._rt.leave(self._core.__aexit__(kind, error, traceback), error)
 
     # By hand: the asyncio class has an attribute.
     @property
@@ -182,13 +182,13 @@ class RawBatchWriter:
     def put(self, key: bytes, value: bytes, ttl: int | None = None) -> None:
         """Add a pair that expires after `ttl` seconds (None: never). Sends the batch if it is full."""
         # By hand: only a full batch needs the runtime.
-        if self._core.add_put(key, value, ttl):
+        if self._core.add_put(key, value, ttl) or self._rt.is_closed:
             self.flush()
 
     def delete(self, key: bytes) -> None:
         """Add a deletion. Sends the batch if it is full."""
         # By hand: only a full batch needs the runtime.
-        if self._core.add_delete(key):
+        if self._core.add_delete(key) or self._rt.is_closed:
             self.flush()
 
     def flush(self) -> BatchResult[bytes]:

@@ -135,4 +135,4 @@ class HeldBarrier:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        self._rt.run(self._core.__aexit__(kind, error, traceback))
+        self._rt.leave(self._core.__aexit__(kind, error, traceback), error)

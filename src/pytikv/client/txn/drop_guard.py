@@ -10,6 +10,7 @@ import warnings
 
 from pytikv.client.txn import engine
 from pytikv.client.txn.buffer import WriteBuffer
+from pytikv.rt import forks
 
 __all__ = ["Disarmed", "DropGuard"]
 
@@ -17,7 +18,7 @@ __all__ = ["Disarmed", "DropGuard"]
 class Disarmed:
     """The guard of a transaction that has ended."""
 
-    __slots__ = ("_buffer", "_locks", "_pipeline", "_start_ts")
+    __slots__ = ("_buffer", "_depth", "_locks", "_pipeline", "_start_ts")
 
     def __init__(
         self,
@@ -26,6 +27,7 @@ class Disarmed:
         locks: engine.PessimisticLocks | None,
         pipeline: engine.Pipeline | None,
     ) -> None:
+        self._depth = forks.depth
         self._start_ts, self._buffer, self._locks, self._pipeline = start_ts, buffer, locks, pipeline
 
 
@@ -37,6 +39,9 @@ class DropGuard(Disarmed):
     def __del__(self) -> None:
         # Ctrl-C may have come before `__init__`. At interpreter exit `warnings` may be gone.
         if not hasattr(self, "_pipeline") or warnings is None:
+            return
+        # The transaction goes on in the parent process.
+        if self._depth != forks.depth:
             return
         if self._locks is not None:
             self._locks.end_beat()

@@ -404,7 +404,7 @@ class BatchWriter:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        self._rt.run(self._core.__aexit__(kind, error, traceback))
+        self._rt.leave(self._core.__aexit__(kind, error, traceback), error)
 
     # By hand: the asyncio class has an attribute.
     @property
@@ -422,7 +422,7 @@ class BatchWriter:
         if table.rows.needs_id(record) or table.rows.has_revisions:
             return self._rt.run(self._core.put(table, record))
         item = self._core.add(table, record)
-        if self._core.is_full:
+        if self._core.is_full or self._rt.is_closed:
             self.flush()
         return item
 
@@ -430,7 +430,7 @@ class BatchWriter:
         """Delete a row. If the batch is full, write it. Returns the table's name and the key, as in `result`."""
         # By hand: only a full batch needs the runtime.
         item = self._core.add_delete(table, key)
-        if self._core.is_full:
+        if self._core.is_full or self._rt.is_closed:
             self.flush()
         return item
 

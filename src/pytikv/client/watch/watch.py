@@ -17,6 +17,7 @@ from pytikv.client.watch.feed import Feed
 from pytikv.client.watch.inbox import Batch, changes_of
 from pytikv.client.watch.options import Plan
 from pytikv.errors import ClientClosed, DeadlineExceeded, InvalidArgument, WatchBroken, WrongType
+from pytikv.rt.forks import FORKED
 from pytikv.types import Timestamp
 
 __all__ = ["AsyncWatch", "Handled"]
@@ -159,7 +160,7 @@ class AsyncWatch(Generic[C]):
 
     def _check_client(self) -> None:
         if not self._connection.is_open:
-            raise ClientClosed("the watch's client was closed, or belongs to the parent process")
+            raise ClientClosed("the watch's client was closed" if self._connection.inheritance is None else FORKED)
 
     def _check_ordered(self) -> None:
         if not self._plan.ordered:

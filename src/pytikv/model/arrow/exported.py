@@ -7,13 +7,13 @@ stopped at exit.
 from __future__ import annotations
 
 import atexit
-import threading
 import time
 import weakref
 from collections.abc import Iterator
 from typing import Any, Final
 
 from pytikv.errors import TikvError
+from pytikv.rt.locks import mutex
 
 __all__ = ["ExportedBatches"]
 
@@ -28,7 +28,7 @@ class ExportedBatches:
 
     def __init__(self, batches: Iterator[Any]) -> None:
         self._batches = batches
-        self._lock = threading.Lock()
+        self._lock = mutex()
         self._failure: str | None = None
         _unfinished[id(self)] = self
 

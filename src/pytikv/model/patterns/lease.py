@@ -13,6 +13,8 @@ acquisition writes it. To protect something outside this store, send the token a
 than one seen before.
 
 Nothing runs in the background. To keep a lease, renew it in time, for example after two thirds of `ttl_s`.
+
+A lease that is held at a fork stays with the parent. In the child, the object holds nothing and may try to acquire it.
 """
 
 from __future__ import annotations
@@ -24,10 +26,11 @@ from pytikv.client.txn.blocking import Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.restores import last_restore
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.errors import InvalidArgument, TransactionError
+from pytikv.errors import ClientClosed, InvalidArgument, TransactionError
 from pytikv.model.dispatch import in_client, in_transaction, refuse_client
 from pytikv.model.patterns.names import name_key
 from pytikv.model.storage.tuples import decode, encode
+from pytikv.rt.forks import in_child
 from pytikv.types import Timestamp
 
 __all__ = ["Lease", "LeaseLost"]
@@ -53,6 +56,9 @@ class Lease:
         owner: Text that tells people who holds it.
         prefix: Bytes before its key.
     """
+
+    _is_parents = False
+    """Whether the object held the lease when this process was forked, and was not asked to acquire it since."""
 
     def __init__(self, name: str, *, ttl_s: float = 10.0, owner: str = "", prefix: bytes = b"") -> None:
         if isinstance(ttl_s, bool) or not isinstance(ttl_s, (int, float)) or not _MIN_TTL_S <= ttl_s <= _MAX_TTL_S:
@@ -81,6 +87,7 @@ class Lease:
     def renew(self, db: AsyncTransactionClient) -> Coroutine[Any, Any, None]: ...
     def renew(self, db: Any) -> Any:
         """Hold the lease for another `ttl_s` from now. Raises LeaseLost if it ended or another program holds it."""
+        self._check_process()
         return in_client(db, self._renew)
 
     @overload  # generated
@@ -89,6 +96,7 @@ class Lease:
     def release(self, db: AsyncTransactionClient) -> Coroutine[Any, Any, None]: ...
     def release(self, db: Any) -> Any:
         """Give up the lease, if it is still held."""
+        self._check_process()
         return in_client(db, self._release)
 
     @overload  # generated
@@ -98,7 +106,16 @@ class Lease:
     def guard(self, txn: Any) -> Any:
         """Let a transaction commit only if the lease is still held then. Raises LeaseLost if it is not held now."""
         refuse_client("guard", txn)
+        self._check_process()
         return in_transaction(txn, self._guard)
+
+    def _leave_to_parent(self) -> None:
+        if self.token:
+            self.token, self._is_parents = 0, True
+
+    def _check_process(self) -> None:
+        if self._is_parents:
+            raise ClientClosed(f"lease {self.name!r} was acquired before a fork and belongs to the parent process")
 
     async def _read(self, txn: AsyncTransaction) -> tuple[int, int, str]:
         """Return token, expiry in milliseconds of cluster time, and owner. A pessimistic transaction locks the row."""
@@ -124,6 +141,8 @@ class Lease:
             await self._write(txn, token + 1, now_ms + self._ttl_ms)
             return token + 1
 
+        in_child(self, Lease._leave_to_parent)
+        self._is_parents = False
         self.token = await db.run(work)
         return self.token != 0
 

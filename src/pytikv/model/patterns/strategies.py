@@ -42,7 +42,7 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.options import TxnOptions
 from pytikv.errors import WrongType
 from pytikv.model.patterns.estimate import Range
-from pytikv.rt.interface import Runtime
+from pytikv.rt.forks import in_child
 from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
 from pytikv.rt.turns import Turn, Turns
@@ -106,8 +106,13 @@ class Adaptive:
         self._db = db
         self._attempts = None if attempts is None else check_count("attempts", attempts, low=1, high=1000)
         self._near = check_count("near", near, low=0)
-        self._backend = backend_of(core_of(db))
-        self._ranges = _Ranges(self._backend.rt)
+        self._ranges = _Ranges(backend_of(core_of(db)).rt.now)
+        self._turns = Turns()
+        in_child(self, Adaptive._leave_to_parent)
+
+    def _leave_to_parent(self) -> None:
+        """Forget the transactions of the parent, which never end in a forked child."""
+        self._ranges = _Ranges(self._ranges.now)
         self._turns = Turns()
 
     def run(self, fn: Callable[..., T], *args: Any, keys: Sequence[bytes] = ()) -> T:
@@ -124,13 +129,13 @@ class Adaptive:
             return cast("T", self._run_async(fn, args, keys))
         with self._work(keys) as work:
             if work.come is not None:
-                runtime_of(self._db).run(work.wait(work.come, self._backend))
+                runtime_of(self._db).run(work.wait(work.come, backend_of(core_of(self._db))))
             return cast("T", run_with_options(self._db, fn, args, self._attempts, work.options))
 
     async def _run_async(self, fn: Callable[..., Any], args: tuple[Any, ...], keys: Sequence[bytes]) -> Any:
         with self._work(keys) as work:
             if work.come is not None:
-                await work.wait(work.come, self._backend)
+                await work.wait(work.come, backend_of(core_of(self._db)))
             return await run_with_options(self._db, fn, args, self._attempts, work.options)
 
     def _work(self, keys: Sequence[bytes]) -> _Work:
@@ -154,9 +159,9 @@ class Adaptive:
 class _Ranges(dict[int, Range]):
     """The ranges where transactions met, by their numbers. There are at most `_RANGES_KEPT` + 1."""
 
-    def __init__(self, rt: Runtime) -> None:
+    def __init__(self, now: Callable[[], float]) -> None:
         super().__init__()
-        self._rt = rt
+        self.now = now
         self._lock = mutex()
 
     def begin(self, number: int) -> tuple[Range | None, bool]:
@@ -165,11 +170,11 @@ class _Ranges(dict[int, Range]):
         if key_range is None:
             return None, False
         with self._lock:
-            return key_range, key_range.begin(self._rt.now())
+            return key_range, key_range.begin(self.now())
 
     def end(self, key_range: Range, is_pessimistic: bool, retries: int, waiting: int) -> None:
         with self._lock:
-            key_range.end(self._rt.now(), is_pessimistic, retries, waiting)
+            key_range.end(self.now(), is_pessimistic, retries, waiting)
 
 
 class _Work:

@@ -21,7 +21,10 @@ _held: dict[str, int] = {}  # real path -> id of the process that opened it (for
 
 def _in_use(path: str, pid: str) -> StorageError:
     where = "this process" if pid == str(os.getpid()) else f"process {pid}" if pid else "another process"
-    return StorageError(f"{path} is in use by {where}: only one process at a time can open a store")
+    return StorageError(
+        f"{path} is in use by {where}: only one process at a time can open a store. To share a store between "
+        "processes, run `pytikv serve` and connect to its URL"
+    )
 
 
 class PathLock:

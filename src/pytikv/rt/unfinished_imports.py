@@ -1,0 +1,72 @@
+"""Keeps a forked child from hanging in an import that another thread of its parent had begun.
+
+Python locks a module while a thread imports it, and the child inherits that lock without the thread. pytikv imports
+many of its parts at their first use, also in its own threads, so a program cannot know when a fork is safe. Therefore a
+fork waits for such imports. If one is still running after all, the child removes the module and can import it again.
+
+This covers only modules that pytikv may need. A module of the program can do anything while it is imported, so it may
+never finish, and must not run twice.
+
+The locks are a private part of `importlib`, with the same form in CPython 3.11 to 3.14.
+"""
+
+from __future__ import annotations
+
+import _thread
+import sys
+import time
+from types import BuiltinFunctionType
+from typing import Any, Final
+
+__all__ = ["remove", "wait"]
+
+_LIBRARIES: Final = frozenset(
+    {
+        "pytikv",
+        "google",
+        "hpack",
+        "msgspec",
+        "pydantic",
+        "pydantic_core",
+        "pyarrow",
+        "opentelemetry",
+        "prometheus_client",
+    }
+)
+_LONGEST_WAIT_S: Final = 5.0
+_POLL_S: Final = 0.002
+
+_locks: Final[dict[str, Any]] = getattr(sys.modules.get("_frozen_importlib"), "_module_locks", {})
+
+
+def wait() -> None:
+    """Wait a few seconds at most until no other thread imports. Call this before a fork."""
+    deadline = time.monotonic() + _LONGEST_WAIT_S
+    while _of_other_threads() and time.monotonic() < deadline:
+        time.sleep(_POLL_S)
+
+
+def remove() -> None:
+    """Forget the modules that other threads were importing. Call this in the child."""
+    # With gevent, threads are greenlets, which go on in the child.
+    if not isinstance(_thread.get_ident, BuiltinFunctionType):
+        return
+    for name in _of_other_threads():
+        del _locks[name]
+        spec = getattr(sys.modules.get(name), "__spec__", None)
+        if getattr(spec, "_initializing", False):
+            del sys.modules[name]
+
+
+def _of_other_threads() -> list[str]:
+    """Return the names of the modules whose locks other threads hold."""
+    return [name for name, reference in _locks.copy().items() if _may_be_needed(name) and _is_foreign(reference())]
+
+
+def _may_be_needed(name: str) -> bool:
+    package = name.partition(".")[0]
+    return package in _LIBRARIES or package in sys.stdlib_module_names
+
+
+def _is_foreign(lock: Any) -> bool:
+    return lock is not None and lock.owner not in (None, _thread.get_ident())
