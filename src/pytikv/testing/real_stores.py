@@ -14,6 +14,7 @@ import urllib.parse
 from collections.abc import Generator
 from typing import Final
 
+from pytikv.client.keyspaces import create_keyspace
 from pytikv.cluster import ClusterError, LocalCluster
 from pytikv.cluster.binaries import find_binaries
 from pytikv.codec import memcomparable
@@ -147,10 +148,7 @@ def _new_keyspace(pooled: _Pooled) -> str:
     pooled.keyspaces += 1
     name = f"test{pooled.keyspaces}"
     cluster = pooled.cluster
-    request = cluster.pd.address, "/pd/api/v2/keyspaces", "POST", {"name": name}
-    status, response = cluster.launcher.pages.ask(*request, timeout=_CREATE_S)
-    if status != 200:
-        raise ClusterError(f"PD did not create the keyspace {name}: {response}")
+    create_keyspace(cluster.url, name, timeout=_CREATE_S)
     return f"{cluster.url}/{name}"
 
 
