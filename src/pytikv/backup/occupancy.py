@@ -72,7 +72,8 @@ def refuse_data(store: Store, wanted: Unfinished, ignored: Sequence[Span]) -> No
         where = (
             "in " + " or ".join(f"table {name!r}" for name in wanted.tables) if wanted.tables else f"among {found[0]}"
         )
-        instead = "restore it under another name with --as" if wanted.tables else "use an empty keyspace"
+        elsewhere = "use an empty keyspace (`pytikv keyspace create NAME`)"
+        instead = "restore it under another name with --as" if wanted.tables else elsewhere
         raise BackupError(
             f"{store} already has data {where}, such as {format_key(found[1])}: {instead}, or add --replace to delete "
             "that data first"
