@@ -27,7 +27,7 @@ import pytikv
 from pytikv.client.arguments import prefix_end
 from pytikv.cluster import LocalCluster
 
-_TURN_SECONDS = 0.1
+_TURN_SECONDS = 0.05
 
 
 class Row(NamedTuple):
@@ -136,7 +136,7 @@ def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("target", help="a folder with pd-server and tikv-server, or the URL of a cluster")
     parser.add_argument("--parts", nargs="+", choices=PARTS, help="default: all; with a URL, all but raw")
-    parser.add_argument("--turns", type=int, default=15, help="turns of each client in each row")
+    parser.add_argument("--turns", type=int, default=41, help="turns of each client in each row")
     parser.add_argument("--rows", type=int, default=10_000, help="rows of the table")
     parser.add_argument("--rounds", type=int, default=3, help="rounds of each step with the table")
     given = parser.parse_args()
