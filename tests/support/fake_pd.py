@@ -121,6 +121,7 @@ class FakeMember:
         self.index = index
         self.port = 0
         self.hangs = False
+        self.forwards = True
         self.fails: set[str] = set()
         self.connections: list[ServerConnection] = []
         self.listener: Any = None
@@ -186,7 +187,7 @@ class FakeMember:
                 cluster.before_answer(self, method)
             if method in self.fails:
                 raise RpcError(Status.UNAVAILABLE, "injected")
-            if method != "GetMembers" and cluster.leader != self.index:
+            if method != "GetMembers" and not self.reaches_leader(() if method == "LoadKeyspace" else info.metadata):
                 raise RpcError(Status.UNAVAILABLE, "not leader")
             answer = getattr(self, "_" + method)(data)
             if not answer.header.cluster_id:
@@ -198,6 +199,14 @@ class FakeMember:
             return answer.SerializeToString()
 
         return handle
+
+    def reaches_leader(self, metadata: Any) -> bool:
+        """Return whether this member leads, or is asked to forward a call to the leader."""
+        cluster = self.cluster
+        target = dict(metadata).get(b"pd-forwarded-host")
+        if target is None:
+            return cluster.leader == self.index
+        return self.forwards and target.decode() == cluster.announce(cluster.members[cluster.leader])
 
     def _check(self, request: Any) -> None:
         if request.header.cluster_id != self.cluster.cluster_id:
@@ -293,7 +302,7 @@ class _TsoHandler(StreamHandler):
         cluster.calls.append((self.member.index, "Tso"))
         if self.member.hangs:
             return
-        if cluster.leader != self.member.index:
+        if not self.member.reaches_leader(self.stream.metadata):
             raise RpcError(Status.UNAVAILABLE, "not leader")
         answer = cluster.tso.answer(pdpb.TsoRequest.FromString(message), cluster.cluster_id)
         if isinstance(answer, RpcError):

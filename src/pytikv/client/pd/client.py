@@ -10,6 +10,9 @@ The first response fixes the cluster id. The id is sent with every request and c
 id raises ConfigError. `connect` waits a quarter of a second for all endpoints, to notice those of different clusters.
 While there are requests, the list of members is refreshed once a minute in the background.
 
+With `forwarding`, requests go through a follower if the leader did not respond in the search (`members`). While they
+do, the leader is asked directly about once a second, and the first response ends the detour.
+
 Identical look-ups at the same time are sent once, for all tasks and threads. With `use_query_region`, look-ups of
 single regions share one stream (`region_queries`). If PD has no QueryRegion, unary look-ups are used from then on.
 
@@ -39,7 +42,7 @@ from pytikv.client.connections.pool import ConnectionPool
 from pytikv.client.connections.rpcs import is_write_name
 from pytikv.client.connections.shared_loads import SharedLoads
 from pytikv.client.pd.discovery import Round, ask_members
-from pytikv.client.pd.members import Members
+from pytikv.client.pd.members import Members, Way
 from pytikv.client.pd.messages import region_from, regions_from_scan, store_from
 from pytikv.client.pd.region_queries import RegionQueries, RegionQuery
 from pytikv.client.pd.status import accuses_leader, check_header, fatal_status, header_error, reason_to_wait
@@ -66,6 +69,7 @@ __all__ = ["PdClient"]
 _PD: Final = "/pdpb.PD/"
 _KEYSPACE: Final = "/keyspacepb.Keyspace/"
 _REFRESH_S: Final = 60.0
+_PROBE_S: Final = 1.0
 _GRACE_S: Final = 0.25
 _REFUSED_PATIENCE_S: Final = 2.0
 _SILENT_PATIENCE_S: Final = 10.0
@@ -96,6 +100,7 @@ class PdClient:
         use_query_region: bool = False,
         rules: RetryRules | None = None,
         guards: Guards | None = None,
+        forwarding: bool = False,
     ) -> None:
         """Send nothing yet. Raises ConfigError for an invalid endpoint.
 
@@ -108,6 +113,7 @@ class PdClient:
             use_query_region: send look-ups of regions over a stream, which is faster for many at once.
             rules: how requests are retried.
             guards: the limits of the members, for streams; other requests use those of the middleware.
+            forwarding: reach the leader through a follower if it does not respond.
         """
         self._rt = rt
         self._rules = rules
@@ -119,6 +125,8 @@ class PdClient:
         self.loads = SharedLoads(rt)
         """The running look-ups, also those of regions by `RegionLoader`."""
         self._refresh_at = float("inf")
+        self._forwarding = forwarding
+        self._probe_at = float("-inf")
         self._heard_at = float("-inf")
         self._closed = False
         self.header = pdpb.RequestHeader(cluster_id=cluster_id)
@@ -164,11 +172,24 @@ class PdClient:
 
     async def leader(self, deadline: float) -> str:
         """Return the leader's address, and search for the leader if necessary. Raises ConnectionFailed, ConfigError."""
-        leader = self._members.leader
-        if leader is not None:
-            return leader
-        await self.loads.run("leader", lambda: self._find_leader(deadline), deadline)
-        return self._members.leader or self.endpoints[0]
+        return (await self.way(deadline)).leader
+
+    async def way(self, deadline: float) -> Way:
+        """Return the way for a request to the leader. Searches and raises like `leader`."""
+        way = self._members.way
+        if way is None:
+            await self.loads.run("leader", lambda: self._find_leader(deadline), deadline)
+            first = self.endpoints[0]
+            return self._members.way or Way(first, first)
+        if way.metadata and self._rt.now() >= self._probe_at and not self._closed:
+            self._probe_at = self._rt.now() + self._timeout_s + _PROBE_S
+            self._rt.spawn(self._probe(way.leader), name="probe PD's leader")
+        return way
+
+    async def _probe(self, leader: str) -> None:
+        """Return to the direct way if the leader responds."""
+        await self._refresh([leader])
+        self._probe_at = self._rt.now() + _PROBE_S
 
     def leader_failed(self, address: str) -> None:
         """Look for the leader before the next request, because `address` failed."""
@@ -221,8 +242,13 @@ class PdClient:
         for answer in found.answers:
             if answer is not leader:
                 self._members.check_cluster(answer.asked, answer.cluster_id)
+        before = self._members.way
         for answer in [leader] if leader is not None else found.answers:
-            self._members.take(answer)
+            self._members.take(answer, found.failures if self._forwarding else ())
+        way = self._members.way
+        if way is not None and way.metadata and way != before:
+            # A connection whose packets were dropped may stay silent when new ones work again.
+            self._connections.forget(way.leader)
         self._introduce_members()
         if self._members.cluster_id != self.header.cluster_id:
             self.header = pdpb.RequestHeader(cluster_id=self._members.cluster_id)
@@ -246,9 +272,8 @@ class PdClient:
             return DeadlineExceeded(f"the time for the call ended before PD's leader was found: {found.reasons()}")
         return ConnectionFailed(f"could not reach PD's leader: {found.reasons()}")
 
-    async def _refresh(self) -> None:
-        """Refresh the members. Errors are left to the next request."""
-        addresses = self._members.candidates()
+    async def _refresh(self, addresses: Sequence[str]) -> None:
+        """Refresh the members by asking `addresses`. Errors are left to the next request."""
         deadline = self._rt.now() + self._timeout_s
         try:
             found = await ask_members(self._rt, self._pool, addresses, deadline, timeout_s=self._timeout_s, grace_s=0.0)
@@ -257,7 +282,7 @@ class PdClient:
             pass
         except ConfigError:
             # The next request reports the error.
-            self._members.leader = None
+            self._members.way = None
 
     # --- requests -----------------------------------------------------------------------------------------------------
 
@@ -272,11 +297,12 @@ class PdClient:
         failures = silences = 0
         fair_at = rt.now() + self._timeout_s
         while True:
-            leader = self._members.leader or await self.leader(deadline)
+            way = await self.way(deadline)
+            leader = way.address
             request.header.CopyFrom(self.header)
             is_accused = True
             try:
-                answer = await self._ask(leader, path, request.SerializeToString(), response, deadline)
+                answer = await self._ask(way, path, request.SerializeToString(), response, deadline)
                 if is_write_name(method) and header_error(answer.header) is None:
                     count_writes()
                 self._check(answer, method, leader)
@@ -323,17 +349,17 @@ class PdClient:
                     raise DeadlineExceeded(f"the time for the call ended while waiting for PD; {error}") from None
                 raise
 
-    async def _ask(self, leader: str, path: str, request: bytes, response: Callable[[bytes], R], deadline: float) -> R:
+    async def _ask(self, way: Way, path: str, request: bytes, response: Callable[[bytes], R], deadline: float) -> R:
         now = self._rt.now()
         until = now + min(self._timeout_s, (deadline - now) / 2)
-        channel = await self._pool.channel(leader, until)
+        channel = await self._pool.channel(way.address, until)
         whose = current_context()
-        metadata = () if whose is None else whose.metadata
+        metadata = way.metadata if whose is None else (*way.metadata, *whose.metadata)
         data = await channel.unary(path.encode(), request, deadline=until, metadata=metadata)
         self._heard_at = self._rt.now()
         if now >= self._refresh_at and not self._closed:
             self._refresh_at = now + _REFRESH_S
-            self._rt.spawn(self._refresh(), name="refresh PD's members")
+            self._rt.spawn(self._refresh(self._members.candidates()), name="refresh PD's members")
         try:
             return response(data)
         except DecodeError:
@@ -434,6 +460,27 @@ class PdClient:
 
         With `needs_timestamps` also if the keyspace does not use the clock that `tso` reads.
         """
+        keyspace = await self._keyspace(name, deadline)
+        if keyspace.state != keyspacepb.ENABLED:
+            state = keyspacepb.KeyspaceState.Name(keyspace.state)
+            raise ConfigError(f"keyspace {name!r} is {state.lower()}")
+        group = keyspace.config.get(_TSO_GROUP, "0")
+        if needs_timestamps and group.isdecimal() and int(group):
+            raise ConfigError(
+                f"keyspace {name!r} gets its timestamps from keyspace group {group} ({_TSO_GROUP}), but pytikv can "
+                "only use those of the default group 0, so transactions would miss each other's commits: use a "
+                "keyspace of group 0"
+            )
+        return keyspace.id
+
+    async def _keyspace(self, name: str, deadline: float) -> keyspacepb.KeyspaceMeta:
+        if (await self.way(deadline)).metadata:
+            # PD does not forward LoadKeyspace. The import is here because a detour is rare.
+            from pytikv.client.pd.etcd import stored_keyspace
+
+            stored = await stored_keyspace(self, name, deadline)
+            if stored is not None:
+                return stored
         request = keyspacepb.LoadKeyspaceRequest(name=name)
         path = _KEYSPACE + "LoadKeyspace"
         answer = await self.call(path, request, keyspacepb.LoadKeyspaceResponse.FromString, deadline)
@@ -443,17 +490,7 @@ class PdClient:
                 f"could not load keyspace {name!r}: {error.message or 'no such keyspace'}; "
                 "create it with `pytikv keyspace create NAME`"
             )
-        if answer.keyspace.state != keyspacepb.ENABLED:
-            state = keyspacepb.KeyspaceState.Name(answer.keyspace.state)
-            raise ConfigError(f"keyspace {name!r} is {state.lower()}")
-        group = answer.keyspace.config.get(_TSO_GROUP, "0")
-        if needs_timestamps and group.isdecimal() and int(group):
-            raise ConfigError(
-                f"keyspace {name!r} gets its timestamps from keyspace group {group} ({_TSO_GROUP}), but pytikv can "
-                "only use those of the default group 0, so transactions would miss each other's commits: use a "
-                "keyspace of group 0"
-            )
-        return answer.keyspace.id
+        return answer.keyspace
 
 
 _LEFT_TO_METHODS: Final = frozenset({pdpb.REGION_NOT_FOUND, pdpb.ENTRY_NOT_FOUND, pdpb.STORE_TOMBSTONE})

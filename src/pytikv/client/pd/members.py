@@ -9,18 +9,24 @@ only reachable names. The first response fixes the cluster id, and a different i
 
 If PD has one member, the address that responded is the leader's, whatever name the member announces, because that name
 is often unreachable from outside a container or a port forward.
+
+With forwarding, a leader that was asked and did not respond is reached through the member that named it. That member
+passes a request on to the URL in its metadata. Source: pd pkg/utils/grpcutil, server/grpc_service.go.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from typing import NamedTuple
+from collections.abc import Collection, Iterable, Sequence
+from typing import Final, NamedTuple
 
 from pytikv.errors import ConfigError
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.settings.url import full_endpoint
+from pytikv.wire.request_headers import Metadata
 
-__all__ = ["Answer", "Members", "parse_endpoint", "read_answer"]
+__all__ = ["Answer", "Members", "Way", "parse_endpoint", "read_answer"]
+
+_FORWARD_KEY: Final = "pd-forwarded-host"
 
 
 def parse_endpoint(endpoint: str, *, uses_tls: bool) -> str:
@@ -44,6 +50,14 @@ class Answer(NamedTuple):
     leader: str | None
     note: str = ""
     """Why the leader cannot be used."""
+
+
+class Way(NamedTuple):
+    """How requests reach the leader: they go to `address`. If that is a follower, `metadata` names the leader."""
+
+    leader: str
+    address: str
+    metadata: Metadata = ()
 
 
 def read_answer(asked: str, response: pdpb.GetMembersResponse, *, uses_tls: bool) -> Answer:
@@ -81,11 +95,18 @@ class Members:
         self.endpoints = tuple(dict.fromkeys(parse_endpoint(one, uses_tls=uses_tls) for one in endpoints))
         self.uses_tls = uses_tls
         self.known: tuple[str, ...] = ()
-        self.leader: str | None = None
+        self.way: Way | None = None
+        """None while no leader is known."""
         self.cluster_id = cluster_id
         """0 until the first response."""
         self._searches = 0
         self._last_leader: str | None = None
+
+    @property
+    def leader(self) -> str | None:
+        """The leader's address, if it is known."""
+        way = self.way
+        return None if way is None else way.leader
 
     def begin_search(self) -> int:
         """Return the `turn` for a search: how many others began since a leader was last found.
@@ -103,15 +124,23 @@ class Members:
         turn %= len(addresses)
         return addresses[turn:] + addresses[:turn]
 
-    def take(self, answer: Answer) -> None:
-        """Update the members from a response. Raises ConfigError if the response is from another cluster."""
+    def take(self, answer: Answer, avoid: Collection[str] = ()) -> None:
+        """Update the members from a response. Raises ConfigError if the response is from another cluster.
+
+        A leader in `avoid` is reached through the member that responded.
+        """
         self.check_cluster(answer.asked, answer.cluster_id)
         self.cluster_id = answer.cluster_id
         if answer.members:
             self.known = answer.members
         if answer.leader is not None:
-            self.leader = self._last_leader = answer.leader
+            leader = self._last_leader = answer.leader
+            self.way = self._through(answer.asked, leader) if leader in avoid else Way(leader, leader)
             self._searches = 0
+
+    def _through(self, follower: str, leader: str) -> Way:
+        url = f"{'https' if self.uses_tls else 'http'}://{leader}"
+        return Way(leader, follower, ((_FORWARD_KEY, url),))
 
     def check_cluster(self, asked: str, cluster_id: int) -> None:
         """Raise ConfigError if `asked` belongs to another cluster than this client."""
@@ -120,9 +149,14 @@ class Members:
             raise ConfigError(f"{text}: check the PD endpoints")
 
     def leader_failed(self, address: str) -> None:
-        """Forget the leader if it is `address`."""
-        if self.leader == address:
-            self.leader = None
+        """Forget the way to the leader if it begins at `address`."""
+        way = self.way
+        if way is None or way.address != address:
+            return
+        self.way = None
+        if way.metadata:
+            # This follower may respond although it cannot reach the leader, so the others are asked first.
+            self.known = (*(member for member in self.known if member != address), address)
 
     @staticmethod
     def check_same(answers: Sequence[Answer]) -> None:

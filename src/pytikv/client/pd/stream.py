@@ -10,6 +10,8 @@ Every error closes the stream, also a deadline or a cancellation, because a late
 response. The next exchange opens a new stream to the current leader. An exchange does the same if the stream was idle
 for the pool's `idle_timeout_s`, because a firewall may have dropped the connection silently, and if the token has
 changed. An idle client has no open stream.
+
+With forwarding, the stream may lead to a follower. It is replaced when the way to the leader changes.
 """
 
 from __future__ import annotations
@@ -19,6 +21,7 @@ from collections.abc import Coroutine
 from typing import Any, NamedTuple, Protocol
 
 from pytikv.client.connections.pool import ConnectionPool
+from pytikv.client.pd.members import Way
 from pytikv.client.pd.status import accuses_leader
 from pytikv.client.resilience.guard import Guards, Refused
 from pytikv.errors import ClientClosed, ConnectionFailed
@@ -37,6 +40,10 @@ class LeaderSource(Protocol):
         """See `PdClient`."""
         ...
 
+    async def way(self, deadline: float) -> Way:
+        """See `PdClient`."""
+        ...
+
     def leader_failed(self, address: str) -> None:
         """See `PdClient`."""
 
@@ -46,7 +53,7 @@ class _Opened(NamedTuple):
 
     channel: ClientChannel
     stream: ClientStream
-    address: str
+    way: Way
     metadata: Metadata
 
 
@@ -80,54 +87,54 @@ class PdStream:
         return self._exchange_guarded(self._guards, request, deadline)
 
     async def _exchange_guarded(self, guards: Guards, request: bytes, deadline: float) -> bytes:
-        leader = await self._source.leader(deadline)
+        address = (await self._source.way(deadline)).address
         try:
-            return await guards.of(leader).run(lambda: self._exchange(request, deadline), deadline)
+            return await guards.of(address).run(lambda: self._exchange(request, deadline), deadline)
         except Refused:
-            self._source.leader_failed(leader)
+            self._source.leader_failed(address)
             raise
 
     async def _exchange(self, request: bytes, deadline: float) -> bytes:
         self._rt.check_loop()
-        leader = await self._source.leader(deadline)
+        way = await self._source.way(deadline)
         if self._pool.tokens is not None:
             await self._pool.tokens.ready(deadline)
-        opened = self._pick_up(leader)
+        opened = self._pick_up(way)
         try:
             if opened is None:
-                opened = await self._open(leader, deadline)
+                opened = await self._open(way, deadline)
             answer = await opened.stream.ask(request, deadline)
             if answer is None:
-                raise ConnectionLost(f"{leader}: PD closed the stream")
+                raise ConnectionLost(f"{way.address}: PD closed the stream")
         except BaseException as error:
             if opened is not None:
                 self._end(opened)
             is_failure = isinstance(error, (RpcError, ConnectionFailed, self._rt.Cancelled))
             if is_failure and accuses_leader(error, self._rt.now() - self._heard_at):
-                self._source.leader_failed(leader)
+                self._source.leader_failed(way.address)
             raise
         self._heard_at = self._rt.now()
         self._put_down(opened)
         return answer
 
-    async def _open(self, leader: str, deadline: float) -> _Opened:
+    async def _open(self, way: Way, deadline: float) -> _Opened:
         if not self._rt.exclusive_connections:
-            channel = await self._pool.channel(leader, deadline)
+            channel = await self._pool.channel(way.address, deadline)
         else:
-            channel = await self._pool.open_dedicated(leader, deadline)
+            channel = await self._pool.open_dedicated(way.address, deadline)
         metadata = () if self._pool.tokens is None else self._pool.tokens.metadata
-        stream = channel.stream(self._path, deadline=None)
+        stream = channel.stream(self._path, deadline=None, metadata=way.metadata)
         if not self._rt.exclusive_connections:
             self._pool.count_streams(channel, 1)
-        return _Opened(channel, stream, leader, metadata)
+        return _Opened(channel, stream, way, metadata)
 
-    def _pick_up(self, leader: str) -> _Opened | None:
+    def _pick_up(self, way: Way) -> _Opened | None:
         """Return the idle stream, attached to the current call. Close an unusable stream and return None."""
         try:
             opened = self._idle.pop()
         except IndexError:
             return None
-        is_wanted = opened.address == leader and self._idle_left_s() > 0
+        is_wanted = opened.way == way and self._idle_left_s() > 0
         if is_wanted and self._pool.tokens is not None:
             is_wanted = opened.metadata == self._pool.tokens.metadata
         if self._pool.attach(opened.channel) and is_wanted and opened.channel.usable and not opened.stream.done:

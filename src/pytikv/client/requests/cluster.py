@@ -247,6 +247,7 @@ async def _open(
         use_query_region=config.use_query_region,
         rules=rules,
         guards=guards,
+        forwarding=config.forwarding,
     )
     try:
         await pd.connect(deadline)

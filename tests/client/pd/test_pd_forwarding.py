@@ -1,0 +1,133 @@
+"""With forwarding, requests for PD's leader go through a follower while the leader cannot be reached."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+import pytikv
+from pytikv.client.pd import client as pd_client
+from pytikv.client.pd.members import Answer, Members, Way
+from pytikv.cluster import LocalCluster
+from pytikv.errors import ConnectionFailed, DeadlineExceeded, ServerError
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.breaks_connections
+
+ALL = ("a:1", "b:1", "c:1")
+
+
+def named_by(follower):
+    return Answer(follower, 7, ALL, "a:1")
+
+
+def test_only_a_leader_that_did_not_respond_is_reached_through_a_follower():
+    members = Members(ALL, uses_tls=True)
+    members.take(named_by("b:1"), avoid=["c:1"])
+    assert members.way == Way("a:1", "a:1")
+    members.take(named_by("b:1"), avoid=["a:1"])
+    assert members.way == Way("a:1", "b:1", (("pd-forwarded-host", "https://a:1"),))
+
+
+def test_a_late_failure_of_the_direct_way_does_not_end_the_detour():
+    members = Members(ALL, uses_tls=False)
+    members.take(named_by("b:1"), avoid=["a:1"])
+    members.leader_failed("a:1")
+    assert members.way.address == "b:1"
+
+
+def test_a_follower_that_failed_to_forward_is_asked_last():
+    members = Members(ALL, uses_tls=False)
+    members.take(named_by("b:1"), avoid=["a:1"])
+    members.leader_failed("b:1")
+    assert members.way is None
+    assert members.candidates() == ["a:1", "c:1", "b:1"]
+
+
+@pytest.mark.parametrize("silently", [False, True])
+def test_requests_take_the_detour_and_return(fakes, with_pd, monkeypatch, silently):
+    monkeypatch.setattr(pd_client, "_PROBE_S", 0.01)
+    monkeypatch.setattr("pytikv.client.pd.status._FAIR_S", 0.0)
+    cluster = fakes.cluster(3)
+    leader, broken, follower = cluster.members
+    broken.forwards = False
+
+    async def main(pd, rt):
+        stamps = [await pd.tso.get(rt.now() + 20)]
+        if silently:
+            leader.hangs = True
+        else:
+            leader.stop()
+        stamps.append(await pd.tso.get(rt.now() + 20))
+        assert await pd.get_all_stores(rt.now() + 20) == []
+        assert (follower.index, "Tso") in cluster.calls
+        assert (follower.index, "GetAllStores") in cluster.calls
+
+        leader.hangs = False
+        if not silently:
+            leader.start()
+        cluster.calls.clear()
+        end = rt.now() + 20
+        while (leader.index, "Tso") not in cluster.calls:
+            stamps.append(await pd.tso.get(end))
+            await rt.sleep(0.005)
+        assert stamps == sorted(set(stamps))
+
+    with_pd(cluster.endpoints, main, forwarding=True, timeout_s=0.3)
+
+
+def test_without_forwarding_no_follower_gets_a_request(fakes, with_pd):
+    cluster = fakes.cluster(3)
+
+    async def main(pd, rt):
+        cluster.members[0].stop()
+        with pytest.raises((ConnectionFailed, DeadlineExceeded)):
+            await pd.tso.get(rt.now() + 0.2)
+        assert cluster.count("Tso") == 0
+
+    with_pd(cluster.endpoints, main)
+
+
+def test_a_forwarded_timestamp_that_goes_back_is_refused(fakes, with_pd):
+    cluster = fakes.cluster(3)
+
+    async def main(pd, rt):
+        await pd.tso.get(rt.now() + 20)
+        cluster.members[0].stop()
+        cluster.tso.physical -= 1
+        with pytest.raises(ServerError, match="went back"):
+            await pd.tso.get(rt.now() + 20)
+
+    with_pd(cluster.endpoints, main, forwarding=True)
+
+
+@pytest.mark.real_server
+def test_real_followers_forward_while_the_leader_is_cut_off(real_binaries):
+    config = {"keyspace": {"pre-alloc": ["shop"]}}
+    with LocalCluster(1, 2, real_binaries, pds=3, pd_config=config, proxies=True) as cluster:
+        url, options = cluster.url + "/shop", {"api_version": 2, "forwarding": True, "pd_timeout": 1.0}
+        leader = cluster.pd_leader()
+        stamps = []
+
+        async def join():
+            async with await pytikv.AsyncTransactionClient.connect(url, **options) as other:
+                stamps.append(await other.current_timestamp())
+                return await other.snapshot().get(b"key")
+
+        with pytikv.TransactionClient.connect(url, **options) as db:
+            members = db._core._backend._cluster.pd._members
+
+            def is_direct():
+                stamps.append(db.current_timestamp())
+                return members.way.address == leader.address
+
+            for silently, value in ((False, b"reset"), (True, b"silent")):
+                leader.cut_off(silently=silently)
+                with db.begin() as txn:
+                    txn.put(b"key", value)
+                assert not is_direct()
+                assert asyncio.run(join()) == value, "a new client finds its keyspace and its regions"
+                cluster.heal()
+                until(is_direct)
+        assert stamps == sorted(set(stamps))
