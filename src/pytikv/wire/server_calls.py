@@ -329,7 +329,7 @@ class ServerCall:
 class UnaryServerCall(ServerCall):
     """A call of a `Unary` route."""
 
-    __slots__ = ("_handler", "_request", "_task")
+    __slots__ = ("_handler", "_is_started", "_request", "_task")
 
     info: CallInfo
 
@@ -340,6 +340,7 @@ class UnaryServerCall(ServerCall):
         self._handler = handler
         self._request: bytes | None = None
         self._task: Task[Any] | None = None
+        self._is_started = False
 
     def _message(self, message: bytes) -> None:
         if self._request is not None:
@@ -361,6 +362,7 @@ class UnaryServerCall(ServerCall):
             self._task = self.owner.rt.spawn(self._run(answer), name="unary call")
 
     async def _run(self, answer: Awaitable[bytes]) -> None:
+        self._is_started = True
         try:
             message = await answer
         except RpcError as error:
@@ -383,8 +385,13 @@ class UnaryServerCall(ServerCall):
         self.finish_with(None)
 
     def _cancelled(self) -> None:
-        if self._task is not None:
+        if self._task is None:
+            return
+        if self._is_started:
             self._task.cancel()
+        else:
+            # A task that is cancelled before its start never runs the handler's coroutine, nor its cleanup.
+            self.owner.rt.call_soon(self._cancelled)
 
 
 class ServerStream(ServerCall):
