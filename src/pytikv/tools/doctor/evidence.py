@@ -19,6 +19,8 @@ class Endpoint(NamedTuple):
     error: str = ""
     is_leader: bool = False
     store_id: int = 0
+    reached_by: str = ""
+    """For a store with an error: another store that has forwarded a request to it."""
 
 
 class Endpoints(NamedTuple):

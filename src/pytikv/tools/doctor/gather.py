@@ -35,6 +35,7 @@ from pytikv.rt.tls import load_client_tls
 from pytikv.settings.url import is_loopback
 from pytikv.tools.doctor import evidence as ev
 from pytikv.tools.doctor.data import has_transactional_data
+from pytikv.tools.doctor.forwarders import with_forwarder
 from pytikv.tools.doctor.leaders import find_leaders
 from pytikv.tools.doctor.site import EMBEDDED, CannotCheck, Site
 from pytikv.tools.doctor.sockets import get_json, peer_certificate
@@ -69,6 +70,8 @@ async def endpoints(site: Site, deadline: float) -> ev.Endpoints:
     pds = await site.rt.gather(*(_try_pd(site, cluster.pool, address, deadline) for address in known))
     metas = await cluster.pd.get_all_stores(deadline)
     found = await site.rt.gather(*(_try_store(site, cluster, meta, deadline) for meta in metas))
+    up = [meta.address for meta, one in zip(metas, found, strict=True) if not one.error and not is_tiflash(meta.labels)]
+    found = await site.rt.gather(*(with_forwarder(site, one, up, deadline - _MARGIN_S) for one in found))
     return ev.Endpoints((*pds, *found))
 
 

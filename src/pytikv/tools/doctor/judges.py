@@ -36,7 +36,8 @@ def endpoints(found: ev.Endpoints) -> list[Finding]:
     """PD must respond and have a leader. Every store must respond."""
     pds = [one for one in found.endpoints if one.role == "pd"]
     stores = [one for one in found.endpoints if one.role == "store"]
-    dead_pds, dead_stores = [one for one in pds if one.error], [one for one in stores if one.error]
+    dead_pds = [one for one in pds if one.error]
+    dead_stores = [one for one in stores if one.error and not one.reached_by]
     findings: list[Finding] = []
     if pds and len(dead_pds) == len(pds):
         advice = "check the addresses in the URL, firewalls and TLS; `pytikv serve` starts a local server"
@@ -54,11 +55,19 @@ def endpoints(found: ev.Endpoints) -> list[Finding]:
         title = f"{len(dead_stores)} of {len(stores)} stores do not answer"
         advice = "check that the process is running and reachable from here; `pytikv stores` lists all stores"
         findings.append(Finding(CRITICAL, title, _errors(dead_stores), advice))
+    findings += [_cut_off(one) for one in stores if one.reached_by]
     if not findings:
         slowest = max(found.endpoints, key=lambda one: one.took_s, default=None)
         shown = (f"slowest: {slowest.role} {slowest.address}, {milliseconds(slowest.took_s)}",) if slowest else ()
         findings.append(Finding(OK, f"{len(pds)} PD and {many(len(stores), 'store')} answer", shown))
     return findings
+
+
+def _cut_off(store: ev.Endpoint) -> Finding:
+    title = f"the cluster can reach store {store.address}, but this machine cannot"
+    shown = (*_errors([store]), f"it responded to a request that store {store.reached_by} forwarded")
+    advice = "check routes and firewalls between here and that store; meanwhile, clients can use forwarding=True"
+    return Finding(CRITICAL, title, shown, advice)
 
 
 def _errors(found: Sequence[ev.Endpoint]) -> tuple[str, ...]:
