@@ -57,6 +57,7 @@ from pytikv.errors import (
     ServerError,
     TikvError,
 )
+from pytikv.observe.telemetry import as_step, forget_record
 from pytikv.proto import keyspacepb_pb2 as keyspacepb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.interface import Runtime
@@ -188,6 +189,7 @@ class PdClient:
 
     async def _probe(self, leader: str) -> None:
         """Return to the direct way if the leader responds."""
+        forget_record()
         await self._refresh([leader])
         self._probe_at = self._rt.now() + _PROBE_S
 
@@ -355,7 +357,10 @@ class PdClient:
         channel = await self._pool.channel(way.address, until)
         whose = current_context()
         metadata = way.metadata if whose is None else (*way.metadata, *whose.metadata)
-        data = await channel.unary(path.encode(), request, deadline=until, metadata=metadata)
+        asking = channel.unary(path.encode(), request, deadline=until, metadata=metadata)
+        if way.metadata:
+            asking = as_step(self._rt.now, "forward", way.address, asking, store=way.leader)
+        data = await asking
         self._heard_at = self._rt.now()
         if now >= self._refresh_at and not self._closed:
             self._refresh_at = now + _REFRESH_S

@@ -25,6 +25,7 @@ from pytikv.client.pd.members import Way
 from pytikv.client.pd.status import accuses_leader
 from pytikv.client.resilience.guard import Guards, Refused
 from pytikv.errors import ClientClosed, ConnectionFailed
+from pytikv.observe.telemetry import as_step
 from pytikv.rt.interface import Runtime, Timer
 from pytikv.wire.calls import ClientStream
 from pytikv.wire.channel import ClientChannel, Metadata
@@ -103,7 +104,10 @@ class PdStream:
         try:
             if opened is None:
                 opened = await self._open(way, deadline)
-            answer = await opened.stream.ask(request, deadline)
+            asking = opened.stream.ask(request, deadline)
+            if way.metadata:
+                asking = as_step(self._rt.now, "forward", way.address, asking, store=way.leader)
+            answer = await asking
             if answer is None:
                 raise ConnectionLost(f"{way.address}: PD closed the stream")
         except BaseException as error:

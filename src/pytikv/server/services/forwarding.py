@@ -24,10 +24,10 @@ from pytikv.wire.calls import ClientStream
 from pytikv.wire.channel import ClientChannel
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import CallInfo, Route, ServerStream, StreamHandler, Streaming, Unary
+from pytikv.wire.ways import FORWARDED_HOST
 
 __all__ = ["Forwarder"]
 
-_TARGET_KEY: Final = b"tikv-forwarded-host"
 _FORWARDED: Final = frozenset(
     b"/tikvpb.Tikv/" + name
     for name in b"""
@@ -48,7 +48,7 @@ _DRAIN_S: Final = 0.01
 def _target(info: CallInfo) -> str:
     """Return the address to which a call must be forwarded, or an empty string."""
     for name, value in info.metadata:
-        if name == _TARGET_KEY:
+        if name == FORWARDED_HOST:
             return value.decode("utf-8", "replace")
     return ""
 

@@ -436,8 +436,8 @@ def register(app: typer.Typer) -> None:
     add_command(
         group,
         up,
-        "pytikv cluster up",
-        "pytikv cluster up shop --stores 5 --background",
+        "pytikv cluster up --api-version 2",
+        "pytikv cluster up shop --api-version 2 --stores 5 --background",
         panel=first,
         cls=BinariesCommand,
     )
