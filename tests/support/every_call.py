@@ -262,7 +262,7 @@ CALLS: dict[str, Use] = dict(
         ("Transaction.commit in two phases", commit(async_commit=False, one_pc=False)),
         ("Transaction.commit pipelined", commit(pipelined=True, flush_keys=1, flush_bytes=1)),
         ("Transaction.commit refused", failing(pytikv.WriteConflict, conflict)),
-        *(admin(name) for name in ("current_timestamp", "gc_state", "list_locks", "region_ranges")),
+        *(admin(name) for name in ("current_timestamp", "safe_timestamp", "gc_state", "list_locks", "region_ranges")),
         *(admin(name, b"v", b"w") for name in ("delete_range", "resolve_locks")),
         admin("run", put_a),
         admin("mvcc", b"k"),

@@ -24,6 +24,7 @@ ClientClosed.
 from __future__ import annotations
 
 import contextlib
+import math
 from collections.abc import Callable, Sequence
 from typing import Any, Final, TypeVar
 
@@ -60,7 +61,7 @@ from pytikv.server.storage.api_version import ApiVersion
 from pytikv.server.storage.txn_waits import Waiting
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
-from pytikv.types import Consistency, Timestamp
+from pytikv.types import Consistency, KeyRange, Timestamp
 
 T = TypeVar("T")
 
@@ -286,6 +287,10 @@ class EmbeddedTxn(EmbeddedPd):
             return [(_REGION, await self.send(rpc, _REGION, request, call))]
         except TikvError as error:
             return [(_REGION, error)]
+
+    async def safe_timestamp(self, deadline: float) -> Timestamp:
+        safe_ts = await self._run(math.inf, self._commands.safe_ts, KeyRange(b"", b""))
+        return Timestamp(max(safe_ts, self._pd.gc_states.txn_safe_point))
 
     async def check_consistency(self) -> Consistency:
         return await self.rt.run_blocking(self._check_consistency)

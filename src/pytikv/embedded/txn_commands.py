@@ -16,6 +16,7 @@ from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.storage.actions.model import Mutation, TransactionProperties
 from pytikv.server.storage.txn_storage import TxnStorage
 from pytikv.server.storage.txn_waits import Done, Waiting
+from pytikv.types import KeyRange
 
 # Commands that read a whole range.
 _WALKS: Final = frozenset({"KvScanLock", "KvDeleteRange", "UnsafeDestroyRange", "MvccGetByStartTs"})
@@ -25,13 +26,14 @@ _ALWAYS_DURABLE: Final = frozenset({"KvCommit", "KvDeleteRange", "UnsafeDestroyR
 class Commands:
     """The commands that all views call. `close` disables them."""
 
-    __slots__ = ("commit", "execute", "get", "scan")
+    __slots__ = ("commit", "execute", "get", "safe_ts", "scan")
 
     def __init__(self, storage: TxnStorage) -> None:
         self.commit: Callable[[TransactionProperties, list[Mutation]], tuple[int, int] | None]
         self.commit = partial(storage.runner.commit_at_once, is_limited=False)
         self.execute: Callable[[str, Message], Done | Waiting] = storage.execute
         self.get: Callable[[bytes, int], bytes | None] = storage.get
+        self.safe_ts: Callable[[KeyRange], int] = storage.ranges.safe_ts
         self.scan: Callable[[kvrpcpb.ScanRequest, int | None], Columns | None] = storage.reads.scan_columns
 
     def disable(self, message: str) -> None:
@@ -40,7 +42,7 @@ class Commands:
         def refuse(*_: object) -> Any:
             raise ClientClosed(message)
 
-        self.commit = self.execute = self.get = self.scan = refuse
+        self.commit = self.execute = self.get = self.safe_ts = self.scan = refuse
 
 
 def fill_context(request: Any, context: RequestContext) -> None:

@@ -43,6 +43,8 @@ T = TypeVar("T")
 
 WATCHES: Final[Slot[dict[Feed, None]]] = Slot()
 """Key in `TxnBackend.shared`: the feeds of the open watches, as the keys of a dictionary."""
+STOP_SAFE_TIMESTAMP: Final[Slot[Callable[[], None]]] = Slot()
+"""Key in `TxnBackend.shared`: ends the refresh of a cluster's safe timestamp. It is set at the first use."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -122,6 +124,10 @@ class TxnBackend(Backend, Protocol):
 
     async def low_resolution_timestamp(self, max_age_s: float, deadline: float) -> Timestamp:
         """Return a timestamp that is at most `max_age_s` old."""
+        ...
+
+    async def safe_timestamp(self, deadline: float) -> Timestamp:
+        """Return the newest timestamp that every replica can serve in a stale read."""
         ...
 
     async def validate_read_ts(self, read_ts: int, deadline: float) -> None:

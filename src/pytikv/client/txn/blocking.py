@@ -230,6 +230,16 @@ class TransactionClient(Administration[AsyncTransactionClient]):
         """Return a new timestamp from PD, larger than all earlier timestamps."""
         return self._rt.run(self._core.current_timestamp())
 
+    def safe_timestamp(self) -> Timestamp:
+        """Return the newest timestamp that every replica can serve, for `snapshot(ts, stale_read=True)`.
+
+        It is behind the present, so such a snapshot may lack this client's own latest commits. It never goes back.
+        Stores that do not respond are left out. The first call asks the stores. Later calls return at once, because
+        the client keeps the timestamp fresh in the background while it is used. Raises ConnectionFailed if no store
+        responds, and DeadlineExceeded if none has a safe timestamp yet.
+        """
+        return self._rt.run(self._core.safe_timestamp())
+
 
 class _Attempt(Transaction):
     """A transaction whose `with` block suppresses errors that will be retried."""

@@ -18,7 +18,7 @@ from pytikv.client.observed import recorded
 from pytikv.client.txn import engine
 from pytikv.client.txn.admin.facade import AsyncAdministration
 from pytikv.client.txn.attempts import NOT_GIVEN, Attempts, refuse_fields_as_options, shows_none
-from pytikv.client.txn.backend import WATCHES, TxnBackend, open_txn_backend
+from pytikv.client.txn.backend import STOP_SAFE_TIMESTAMP, WATCHES, TxnBackend, open_txn_backend
 from pytikv.client.txn.factories import PLAIN, Factories, run_retried
 from pytikv.client.txn.options import TxnOptions, read_options, txn_options
 from pytikv.client.txn.record_batches import AsyncBatchWriter
@@ -84,6 +84,8 @@ class AsyncTransactionClient(AsyncAdministration):
             from pytikv.client.txn.admin.gc import BackgroundGc
 
             BackgroundGc.stop_for(backend)
+        if (stop := backend.shared.get(STOP_SAFE_TIMESTAMP)) is not None:
+            stop()
         engine.Heartbeats.of(backend).close()
         await engine.Background.of(backend).drain(backend.rt.now() + backend.config.timeout)
 
@@ -252,6 +254,17 @@ class AsyncTransactionClient(AsyncAdministration):
     async def current_timestamp(self) -> Timestamp:
         """Return a new timestamp from PD, larger than all earlier timestamps."""
         return await self._backend.timestamp(self._deadline())
+
+    @recorded
+    async def safe_timestamp(self) -> Timestamp:
+        """Return the newest timestamp that every replica can serve, for `snapshot(ts, stale_read=True)`.
+
+        It is behind the present, so such a snapshot may lack this client's own latest commits. It never goes back.
+        Stores that do not respond are left out. The first call asks the stores. Later calls return at once, because
+        the client keeps the timestamp fresh in the background while it is used. Raises ConnectionFailed if no store
+        responds, and DeadlineExceeded if none has a safe timestamp yet.
+        """
+        return await self._backend.safe_timestamp(self._deadline())
 
 
 def _options(pessimistic: bool, options: Mapping[str, Any]) -> TxnOptions:

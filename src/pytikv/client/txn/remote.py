@@ -33,9 +33,11 @@ from pytikv.client.requests.cluster import Cluster, cluster_config, connect_clus
 from pytikv.client.requests.contexts import NO_EXTRA, PRIORITIES, Extra
 from pytikv.client.requests.remote_view import RemoteView
 from pytikv.client.resilience.guard import Refused
-from pytikv.client.txn.backend import DEFAULT_CONTEXT, RequestContext
+from pytikv.client.txn.backend import DEFAULT_CONTEXT, STOP_SAFE_TIMESTAMP, RequestContext
 from pytikv.client.txn.pd_gc import PdGc
 from pytikv.client.txn.plan import PREWRITE_BYTES
+from pytikv.client.txn.reads.safe_ts import SafeTimestamp
+from pytikv.client.txn.reads.visibility import Visibility
 from pytikv.client.txn.shared_state import Shared, new_shared
 from pytikv.client.txn.writes.secondaries import Post
 from pytikv.codec.api import KeyCodec
@@ -47,7 +49,7 @@ from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
-from pytikv.types import Consistency
+from pytikv.types import Consistency, Timestamp
 from pytikv.wire.batch_commands import Tell
 from pytikv.wire.errors import RpcError
 
@@ -242,6 +244,13 @@ class RemoteTxn(RemoteView):
             except TikvError as error:
                 call.settle(error)
                 raise
+
+    async def safe_timestamp(self, deadline: float) -> Timestamp:
+        cached = self.shared.get(SafeTimestamp)
+        if cached is None:
+            cached = self.shared.setdefault(SafeTimestamp, SafeTimestamp(self._cluster, Visibility.of(self)))
+            self.shared[STOP_SAFE_TIMESTAMP] = cached.stop
+        return await cached.get(deadline)
 
     def watched_stores(self, *, any_version: bool) -> Stores:
         # The import is here because most programs never watch.

@@ -8,6 +8,7 @@ that long after the request was sent (`Timing.lease_s`). While a region is in us
 
 from __future__ import annotations
 
+import contextlib
 import heapq
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
@@ -132,6 +133,21 @@ class Leaders:
             if safe_ts != TS_MAX:
                 peer.safe_ts = max(peer.safe_ts, safe_ts)
         return self._reading(peer)
+
+    async def advance_safe_ts(self, peer: Peer) -> int:
+        """Return the timestamp up to which a replica serves stale reads by itself, or 0 if it serves none.
+
+        The timestamp advances only while a leader responds.
+        """
+        with contextlib.suppress(TimeoutError):
+            await self.stale_reading(peer, self._context.clock.current())
+        try:
+            service = (peer.serving or self._reading(peer)).service
+        except TimeoutError:
+            return 0
+        confirmed_ts = peer.safe_ts
+        (region,) = service.store.regions.entries
+        return min(confirmed_ts, await self._rt.run_blocking(service.safe_ts, region, confirmed_ts))
 
     def _reading(self, peer: Peer) -> Serving:
         if peer.is_closed:

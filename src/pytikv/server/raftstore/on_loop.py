@@ -19,6 +19,7 @@ from pytikv.server.raftstore.deadlocks import ClusterWaits, Deadlocks
 from pytikv.server.raftstore.followers import Followers
 from pytikv.server.raftstore.leaders import Leaders
 from pytikv.server.raftstore.peer import Peer
+from pytikv.server.raftstore.resolved import store_safe_ts
 from pytikv.server.raftstore.service import ClusterService, Later, Long, Pending
 from pytikv.server.regions import RegionError
 from pytikv.server.services.kv_service import split_keys, split_response
@@ -63,6 +64,8 @@ class ClusterOnLoop(ServiceOnLoop[Pending]):
         return result
 
     async def _serve_late(self, later: Later) -> Result | Long:
+        if later.rpc == "GetStoreSafeTS":
+            return await store_safe_ts(self.rt, self._admin.raft, self._leaders, later.request)
         deadline = self.rt.now() + _PATIENCE_S
         wants_sync = later.rpc in self._cluster.need_sync
         while True:

@@ -3,6 +3,8 @@
 The value is the store's last timestamp from PD, or the start of the oldest transaction with a lock. A store that was
 cut off may still believe that it leads, so its value can be too high. That does no harm, because each stale read checks
 its region again. Source: TiKV components/raftstore/src/store/worker/pd.rs.
+
+Clients ask for the safe timestamp instead, which also covers followers, and stops at a store that is cut off.
 """
 
 from __future__ import annotations
@@ -12,14 +14,18 @@ from collections.abc import Sequence
 from typing import Final
 
 from pytikv.errors import TikvError
+from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.rt.interface import Runtime
 from pytikv.server.pd_client import PdClient
+from pytikv.server.raftstore.leaders import Leaders
 from pytikv.server.raftstore.store import RaftStore
+from pytikv.server.services.kv_service import overlaps
+from pytikv.server.services.requests import decode, encode
 from pytikv.server.storage.txn_storage import TxnStorage
 from pytikv.types import KeyRange
 from pytikv.wire.errors import RpcError
 
-__all__ = ["report_resolved_ts"]
+__all__ = ["report_resolved_ts", "store_safe_ts"]
 
 _EVERY_S: Final = 1.0
 _LONGEST_S: Final = 20.0
@@ -53,6 +59,14 @@ async def report_resolved_ts(rt: Runtime, pd: PdClient, raft: RaftStore, local: 
                     await pd.report_min_resolved_ts(raft.store_id, resolved_ts)
         except (RpcError, TikvError, OSError, TimeoutError) as error:
             _log.debug("could not report the resolved timestamp to PD: %s", error)
+
+
+async def store_safe_ts(rt: Runtime, raft: RaftStore, leaders: Leaders, request: bytes) -> bytes:
+    """GetStoreSafeTS: the lowest safe timestamp of the replicas in a range. As in TiKV, 0 counts only if all have 0."""
+    within = decode(kvrpcpb.StoreSafeTSRequest, request).key_range
+    peers = [peer for peer in raft.peers.values() if peer.region.peers and overlaps(peer.region, within)]
+    found = await rt.gather(*map(leaders.advance_safe_ts, peers))
+    return encode(kvrpcpb.StoreSafeTSResponse(safe_ts=min(filter(None, found), default=0)))
 
 
 def _lowest(regions: Sequence[tuple[TxnStorage, KeyRange]]) -> int:

@@ -39,7 +39,7 @@ _NEED_SPACE: Final = frozenset(
 """Requests that fail if the disk is full. Those that free space or end transactions still work, as in TiKV."""
 _RAW_VERSIONS: Final = frozenset(("RawPut", "RawBatchPut", "RawCompareAndSwap", "RawDelete", "RawBatchDelete"))
 """Requests that write a version with a timestamp in API v2."""
-_LOCAL: Final = frozenset(("UnsafeDestroyRange", "GetHealthFeedback", "GetStoreSafeTS"))
+_LOCAL: Final = frozenset(("UnsafeDestroyRange", "GetHealthFeedback"))
 """Requests to the store, not to a region."""
 
 
@@ -95,6 +95,7 @@ class ClusterService:
         self.handlers = {name: self._handler(name) for name in local.handlers}
         self.handlers |= {name: local.handlers[name] for name in _LOCAL}
         self.handlers |= {"BroadcastTxnStatus": self._broadcast_txn_status, "GetLockWaitInfo": self._get_lock_wait_info}
+        self.handlers["GetStoreSafeTS"] = lambda data: Later("GetStoreSafeTS", data, 0, self.clock.arrived)
         self.slots = {slot: self.handlers[rpc] for slot, rpc in local.rpcs.items()}
         self._ends = _ends(local.rpcs, DETAILS)
 

@@ -39,7 +39,6 @@ from pytikv.server.storage.errors import StorageRefusal
 from pytikv.server.storage.latches import KeysBusy
 from pytikv.server.storage.request_cost import RequestCost
 from pytikv.server.store import Store
-from pytikv.types import KeyRange
 from pytikv.wire.errors import RpcError, Status
 
 M = TypeVar("M", bound=Message)
@@ -77,6 +76,7 @@ class KvService:
         self._txn = TxnCommands(store, self._pending, self.clock, self.metrics)
         # Like TiKV, count from the time of the start, so that the numbers also grow over restarts.
         self._feedback_numbers = itertools.count(int(store.txn.runner.now_s() * 1000))
+        self.safe_ts = self._txn.safe_ts
         txn_handlers = self._txn.handlers()
         store.txn.runner.latches.blocks = store.raw.latches.blocks = False
         self._txn_get = store.txn.get
@@ -318,14 +318,25 @@ class KvService:
         return Blocking(run)
 
     def _get_store_safe_ts(self, data: bytes) -> Result:
-        """GetStoreSafeTS: the timestamp up to which no lock in the range blocks stale reads."""
-        request = decode(kvrpcpb.StoreSafeTSRequest, data)
-        bounds = KeyRange(request.key_range.start_key, request.key_range.end_key)
-        return Blocking(lambda: encode(kvrpcpb.StoreSafeTSResponse(safe_ts=self.store.txn.ranges.safe_ts(bounds))))
+        """GetStoreSafeTS: the lowest safe timestamp of the regions that overlap a range."""
+        within = decode(kvrpcpb.StoreSafeTSRequest, data).key_range
+        regions = [region for region in self._regions.entries if overlaps(region.meta, within)]
+
+        def run() -> bytes:
+            return encode(kvrpcpb.StoreSafeTSResponse(safe_ts=min(map(self.safe_ts, regions), default=0)))
+
+        return Blocking(run)
 
     def _get_health_feedback(self, data: bytes) -> Result:
         decode(kvrpcpb.GetHealthFeedbackRequest, data)
         return encode(kvrpcpb.GetHealthFeedbackResponse(health_feedback=self.health_feedback()))
+
+
+def overlaps(region: metapb.Region, within: kvrpcpb.KeyRange) -> bool:
+    """Return whether a region has keys in a range of region keys."""
+    ends_before = region.end_key and region.end_key <= within.start_key
+    begins_after = within.end_key and within.end_key <= region.start_key
+    return not ends_before and not begins_after
 
 
 def split_keys(request: kvrpcpb.SplitRegionRequest, api_version: ApiVersion) -> list[bytes]:

@@ -41,7 +41,7 @@ from pytikv.server.storage.latches import KeysBusy
 from pytikv.server.storage.request_cost import DeadlineExceeded, RequestCost
 from pytikv.server.storage.txn_waits import Done, Waiting
 from pytikv.server.store import Store
-from pytikv.types import EVERYTHING
+from pytikv.types import EVERYTHING, MAX_TIMESTAMP
 
 _MANY_KEYS: Final = 1024
 """Requests for more keys run in another thread. Others take some milliseconds."""
@@ -352,17 +352,23 @@ class TxnCommands:
         known = self._safe_ts.get((context.region_id, context.region_epoch.version), _NOTHING_SAFE)
         return bool(request.version > known[0])
 
+    def safe_ts(self, region: RegionEntry, at_most: int = MAX_TIMESTAMP) -> int:
+        """Advance a region's safe timestamp as far as its locks and `at_most` allow, and return it."""
+        place = region.id, region.version
+        now_s = self._txn.runner.now_s()
+        found = min(self._txn.ranges.safe_ts(region.bounds), at_most)
+        safe_ts = max(found, self._safe_ts.get(place, _NOTHING_SAFE)[0])
+        if len(self._safe_ts) > 2 * len(self._regions):
+            # The map contains regions that no longer exist.
+            self._safe_ts.clear()
+        self._safe_ts[place] = safe_ts, now_s
+        return safe_ts
+
     def _check_stale_read(self, version: int, region: RegionEntry) -> None:
         """Raise RegionError for a read above the region's safe timestamp, which is updated at intervals."""
-        place = region.id, region.version
-        safe_ts, looked_s = self._safe_ts.get(place, _NOTHING_SAFE)
-        now_s = self._txn.runner.now_s()
-        if version > safe_ts and not 0 <= now_s - looked_s < _SAFE_TS_EVERY_S:
-            safe_ts = max(safe_ts, self._txn.ranges.safe_ts(region.bounds))
-            if len(self._safe_ts) > 2 * len(self._regions):
-                # The map contains regions that no longer exist.
-                self._safe_ts.clear()
-            self._safe_ts[place] = safe_ts, now_s
+        safe_ts, looked_s = self._safe_ts.get((region.id, region.version), _NOTHING_SAFE)
+        if version > safe_ts and not 0 <= self._txn.runner.now_s() - looked_s < _SAFE_TS_EVERY_S:
+            safe_ts = self.safe_ts(region)
         if version > safe_ts:
             error = errorpb.Error(message=f"data of region {region.id} is not ready at {version}")
             error.data_is_not_ready.region_id = region.id

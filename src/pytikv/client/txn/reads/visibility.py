@@ -67,7 +67,7 @@ class Visibility:
             newest = await self._backend.low_resolution_timestamp(YOUNG_S, deadline)
             if Timestamp(newest).physical_ms - Timestamp(read_ts).physical_ms < YOUNG_S * 1000:
                 return
-            await self._ask(deadline)
+            await self.refresh(deadline)
         if read_ts < self.safe_point:
             raise SnapshotTooOld(
                 f"the timestamp {read_ts} is below the transaction safe point {self.safe_point}, so garbage collection "
@@ -86,7 +86,8 @@ class Visibility:
         """When (`rt.now()`) every reader knows `safe_point`, so that data below that point may be removed."""
         return self._known_since + self.notice_s
 
-    async def _ask(self, deadline: float) -> None:
+    async def refresh(self, deadline: float) -> None:
+        """Ask PD for the safe point. Raises PD's errors."""
         await self._loads.run("safe point", lambda: self._load(deadline), deadline)
 
     async def _load(self, deadline: float) -> None:
@@ -111,7 +112,7 @@ class Visibility:
 
     async def _refresh(self) -> None:
         try:
-            await self._ask(self._rt.now() + REFRESH_S)
+            await self.refresh(self._rt.now() + REFRESH_S)
         except TikvError:
             # The next refresh tries again. A reader that needs the safe point sooner asks PD itself.
             pass
