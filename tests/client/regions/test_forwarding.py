@@ -278,3 +278,20 @@ def test_healthy_stores_of_the_region_are_the_first_forwarders():
     stores[2].labels = (("engine", "tiflash"),)
     stores[3].failures, stores[4].forwarder = 1, "s8"
     assert forwarders_for(stores[1], stores, [1, 3, 4, 7]) == ["s7", "s5", "s6", "s8"]
+
+
+@pytest.mark.parametrize("forwarding", [False, True])
+def test_a_call_goes_on_after_waiting_for_the_connection_of_a_more_patient_call(play, forwarding):
+    async def script(scene):
+        kv = await scene.connect(forwarding=forwarding, replica_read="prefer_leader")
+        await kv.get(b"k")
+        drop(scene, 2)
+        kv._backend._cluster.pool.forget("store-2:20160")
+
+        async def hasty():
+            await scene.rt.sleep(0.1)
+            return await kv.with_options(rpc_timeout=0.5).get(b"k")
+
+        assert await scene.rt.gather(kv.get(b"k"), hasty()) == [None, None]
+
+    play(script)

@@ -68,7 +68,8 @@ class SharedChannels:
                 # The call that opens the channel has more time than this call, and may still be in the queue.
                 if any(waiter.address == state.name for waiter in self._slots.waiters):
                     raise self.connector.none_free(state.name) from None
-                raise
+                # Only this attempt is over, so its call may still ask another replica.
+                raise ConnectionFailed(f"{state.name}: could not connect in time") from None
         least = min(state.channels, key=lambda channel: channel.in_flight)
         if least.in_flight >= self._settings.busy_in_flight:
             self._grow(state)
