@@ -7,7 +7,7 @@ import contextlib
 import pytest
 
 from pytikv import AsyncRawClient, TikvError
-from pytikv.tools.simulation.cluster_simulation import _ClusterRaw
+from pytikv.tools.simulation.cluster_simulation import ClusterRawRun
 from pytikv.tools.simulation.raw_simulation import RawOptions
 
 CALLS = {
@@ -24,7 +24,7 @@ CALLS = {
 def test_clients_with_short_timeouts_find_the_next_leader(call, is_connected: bool, cancel_after: float) -> None:
     outages = []
 
-    class Run(_ClusterRaw):
+    class Run(ClusterRawRun):
         async def _main(self) -> None:
             here = self.world.process("main")
             self.start_servers()

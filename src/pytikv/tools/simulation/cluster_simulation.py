@@ -30,7 +30,7 @@ from pytikv.tools.simulation.simulated import FaultInjector
 from pytikv.tools.simulation.store_records import RecordingEngine
 from pytikv.tools.simulation.txn_simulation import TxnOutcome, TxnRun, TxnRunOptions, judge
 
-__all__ = ["ClusterTxnRun", "milder", "run_cluster_raw", "run_cluster_txn"]
+__all__ = ["ClusterRawRun", "ClusterTxnRun", "milder", "run_cluster_raw", "run_cluster_txn"]
 
 _MAX_DELAY_S: Final = 0.05
 _MAX_DISK_S: Final = 0.02
@@ -56,8 +56,9 @@ def _replica_read(seed: int) -> str:
     return ("leader", "mixed", "leader", "prefer_leader")[seed % 4]
 
 
-class _ClusterRaw(RawRun):
+class ClusterRawRun(RawRun):
     pd_address = f"{PD}:2379"
+    nemesis_type = ClusterNemesis
     last_read_s = _PATIENCE_S
 
     def start_servers(self) -> None:
@@ -65,7 +66,7 @@ class _ClusterRaw(RawRun):
 
     def make_nemesis(self) -> FaultInjector:
         self.cluster = RaftCluster(self, Disk)
-        return ClusterNemesis(self, self.cluster)
+        return self.nemesis_type(self, self.cluster)
 
     def client_options(self) -> dict[str, Any]:
         return super().client_options() | {"replica_read": _replica_read(self.seed)}
@@ -116,7 +117,7 @@ def _pairs(engine: MemoryEngine, region: metapb.Region) -> list[tuple[str, bytes
 
 def run_cluster_raw(seed: int, options: RawOptions | None = None) -> RawOutcome:
     """Run one simulation of raw data. Errors of the simulated code are in the outcome."""
-    return _ClusterRaw(seed, milder(options or RawOptions.draw(seed))).outcome()
+    return ClusterRawRun(seed, milder(options or RawOptions.draw(seed))).outcome()
 
 
 class _ReplicaEngine(RecordingEngine):
@@ -145,13 +146,14 @@ def _newest_versions(engine: MemoryEngine, region: metapb.Region) -> dict[bytes,
 
 class ClusterTxnRun(TxnRun):
     pd_address = f"{PD}:2379"
+    nemesis_type = ClusterNemesis
 
     def start_servers(self) -> None:
         self.cluster.start()
 
     def make_nemesis(self) -> Nemesis:
         self.cluster = RaftCluster(self, _ReplicaEngine)
-        return ClusterNemesis(self, self.cluster)
+        return self.nemesis_type(self, self.cluster)
 
     def engines(self) -> list[RecordingEngine]:
         return [engine for engine in self.cluster.engines.values() if isinstance(engine, RecordingEngine)]
@@ -177,7 +179,7 @@ class ClusterTxnRun(TxnRun):
         return self.world.process(PD).time()
 
     async def _connect(self, rt: SimRuntime, **options: Any) -> Any:
-        return await super()._connect(rt, **options, replica_read=_replica_read(self.seed))
+        return await super()._connect(rt, **{"replica_read": _replica_read(self.seed), **options})
 
     def check_store(self) -> None:
         """Check the column families of every replica."""

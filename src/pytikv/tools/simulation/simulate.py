@@ -7,7 +7,8 @@
 
 Kinds: `raw` data and `txn` (transactions) on one server; `fleet`: raw data on several stores, with protected clients;
 `raft`: one Raft group; `cluster-raw` and `cluster-txn`: data on stores that replicate; `watch` and
-`cluster-watch`: watches beside the transactions of `txn` and `cluster-txn`; `overload` (`overload_report`).
+`cluster-watch`: watches beside the transactions of `txn` and `cluster-txn`; `zones-raw` and `zones-txn`: clusters with
+cut links and slow stores, and clients that forward and divert; `overload` (`overload_report`).
 
 Seeds run in parallel processes (`--jobs`), on all cores by default. The exit code is 1 if a seed failed. Ctrl-C stops
 the run with exit code 130, and the summary says how to continue (`--start`).
@@ -37,6 +38,7 @@ from pytikv.tools.simulation.raw_simulation import run_raw
 from pytikv.tools.simulation.simulated import Outcome
 from pytikv.tools.simulation.txn_simulation import run_txn
 from pytikv.tools.simulation.watch_simulation import run_cluster_watch, run_watch
+from pytikv.tools.simulation.zones_simulation import run_zones_raw, run_zones_txn
 
 _SEEDS = 200
 _SHOWN = 20
@@ -52,6 +54,8 @@ KINDS: Final[dict[str, Callable[[int], Outcome]]] = {
     "cluster-txn": run_cluster_txn,
     "watch": run_watch,
     "cluster-watch": run_cluster_watch,
+    "zones-raw": run_zones_raw,
+    "zones-txn": run_zones_txn,
 }
 _OVERLOAD: Final = "overload"
 _COLLECTED_TOGETHER: Final = 16

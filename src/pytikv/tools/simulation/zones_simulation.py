@@ -1,0 +1,106 @@
+"""Simulate a replicated cluster whose clients lose their links to stores, or find a store slow.
+
+These are the runs of `cluster_simulation` with other faults, and with clients that forward requests and divert reads.
+The faults last longer than there, so that clients notice them and change their ways. The checks are the same.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import random
+from collections.abc import Sequence
+from typing import Any, Final
+
+from pytikv.testing.sim import Link, SimRuntime
+from pytikv.tools.simulation.cluster_nemesis import ClusterNemesis
+from pytikv.tools.simulation.cluster_simulation import ClusterRawRun, ClusterTxnRun, milder
+from pytikv.tools.simulation.nemesis import Action
+from pytikv.tools.simulation.raw_simulation import RawOptions, RawOutcome
+from pytikv.tools.simulation.txn_simulation import TxnOutcome, TxnRunOptions, judge
+
+__all__ = ["run_zones_raw", "run_zones_txn"]
+
+_CHOICES: Final[dict[str, Sequence[Any]]] = {
+    "forwarding": (True,),
+    "replica_read": ("prefer_leader", "prefer_leader", "mixed", "leader"),
+    "hedge_after_ms": (None, None, 20.0),
+    "breaker": (None, None, True),
+}
+_TIMES: Final = {"fault_every_seconds": 1.0, "fault_lasts_seconds": 3.0, "storm_seconds": 10.0, "pause_seconds": 0.1}
+_SLOW_S: Final = (0.05, 0.2)
+
+
+def _client_options(seed: int) -> dict[str, Any]:
+    rng = random.Random(f"zones options {seed}")
+    return {name: rng.choice(choices) for name, choices in _CHOICES.items()}
+
+
+class _ZonesNemesis(ClusterNemesis):
+    """Mostly injects faults that only clients see. Crashes also hit forwarders, and leaders move meanwhile."""
+
+    def actions(self) -> list[tuple[Action, int]]:
+        return [
+            (self._drop_link, 4),
+            (self._refuse_link, 4),
+            (self._slow_store, 4),
+            (self._crash, 2),
+            (self._cut_off_store, 1),
+            (self._break_connections, 2),
+            (self._move_leader, 2),
+            (self._split_region, 1),
+            (self._kill_client, 1),
+        ]
+
+    def heal(self) -> None:
+        for name in self._stores:
+            self._delay_responses(name, 0.0)
+        super().heal()
+
+    def _drop_link(self, here: SimRuntime) -> str:
+        """Drop the packets between the clients and a store, in one direction or both."""
+        sides = sorted(self.run.names), [self.rng.choice(self._stores)]
+        one, other = sides if self.rng.random() < 0.5 else sides[::-1]
+        self.world.network.partition(one, other, one_way=self.rng.random() < 0.5)
+        self.later(here, self.world.network.heal)
+        return "link dropped"
+
+    def _refuse_link(self, here: SimRuntime) -> str:
+        self.world.network.refuse(sorted(self.run.names), [self.rng.choice(self._stores)])
+        self.later(here, self.world.network.heal)
+        return "link refused"
+
+    def _slow_store(self, here: SimRuntime) -> str:
+        name = self.rng.choice(self._stores)
+        self._delay_responses(name, self.rng.choice(_SLOW_S))
+        self.later(here, lambda: self._delay_responses(name, 0.0))
+        return "slow store"
+
+    def _delay_responses(self, store: str, seconds: float) -> None:
+        options = self.run.options
+        link = Link(Link().min_delay + seconds, options.max_delay_seconds + seconds, options.break_chance)
+        for client in self.run.names:
+            self.world.network.set_link(link, store, client)
+
+
+class _ZonesRaw(ClusterRawRun):
+    nemesis_type = _ZonesNemesis
+
+    def client_options(self) -> dict[str, Any]:
+        return super().client_options() | _client_options(self.seed)
+
+
+class _ZonesTxn(ClusterTxnRun):
+    nemesis_type = _ZonesNemesis
+
+    async def _connect(self, rt: SimRuntime, **options: Any) -> Any:
+        return await super()._connect(rt, **options, **_client_options(self.seed))
+
+
+def run_zones_raw(seed: int) -> RawOutcome:
+    """Run one simulation of raw data. Errors of the simulated code are in the outcome."""
+    return _ZonesRaw(seed, dataclasses.replace(milder(RawOptions.draw(seed)), **_TIMES)).outcome()
+
+
+def run_zones_txn(seed: int) -> TxnOutcome:
+    """Run one simulation of transactions. Errors of the simulated code are in the outcome."""
+    return judge(_ZonesTxn(seed, dataclasses.replace(milder(TxnRunOptions.draw(seed)), **_TIMES)))

@@ -1,0 +1,48 @@
+"""Clusters with cut links and slow stores: the checks pass while clients forward requests and divert reads."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+
+from pytikv.client.requests.failures import FailureHandler
+from pytikv.errors import ConnectionFailed
+from pytikv.tools.simulation.zones_simulation import run_zones_raw, run_zones_txn
+from tests.support.recording_sink import recorder
+
+__all__ = ["recorder"]
+
+
+def test_a_run_passes_and_replays_exactly():
+    first, second = run_zones_raw(0), run_zones_raw(0)
+    assert first.ok, first.describe()
+    assert first.digest == second.digest
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("run", [run_zones_raw, run_zones_txn])
+def test_histories_are_correct_with_forwarded_and_diverted_requests(run, recorder):
+    faults, steps = set(), Counter()
+    for seed in range(5):
+        outcome = run(seed)
+        assert outcome.ok, outcome.describe()
+        faults |= outcome.faults.keys()
+        steps.update(step.name if step.kind == "divert" else step.kind for _, step in recorder.steps)
+        recorder.clear()
+    assert {"link dropped", "link refused", "slow store", "crash"} <= faults
+    assert min(steps["forward"], steps["slow"], steps["unreachable"]) >= 10, steps
+
+
+@pytest.mark.long
+def test_a_lost_forwarded_write_that_is_reported_as_not_applied_is_found(monkeypatch):
+    honest = FailureHandler._on_lost_answer
+
+    def careless(self, request, cause, **options):
+        if request.rpc.is_write and request.region.leader.store.forwarder:
+            raise ConnectionFailed(cause)
+        honest(self, request, cause, **options)
+
+    monkeypatch.setattr(FailureHandler, "_on_lost_answer", careless)
+    outcomes = map(run_zones_raw, range(20))
+    assert any(not outcome.ok for outcome in outcomes)
