@@ -102,7 +102,7 @@ nav:
       - A table's row: design/tables.md
       - A watch: design/watch.md
       - Runtimes: design/runtimes.md
-      - Guards and interceptors: design/resilience.md
+      - Stores in trouble: design/resilience.md
       - Observation: design/observability.md
       - Server and embedded store: design/server.md
       - Local cluster: design/cluster.md

@@ -1,0 +1,85 @@
+"""Every public call of both twins works while the client cannot reach the store that leads all regions."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+
+import pytest
+
+import pytikv
+from pytikv.cluster import LocalCluster
+from tests.support.every_call import CALLS, Clients, done, inside, prepare, run_now
+from tests.support.recording_sink import recorder
+
+__all__ = ["recorder"]
+
+pytestmark = pytest.mark.long(on_tikv=True)
+
+TWINS = {
+    "blocking": (pytikv.RawClient, pytikv.TransactionClient, run_now),
+    "asyncio": (pytikv.AsyncRawClient, pytikv.AsyncTransactionClient, asyncio.run),
+}
+OPTIONS = {"forwarding": True, "rpc_timeout": 2.0, "timeout": 60.0}
+
+
+@pytest.fixture
+def cluster(real_binaries):
+    config = {"schedule": {"leader-schedule-limit": 0}}
+    with LocalCluster(3, api_version=2, binaries=real_binaries, proxies=True, pd_config=config) as cluster:
+        yield cluster
+
+
+def lead_all(cluster):
+    """Make the first store the leader of all regions, and return it."""
+    store = cluster.stores[0]
+    for region in cluster.launcher.regions()["regions"]:
+        cluster.transfer_leader(region["id"], store)
+    return store
+
+
+async def is_forwarded(kv, recorder):
+    recorder.clear()
+    await done(kv.get(b"a"))
+    return any(step.kind == "forward" for _, step in recorder.steps)
+
+
+async def use_every_call(cluster, twin, silently, recorder):
+    raw, transactional, _ = TWINS[twin]
+    url = cluster.url
+    async with inside(raw.connect(url, **OPTIONS)) as kv, inside(transactional.connect(url, **OPTIONS)) as db:
+        clients = Clients(kv, db)
+        await prepare(clients)
+        store = lead_all(cluster)
+        store.cut_off(silently=silently)
+        # The proxy still accepts connections. A swap that was sent into one could not be repeated.
+        async with inside(raw.connect(url, **OPTIONS)) as new:
+            assert (await done(new.compare_and_swap(b"a", b"1", b"1"))).swapped
+        recorder.clear()
+        for use in CALLS.values():
+            await use(clients)
+        forwarded = [step for _, step in recorder.steps if step.kind == "forward"]
+        assert len(forwarded) > len(CALLS)
+        assert store.address in {step.store for step in forwarded}
+
+        cluster.heal()
+        until = time.monotonic() + 60
+        while await is_forwarded(kv, recorder):
+            assert time.monotonic() < until
+
+
+@pytest.mark.parametrize("silently", [False, True], ids=["refused", "dropped"])
+@pytest.mark.parametrize("twin", TWINS)
+def test_every_call_is_forwarded_until_the_link_returns(cluster, twin, silently, recorder):
+    TWINS[twin][2](use_every_call(cluster, twin, silently, recorder))
+
+
+def test_a_watch_waits_for_the_link_and_misses_nothing(cluster):
+    with pytikv.TransactionClient.connect(cluster.url, **OPTIONS) as db:
+        store = lead_all(cluster)
+        with db.watch(prefix=b"watched") as watch:
+            store.cut_off()
+            db.run(lambda txn: txn.put(b"watched", b"1"))
+            assert not watch.poll(0.5)
+            cluster.heal()
+            assert watch.poll(60).value == b"1"
