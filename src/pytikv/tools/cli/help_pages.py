@@ -35,4 +35,4 @@ def lay_out(command: Any, ctx: Any) -> None:
 
 
 def _examples(command: Any) -> list[str]:
-    return (command.epilog or "").splitlines()
+    return str(command.epilog or "").splitlines()
