@@ -1,6 +1,7 @@
 package main
 
 import (
+	"slices"
 	"sort"
 	"sync"
 )
@@ -49,19 +50,23 @@ func (t *table) delete(keys ...[]byte) {
 	t.mu.Unlock()
 }
 
-// ordered adds new keys to the sorted ones and removes deleted ones. The caller must hold the write lock.
+// ordered adds new keys to the sorted ones, and removes deleted ones if they are many. The caller must hold the write
+// lock. Only the new keys are sorted, because the build of an index adds some before each of its scans.
 func (t *table) ordered() []string {
-	if len(t.added) > 0 || len(t.keys) > 2*len(t.values) {
-		t.keys = append(t.keys, t.added...)
-		t.added = nil
-		sort.Strings(t.keys)
-		kept := t.keys[:0]
-		for _, key := range t.keys {
-			if _, found := t.values[key]; found && (len(kept) == 0 || kept[len(kept)-1] != key) {
-				kept = append(kept, key)
+	if len(t.added) > 0 {
+		sort.Strings(t.added)
+		merged, rest := make([]string, 0, len(t.keys)+len(t.added)), t.keys
+		for _, key := range slices.Compact(t.added) {
+			at, isListed := slices.BinarySearch(rest, key)
+			merged, rest = append(merged, rest[:at]...), rest[at:]
+			if !isListed {
+				merged = append(merged, key)
 			}
 		}
-		t.keys = kept
+		t.keys, t.added = append(merged, rest...), nil
+	}
+	if len(t.keys) > 2*len(t.values) {
+		t.keys = slices.DeleteFunc(t.keys, func(key string) bool { _, found := t.values[key]; return !found })
 	}
 	return t.keys
 }

@@ -148,11 +148,11 @@ class _Plan:
 
 
 async def _plan(db: AsyncTransactionClient, tables: list[Table[Any]], sample: int | None) -> list[Step]:
-    plans = [await _plan_of(db, table, sample) for table in tables]
+    plans = [await _plan_of(db, table, sample, Pace()) for table in tables]
     return [step for one in plans for step in (*one.misfits, *one.warnings, *one.due)]
 
 
-async def _plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | None) -> _Plan:
+async def _plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | None, pace: Pace) -> _Plan:
     step, backend = functools.partial(Step, table.name), backend_of(db)
     before = await _release_before(db, table)
     try:
@@ -165,6 +165,8 @@ async def _plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | 
     history = History(table, before, trial.misfits)
     async for snapshot, rows in sample_pages(db, table, sample):
         history.look(await trial.look(snapshot, rows))
+        if sample is None and pace.rate is not None:
+            await backend.rt.sleep(len(rows) / pace.rate)
     misfits = [step("unsafe", name, reason) for name, reason in trial.misfits.found(trial.seen)]
     for name, group in (await history.lost_fields(await db.snapshot())).items():
         misfits.append(step("unsafe", name, f"is stored in the group {group!r}, which is not declared"))
@@ -172,7 +174,7 @@ async def _plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | 
     found = [*(differences(before, table.description) if before else ()), *_found_in_sample(table, trial, history)]
     reported = [one for one in found if one.change.verdict != "safe" and one.name not in named]
     warnings = [step(one.change.verdict, one.name, one.reason) for one in reported]
-    return _Plan(misfits, warnings, await _due(db, table, report, trial))
+    return _Plan(misfits, warnings, await _due(db, table, report, trial, pace))
 
 
 async def _release_before(db: AsyncTransactionClient, table: Table[Any]) -> Description | None:
@@ -210,9 +212,11 @@ def _found_in_sample(table: Table[Any], trial: Trial, history: History) -> Itera
             yield Difference(Change.VALIDATOR_CHANGED, name, reason + duplicates)
 
 
-async def _due(db: AsyncTransactionClient, table: Table[Any], report: dict[str, Any], trial: Trial) -> list[Step]:
+async def _due(
+    db: AsyncTransactionClient, table: Table[Any], report: dict[str, Any], trial: Trial, pace: Pace
+) -> list[Step]:
     step, steps = functools.partial(Step, table.name), []
-    if not trial.has_damage and await _is_migration_due(db, table, report):
+    if not trial.has_damage and await _is_migration_due(db, table, report, pace):
         how = "" if table.rows.stored.upgrades else "; without an upgrade function their values stay as they are"
         steps.append(step("migrate", "", f"rows may be older than version {table.version}{how}"))
     for name, status in report.items():
@@ -225,10 +229,12 @@ async def _due(db: AsyncTransactionClient, table: Table[Any], report: dict[str, 
     return steps
 
 
-async def _is_migration_due(db: AsyncTransactionClient, table: Table[Any], report: dict[str, Any]) -> bool:
+async def _is_migration_due(db: AsyncTransactionClient, table: Table[Any], report: dict[str, Any], pace: Pace) -> bool:
     if any(status.state == "unmigrated" for status in report.values()):
         return True
-    return bool(await table.rows.catalog.unproven(backend_of(db))) or await table.needs_migration(db)
+    if await table.rows.catalog.unproven(backend_of(db)):
+        return True
+    return await Maintenance(table.rows).needs_migration(db, pace.jobs, pace.rate)
 
 
 async def _apply(
@@ -237,7 +243,7 @@ async def _apply(
     done: list[Step] = []
     unsafe: list[Step] = []
     for table in tables:
-        planned = await _plan_of(db, table, sample)
+        planned = await _plan_of(db, table, sample, pace)
         unsafe += planned.misfits
         if not planned.misfits:
             done += await _carry_out(db, table, planned, pace, on_progress)

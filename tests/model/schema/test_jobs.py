@@ -10,7 +10,7 @@ import pytest
 
 import pytikv
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.model import Progress, SchemaError, Table, UniqueViolation
+from pytikv.model import Progress, SchemaError, Table, UniqueViolation, apply
 from pytikv.model.catalog.leases import LEASE_S
 from pytikv.model.catalog.row import CatalogRow
 from tests.model.schema.test_leases import simulated
@@ -174,6 +174,20 @@ def test_the_rate_holds_for_all_jobs_together(declare, jobs):
         start = rt.now()
         await table.check(db, jobs=jobs, rate=8)
         assert 200 / 8 - 2 < rt.now() - start < 200 / 8 + 2  # rows and entries
+
+    simulated(test)
+
+
+@pytest.mark.parametrize(
+    ("version", "sample"), [(1, 1), (0, None)], ids=["search for old rows", "all rows as the sample"]
+)
+def test_the_rate_of_apply_holds_while_it_plans(declare, version, sample):
+    async def test(rt, db, _):
+        table = declare(version=version)
+        await table.put_many(db, PEOPLE)
+        start = rt.now()
+        assert await apply(db, [table], sample=sample, jobs=2, rate=8) == []
+        assert 100 / 8 - 2 < rt.now() - start < 100 / 8 + 2
 
     simulated(test)
 

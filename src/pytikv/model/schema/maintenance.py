@@ -20,6 +20,7 @@ from typing import Final, Generic, TypeVar
 from pytikv.client.arguments import check_count
 from pytikv.client.txn.access import backend_of
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument
 from pytikv.model.catalog.row import BUILDING, CatalogRow, version_mark
@@ -31,13 +32,17 @@ from pytikv.model.schema.builds import Build
 from pytikv.model.schema.checks import CheckReport, Problem
 from pytikv.model.schema.job_records import note_position, revise
 from pytikv.model.storage.stored_rows import StoredRow
-from pytikv.model.storage.walk import BATCH, Found, OnProgress, Pace, Progress, Walk, batches, repeatable, walk
+from pytikv.model.storage.walk import BATCH, Found, OnProgress, Pace, Progress, Walk, repeatable, walk
 
 __all__ = ["CheckReport", "Maintenance", "Problem"]
 
 R = TypeVar("R")
 
 _ATTEMPTS: Final = 20
+
+
+class _OlderRow(Exception):
+    """Ends the search for a row of an older version."""
 
 
 class Maintenance(Generic[R]):
@@ -183,13 +188,19 @@ class Maintenance(Generic[R]):
         if row.work.pop(work, None) is not None:
             await self._catalog.write(txn, row)
 
-    async def needs_migration(self, db: AsyncTransactionClient) -> bool:
-        """Tell whether a row has an older version than the class."""
+    async def needs_migration(self, db: AsyncTransactionClient, jobs: int = 1, rate: float | None = None) -> bool:
+        """Tell whether a row has an older version than the class. If none has, this reads all rows."""
         if self._rows.schema.is_text or not self._declaration.version:
             return False
-        async for _, found in batches(db, self._layout.ranges(None), 1024):
+
+        async def look(snapshot: AsyncSnapshot, found: list[Found]) -> None:
             if any(self._is_older(*pair) for pair in found):
-                return True
+                raise _OlderRow
+
+        try:
+            await Walk(db, Pace(1024, jobs, rate)).look(self._layout.ranges(None), look)
+        except _OlderRow:
+            return True
         return False
 
     # --- delete -------------------------------------------------------------------------------------------------------

@@ -157,20 +157,20 @@ class Jobs:
     async def _take(self) -> _Range | None:
         """Return the next range, or None if there is none or a job has failed."""
         while self._failure is None:
+            # One job divides the rest while the others still have ranges, so that they need not wait for it.
+            if self._rest is not None and self._dividing is None and len(self._waiting) < self._pace.jobs:
+                self._dividing = done = SharedFuture[None]()
+                try:
+                    await self._divide(self._rest)
+                finally:
+                    self._dividing = None
+                    done.set_result(None)
             if self._waiting:
                 self._open.append(self._waiting.popleft())
                 return self._open[-1]
-            if self._rest is None:
+            if self._dividing is None:
                 break
-            if self._dividing is not None:
-                await self._rt.wait(self._dividing, None)  # the scan has a deadline
-                continue
-            self._dividing = done = SharedFuture[None]()
-            try:
-                await self._divide(self._rest)
-            finally:
-                self._dividing = None
-                done.set_result(None)
+            await self._rt.wait(self._dividing, None)  # the scan has a deadline
         return None
 
     async def _divide(self, rest: _Range) -> None:
