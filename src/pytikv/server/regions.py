@@ -33,6 +33,7 @@ from pytikv.proto import metapb_pb2 as metapb
 from pytikv.rt.locks import mutex
 from pytikv.server.engine.interface import Engine
 from pytikv.server.engine.meta import EngineMeta
+from pytikv.server.traffic import IDLE, Traffic
 from pytikv.types import KeyRange
 
 __all__ = [
@@ -81,9 +82,23 @@ class PdHandle(Protocol):
 
 
 class RegionEntry:
-    """A region of the store: its metadata, and how much was written to it since the last size check."""
+    """A region of the store: its metadata, and how much was written and read since it got its borders."""
 
-    __slots__ = ("bounds", "end_key", "id", "meta", "peer", "start_key", "version", "written_bytes", "written_keys")
+    __slots__ = (
+        "bounds",
+        "checked",
+        "end_key",
+        "id",
+        "meta",
+        "peer",
+        "read_bytes",
+        "read_keys",
+        "reported",
+        "start_key",
+        "version",
+        "written_bytes",
+        "written_keys",
+    )
 
     def __init__(self, meta: metapb.Region, store_id: int) -> None:
         self.meta = meta
@@ -93,8 +108,18 @@ class RegionEntry:
         self.bounds = KeyRange(meta.start_key, meta.end_key)
         self.version: int = meta.region_epoch.version
         self.peer = next(peer for peer in meta.peers if peer.store_id == store_id)
-        self.written_bytes = 0
-        self.written_keys = 0
+        self.written_bytes = self.written_keys = self.read_bytes = self.read_keys = 0
+        self.checked = self.reported = IDLE
+        """The totals at the last check of the size, and at the last report to PD."""
+
+    def totals(self) -> Traffic:
+        """Return all that was written and read."""
+        return Traffic(self.written_bytes, self.read_bytes, self.written_keys, self.read_keys)
+
+    def take_traffic(self, elapsed_s: float) -> Traffic:
+        """Return the traffic to report to PD, `elapsed_s` after the last call."""
+        before, self.reported = self.reported, self.totals()
+        return IDLE if self.reported == before else self.reported.since(before, elapsed_s)
 
     def contains(self, key: bytes) -> bool:
         """Return whether a region key is in the region."""

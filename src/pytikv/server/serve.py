@@ -42,6 +42,7 @@ from pytikv.server.splits import SplitChecker
 from pytikv.server.storage.api_version import ApiVersion
 from pytikv.server.store import Store, open_store
 from pytikv.server.store_host import StoreHost
+from pytikv.server.traffic import REPORT_S
 from pytikv.types import EVERYTHING
 
 __all__ = ["ServeConfig", "Server", "main_serve"]
@@ -135,15 +136,26 @@ class Server(StoreHost[ServeConfig]):
         checker, metrics = SplitChecker(store, self._split_limits), self.metrics
         cleaner, collector = Cleaner(self.rt, store, metrics), GcWorker(self.rt, store, metrics)
         mixed_data = MixedDataWarning(store.api_version, metrics)
-        next_heartbeat = self.rt.now() + _HEARTBEAT_S
+        reported_at = self.rt.now()
+        next_heartbeat = reported_at + _HEARTBEAT_S
         while not await stops_within(self.rt, self._stopping, _BACKGROUND_S):
             if self.rt.now() >= next_heartbeat:
                 await self._send_heartbeat(pd, store)
                 next_heartbeat = self.rt.now() + _HEARTBEAT_S
+            if (elapsed_s := self.rt.now() - reported_at) >= REPORT_S:
+                reported_at += elapsed_s
+                self.report_traffic(elapsed_s)
             mixed_data.step()
             await self._split(checker)
             await cleaner.step()
             await collector.step()
+
+    def report_traffic(self, elapsed_s: float) -> None:
+        """Tell PD what was written and read since the last report, which was `elapsed_s` ago."""
+        assert self.pd is not None
+        assert self.store is not None
+        for region in self.store.regions.entries:
+            self.pd.regions.report_traffic(region.id, region.take_traffic(elapsed_s))
 
     async def _split(self, checker: SplitChecker) -> None:
         """Split large regions, in steps, so that requests can run between them. Failed steps are repeated later."""

@@ -86,10 +86,9 @@ class SplitChecker:
     def _grown(self) -> RegionEntry | None:
         limits = self._limits
         for entry in self._store.regions.entries:
-            if (
-                entry.written_bytes * WATCH_SHARE >= limits.size_bytes
-                or entry.written_keys * WATCH_SHARE >= limits.keys
-            ):
+            if (entry.written_bytes - entry.checked.written_bytes) * WATCH_SHARE >= limits.size_bytes or (
+                entry.written_keys - entry.checked.written_keys
+            ) * WATCH_SHARE >= limits.keys:
                 return entry
         return None
 
@@ -99,7 +98,7 @@ class SplitChecker:
             grown = self._grown()
             if grown is None:
                 return []
-            grown.written_bytes = grown.written_keys = 0
+            grown.checked = grown.totals()
             self._current = grown, Measurement(self._store.engine, grown.meta, self._limits)
         region, measurement = self._current
         if measurement.step():

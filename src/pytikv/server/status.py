@@ -23,6 +23,7 @@ from pytikv.server.metrics.exposition import MetricsPage
 from pytikv.server.metrics.store import StoreMetrics
 from pytikv.server.storage.limits import MAX_ENTRY_BYTES
 from pytikv.server.storage.lock_waiting import MAX_WAIT_S, WAKE_UP_DELAY_S
+from pytikv.server.traffic import REPORT_S
 
 __all__ = ["StoreSettings", "status_handler", "timed"]
 
@@ -124,6 +125,7 @@ def _config(settings: StoreSettings) -> dict[str, Any]:
         "pd": {"endpoints": list(settings.pd_endpoints)},
         "raftstore": {
             "sync-log": settings.sync,
+            "pd-heartbeat-tick-interval": _duration(REPORT_S),
             "pd-store-heartbeat-tick-interval": _duration(settings.heartbeat_s),
             "raft-entry-max-size": _size(MAX_ENTRY_BYTES),
         },

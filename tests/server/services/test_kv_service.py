@@ -28,6 +28,7 @@ from pytikv.server.pd.server import PdServer
 from pytikv.server.raftstore.context import TimestampPool
 from pytikv.server.services import hot_requests
 from pytikv.server.services.batch_commands import BatchCommands
+from pytikv.server.services.exec_details import VALUE_HEADS
 from pytikv.server.services.kv_service import KvService
 from pytikv.server.services.results import Blocking, Durable
 from pytikv.server.services.tikv import AsyncKvService, tikv_routes
@@ -80,9 +81,9 @@ def test_hot_requests_are_decoded_like_protobuf(context: bytes, key: bytes, valu
     assert hot_requests.split_get(request) == ((ctx, key, cf.encode()) if key else None)
     request = head + kvrpcpb.RawPutRequest(key=key, value=value, cf=cf).SerializeToString()
     assert hot_requests.split_put(request) == ((ctx, key, value, cf.encode()) if key else None)
-    answer = kvrpcpb.RawGetResponse.FromString(hot_requests.encode_value(value))
+    answer = kvrpcpb.RawGetResponse.FromString(VALUE_HEADS[len(value)] + value)
     assert answer == kvrpcpb.RawGetResponse(value=value)
-    assert kvrpcpb.GetResponse.FromString(hot_requests.encode_value(value)) == kvrpcpb.GetResponse(value=value)
+    assert kvrpcpb.GetResponse.FromString(VALUE_HEADS[len(value)] + value) == kvrpcpb.GetResponse(value=value)
 
 
 @given(context=st.binary(max_size=200), key=bodies, version=st.integers(0, (1 << 64) - 1), tail=st.binary(max_size=4))

@@ -218,6 +218,7 @@ class PdServer:
             request.bytes_read,
             request.keys_written,
             request.keys_read,
+            max(0, request.interval.end_timestamp - request.interval.start_timestamp),
         )
         self.regions.report(info)
 

@@ -1,7 +1,8 @@
 """Reports a store and its leaders' regions to PD, and executes PD's orders.
 
-A region is reported when its leader, members or borders change, and all of them every `_ALL_S`. PD responds with one
-order at a time: add, promote or remove a member, transfer the leadership, or split.
+A region is reported when its leader, members or borders change, every `REPORT_S` while it has traffic, and
+otherwise every `_ALL_S`. PD responds with one order at a time: add, promote or remove a member, transfer the
+leadership, or split.
 
 Source: TiKV components/raftstore/src/store/worker/pd.rs.
 """
@@ -23,6 +24,7 @@ from pytikv.server.raftstore.admin import Admin
 from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.store import RaftStore
 from pytikv.server.regions import RegionError
+from pytikv.server.traffic import IDLE, REPORT_S, Traffic
 from pytikv.wire.calls import ClientStream
 from pytikv.wire.errors import RpcError
 
@@ -64,6 +66,9 @@ class PdWorker:
         self._rt, self._pd, self._raft, self._admin, self._stats = rt, pd, raft, admin, stats
         self._told: dict[int, tuple[metapb.Region, int, frozenset[int]]] = {}
         self._all_at = self._store_at = 0.0
+        self._traffic: dict[int, Traffic] = {}
+        """The last measurement of each region that had traffic."""
+        self._traffic_at = rt.now()
         self._is_stopping = False
 
     def start(self) -> None:
@@ -109,6 +114,7 @@ class PdWorker:
             self._all_at = now
             self._told.clear()
             self._raft.changed.update(self._raft.peers)
+        busy = self._measure(now) if now - self._traffic_at >= REPORT_S else set()
         changed, self._raft.changed, has_news = self._raft.changed, {}, False
         for peer in changed.values():
             if self._waits_for_parts(peer, now):
@@ -116,11 +122,27 @@ class PdWorker:
                 has_news = True
                 continue
             state = (peer.region, peer.node.raft.term, _pending(peer)) if peer.is_leader else None
-            if state is not None and self._told.get(peer.region_id) != state:
+            if state is None:
+                continue
+            is_new = self._told.get(peer.region_id) != state
+            if is_new or peer.region_id in busy:
                 self._told[peer.region_id] = state
                 self._pd.region_heartbeat(stream, self._describe(peer, now))
-                has_news = True
+                has_news |= is_new
         return has_news
+
+    def _measure(self, now: float) -> set[int]:
+        """Measure the traffic of all leaders. Return the regions to report: they have traffic, or just had some."""
+        elapsed_s, self._traffic_at = now - self._traffic_at, now
+        before, self._traffic = self._traffic, {}
+        for peer in self._raft.peers.values():
+            if peer.serving is not None:
+                traffic = peer.serving.service.store.regions.entries[0].take_traffic(elapsed_s)
+                if traffic != IDLE:
+                    self._traffic[peer.region_id] = traffic
+            if peer.region_id in self._traffic or peer.region_id in before:
+                self._raft.changed[peer.region_id] = peer
+        return before.keys() | self._traffic.keys()
 
     @staticmethod
     def _waits_for_parts(peer: Peer, now: float) -> bool:
@@ -131,13 +153,18 @@ class PdWorker:
         return False
 
     def _describe(self, peer: Peer, now: float) -> pdpb.RegionHeartbeatRequest:
-        size = peer.log.size
+        size, traffic, time_s = peer.log.size, self._traffic.get(peer.region_id, IDLE), int(self._rt.time())
         request = pdpb.RegionHeartbeatRequest(
             region=peer.region,
             leader=peer.own,
             term=peer.node.raft.term,
             approximate_size=max(1, size.size_bytes),
             approximate_keys=size.keys,
+            bytes_written=traffic.written_bytes,
+            bytes_read=traffic.read_bytes,
+            keys_written=traffic.written_keys,
+            keys_read=traffic.read_keys,
+            interval=pdpb.TimeInterval(start_timestamp=max(0, time_s - REPORT_S), end_timestamp=time_s),
         )
         pending = _pending(peer)
         request.pending_peers.extend(other for other in peer.region.peers if other.id in pending)

@@ -8,8 +8,6 @@ from __future__ import annotations
 
 import functools
 
-from pytikv.codec.envelope import varint
-
 NOT_FOUND = b"\x20\x01"
 """The response for a missing key, in RawGetResponse and GetResponse."""
 
@@ -18,11 +16,6 @@ _KEY = 0x12
 _VERSION = 0x18
 _FIELD_3 = 0x1A
 _FIELD_4 = 0x22
-
-
-def encode_value(value: bytes) -> bytes:
-    """Encode the RawGetResponse or GetResponse for a value."""
-    return b"\x1a" + varint(len(value)) + value if value else b""
 
 
 def _length(data: bytes, pos: int) -> tuple[int, int]:

@@ -165,7 +165,13 @@ class KvService:
             value = self._get(key, cf.decode() if cf else "")
         except (StorageRefusal, StorageError, UnicodeDecodeError):
             return self._raw_get_slowly(data)
-        body = hot_requests.NOT_FOUND if value is None else hot_requests.encode_value(value)
+        if value is None:
+            body = hot_requests.NOT_FOUND
+        else:
+            size = len(value)
+            body = VALUE_HEADS[size] + value
+            region.read_bytes += len(key) + size
+            region.read_keys += 1
         return self._pending.gate(key, body) if self._pending.is_any else body
 
     def _raw_get_slowly(self, data: bytes, context: bytes | None = None) -> Result:
@@ -232,7 +238,10 @@ class KvService:
             body = _NOT_FOUND
         else:
             size = len(value)
-            body = VALUE_HEADS[size] + value + FOUND_DETAILS[(len(key) // 8 + 1) * 9 + size]
+            with_key = (len(key) // 8 + 1) * 9 + size
+            body = VALUE_HEADS[size] + value + FOUND_DETAILS[with_key]
+            region.read_bytes += with_key
+            region.read_keys += 1
         return self._pending.gate(key, body) if self._pending.is_any else body
 
     def _is_late(self, claim: Claim) -> bool:

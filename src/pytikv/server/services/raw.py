@@ -90,6 +90,7 @@ class RawCommands:
             response.not_found = True
         else:
             response.value = value
+            count_read(claim.region, len(request.key) + len(value))
         return 0
 
     def batch_get(self, request: kvrpcpb.RawBatchGetRequest, response: kvrpcpb.RawBatchGetResponse) -> int:
@@ -97,7 +98,7 @@ class RawCommands:
         region = self._claim(request.context, "raw_batch_get", request.keys).region
         outside = {key for key in request.keys if not region.contains(self.region_key(key))}
         if not outside:
-            _fill(response.pairs, self._raw.batch_get(request.keys, request.cf))
+            _fill(region, response.pairs, self._raw.batch_get(request.keys, request.cf))
             return 0
         found = dict(self._raw.batch_get([key for key in request.keys if key not in outside], request.cf))
         for key in request.keys:
@@ -134,7 +135,7 @@ class RawCommands:
             cf=request.cf,
             within=region.bounds,
         )
-        _fill(response.kvs, pairs)
+        _fill(region, response.kvs, pairs)
         return 0
 
     def batch_scan(self, request: kvrpcpb.RawBatchScanRequest, response: kvrpcpb.RawBatchScanResponse) -> int:
@@ -159,7 +160,7 @@ class RawCommands:
                 cf=request.cf,
                 within=region.bounds,
             )
-            _fill(response.kvs, pairs)
+            _fill(region, response.kvs, pairs)
         if not bounds:
             self._raw.scan(b"", b"", 0, cf=request.cf)
         return 0
@@ -201,7 +202,9 @@ class RawCommands:
         region = self._claim(request.context, "raw_delete", (request.key,), is_blind_write=not request.for_cas).region
         self._check_write(region, (request.key,))
         self._check_change(request.cf, (request.key,))
-        return self._raw.delete(request.key, cf=request.cf, for_cas=request.for_cas)
+        ticket = self._raw.delete(request.key, cf=request.cf, for_cas=request.for_cas)
+        count(region, len(request.key))
+        return ticket
 
     def batch_delete(self, request: kvrpcpb.RawBatchDeleteRequest, response: kvrpcpb.RawBatchDeleteResponse) -> int:
         """RawBatchDelete."""
@@ -210,7 +213,9 @@ class RawCommands:
         ).region
         self._check_write(region, request.keys)
         self._check_change(request.cf, request.keys)
-        return self._raw.batch_delete(request.keys, cf=request.cf, for_cas=request.for_cas)
+        ticket = self._raw.batch_delete(request.keys, cf=request.cf, for_cas=request.for_cas)
+        count(region, sum(map(len, request.keys)), len(request.keys))
+        return ticket
 
     def delete_range(self, request: kvrpcpb.RawDeleteRangeRequest, response: kvrpcpb.RawDeleteRangeResponse) -> int:
         """RawDeleteRange, within one region."""
@@ -258,16 +263,25 @@ def check_seek(region: RegionEntry, border: bytes) -> None:
 
 
 def count(region: RegionEntry, size_bytes: int, keys: int = 1) -> None:
-    """Count data written to a region, for the split checker."""
+    """Count data written to a region, for the split checker and for PD."""
     region.written_bytes += size_bytes
     region.written_keys += keys
+
+
+def count_read(region: RegionEntry, size_bytes: int, keys: int = 1) -> None:
+    """Count data read from a region, for PD."""
+    region.read_bytes += size_bytes
+    region.read_keys += keys
 
 
 def _bounds(start_key: bytes, end_key: bytes, reverse: bool) -> tuple[bytes, bytes]:
     return (end_key, start_key) if reverse else (start_key, end_key)
 
 
-def _fill(field: Any, pairs: Iterable[tuple[bytes, bytes]]) -> None:
-    add = field.add
+def _fill(region: RegionEntry, field: Any, pairs: Iterable[tuple[bytes, bytes]]) -> None:
+    """Add pairs that were read from a region to a response."""
+    add, before, size_bytes = field.add, len(field), 0
     for key, value in pairs:
         add(key=key, value=value)
+        size_bytes += len(key) + len(value)
+    count_read(region, size_bytes, len(field) - before)

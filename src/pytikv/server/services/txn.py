@@ -32,7 +32,7 @@ from pytikv.server.services.clock import ServiceClock
 from pytikv.server.services.errors import REFUSALS, refusal_body
 from pytikv.server.services.exec_details import details_field, opened, read_parts, write_header, write_parts
 from pytikv.server.services.pending_writes import PendingWrites
-from pytikv.server.services.raw import check_seek, count
+from pytikv.server.services.raw import check_seek, count, count_read
 from pytikv.server.services.requests import check_cluster, decode, encode
 from pytikv.server.services.results import Blocking, Durable, Queued, Result, Waits
 from pytikv.server.storage.api_version import check_txn_keys, check_txn_range
@@ -306,7 +306,13 @@ class TxnCommands:
         region: RegionEntry | None,
         done: Done,
     ) -> bytes | Durable:
-        body = plan.open(encode(done.response), cost)
+        encoded = encode(done.response)
+        body = plan.open(encoded, cost)
+        if plan.rpc.is_snapshot_read and region is not None:
+            if cost.scanned is not None:
+                count_read(region, cost.scanned[2], cost.scanned[1])
+            elif isinstance(done.response, kvrpcpb.ScanResponse):
+                count_read(region, len(encoded), len(done.response.pairs))
         if plan.counts is not None:
             self._metrics.changed(plan.counts, cost, len(keys))
             if not done.ticket:

@@ -118,7 +118,9 @@ class HotRegion(NamedTuple):
     store_id: int
     bytes_rate: float
     query_rate: float
+    """0 if it is unknown."""
     share: float
+    is_only_store: bool = False
 
 
 class Lock(NamedTuple):

@@ -36,6 +36,7 @@ from pytikv.settings.url import is_loopback
 from pytikv.tools.doctor import evidence as ev
 from pytikv.tools.doctor.data import has_transactional_data
 from pytikv.tools.doctor.forwarders import with_forwarder
+from pytikv.tools.doctor.heartbeats import DEFAULT_HEARTBEAT_S, heartbeat_s
 from pytikv.tools.doctor.leaders import find_leaders
 from pytikv.tools.doctor.site import EMBEDDED, CannotCheck, Site
 from pytikv.tools.doctor.sockets import get_json, peer_certificate
@@ -45,6 +46,7 @@ from pytikv.wire.errors import RpcError
 _REGION_PAGES: Final = 16
 _PAGE: Final = 1024
 _PROBES: Final = 20
+_BUSIEST: Final = 64
 _HTTP_S: Final = 2.0
 # The margin lets a request time out before its check does, so that the error names the address.
 _MARGIN_S: Final = 0.2
@@ -314,15 +316,37 @@ async def balance(site: Site, deadline: float) -> ev.Balance:
 
 
 async def hotspots(site: Site, deadline: float) -> list[ev.HotRegion]:
-    site.need_cluster()
+    """Read PD's hot regions. An empty list proves nothing, so the regions' last reports are then read instead.
+
+    The list takes some minutes to fill, and with TiKV 8.5.7 that of reads has stayed empty under heavy batch gets.
+    """
+    metas = await site.need_cluster().pd.get_all_stores(deadline)
+    interval_s: float | None = None
     found: list[ev.HotRegion] = []
     for kind in ("read", "write"):
         try:
-            page = await _pd_page(site, f"/pd/api/v1/hotspot/regions/{kind}", deadline)
-            found += _hot_regions(kind, page)
+            hot = _hot_regions(kind, await _pd_page(site, f"/pd/api/v1/hotspot/regions/{kind}", deadline))
+            if not hot:
+                page = await _pd_page(site, f"/pd/api/v1/regions/{kind}flow?limit={_BUSIEST}", deadline)
+                if hot := _busy_regions(kind, page):
+                    interval_s = interval_s or await site.rt.run_blocking(heartbeat_s, metas, site.config)
+                    interval_s = interval_s or DEFAULT_HEARTBEAT_S
+                    hot = [one._replace(bytes_rate=one.bytes_rate / interval_s) for one in hot]
         except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
             raise CannotCheck(f"PD does not report hot regions ({error})") from error
+        found += (one._replace(is_only_store=len(metas) == 1) for one in hot)
     return sorted(found, key=lambda one: (one.share, one.bytes_rate), reverse=True)
+
+
+def _busy_regions(kind: str, page: dict[str, Any]) -> list[ev.HotRegion]:
+    """Return the regions that have traffic, with the bytes of their last heartbeat in place of a rate."""
+    field = "read_bytes" if kind == "read" else "written_bytes"
+    busy = [region for region in page["regions"] or () if region.get(field)]
+    total = sum(region[field] for region in busy)
+    return [
+        ev.HotRegion(kind, int(one["id"]), int(one["leader"].get("store_id", 0)), one[field], 0.0, one[field] / total)
+        for one in busy
+    ]
 
 
 def _hot_regions(kind: str, page: dict[str, Any]) -> list[ev.HotRegion]:

@@ -273,21 +273,20 @@ def balance(found: ev.Balance) -> list[Finding]:
 
 
 def hotspots(found: Sequence[ev.HotRegion]) -> list[Finding]:
-    """A region with most of the traffic is a bottleneck."""
+    """A region with most of the traffic is a bottleneck, if there are other stores that could take some."""
     findings = []
     for one in found[:3]:
         is_much = one.bytes_rate > (1 << 20) or one.query_rate > 1_000
         if is_much and one.share > 0.5:
+            requests = f" {one.query_rate:,.0f} requests/s," if one.query_rate else ""
             shown = (
                 f"{one.share:.0%} of the {one.kind} traffic of hot regions: {byte_size(one.bytes_rate)}/s,"
-                f" {one.query_rate:,.0f} requests/s, on store {one.store_id}",
+                f"{requests} on store {one.store_id}",
             )
-            advice = (
-                f"`pytikv regions` shows its keys. Split it (client.split), add a prefix to ascending keys,"
-                f"{' or read from replicas (replica_read)' if one.kind == 'read' else ' or write in batches'}"
-            )
-            findings.append(Finding(WARNING, f"region {one.region_id} is hot", shown, advice))
-    return findings or [Finding(OK, f"no region stands out ({len(found)} with notable traffic)")]
+            advice = "`pytikv heat` names its tables and keys, and says what helps"
+            severity = INFO if one.is_only_store else WARNING
+            findings.append(Finding(severity, f"region {one.region_id} is hot", shown, advice))
+    return findings or [Finding(OK, "no region stands out in the stores' last reports")]
 
 
 def locks(found: ev.Locks) -> list[Finding]:

@@ -23,6 +23,7 @@ from pytikv.server.pd.errors import PdError
 from pytikv.server.pd.http.call import Call, PageError
 from pytikv.server.pd.http.cluster import CLUSTER_CHANGES, CLUSTER_PAGES, health
 from pytikv.server.pd.http.config import CONFIG_CHANGES, CONFIG_PAGES
+from pytikv.server.pd.http.hotspots import HOTSPOT_PAGES
 from pytikv.server.pd.http.keyspaces import KEYSPACE_CHANGES, KEYSPACE_PAGES, v2_json
 from pytikv.server.pd.http.operators import OPERATOR_COMMANDS, OPERATOR_PAGES
 from pytikv.server.pd.http.regions import REGION_PAGES
@@ -68,6 +69,7 @@ def _routes() -> dict[_Path, dict[str, _Route]]:
     add(v1, RESOLVED_PAGES, {}, needs_store=True)
     add(v1, STORE_PAGES, STORE_CHANGES, needs_store=True)
     add(v1, CLUSTER_PAGES, CLUSTER_CHANGES)
+    add(v1, HOTSPOT_PAGES, {})
     add(v1, CONFIG_PAGES, CONFIG_CHANGES)
     add(v1, SCHEDULER_PAGES, SCHEDULER_CHANGES)
     add(v1, OPERATOR_PAGES, OPERATOR_COMMANDS, writes=False)

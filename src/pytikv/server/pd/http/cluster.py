@@ -1,9 +1,4 @@
-"""The endpoints of PD's HTTP API about the PD itself and the whole cluster: members, health, version, hot spots, GC.
-
-``hotspot/...`` returns the response of an idle cluster, with all rates 0, which here means *not measured*. Reports
-contain no traffic by region (`RegionInfo`), because counting it would cost every request, and this PD does not move hot
-regions.
-"""
+"""The endpoints of PD's HTTP API about the PD itself and the whole cluster: members, health, version, GC."""
 
 from __future__ import annotations
 
@@ -12,7 +7,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from pytikv.server.http import HttpResponse
-from pytikv.server.pd.http.call import Call, PageError, go_number
+from pytikv.server.pd.http.call import Call, PageError
 from pytikv.server.pd.members import VERSION, member
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.state.gc import FOREVER_S, GC_WORKER
@@ -81,32 +76,6 @@ def _cluster_status(call: Call) -> Any:
     return {"raft_bootstrap_time": go_time(pd.bootstrap_s), **shown} if pd.is_bootstrapped else shown
 
 
-def _hot_regions(call: Call) -> Any:
-    names = [f"{of}_{what}" for of in ("store", "total_flow") for what in ("bytes", "keys", "query", "cpu")]
-    idle = {**dict.fromkeys(names, 0), "regions_count": 0, "statistics": []}
-    known = {str(store.meta.id) for store in call.pd.stores.all(exclude_tombstones=True)}
-    stores = dict.fromkeys(sorted(known, key=int) if not call.values("store_id") else _wanted(call, known), idle)
-    return {"as_peer": stores, "as_leader": stores}
-
-
-def _wanted(call: Call, known: set[str]) -> list[str]:
-    """Return the stores in the query. Raises PageError."""
-    for text in call.values("store_id"):
-        try:
-            store_id = go_number(text)
-        except ValueError:
-            raise PageError(400, f"invalid store id: {text}") from None
-        if str(store_id) not in known:
-            raise PageError(500, f"[PD:core:ErrStoreNotFound]store {store_id} not found")
-    return call.values("store_id")
-
-
-def _hot_stores(call: Call) -> Any:
-    names = [f"{what}-{way}-rate" for what in ("bytes", "keys", "query") for way in ("write", "read")]
-    stores = {str(store.meta.id): 0 for store in call.pd.stores.all(exclude_tombstones=True)}
-    return dict.fromkeys([*names, "cpu-read-rate"], stores)
-
-
 def _gc(call: Call) -> Any:
     """Return the safe points of services.
 
@@ -156,11 +125,6 @@ CLUSTER_PAGES: Final[dict[str, Callable[[Call], Any]]] = {
     "status": _status,
     "cluster": _cluster,
     "cluster/status": _cluster_status,
-    "hotspot/regions/read": _hot_regions,
-    "hotspot/regions/write": _hot_regions,
-    "hotspot/stores": _hot_stores,
-    "hotspot/regions/history": _fixed({"history_hot_region": []}),
-    "hotspot/buckets": _fixed({}),
     "gc/safepoint": _gc,
     "replication_mode/status": _fixed(
         {"mode": "majority", "dr-auto-sync": {"label_key": "", "state": "", "acid_consistent": False}}

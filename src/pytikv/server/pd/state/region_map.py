@@ -15,6 +15,7 @@ from pytikv.rt.locks import mutex
 from pytikv.server.pd.errors import PdError
 from pytikv.server.pd.state.regions import MAX_SCAN, RegionInfo, RegionTree, StaleRegion
 from pytikv.server.pd.state.storage import REGION_PREFIX, MetaStorage, u64_key
+from pytikv.server.traffic import REPORT_S, Traffic
 
 __all__ = ["RegionMap"]
 
@@ -56,6 +57,14 @@ class RegionMap:
                 changes[u64_key(REGION_PREFIX, region.id)] = region.SerializeToString()
                 self._storage.write(changes, sync=False)
             return True
+
+    def report_traffic(self, region_id: int, traffic: Traffic) -> None:
+        """Apply the traffic that a store in this process reports. Does not wait for the disk."""
+        with self._mutex:
+            known = self._tree.get(region_id)
+            if known is not None:
+                known.written_bytes, known.read_bytes, known.written_keys, known.read_keys = traffic
+                known.interval_s = REPORT_S
 
     def add_first(self, region: metapb.Region) -> None:
         """Add the region of the bootstrap, which is already on disk."""

@@ -43,6 +43,8 @@ class RegionInfo:
     read_bytes: int = 0
     written_keys: int = 0
     read_keys: int = 0
+    interval_s: int = 0
+    """The time in which the bytes and keys were written and read. 0: unknown."""
 
     def is_like(self, report: pdpb.RegionHeartbeatRequest) -> bool:
         """Return whether `report` has the same borders, leader and replicas, in the same state."""
