@@ -75,6 +75,7 @@ nav:
       - Metrics, traces and logs: howto/observe.md
       - Dashboards and alerts: howto/monitoring.md
       - Find what is slow: howto/find-bottlenecks.md
+      - See which table is hot: howto/heat.md
       - Benchmark a cluster: howto/bench.md
       - Back up a store: howto/backup.md
       - Restore after an accident: howto/restore.md

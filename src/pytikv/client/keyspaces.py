@@ -19,7 +19,7 @@ from pytikv.errors import InvalidArgument, Outcome, ServerError, UnsupportedBySe
 from pytikv.rt.caller import CallerRuntime
 from pytikv.settings.client_config import ClientConfig
 
-__all__ = ["Keyspace", "create_keyspace", "list_keyspaces"]
+__all__ = ["Keyspace", "create_keyspace", "keyspaces_of", "list_keyspaces"]
 
 T = TypeVar("T")
 
@@ -40,7 +40,7 @@ class Keyspace(NamedTuple):
 
 def list_keyspaces(url: str) -> list[Keyspace]:
     """Return all keyspaces, ordered by id. Raises like `connect`, and UnsupportedByServer with API v1."""
-    return _with_cluster(url, {}, _list)
+    return _with_cluster(url, {}, keyspaces_of)
 
 
 def create_keyspace(url: str, name: str, **options: Any) -> tuple[Keyspace, bool]:
@@ -93,7 +93,8 @@ def _with_cluster(
         rt.close()
 
 
-async def _list(cluster: Cluster, config: ClientConfig, deadline: float) -> list[Keyspace]:
+async def keyspaces_of(cluster: Cluster, config: ClientConfig, deadline: float) -> list[Keyspace]:
+    """Return the keyspaces of a connected cluster, ordered by id."""
     found: list[Keyspace] = []
     while True:
         first = found[-1].id + 1 if found else 0

@@ -31,6 +31,7 @@ COMMANDS: Final = {
     "topology": ["regions", "stores"],
     "config": ["config"],
     "doctor": ["doctor"],
+    "heat": ["heat"],
     "bench": ["bench"],
     "monitoring": ["monitoring"],
     "k8s": ["k8s"],

@@ -132,6 +132,7 @@ def metrics_address(text: str) -> tuple[str, int]:
 def _run(url: str, plan: Plan, keep_s: float) -> tuple[DemoReport, TrafficReport | None]:
     from pytikv.tools.demo.run import Demo
     from pytikv.tools.demo.traffic import Traffic
+    from pytikv.tools.demo.travellers import travellers
 
     with transaction_client(url, timeout=60.0) as db, output.progress(known=True) as bar:
         shown = _Bar(bar)
@@ -139,7 +140,9 @@ def _run(url: str, plan: Plan, keep_s: float) -> tuple[DemoReport, TrafficReport
         if not keep_s or not report.ok:
             return report, None
         shown.stage(f"traffic for {keep_s:,.0f} s", None)
-        with raw_client(url) as client:
+        if not url.startswith("embedded:"):
+            output.note(f"to see which tables are hot: pytikv heat --url {shlex.quote(url)}")
+        with raw_client(url) as client, travellers(db, report.flights_by_carrier):
             traffic = Traffic(client, db, url=url)
             with contextlib.suppress(KeyboardInterrupt):
                 traffic.run(keep_s)

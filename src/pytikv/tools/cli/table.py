@@ -17,6 +17,7 @@ from pytikv.tools.cli.table_files import export, load
 from pytikv.tools.cli.table_listing import ls, show
 from pytikv.tools.cli.table_modules import NameArgument, PrefixOption, TablesOption, readable_table
 from pytikv.tools.cli.table_plan import apply, plan
+from pytikv.tools.cli.table_split import split
 from pytikv.tools.cli.table_upkeep import build_index, check, drop_index, migrate, sweep
 
 if TYPE_CHECKING:
@@ -178,6 +179,7 @@ def register(app: typer.Typer) -> None:
     add_command(group, build_index, "pytikv table build-index user age", panel=panel, name="build-index")
     add_command(group, drop_index, "pytikv table drop-index user age", panel=panel, name="drop-index")
     add_command(group, migrate, "pytikv table migrate user", panel=panel)
+    add_command(group, split, "pytikv table split order", panel=panel)
     add_command(group, sweep, "pytikv table sweep login", "pytikv table sweep login --every 60", panel=panel)
     add_command(
         group, load, "pytikv table load flight flights.csv.zip --null NA --max-errors 100 --resume state", panel=panel

@@ -1,0 +1,125 @@
+"""`heat`: draw which keyspaces, tables and indexes are written and read."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import os
+import signal
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from types import FrameType
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from pytikv.tools.cli import output
+from pytikv.tools.cli.failures import USAGE, Failure
+from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, add_command
+
+if TYPE_CHECKING:
+    from pytikv.tools.heat.recording import Recording
+
+
+def heat(
+    seconds: Annotated[
+        float | None,
+        typer.Option("--for", min=0, help="How long to sample. Default: until Ctrl-C on a terminal, otherwise once."),
+    ] = None,
+    every: Annotated[
+        float | None,
+        typer.Option(min=0.1, help="Time between samples. Default: the stores' heartbeat interval, at most 10 s."),
+    ] = None,
+    html: Annotated[
+        Path | None, typer.Option(dir_okay=False, help="Also write the picture as one page that needs no network.")
+    ] = None,
+    url: UrlOption = DEFAULT_URL,
+    as_json: JsonOption = False,
+) -> None:
+    """Draw the bytes written and read by key and time, with the names of keyspaces, tables and indexes.
+
+    Below the picture are the hottest ranges and what helps. The figures come from PD, and TiKV reports them only once a
+    minute. A URL with a keyspace shows only that keyspace. The command writes nothing to the cluster.
+    """
+    import asyncio
+
+    from pytikv.tools.heat import page
+    from pytikv.tools.heat.recording import Recording, record
+
+    if html is not None:
+        _check_writable(html)
+    is_live = sys.stdout.isatty() and not as_json
+    if seconds is None:
+        seconds = math.inf if is_live else 0.0
+    recording = Recording()
+    try:
+        with _sigterm_interrupts(), _view(recording) if is_live else contextlib.nullcontext(lambda: None) as update:
+            asyncio.run(record(url, recording, seconds, every, update))
+    except KeyboardInterrupt:
+        if not recording.history.samples:
+            raise
+    if html is not None:
+        html.write_text(page.html(recording), encoding="utf-8")
+    if as_json:
+        output.print_json(page.record(recording))
+        return
+    _print(recording)
+    if html is not None:
+        output.note(f"the page is in {html}")
+
+
+def _check_writable(path: Path) -> None:
+    """Raise Failure now, and not after a long run."""
+    if not (os.access(path, os.W_OK) if path.exists() else path.parent.is_dir() and os.access(path.parent, os.W_OK)):
+        raise Failure(f"{path} cannot be written", advice="check that its folder exists", code=USAGE)
+
+
+@contextlib.contextmanager
+def _sigterm_interrupts() -> Iterator[None]:
+    """Treat SIGTERM like Ctrl-C, so that `timeout` and service managers get the result too."""
+    if threading.current_thread() is not threading.main_thread():
+        yield
+        return
+
+    def interrupt(number: int, frame: FrameType | None) -> None:
+        # asyncio's handler cancels the samples at a safe point. A background job has none.
+        handler = signal.getsignal(signal.SIGINT)
+        (handler if callable(handler) else signal.default_int_handler)(number, frame)
+
+    before = signal.signal(signal.SIGTERM, interrupt)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGTERM, before)
+
+
+@contextlib.contextmanager
+def _view(recording: Recording) -> Iterator[Callable[[], None]]:
+    """Show the recording while it grows. Yields the function that draws it again."""
+    from rich.live import Live
+
+    from pytikv.tools.heat.terminal import draw
+
+    with Live("Taking the first sample", auto_refresh=False, transient=True, vertical_overflow="crop") as live:
+        yield lambda: live.update(draw(recording, live.console, is_live=True), refresh=True)
+
+
+def _print(recording: Recording) -> None:
+    from rich.console import Console
+
+    from pytikv.tools.heat.terminal import draw
+
+    console = Console()
+    # Long lines are left to the terminal, so that the commands in them can be copied.
+    console.print(draw(recording, console, is_live=False), soft_wrap=True)
+
+
+def register(app: typer.Typer) -> None:
+    examples = [
+        "pytikv heat",
+        "pytikv heat --for 600 --html heat.html",
+        "pytikv heat --url tikv://pd1:2379/shop --json",
+    ]
+    add_command(app, heat, *examples, panel="Operate")

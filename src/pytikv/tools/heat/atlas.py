@@ -1,0 +1,98 @@
+"""The names of key ranges, as text that is safe to print. No I/O."""
+
+from __future__ import annotations
+
+import contextlib
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Sequence
+from typing import Final, NamedTuple
+
+from pytikv.codec import memcomparable
+from pytikv.errors import InvalidArgument
+from pytikv.model.storage.tuples import Desc, decode
+from pytikv.tools.heat.parts import CATALOG, END, FIRST_SHARD, Part
+from pytikv.transfer.escape import escape
+
+__all__ = ["Atlas", "Label", "listed", "printable"]
+
+_LISTED: Final = 3
+_MAX_TEXT: Final = 64
+_KEYSPACE_BYTES: Final = 4
+
+
+class Label(NamedTuple):
+    """The name of a range: `shop`, `order`, `index customer`. The keyspace is empty if there is only the default."""
+
+    keyspace: str
+    name: str
+    detail: str
+
+    def __str__(self) -> str:
+        named = f"{self.name} ({self.detail})" if self.detail else self.name
+        return f"{self.keyspace}: {named}" if self.keyspace else named
+
+
+def printable(text: str, limit: int = _MAX_TEXT) -> str:
+    """Escape the characters that a terminal would obey or hide, and shorten a long text."""
+    shown = "".join(one if one.isprintable() else ascii(one)[1:-1] for one in text[: limit + 1])
+    return shown if len(shown) <= limit else f"{shown[: limit - 3]}..."
+
+
+def listed(names: Iterable[str]) -> str:
+    """Join the first distinct names, and count the others."""
+    distinct = list(dict.fromkeys(names))
+    shown = ", ".join(map(printable, distinct[:_LISTED]))
+    return f"{shown} and {len(distinct) - _LISTED:,} more" if len(distinct) > _LISTED else shown
+
+
+class Atlas:
+    """The known parts, which do not overlap. `has_keyspaces`: whether the cluster has API v2."""
+
+    def __init__(self, parts: Iterable[Part] = (), *, has_keyspaces: bool = False) -> None:
+        self.parts = sorted(parts, key=lambda part: part.start)
+        self._has_keyspaces = has_keyspaces
+        self._names_keyspaces = any(part.keyspace != "DEFAULT" for part in self.parts)
+        self._starts = [part.start for part in self.parts]
+        self._ends = [part.end for part in self.parts]
+
+    def parts_in(self, start: bytes, end: bytes) -> Sequence[Part]:
+        """Return the parts that overlap a range. Catalogs are tiny, so they count only if there is nothing else."""
+        found = self.parts[bisect_right(self._ends, start) : bisect_left(self._starts, end)]
+        return [part for part in found if part.detail != CATALOG] or found
+
+    def label(self, start: bytes, end: bytes) -> Label:
+        """Return the name of a range. It lists all that the range contains."""
+        parts = self.parts_in(start, end)
+        keyspace = listed(part.keyspace for part in parts) if self._names_keyspaces else ""
+        if len({(part.keyspace, part.name, part.place) for part in parts}) == 1:
+            return Label(keyspace, printable(parts[0].name), listed(part.detail for part in parts))
+        return Label(keyspace, listed(part.name for part in parts) or "other keys", "")
+
+    def keys(self, start: bytes, end: bytes) -> str:
+        """Describe which keys of its parts a range has. Empty if it has all."""
+        parts = self.parts_in(start, end)
+        first, last = (parts[0], parts[-1]) if parts else (Part(b"", END, ""),) * 2
+        words = [f"from {self._key(start, first)}"] if start > first.start else []
+        if end < last.end:
+            words.append(f"up to {self._key(end, last)}")
+        elif words:
+            words.append("to the end")
+        return " ".join(words)
+
+    def _key(self, border: bytes, part: Part) -> str:
+        # Raw keys of API v1 are the only borders that are not encoded.
+        with contextlib.suppress(ValueError):
+            border = memcomparable.decode(border)[0][_KEYSPACE_BYTES if self._has_keyspaces else 0 :]
+        if part.head and part.place is not None and not part.place.is_text and border.startswith(part.head):
+            # A store may split a region in the middle of a value.
+            with contextlib.suppress(InvalidArgument, ValueError):
+                return printable(_values(decode(border[len(part.head) :]), is_sharded=part.shards > 0))
+        return printable(escape(border[:_MAX_TEXT]))
+
+
+def _values(values: Sequence[object], *, is_sharded: bool) -> str:
+    plain = [value.value if isinstance(value, Desc) else value for value in values]
+    texts = [repr(value) if isinstance(value, (str, bytes)) else str(value) for value in plain]
+    if is_sharded and plain and isinstance(plain[0], int):
+        texts[0] = f"shard {plain[0] - FIRST_SHARD}"
+    return texts[0] if len(texts) == 1 else f"({', '.join(texts)})"

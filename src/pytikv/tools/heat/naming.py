@@ -1,0 +1,147 @@
+"""Find the tables of the keyspaces that have traffic. This only reads.
+
+A search costs a few requests for each table, and reads at most `discovery.MAX_OTHER_KEYS` keys of no table. It is
+repeated for tables that appear later, but rarely enough to take only a hundredth of the time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import time
+from collections.abc import AsyncIterator, Mapping, Sequence
+from typing import Any, Final
+
+from pytikv import AsyncRawClient, AsyncTransactionClient
+from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.codec import api, memcomparable
+from pytikv.errors import TikvError
+from pytikv.model.catalog.row import CatalogRow, marked_version
+from pytikv.model.schema.discovery import stored_tables
+from pytikv.model.schema.footprint import Place, footprint, place_of
+from pytikv.tools.heat.atlas import Atlas, printable
+from pytikv.tools.heat.parts import END, Part, table_parts
+from pytikv.tools.heat.spans import Span
+from pytikv.transfer.escape import escape
+
+__all__ = ["Namer", "keyspace_ranges"]
+
+_SEARCH_S: Final = 30.0
+_AGAIN_S: Final = 30.0
+_REST: Final = 100
+_AT_ONCE: Final = 8
+"""The most keyspaces to search after one sample."""
+
+
+def keyspace_ranges(keyspace_id: int) -> list[tuple[bytes, bytes]]:
+    """Return the region borders of a keyspace's raw keys, and those of its transactional keys."""
+    codecs = [api.v2(keyspace_id, is_raw=is_raw) for is_raw in (True, False)]
+    return [(codec.region_key(codec.prefix), codec.region_key(codec.end)) for codec in codecs]
+
+
+class Namer:
+    """Keeps `atlas` up to date. `keyspaces` has the ids by name, and is empty with API v1."""
+
+    def __init__(self, url: str, keyspaces: Mapping[str, int]) -> None:
+        self._url = url
+        self._ids = keyspaces
+        self._whole = {name: _whole(name, keyspace_id) for name, keyspace_id in self._ids.items()}
+        self._unsearched = Atlas(itertools.chain.from_iterable(self._whole.values()))
+        self._found: dict[str, list[Part]] = {}
+        self._next_at: dict[str, float] = {}
+        self.atlas = self._make_atlas()
+        self.problems: dict[str, str] = {}
+        """By keyspace: why some of its tables may have no name."""
+
+    def _make_atlas(self) -> Atlas:
+        parts = itertools.chain.from_iterable((self._whole | self._found).values())
+        return Atlas(parts, has_keyspaces=bool(self._ids))
+
+    async def look(self, busiest: Sequence[Span]) -> None:
+        """Search the keyspaces of some spans, the first ones first, unless that was done a short time ago."""
+        touched = (part.keyspace for span in busiest for part in self._unsearched.parts_in(span.start, span.end))
+        names = dict.fromkeys(touched) if self._ids else [""]
+        due = [name for name in names if time.monotonic() >= self._next_at.get(name, 0.0)]
+        due.sort(key=lambda name: name in self._next_at)
+        for name in due[:_AT_ONCE]:
+            began = time.monotonic()
+            self.problems.pop(name, None)
+            try:
+                async with asyncio.timeout(_SEARCH_S):
+                    self._found[name] = await self._search(name, busiest)
+            except (TikvError, TimeoutError, ValueError, TypeError, AttributeError) as error:
+                # The last three come from a damaged catalog row, or borders that are not those of transactions.
+                self.problems[name] = str(error) or f"the search took more than {_SEARCH_S:.0f} s"
+            self.atlas = self._make_atlas()
+            self._next_at[name] = began + max(_AGAIN_S, _REST * (time.monotonic() - began))
+
+    async def _search(self, name: str, busiest: Sequence[Span]) -> list[Part]:
+        options: dict[str, Any] = {"keyspace": name} if name else {}
+        codec = api.v2(self._ids[name], is_raw=False) if name else api.txn_v1()
+        async with AsyncTransactionClient.connect(self._url, **options) as db:
+            places, is_complete = await _places(db, _user_keys(codec, busiest))
+            parts = await _parts(await db.snapshot(), places)
+        if not is_complete:
+            self.problems[name] = "the search ended after many keys of no table"
+        found = [_with_borders(part, codec)._replace(keyspace=name) for part in parts]
+        if name:
+            async with AsyncRawClient.connect(self._url, **options) as raw:
+                if await _first_key(raw.scan(limit=1, keys_only=True)) is not None:
+                    found.append(self._whole[name][0])
+        return found
+
+
+def _whole(name: str, keyspace_id: int) -> list[Part]:
+    raw, transactional = keyspace_ranges(keyspace_id)
+    return [Part(*raw, "raw keys", keyspace=name), Part(*transactional, "transactional keys", keyspace=name)]
+
+
+def _with_borders(part: Part, codec: api.KeyCodec) -> Part:
+    start, end = codec.encode_range(part.start, b"" if part.end == END else part.end)
+    return part._replace(start=codec.region_border(start), end=codec.region_border(end) or END)
+
+
+def _user_keys(codec: api.KeyCodec, spans: Sequence[Span]) -> list[bytes]:
+    """Return those borders of the spans that are keys of a keyspace."""
+    keys = []
+    for border in (border for span in spans for border in span[:2]):
+        try:
+            keys.append(codec.decode_key(memcomparable.decode(border)[0]))
+        except ValueError:
+            continue
+    return keys
+
+
+async def _places(db: AsyncTransactionClient, hints: Sequence[bytes]) -> tuple[set[Place], bool]:
+    """Return the tables, and whether these are all. If the search ends early, `hints` are keys of further tables."""
+    found, is_complete = await stored_tables(db)
+    if not is_complete:
+        for head in {place.head for place in map(place_of, hints) if place and not place.is_text}:
+            found += (await stored_tables(db, head))[0]
+    return {Place(table.name, table.prefix, table.keys == "text") for table in found}, is_complete
+
+
+async def _parts(snapshot: AsyncSnapshot, places: set[Place]) -> list[Part]:
+    """Return the parts of the tables, and one for each range between them that has keys."""
+    catalogs = await snapshot.batch_get([place.catalog_key for place in places])
+    parts: list[Part] = []
+    taken = [(END, END)]
+    for place in places:
+        catalog = catalogs.get(place.catalog_key)
+        row, keys = CatalogRow.decode(catalog), footprint(place, catalog)
+        indexes = [name for name in row.indexes if not marked_version(name)]
+        parts += table_parts(place, indexes, int(row.rows.get("shards", 0)), has_groups=bool(row.rows.get("groups")))
+        taken += [*keys.data, *keys.notes, *keys.sequences, (place.catalog_key, place.catalog_key + b"\0")]
+    position = b""
+    for start, end in sorted(taken):
+        if position < start:
+            first = await _first_key(snapshot.scan(position, None if start == END else start, limit=1, keys_only=True))
+            if first is not None:
+                parts.append(Part(position, start, "other keys", f"such as {printable(escape(first), 24)}"))
+        position = max(position, end)
+    return parts
+
+
+async def _first_key(pairs: AsyncIterator[tuple[bytes, bytes]]) -> bytes | None:
+    keys = [key async for key, _ in pairs]
+    return keys[0] if keys else None
