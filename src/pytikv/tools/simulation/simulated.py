@@ -375,7 +375,8 @@ def ignore_leftovers(world: World) -> Iterator[None]:
             yield
             for connection in list(handle._open):
                 if isinstance(connection.rt, SimRuntime) and connection.rt.world is world:
-                    connection.abandon("its process died", forked=True)
+                    # Like a forked child, a dead process must not touch its connections.
+                    connection._leave_to_parent()
             gc.collect(1)
         finally:
             if was_enabled:
