@@ -192,9 +192,7 @@ def load(
     concurrency: int = _CONCURRENCY,
     on_progress: OnLoad | None = None,
 ) -> Any:
-    """Write rows into a table. They replace rows with the same keys.
-
-    A bad row or an error of the store is not raised. The report has it, and a warning is logged: check `is_complete`.
+    """Write rows into a table, replacing rows with the same keys. Bad rows are not raised: check `is_complete`.
 
     Args:
         db: The client.
