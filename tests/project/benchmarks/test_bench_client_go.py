@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import shutil
+import subprocess
+import sys
 
 import pytest
 
+import pytikv
 from tests.support.paths import ROOT
 
 pytestmark = [
@@ -45,3 +48,16 @@ def test_both_workers_do_the_same_work(monkeypatch: pytest.MonkeyPatch) -> None:
                 worker.run(case, 2)
                 requests = net.server.requests()
                 assert {kind: requests.get(kind, 0) for kind in expected} == expected, (worker.name, case)
+
+
+@pytest.mark.long
+def test_the_benchmark_for_tikv_runs_on_a_url_and_deletes_its_keys(new_place) -> None:
+    url = new_place("served v1").url
+    command = [sys.executable, ROOT / "benchmarks" / "on_tikv.py", url, "--turns=1", "--rounds=1", "--rows=1000"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    assert "| transaction of 1 key |" in done.stdout
+    assert "| `restore --table --as`, rows |" in done.stdout
+    assert "| raw get |" not in done.stdout
+    with pytikv.TransactionClient.connect(url) as db:
+        assert [list(db.snapshot().scan_prefix(prefix, limit=1)) for prefix in (b"bench_", b"\x02bench_")] == [[], []]
