@@ -57,7 +57,9 @@ def with_server() -> Callable[..., None]:
     def run(body: Callable[[PdCalls], Awaitable[None]], **options: Any) -> None:
         async def main() -> None:
             rt = AioRuntime()
-            server = Server(rt, ServeConfig(**{"addr": ANY, "pd_addr": ANY, "status_addr": ANY, **options}))
+            server = Server(
+                rt, ServeConfig(**{"addr": ANY, "pd_addr": ANY, "status_addr": ANY, **options}), splits_keyspaces=False
+            )
             await server.start()
             channel = ClientChannel(rt, address=f"127.0.0.1:{server.pd_port}")
             try:

@@ -38,7 +38,7 @@ from pytikv.server.pd.settings import Settings
 from pytikv.server.regions import RegionError
 from pytikv.server.services.kv_service import KvService
 from pytikv.server.services.tikv import tikv_routes
-from pytikv.server.splits import SplitChecker
+from pytikv.server.splits import SplitChecker, split_at
 from pytikv.server.storage.api_version import ApiVersion
 from pytikv.server.store import Store, open_store
 from pytikv.server.store_host import StoreHost
@@ -55,9 +55,20 @@ _log = logging.getLogger("pytikv.server")
 class Server(StoreHost[ServeConfig]):
     """PD and a store. After `await start()`, clients connect to `url`, until `await stop()`."""
 
-    def __init__(self, rt: Runtime, config: ServeConfig | None = None, *, engine: Engine | None = None) -> None:
-        """Create a server without opening anything. `engine`: use this instead of `config.path` (for simulations)."""
+    def __init__(
+        self,
+        rt: Runtime,
+        config: ServeConfig | None = None,
+        *,
+        engine: Engine | None = None,
+        splits_keyspaces: bool = True,
+    ) -> None:
+        """Create a server without opening anything. `engine`: use this instead of `config.path` (for simulations).
+
+        Without `splits_keyspaces`, a new server has one region, which suits tests of regions.
+        """
         super().__init__(rt, config or ServeConfig(), engine)
+        self._splits_keyspaces = splits_keyspaces
         self.pd: PdServer | None = None
         self.store: Store | None = None
 
@@ -115,7 +126,11 @@ class Server(StoreHost[ServeConfig]):
                 "add --api-version 2 for TTLs, watches and keyspaces: this new store has API v1, which lacks them%s",
                 "" if self.config.path is None else ". A directory keeps its version, so use an empty one",
             )
-        return open_store(engine, pd, ApiVersion(api or "1"), meta=self._store_meta, now_s=self.rt.time)
+        store = open_store(engine, pd, ApiVersion(api or "1"), meta=self._store_meta, now_s=self.rt.time)
+        if self._splits_keyspaces:
+            pd.on_new_keyspace = lambda: split_at(store, pd.keyspaces.borders())
+            pd.on_new_keyspace()
+        return store
 
     def _serve(self, pd: PdServer, store: Store) -> None:
         rt, counts = self.rt, PdMetrics(self.rt.now)

@@ -9,8 +9,10 @@ Source: TiKV components/raftstore/src/coprocessor/split_check.
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import heapq
+from collections.abc import Iterable
 from typing import Final
 
 from pytikv.proto import metapb_pb2 as metapb
@@ -18,7 +20,7 @@ from pytikv.server.engine.interface import CF_DEFAULT, CF_WRITE, Reader
 from pytikv.server.regions import RegionEntry, RegionError, without_timestamp
 from pytikv.server.store import Store
 
-__all__ = ["WATCH_SHARE", "Measurement", "SplitChecker", "SplitLimits"]
+__all__ = ["WATCH_SHARE", "Measurement", "SplitChecker", "SplitLimits", "split_at"]
 
 WATCH_SHARE: Final = 16
 _STEP_KEYS: Final = 4096
@@ -109,3 +111,14 @@ class SplitChecker:
         except RegionError:
             # A client has split the region meanwhile.
             return []
+
+
+def split_at(store: Store, borders: Iterable[bytes]) -> None:
+    """Make regions of a store without replicas begin at these region keys. Writes to disk."""
+    wanted = set(borders)
+    while missing := wanted - {entry.start_key for entry in store.regions.entries}:
+        region = store.regions.search(min(missing))
+        # A client may split the region meanwhile. The next turn sees its parts.
+        if region is not None:
+            with contextlib.suppress(RegionError):
+                store.split(region, [key for key in missing if region.contains(key)])

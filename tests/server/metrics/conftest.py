@@ -21,7 +21,9 @@ def running() -> Callable[..., None]:
     def run(body: Callable[[metric_endpoints.Running], Awaitable[None]], **options: Any) -> None:
         async def main() -> None:
             rt = AioRuntime()
-            server = Server(rt, ServeConfig(**{"addr": ANY, "pd_addr": ANY, "status_addr": ANY, **options}))
+            server = Server(
+                rt, ServeConfig(**{"addr": ANY, "pd_addr": ANY, "status_addr": ANY, **options}), splits_keyspaces=False
+            )
             await server.start()
             try:
                 await body(metric_endpoints.Running(server))

@@ -92,6 +92,8 @@ class PdServer:
         self.values = MetaValues(storage, self._writer)
         self.resource_groups = ResourceGroups(storage, self._writer, time, self.values)
         self.keyspaces = Keyspaces()
+        self.on_new_keyspace: Callable[[], None] = lambda: None
+        """Called in the thread that has created a keyspace, so that regions are split at its borders."""
         self._load_keyspaces()
 
     def _load_cluster(self, getrandbits: Callable[[int], int]) -> dict[str, Any]:
@@ -292,7 +294,9 @@ class PdServer:
     def create_keyspace(self, name: str, config: Mapping[str, str] | None = None) -> keyspacepb.KeyspaceMeta:
         """Create a keyspace. Writes to disk. Raises PdError for an invalid or used name."""
         with self._writer:
-            return self._save_keyspace(self.keyspaces.make(name, int(self._time()), config))
+            meta = self._save_keyspace(self.keyspaces.make(name, int(self._time()), config))
+        self.on_new_keyspace()
+        return meta
 
     def change_keyspace(
         self, name: str, change: Callable[[keyspacepb.KeyspaceMeta], keyspacepb.KeyspaceMeta]

@@ -67,8 +67,8 @@ def test_gc_resolves_locks_first(db: pytikv.TransactionClient, place: Place, lea
     later = db.begin(pessimistic=True)
     report = db.gc(0)
     assert report.resolved_locks == 2
-    # A real PD also splits regions at the borders of keyspaces, and garbage collection visits them all.
-    assert report.regions == 1 or (place.is_real and report.regions >= 5)
+    # PD splits regions at the borders of keyspaces, and garbage collection visits them all.
+    assert report.regions >= 5 if place.has_regions else report.regions == 1
     assert db.list_locks() == []
     assert db.snapshot().batch_get([b"a", b"b"]) == {b"a": b"1", b"b": b"1"}
     later.rollback()
@@ -245,7 +245,7 @@ def test_regions_are_split_where_they_are_not_yet(
     db.scatter(made, wait=True)
     assert db.split([b"y"], scatter=True, wait=True) != [] or not place.has_regions
     assert db.split([]) == []
-    assert at_first == 1 or place.is_real
+    assert at_first == (5 if place.options.get("api_version") == 1 else 1)
     regions = at_first + 4 if place.has_regions else 1
     seen: list[pytikv.Progress] = []
     # Each lock is its own primary. Another region could remove a shared primary before it is found and counted.

@@ -19,7 +19,7 @@ KINDS: dict[str, dict[str, Any]] = {"2PC": {"async_commit": False, "one_pc": Fal
 
 
 class Server:
-    """A server with two regions."""
+    """A server that has the keys in several regions."""
 
     def __init__(self, serving: Any) -> None:
         self.url = serving.url
@@ -85,7 +85,7 @@ def test_secondaries_are_committed_without_another_thread(
     assert all(sent)
     assert not started
     # Only the responses of the last transaction are left. The next call reads them.
-    assert len(background.unanswered) <= 2
+    assert len(background.unanswered) <= len(KEYS)
     db.snapshot().get(b"a")
     db.snapshot().get(b"z")
     until(lambda: not background.unanswered)

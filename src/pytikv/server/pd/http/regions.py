@@ -13,12 +13,12 @@ from collections.abc import Callable, Iterable
 from typing import Any, Final
 from urllib.parse import unquote_to_bytes
 
-from pytikv.codec import api
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.server.http import HttpResponse
 from pytikv.server.pd.errors import PdError
 from pytikv.server.pd.http.call import Call, PageError, go_number, unhex
 from pytikv.server.pd.server import PdServer
+from pytikv.server.pd.state.keyspaces import keyspace_ranges
 from pytikv.server.pd.state.regions import RegionInfo
 
 __all__ = ["REGION_PAGES", "find_region"]
@@ -163,14 +163,8 @@ def _of_keyspace(call: Call) -> HttpResponse:
         call.pd.keyspaces.by_id(keyspace_id)
     except PdError:
         raise PageError(400, "[PD:keyspace:ErrKeyspaceNotFound]keyspace does not exist") from None
-    found = [region for part in _keyspace_ranges(keyspace_id) for region in call.pd.regions.scan(*part, limit)]
+    found = [region for part in keyspace_ranges(keyspace_id) for region in call.pd.regions.scan(*part, limit)]
     return _regions(found[:limit] if limit > 0 else found)
-
-
-def _keyspace_ranges(keyspace_id: int) -> list[tuple[bytes, bytes]]:
-    """Return the ranges of a keyspace's raw and transactional keys."""
-    codecs = [api.v2(keyspace_id, is_raw=is_raw) for is_raw in (True, False)]
-    return [(codec.region_border(codec.prefix), codec.region_border(codec.end)) for codec in codecs]
 
 
 def _top(number: Callable[[RegionInfo], int]) -> Callable[[Call], HttpResponse]:

@@ -10,12 +10,13 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
+from pytikv.codec import api
 from pytikv.codec.api import DEFAULT_KEYSPACE_ID, MAX_KEYSPACE_ID
 from pytikv.proto import keyspacepb_pb2 as keyspacepb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.server.pd.errors import PdError
 
-__all__ = ["DEFAULT_KEYSPACE", "Keyspaces", "has_own_gc", "with_config", "with_state"]
+__all__ = ["DEFAULT_KEYSPACE", "Keyspaces", "has_own_gc", "keyspace_ranges", "with_config", "with_state"]
 
 DEFAULT_KEYSPACE: Final = "DEFAULT"
 _NAME: Final = re.compile(r"[-A-Za-z0-9_]{1,64}")
@@ -74,6 +75,16 @@ class Keyspaces:
     def all(self) -> list[keyspacepb.KeyspaceMeta]:
         """Return all keyspaces, ordered by id."""
         return [self._by_id[keyspace_id] for keyspace_id in sorted(self._by_id)]
+
+    def borders(self) -> set[bytes]:
+        """Return the region keys where keyspaces begin and end. PD splits regions there, with any API version."""
+        return {key for keyspace_id in list(self._by_id) for part in keyspace_ranges(keyspace_id) for key in part}
+
+
+def keyspace_ranges(keyspace_id: int) -> list[tuple[bytes, bytes]]:
+    """Return the ranges of a keyspace's raw and transactional keys, as region keys."""
+    codecs = [api.v2(keyspace_id, is_raw=is_raw) for is_raw in (True, False)]
+    return [(codec.region_border(codec.prefix), codec.region_border(codec.end)) for codec in codecs]
 
 
 def has_own_gc(config: Mapping[str, str | None]) -> bool:
