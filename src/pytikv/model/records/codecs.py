@@ -235,16 +235,16 @@ class RowCodec(Framing[R]):
         """Decode a record that has a single value. Raises RowError."""
         # `removeprefix` is faster than `startswith` and a slice.
         body = value.removeprefix(self.frame_head)
-        if self._whole is not None and len(body) < len(value):
+        if self._whole is not None:
             try:
-                return self._whole(body)
+                return self._whole(body if len(body) < len(value) else self.opened(value))
             except REFUSALS:
                 pass  # `decode` handles old fields, or raises a RowError that names the field
         return self.decode((value,))
 
-    def decode_page(self, values: Sequence[bytes]) -> list[R] | None:
+    def decode_page(self, values: Sequence[bytes], head: bytes | None = None) -> list[R] | None:
         """Decode records that each have a single value. None if one of them needs `decode`, which also names errors."""
-        typed, bodies = self.body.typed, self.bodies(values)
+        typed, bodies = self.body.typed, self.bodies(values, head)
         try:
             return None if typed is None or bodies is None else list(map(typed, bodies))
         except REFUSALS:

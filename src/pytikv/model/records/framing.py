@@ -79,6 +79,13 @@ class Framing(Generic[R]):
         except (IndexError, ValueError):
             raise self._truncated() from None
 
+    def head_like(self, value: bytes) -> bytes | None:
+        """Return how uncompressed values of the same version as this one begin, or None if it has no version."""
+        try:
+            return None if self.is_plain else self.frame_head[:1] + varint(_read_varint(value, 1)[0])
+        except (IndexError, ValueError):
+            return None
+
     def opened(self, value: bytes) -> bytes:
         """Return the body of a value, decompressed."""
         if self.is_plain or value.startswith(self.frame_head):

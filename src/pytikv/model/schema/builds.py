@@ -18,7 +18,7 @@ import functools
 from collections.abc import Sequence
 from typing import Any, Final
 
-from pytikv.client.txn.access import backend_of
+from pytikv.client.txn.access import backend_of, write_all
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -58,6 +58,7 @@ class Build:
         self._transitions = Transitions(self._declaration, backend_of(db))
         self._work = f"build {name}"
         self._began = 0
+        self._defaults = rows.stored.defaults_in(rows.schema.indexes[name])
 
     async def run(self, on_progress: OnProgress | None) -> Progress | None:
         """Build the index, or return None if it is ready. Raises RowError, UniqueViolation, SchemaError."""
@@ -173,9 +174,11 @@ class Build:
     async def _stable(self, txn: AsyncTransaction, found: Sequence[Found]) -> tuple[Sequence[StoredRow], bool]:
         """Store the values that the entries are computed from. Return the rows, and whether some were upgraded."""
         stored, index = self._stored, self._rows.schema.indexes[self._name]
-        rows: Sequence[StoredRow] = [stored.at(*pair) for pair in found]
+        rows: Sequence[StoredRow] = stored.all_at(dict(found))
         if stored.upgrades is not None or self._rows.can_drift or not stored.is_in_main(index):
             rows = await stored.whole(functools.partial(read_to_write, txn), rows)
+        elif not self._defaults:
+            return rows, False
         upgraded = {row.row_key for row in rows if stored.changed_by_upgrade(row, [self._name])}
         due = [row.encoded_key for row in rows if row.row_key in upgraded or self._is_unstable(row)]
         written = {
@@ -186,12 +189,14 @@ class Build:
             # The update has deleted the expired rows that were in its way.
             left = await read_to_write(txn, [row.row_key for row in rows])
             rows = [row for row in rows if row.row_key in left]
-        return [row._replace(values=written.get(row.row_key, row.values)) for row in rows], bool(upgraded)
+        rows = [
+            row._replace(values=written[row.row_key], record=None) if row.row_key in written else row for row in rows
+        ]
+        return rows, bool(upgraded)
 
     def _is_unstable(self, row: StoredRow) -> bool:
         """Tell whether the entries of a row depend on a default or a validator, which differ between releases."""
-        index = self._rows.schema.indexes[self._name]
-        return self._stored.lacks_fields(row, index) or self._rows.has_drifted(row)
+        return self._stored.lacks_fields(row, self._defaults) or self._rows.has_drifted(row)
 
     async def _entries(self, read: Read, rows: Sequence[StoredRow]) -> list[list[Entry]]:
         """Return the entries of each row. Raises RowError if the index cannot hold one."""
@@ -219,8 +224,8 @@ class Build:
         deleted = await self._end_duplicates(txn, wanted, there)
         entries = [entry for of_rows in wanted.values() for row_key, entry in of_rows.items() if row_key not in deleted]
         missing = [entry for entry in entries if there.get(entry.key) != entry.value]
-        for entry in missing:
-            await txn.put(entry.key, entry.value)
+        if missing:
+            await write_all(txn, {entry.key: entry.value for entry in missing})
         return len(missing)
 
     async def _end_duplicates(

@@ -195,7 +195,7 @@ class Check:
 
         async def look(snapshot: AsyncSnapshot, found: list[Found]) -> None:
             self._report.rows += len(found)
-            whole = await stored.whole(snapshot.batch_get, [stored.at(*pair) for pair in found])
+            whole = await stored.whole(snapshot.batch_get, stored.all_at(dict(found)))
             await self._deal_with(db, await self._wrong_rows(snapshot, names, whole))
 
         await Walk(db, self._pace).look(spans, look, self._tell)
@@ -235,7 +235,7 @@ class Check:
         wanted: list[Entry] = []
         for row in rows:
             try:
-                entries = layout.entries(stored.record(row.row_key, row.values), row.encoded_key, row.key, names)
+                entries = layout.entries(stored.record_of(row), row.encoded_key, row.key, names)
             except RowError as error:
                 named = stored.named(error, row.row_key)
                 problems.append(Problem("unreadable", "", row.row_key, None, named.key, str(named)))

@@ -115,7 +115,7 @@ class Maintenance(Generic[R]):
         work = f"build {mark}" if began else f"migrate {version}"
 
         async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
-            old = [self._stored.at(*pair) for pair in found if self._is_older(*pair)]
+            old = self._stored.all_at({key: value for key, value in found if self._is_older(key, value)})
             changed = await self._rewrite(txn, old, convert, keeps_unknown)
 
             def edit(row: CatalogRow) -> None:
@@ -169,10 +169,12 @@ class Maintenance(Generic[R]):
         changed: set[str] = set()
         records = []
         for row in await self._stored.whole(functools.partial(read_to_write, txn), old):
-            record = self._stored.record(row.row_key, row.values)
-            changed |= self._stored.changed_by_upgrade(row, self._rows.schema.indexes.keys() - changed)
-            record = record if convert is None else convert(record)
-            self._rows.records.check(record)
+            record = self._stored.record_of(row)
+            if self._stored.upgrades is not None:
+                changed |= self._stored.changed_by_upgrade(row, self._rows.schema.indexes.keys() - changed)
+            if convert is not None:
+                record = convert(record)
+                self._rows.records.check(record)
             if self._rows.encoded_of(record) != row.encoded_key:
                 fields = ", ".join(self._rows.schema.key_fields)
                 raise self._rows.records.error(f"cannot be migrated: convert changed a key ({fields}): {shown(record)}")

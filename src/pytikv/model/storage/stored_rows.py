@@ -96,10 +96,10 @@ class StoredRows(Generic[R]):
         return StoredRow(self._layout.key_of_row(row_key), self._layout.encoded_of_row(row_key), row_key, (value,))
 
     def all_at(self, found: Mapping[bytes, bytes]) -> list[StoredRow]:
-        """Like `at` for many rows. They come with their records, if all main values are whole, current rows."""
+        """Like `at` for many rows. They have their records, if all are whole, of one version and need no upgrade."""
         values = list(found.values())
         is_current = not self._schema.groups and (self.upgrades is None or not any(map(self.upgrades.is_due, values)))
-        decoded = self._codec.decode_page(values) if is_current else None
+        decoded = self._codec.decode_page(values, self._codec.head_like(values[0])) if is_current and values else None
         records: Sequence[Any] = [None] * len(values) if decoded is None else decoded
         key_of, encoded_of = self._layout.key_of_row, self._layout.encoded_of_row
         return [
@@ -129,6 +129,11 @@ class StoredRows(Generic[R]):
         except RowError as error:
             raise self.named(error, row_key) from error.__cause__
 
+    def record_of(self, row: StoredRow) -> R:
+        """Like `record`, for a whole row that may have its record already."""
+        found: R = self.record(row.row_key, row.values) if row.record is None else row.record
+        return found
+
     def untyped(self, values: Sequence[bytes]) -> dict[str, Any]:
         """Return the stored fields without their declared types, or none for protobuf. Raises RowError."""
         self._codec.stored_fields(values, ())
@@ -153,11 +158,14 @@ class StoredRows(Generic[R]):
             key = row_key
         return RowError(f"{error} (the row with the key {shown(key)})", table=error.table, field=error.field, key=key)
 
-    def lacks_fields(self, row: StoredRow, index: IndexSchema) -> bool:
-        """Tell whether the entries of a row may depend on a default, which can differ from read to read."""
+    def defaults_in(self, index: IndexSchema) -> list[str]:
+        """Return the fields with a default that the entries of an index may depend on."""
         fields, used = self._records.fields, {*index.fields, *index.covering}
         is_plain = index.where is None and used <= fields.keys()
-        names = [name for name, one in fields.items() if one.default is not None and (name in used or not is_plain)]
+        return [name for name, one in fields.items() if one.default is not None and (name in used or not is_plain)]
+
+    def lacks_fields(self, row: StoredRow, names: Sequence[str]) -> bool:
+        """Tell whether a row lacks one of some fields. Its default can differ from read to read."""
         try:
             return bool(names) and len(self._codec.stored_fields(row.values, names)) < len(names)
         except RowError:
