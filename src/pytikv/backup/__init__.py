@@ -13,7 +13,16 @@ from pytikv.errors import ConfigError
 
 try:
     from pytikv.backup.copying import copy
-    from pytikv.backup.errors import BackupDamaged, BackupError, PartsLost, RangeChanged, TakenOver, VerifyFailed
+    from pytikv.backup.errors import (
+        BackupDamaged,
+        BackupError,
+        ChangesLost,
+        PartsLost,
+        RangeChanged,
+        TakenOver,
+        VerifyFailed,
+    )
+    from pytikv.backup.following import Follow
     from pytikv.backup.job import Report
     from pytikv.backup.listing import BackupInfo, list_backups, prune_backups
     from pytikv.backup.markers import Unfinished, unfinished
@@ -29,6 +38,8 @@ __all__ = [
     "BackupDamaged",
     "BackupError",
     "BackupInfo",
+    "ChangesLost",
+    "Follow",
     "PartsLost",
     "RangeChanged",
     "Report",

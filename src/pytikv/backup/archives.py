@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Iterator, Mapping
+from typing import Literal
 
 from msgspec.structs import replace
 
@@ -10,10 +12,16 @@ from pytikv.backup import manifests
 from pytikv.backup.encryption import Identity
 from pytikv.backup.errors import BackupDamaged, BackupError
 from pytikv.backup.folders import Folder, Location
+from pytikv.backup.job import Job
+from pytikv.backup.logs import Log, Segment, has_log
 from pytikv.backup.manifests import MANIFEST, PLAN, File, Manifest, Outline
 from pytikv.backup.markers import MARKER_PREFIX
+from pytikv.backup.moments import show
+from pytikv.backup.overlays import Overlay
 from pytikv.backup.parts import Block, Part, unpack
 from pytikv.backup.spans import Span
+from pytikv.backup.steps import Write
+from pytikv.types import Timestamp
 
 
 def find_manifest(folder: Folder, sizes: Mapping[str, int]) -> Manifest | Outline:
@@ -38,7 +46,8 @@ def size_problem(folder: Folder, sizes: Mapping[str, int], part: Part | File) ->
 class Archive:
     """The manifest of a folder, and its parts. `identity` is needed if they are encrypted.
 
-    Raises BackupError if the folder holds no complete backup, or if the identity does not open it.
+    Raises BackupError if the folder holds no complete backup, or if the identity does not open it. After
+    `move_to`, the pairs are those of a later moment, and the archive must be closed.
     """
 
     def __init__(self, folder: Folder, identity: Location | None = None) -> None:
@@ -51,6 +60,51 @@ class Archive:
         self.plan = self.manifest.plan
         self.parts = self.manifest.parts
         self.catalogs = [key for part in self.parts for key in part.catalogs]
+        self.ts: int | None = self.plan.ts
+        """The timestamp of the transactional pairs."""
+        self.overlay: Overlay | None = None
+
+    def close(self) -> None:
+        """Delete the temporary file."""
+        if self.overlay is not None:
+            self.overlay.close()
+
+    @functools.cached_property
+    def log(self) -> Log | None:
+        """The log, if there is one. Raises BackupDamaged."""
+        return Log(self.folder, self._sizes, self.plan.id, self.plan.ts or 0) if has_log(self._sizes) else None
+
+    def changes(self, segment: Segment) -> list[Write]:
+        """Check a segment of the log, and return its changes. Raises BackupDamaged."""
+        assert self.log is not None
+        return self.log.read(segment, self._decrypt)
+
+    def move_to(self, moment: Timestamp | Literal["latest"], job: Job) -> None:
+        """Read the log up to a moment. Raises BackupError if it does not cover that moment."""
+        if (log := self.log) is None:
+            raise BackupError(f"the backup in {self.folder} has no log, which `backup --follow` writes: leave out --to")
+        ts = log.head.position if moment == "latest" else int(moment)
+        if log.end < ts <= log.head.position:
+            raise BackupDamaged(f"{log.missing}: put it in its place, or go only --to {log.end}")
+        if not log.start <= ts <= log.end:
+            covered = f"{show(log.start)} to {show(log.end)}"
+            raise BackupError(f"the backup in {self.folder} does not cover {show(ts)}, only the span from {covered}")
+        self.overlay = overlay = Overlay()
+        damage: list[tuple[int, str]] = []
+        segments, step = list(log.up_to(ts)), job.step("reading the log")
+
+        def add(at: int) -> None:
+            try:
+                changes = self.changes(segments[at])
+            except BackupDamaged as error:
+                return damage.append((segments[at - 1].position if at else log.start, str(error)))
+            overlay.add(changes, ts)
+            step.advance("txn", sum(change[0] <= ts for change in changes), 0)
+
+        step.run(add, range(len(segments)))
+        for sound, problem in sorted(damage):
+            raise BackupDamaged(f"{problem}: put a sound copy in its place, or go only --to {sound}")
+        self.ts, self.catalogs, job.report.changes = ts, overlay.catalogs(self.catalogs), step.report.pairs
 
     def _unseal(self, outline: Outline, secret: Identity | None) -> Manifest:
         recipients, where = outline.label.recipients, self.folder.path(MANIFEST)
@@ -91,6 +145,11 @@ class Archive:
 
     def read(self, part: Part, span: Span) -> Iterator[Block]:
         """Check a whole part, then iterate over its blocks, cut to `span`. Raises BackupDamaged."""
+        saved = self.read_saved(part, span)
+        return saved if self.overlay is None else self.overlay.blocks(span, saved)
+
+    def read_saved(self, part: Part, span: Span) -> Iterator[Block]:
+        """Like `read`, without the changes of the log."""
         try:
             found, blocks = unpack(
                 part.file, self.folder.read(part.file, part.size), self.plan.id, MARKER_PREFIX, self._decrypt

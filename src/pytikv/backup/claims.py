@@ -15,6 +15,7 @@ from pytikv.backup import manifests
 from pytikv.backup.errors import BackupDamaged, BackupError
 from pytikv.backup.folders import Folder
 from pytikv.backup.local_files import TEMPORARY
+from pytikv.backup.logs import is_log_file
 from pytikv.backup.manifests import MANIFEST, MAX_MANIFEST_BYTES, PLAN, Label, Plan
 from pytikv.backup.parts import PART_NAME, Part
 
@@ -25,7 +26,7 @@ def is_backup_file(name: str) -> bool:
     """Return whether a backup writes files with this name."""
     if temporary := TEMPORARY.fullmatch(name):
         name = temporary[1]
-    return name in (PLAN, MANIFEST) or PART_NAME.match(name) is not None
+    return name in (PLAN, MANIFEST) or PART_NAME.match(name) is not None or is_log_file(name)
 
 
 class Claim:

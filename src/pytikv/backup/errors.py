@@ -44,12 +44,16 @@ class PartsLost(BackupDamaged):
         self.pairs = pairs
 
 
+class ChangesLost(BackupError):
+    """A follower cannot go on without a gap, because of garbage collection or a range delete. It must begin anew."""
+
+
 class RangeChanged(BackupError):
     """Another program has written into the range of an unfinished restore or copy."""
 
 
 class TakenOver(BackupError):
-    """Another restore or copy has taken over the range, so this run has stopped."""
+    """Another restore, copy or follower has taken over the range or the log, so this run has stopped."""
 
 
 class VerifyFailed(BackupError):

@@ -30,6 +30,11 @@ _LOST_SLASH = re.compile(r"[a-z][a-z0-9]+:/(?!/)")
 _STORE_SCHEMES = ("tikv://", "embedded://", "k8s://")
 
 
+def names_store(given: object) -> bool:
+    """Return whether an argument is the URL or the client of a store, and so no folder."""
+    return given.lower().startswith(_STORE_SCHEMES) if isinstance(given, str) else hasattr(given, "cluster_id")
+
+
 class Entry(NamedTuple):
     """A file or a folder in a listing. `changed` is a Unix time, or None if the file system does not tell."""
 
@@ -48,7 +53,7 @@ class Folder:
         text = os.fspath(location)
         is_url = "://" in text
         self.name, self._secrets = without_secrets(text) if is_url else (text, [])
-        if not text or text.lower().startswith(_STORE_SCHEMES):
+        if not text or names_store(text):
             raise InvalidArgument(f"the folder of a backup is a path or a URL like s3://BUCKET/NAME, not {self.name!r}")
         # `Path("s3://bucket")` is "s3:/bucket". A backup would succeed, in a local folder that nobody keeps.
         if lost := _LOST_SLASH.match(text):
@@ -85,6 +90,11 @@ class Folder:
     def path(self, name: str) -> str:
         """Return a file's name for messages."""
         return f"{self.name.rstrip('/')}/{name}"
+
+    @property
+    def parent(self) -> str:
+        """The path of the folder that holds this one, without the protocol."""
+        return self._root.rpartition("/")[0]
 
     def child(self, name: str) -> Folder:
         """Return a folder in this folder."""

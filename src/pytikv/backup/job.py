@@ -49,9 +49,13 @@ class Report:
         seconds_left: Estimate of the remaining time, or None if there is no reliable one. Stores do not tell the size
             of a range, so `backup` and `copy` have none.
         hashes_only: Whether `verify` checked only the hashes of an encrypted backup, because it had no identity.
-        step: What a restore or copy does instead of writing: "reading the backup", "deleting" or "checking the range".
-            Such steps are reported once a second. Otherwise None.
+        step: What a restore or copy does instead of writing: "reading the backup", "reading the log", "deleting" or
+            "checking the range". Such steps are reported once a second. Otherwise None.
         step_pairs: Number of pairs that this step has dealt with.
+        position: The timestamp up to which a follower has stored all commits, or up to which `verify` has checked the
+            log. None before the following begins, and without a log.
+        changes: Number of changes that this run has followed, or has read from the log.
+        lag: Seconds by which `position` is behind the source. None unless the run follows.
     """
 
     ts: Timestamp | None = None
@@ -68,6 +72,9 @@ class Report:
     hashes_only: bool = False
     step: str | None = None
     step_pairs: int = 0
+    position: Timestamp | None = None
+    changes: int = 0
+    lag: float | None = None
 
     @property
     def pairs(self) -> int:
@@ -190,6 +197,13 @@ class Job:
                 self._on_progress(self.report)
         if self._stop.wait(max(pause, 0)):
             raise _Stopped
+
+    def follow(self, position: Timestamp, lag: float) -> None:
+        """Report how far a follower has come."""
+        self.report.position, self.report.lag = position, lag
+        self._measure()
+        if self._on_progress is not None:
+            self._on_progress(self.report)
 
     def _measure(self) -> float:
         report, now = self.report, time.monotonic()

@@ -8,11 +8,13 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, Literal, NamedTuple
 
+from pytikv._pickles import loads_older_pickles
 from pytikv.backup import manifests
 from pytikv.backup.archives import size_problem
 from pytikv.backup.claims import VOLUME_FILES, is_backup_file
-from pytikv.backup.errors import BackupError
+from pytikv.backup.errors import BackupDamaged, BackupError
 from pytikv.backup.folders import Entry, Folder, Location
+from pytikv.backup.logs import SEGMENT_NAME, Log, has_log
 from pytikv.backup.manifests import MANIFEST, MAX_MANIFEST_BYTES, PLAN, Label, Outline, Plan
 from pytikv.backup.spans import Kind
 from pytikv.client.arguments import check_count
@@ -27,6 +29,7 @@ ABANDONED_AFTER: Final = datetime.timedelta(days=7)
 _NEVER: Final = datetime.datetime.min.replace(tzinfo=datetime.UTC)
 
 
+@loads_older_pickles
 @dataclasses.dataclass(frozen=True, slots=True)
 class BackupInfo:
     """A backup, as its manifest and the list of its files describe it. Its parts have not been read.
@@ -44,7 +47,9 @@ class BackupInfo:
         encrypted: Whether a restore needs an identity.
         pairs: Number of pairs. None without a manifest.
         stored_bytes: Size of its files.
-        problem: Why it is damaged or unreadable.
+        problem: Why it is damaged or unreadable, or why its log is shorter than it was.
+        until: The last moment that its log covers. None without a log.
+        until_ts: The timestamp of that moment.
     """
 
     folder: str
@@ -59,6 +64,8 @@ class BackupInfo:
     pairs: int | None = None
     stored_bytes: int = 0
     problem: str | None = None
+    until: datetime.datetime | None = None
+    until_ts: Timestamp | None = None
 
 
 class _Found(NamedTuple):
@@ -67,6 +74,8 @@ class _Found(NamedTuple):
     entries: dict[str, Entry]
     label: Label | None = None
     finished: str = ""
+    is_followed: bool = False
+    """Whether the last follower has not said that it stops."""
 
 
 def list_backups(root: Location, *, storage_options: Mapping[str, Any] | None = None) -> list[BackupInfo]:
@@ -90,6 +99,7 @@ def prune_backups(
 
     A series is the backups in one parent folder with the same store, keyspace, column family, kinds and range.
     Unreadable backups, unfinished ones that have changed in the last seven days, and files of other programs stay.
+    A backup with a log stays until `keep` newer ones have a sound log, and while its follower may be running.
     Repeating the call finishes an interrupted deletion.
 
     Args:
@@ -159,9 +169,24 @@ def _examine(folder: Folder, entries: dict[str, Entry]) -> _Found:
             return _Found(_labelled(info, label), folder, entries, label)
         outline = manifests.outline(manifests.read(folder))
         info = _judged(_labelled(info, outline.label), outline, folder, sizes)
-        return _Found(info, folder, entries, outline.label, outline.finished)
+        found = _Found(info, folder, entries, outline.label, outline.finished)
+        return _with_log(found, outline.label, sizes) if has_log(sizes) else found
     except (BackupError, ValueError) as error:
         return _Found(dataclasses.replace(info, state="unreadable", problem=str(error)), folder, entries)
+
+
+def _with_log(found: _Found, label: Label, sizes: Mapping[str, int]) -> _Found:
+    try:
+        log = Log(found.folder, sizes, label.id, label.ts or 0)
+        end, problem, is_followed = Timestamp(log.end), log.missing, not log.head.is_stopped
+    except BackupDamaged as error:
+        end, problem, is_followed = Timestamp(label.ts or 0), str(error), True
+    problem = found.info.problem or problem
+    info = dataclasses.replace(found.info, until=end.datetime, until_ts=end, problem=problem or None)
+    # A service's first backup may be empty, and have all data in its log.
+    if info.state == "empty" and any(map(SEGMENT_NAME.match, sizes)):
+        info = dataclasses.replace(info, state="complete")
+    return found._replace(info=info, is_followed=is_followed)
 
 
 def _labelled(info: BackupInfo, label: Label) -> BackupInfo:
@@ -188,16 +213,18 @@ def _judged(info: BackupInfo, outline: Outline, folder: Folder, sizes: Mapping[s
 
 def _expired(found: Sequence[_Found], keep: int, now: datetime.datetime) -> list[_Found]:
     """Return those of the backups, which are ordered by age, that have `keep` newer complete ones in their series."""
-    newer: dict[tuple[object, ...], set[str]] = defaultdict(set)
+    newer: dict[tuple[object, ...], dict[str, bool]] = defaultdict(dict)
     expired = []
     for each in reversed(found):
         if (label := each.label) is None:
             continue
         kept = newer[_series(each.info, label)]
-        if len(kept) >= keep and not _may_be_running(each, now):
+        # Only a backup with a sound log takes the place of one with a log.
+        count = len(kept) if each.info.until is None else sum(kept.values())
+        if count >= keep and not _may_be_running(each, now):
             expired.append(each)
         elif each.info.state == "complete":
-            kept.add(label.id)
+            kept[label.id] = kept.get(label.id) or (each.info.until is not None and each.info.problem is None)
     return expired[::-1]
 
 
@@ -210,7 +237,7 @@ def _series(info: BackupInfo, label: Label) -> tuple[object, ...]:
 def _may_be_running(found: _Found, now: datetime.datetime) -> bool:
     limit = (now - ABANDONED_AFTER).timestamp()
     is_recent = any(entry.changed is None or entry.changed > limit for entry in found.entries.values())
-    return found.info.state == "unfinished" and is_recent
+    return (found.info.state == "unfinished" or found.is_followed) and is_recent
 
 
 def _delete(found: _Found) -> bool:
@@ -219,7 +246,7 @@ def _delete(found: _Found) -> bool:
         return False
     names = [name for name, entry in found.entries.items() if is_backup_file(name) and not entry.is_folder]
     # What describes the backup goes last, so that the next run finds the rest of an interrupted deletion.
-    for name in sorted(names, key=lambda name: (name == MANIFEST, name == PLAN)):
+    for name in sorted(names, key=lambda name: (name == MANIFEST, name == PLAN, name.endswith(".json"))):
         found.folder.remove(name)
     found.folder.remove_if_empty()
     return True

@@ -24,7 +24,7 @@ MANIFEST: Final = "manifest.json"
 MAX_MANIFEST_BYTES: Final = 256 << 20
 """Enough for about three terabytes, or one with encryption."""
 
-_Ts = Annotated[int, msgspec.Meta(ge=1, le=(1 << 63) - 1)]
+Ts = Annotated[int, msgspec.Meta(ge=1, le=(1 << 63) - 1)]
 
 
 class Origin(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -49,7 +49,7 @@ class Plan(msgspec.Struct, frozen=True):
     pytikv: str
     started: str
     origin: Origin
-    ts: _Ts | None
+    ts: Ts | None
     spans: Annotated[list[Span], msgspec.Meta(min_length=1, max_length=2)]
     regions: list[Span]
 
@@ -83,7 +83,7 @@ class Label(msgspec.Struct, frozen=True):
     pytikv: str
     started: str
     origin: Origin
-    ts: _Ts | None
+    ts: Ts | None
     kinds: list[Kind]
     bounds: str
     recipients: list[str]
@@ -110,10 +110,14 @@ class Outline(msgspec.Struct, frozen=True):
 
 def label(plan: Plan, recipients: list[str]) -> Label:
     """Return the label of a plan."""
-    first = plan.spans[0]
     kinds: list[Kind] = [span.kind for span in plan.spans]
-    bounds = _hash_bounds(first.start, first.end, plan.origin.identity) if first.start or first.end else ""
+    bounds = bounds_of(plan.spans[0], plan.origin)
     return Label(plan.id, plan.pytikv, plan.started, plan.origin, plan.ts, kinds, bounds, recipients)
+
+
+def bounds_of(span: Span, origin: Origin) -> str:
+    """Return the `bounds` of a label."""
+    return _hash_bounds(span.start, span.end, origin.identity) if span.start or span.end else ""
 
 
 @functools.lru_cache(64)
@@ -139,9 +143,9 @@ class _Envelope(_Version):
     content: msgspec.Raw
 
 
-def encode(document: Plan | Manifest | Label | Outline) -> bytes:
+def encode(document: msgspec.Struct) -> bytes:
     """Return the contents of the file."""
-    version = FORMAT if isinstance(document, (Plan, Manifest)) else ENCRYPTED_FORMAT
+    version = ENCRYPTED_FORMAT if isinstance(document, (Label, Outline)) else FORMAT
     content = msgspec.json.encode(document)
     data = msgspec.json.encode(_Envelope(version, hashlib.sha256(content).hexdigest(), msgspec.Raw(content)))
     if len(data) >= MAX_MANIFEST_BYTES:
@@ -166,6 +170,11 @@ def decode_plan(data: bytes, where: str) -> Plan | Label:
 
 PlainT = TypeVar("PlainT")
 EncryptedT = TypeVar("EncryptedT")
+
+
+def decode_as(kind: type[PlainT], data: bytes, where: str) -> PlainT:
+    """Like `decode_plan`, for a document that is never encrypted."""
+    return _decode(data, kind, kind, where)
 
 
 def _decode(data: bytes, plain: type[PlainT], encrypted: type[EncryptedT], where: str) -> PlainT | EncryptedT:

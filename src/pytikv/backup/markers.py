@@ -16,6 +16,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, TypeVar
 
 import msgspec
+from msgspec.structs import replace
 
 from pytikv.backup.errors import BackupError, TakenOver
 from pytikv.backup.spans import KINDS, Kind, Span
@@ -24,6 +25,7 @@ from pytikv.calls.current import deadline
 from pytikv.client.arguments import prefix_end
 from pytikv.client.base import ConnectTarget
 from pytikv.client.txn.blocking import Transaction
+from pytikv.client.txn.option_types import TransactionOptions
 from pytikv.client.txn.restores import RECORD_PREFIX, RESERVED_PREFIX, encode_record, last_restore
 from pytikv.client.watch.changes import RESTORE_SOURCE
 from pytikv.errors import Outcome, TikvError, format_key
@@ -38,6 +40,8 @@ RAW_LEASE_S: Final = 10.0
 
 _LANES: Final = 64
 _MAX_ENTRY_BYTES: Final = 1 << 25
+_MAX_TXN_BYTES: Final = 1 << 40
+"""Blocks and steps have their own limits."""
 
 
 class Unfinished(msgspec.Struct, frozen=True):
@@ -48,6 +52,7 @@ class Unfinished(msgspec.Struct, frozen=True):
         source: The folder or the store that the data comes from.
         spans: What is being written: ranges with `kind`, `start` and `end`.
         ts: Timestamp of the transactional data in the source.
+        position: For a copy that follows: the timestamp of the source whose state the range has. Otherwise None.
     """
 
     operation: str
@@ -68,6 +73,8 @@ class Unfinished(msgspec.Struct, frozen=True):
     raw_digest: int | None = None
     last_expiry: int = 0
     is_stopped: bool = False
+    follows: bool = False
+    position: int | None = None
 
     def __str__(self) -> str:
         what = [f"table {name!r}" for name in self.tables] or map(str, self.spans)
@@ -76,6 +83,8 @@ class Unfinished(msgspec.Struct, frozen=True):
     @property
     def advice(self) -> str:
         """How to get rid of the marker."""
+        if self.identity and self.follows:
+            return "run that copy with --follow unless it still runs, and finish it with Ctrl-C or SIGTERM"
         if self.identity:
             return f"run that {self.operation} again to finish it"
         return f"it was stopped while it deleted keys, so run that {self.operation} again with --start-over"
@@ -150,6 +159,22 @@ class Markers:
             lanes = [_lane_key(old, lane) for lane in range(_LANES)]
             patiently(lambda: self._store.txn.run(lambda txn: txn.lock_keys(lanes)))
 
+    def take(self, old: Unfinished, run: str) -> Unfinished:
+        """Give a transactional marker to `run`, and return it with what the earlier run has written up to then."""
+
+        def swap(txn: Transaction) -> Unfinished:
+            self._require(present := txn.get(old.key), old, replace(old, run=run))
+            new = replace(self._decode(old.key, present or b""), run=run)
+            txn.put(new.key, msgspec.json.encode(new))
+            return new
+
+        return patiently(lambda: self._store.txn.run(swap))
+
+    def put(self, txn: Transaction, marker: Unfinished) -> None:
+        """Write a marker in a transaction, which then commits only while the marker is ours."""
+        self._require(txn.get(marker.key), marker)
+        txn.put(marker.key, msgspec.json.encode(marker))
+
     def transact(self, marker: Unfinished, work: Callable[[Transaction], T]) -> T:
         """Call `work` in a transaction that commits only while the marker is ours. `work` may be repeated."""
 
@@ -161,9 +186,7 @@ class Markers:
 
         lane = self._lanes.get()
         try:
-            return patiently(
-                lambda: self._store.txn.run(fenced, max_entry_bytes=_MAX_ENTRY_BYTES, txn_source=RESTORE_SOURCE)
-            )
+            return patiently(lambda: self._store.txn.run(fenced, **write_options()))
         finally:
             self._lanes.put(lane)
 
@@ -206,6 +229,11 @@ class Markers:
                 raise
 
         patiently(attempt)
+
+
+def write_options() -> TransactionOptions:
+    """Return the options of the transactions that write the pairs of a run."""
+    return {"max_entry_bytes": _MAX_ENTRY_BYTES, "max_txn_bytes": _MAX_TXN_BYTES, "txn_source": RESTORE_SOURCE}
 
 
 def _lane_key(marker: Unfinished, lane: int) -> bytes:

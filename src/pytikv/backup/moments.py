@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import datetime
 import time
-from typing import Final
+from typing import Final, Literal
 
 from pytikv.backup.stores import Store, patiently
 from pytikv.errors import InvalidArgument, SnapshotTooOld, WrongType
@@ -33,6 +33,13 @@ def to_timestamp(moment: Moment) -> Timestamp:
     if not _EARLIEST <= ts < _LATEST:
         raise InvalidArgument(f"{moment} is not a timestamp of TiKV or a time between the years 2000 and 3000")
     return ts
+
+
+def in_log(to: Moment | Literal["latest"]) -> Timestamp | Literal["latest"]:
+    """Like `to_timestamp`, for the argument `to`."""
+    if isinstance(to, str) and to != "latest":
+        raise InvalidArgument(f"to must be a timestamp, a datetime or 'latest', not {to!r}")
+    return "latest" if isinstance(to, str) else to_timestamp(to)
 
 
 def show(ts: int) -> str:

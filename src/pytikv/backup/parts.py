@@ -29,7 +29,7 @@ MAX_PAIR_BYTES: Final = 32 << 20
 MAX_BLOCK_PAIRS: Final = 1 << 16
 PART_NAME: Final = re.compile(r"(txn|raw)-[0-9]{6,12}-[0-9]{6,12}-[0-9a-f]{16}\.zst(\.age)?\Z")
 
-_CATALOG_START: Final = b'{"indexes"'
+CATALOG_START: Final = b'{"indexes"'
 _MAX_CATALOGS: Final = 100
 _LEVEL: Final = 1
 _COLUMN: Final = Meta(max_length=MAX_BLOCK_PAIRS)
@@ -62,7 +62,7 @@ class Block(msgspec.Struct, array_like=True):
 
     def catalogs(self) -> list[bytes]:
         """Return the keys whose values begin like the catalog row of a table."""
-        return [key for key, value in zip(self.keys, self.values, strict=True) if value.startswith(_CATALOG_START)]
+        return [key for key, value in zip(self.keys, self.values, strict=True) if value.startswith(CATALOG_START)]
 
     def within(self, span: Span) -> Block:
         """Return the pairs in `span`. The result does not end after `span`."""
@@ -129,13 +129,13 @@ class PartBuilder:
         self._payload += size
         self._expiring += block.expiring
         # Searching the record first spares most blocks the look at each value.
-        if _CATALOG_START in record:
+        if CATALOG_START in record:
             self._catalogs += block.catalogs()
 
     def finish(self, stem: str, encrypt: Cipher | None = None) -> tuple[Part, bytes]:
         """Return the description and the contents of the file, whose name begins with `stem`."""
         head = msgspec.msgpack.encode(_Head(self._backup_id, self._span))
-        data = _compress([len(head).to_bytes(4), head, *self._records])
+        data = compress([len(head).to_bytes(4), head, *self._records])
         self._records.clear()
         if encrypt is not None:
             data = encrypt(data)
@@ -149,7 +149,8 @@ def _listed(span: Span, catalogs: list[bytes]) -> tuple[bytes, ...]:
     return tuple(catalogs[:_MAX_CATALOGS]) if span.kind == "txn" else ()
 
 
-def _compress(pieces: list[bytes]) -> bytes:
+def compress(pieces: list[bytes]) -> bytes:
+    """Return one zstd frame that states its size."""
     # Piece by piece, because joining them would take another copy of large values.
     out = io.BytesIO()
     packer = zstandard.ZstdCompressor(level=_LEVEL)
@@ -179,14 +180,14 @@ def unpack(
     sha256 = hashlib.sha256(data).hexdigest()
     if name != _name(stem_of(name), sha256, is_encrypted=decrypt is not None):
         raise ValueError("its SHA-256 is wrong")
-    plain = _decompress(data if decrypt is None else decrypt(data))
+    plain = decompress(data if decrypt is None else decrypt(data))
     records = _records(plain)
     head = msgspec.msgpack.decode(next(records, b""), type=_Head)
     if head.backup != backup_id:
         raise ValueError("it belongs to another backup")
     pairs = payload = expiring = 0
     catalogs: list[bytes] = []
-    has_catalogs = _CATALOG_START in plain
+    has_catalogs = CATALOG_START in plain
     rest: Span | None = head.span
     for block in _blocks(plain):
         rest = _follow(rest, block)
@@ -203,7 +204,8 @@ def unpack(
     return part, _blocks(plain)
 
 
-def _decompress(data: bytes) -> bytes:
+def decompress(data: bytes) -> bytes:
+    """Undo `compress`. Raises ValueError with the reason."""
     try:
         # The decompressor allocates the size that the frame states, and fails if there is more.
         if not 0 <= zstandard.frame_content_size(data) <= MAX_PART_BYTES:

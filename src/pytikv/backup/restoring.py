@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import contextlib
+import logging
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Literal, TypeVar
 
 from pytikv.backup.archives import Archive
 from pytikv.backup.errors import BackupDamaged, BackupError, PartsLost
 from pytikv.backup.folders import Folder, Location
 from pytikv.backup.job import JOBS, Job, OnProgress, Report
-from pytikv.backup.markers import RESERVED, Unfinished
+from pytikv.backup.markers import RESERVED, Unfinished, unfinished
+from pytikv.backup.moments import Moment, in_log, show
 from pytikv.backup.reader import BLOCK_BYTES
 from pytikv.backup.routes import Route, Source, Task
 from pytikv.backup.spans import Kind, Span, chosen_range, joined
@@ -33,6 +35,8 @@ _FOR_CUT_TABLE: Final = (
     "restore it with --table {name}, or add --allow-partial and then run `pytikv table check --repair`"
 )
 
+logger: Final = logging.getLogger("pytikv.backup")
+
 
 def restore(
     source: Location,
@@ -53,6 +57,7 @@ def restore(
     skip_damaged: bool = False,
     identity: Location | None = None,
     allow_partial: bool = False,
+    to: Moment | Literal["latest"] | None = None,
 ) -> Report:
     """Write a backup into a store that has no data in the backup's range. No program may use that range meanwhile.
 
@@ -78,12 +83,15 @@ def restore(
         skip_damaged: Restore all sound parts, and raise PartsLost at the end if there are others.
         identity: For an encrypted backup: the path of an age identity file, or the secret key itself.
         allow_partial: Restore a range although it has only a part of a table. That table then needs a repair.
+        to: Restore this moment from the log that `backup(follow=...)` has written: a timestamp, a datetime with a zone,
+            or "latest" for the end of the log.
 
     Raises:
         BackupDamaged: A file is missing or damaged. Nothing of a damaged part is written.
         RangeChanged: Another program has written into the range. The restore overwrites none of that.
         TakenOver: Another run has continued or discarded this one.
-        BackupError: The range has data, the store cannot hold the backup's data, or its clock is behind the backup.
+        BackupError: The range has data, the store cannot hold the backup's data, its clock is behind the backup, or
+            the log does not cover `to`.
     """
     keys, job = chosen_range(prefix, start, end), Job(jobs, rate, on_progress)
     names = new_names(tables, rename)
@@ -92,17 +100,39 @@ def restore(
     check_flag("allow_partial", allow_partial)
     if names and (start is not None or end is not None or kind not in (None, "txn")):
         raise InvalidArgument("a table is restored as a whole, so give no start, end or kind with it")
-    archive = Archive(Folder(source, storage_options), identity)
-    archive.require([])
-    run = _Restore(Source(archive, skip_damaged=skip_damaged), job)
-    with _advising_on_damage():
-        run.choose_tables(names, prefix) if names else run.choose_range(keys, kind, allow_partial=allow_partial)
-    with open_store(store, must_exist=False) as target:
+    moment = None if to is None else in_log(to)
+    with contextlib.closing(Archive(Folder(source, storage_options), identity)) as archive:
+        archive.require([])
+        if moment is None:
+            _warn_of_log(archive)
+        elif moment == "latest" and not start_over:
+            archive.move_to(_moment_begun(archive, store) or moment, job)
+        else:
+            archive.move_to(moment, job)
+        run = _Restore(Source(archive, skip_damaged=skip_damaged), job)
         with _advising_on_damage():
-            writer = run.prepare(target, start_over=start_over, replace=replace)
-        with writer:
-            run.write(writer)
-    return run.result()
+            run.choose_tables(names, prefix) if names else run.choose_range(keys, kind, allow_partial=allow_partial)
+        with open_store(store, must_exist=False) as target:
+            with _advising_on_damage():
+                writer = run.prepare(target, start_over=start_over, replace=replace)
+            with writer:
+                run.write(writer)
+        return run.result()
+
+
+def _warn_of_log(archive: Archive) -> None:
+    with contextlib.suppress(BackupError):
+        if archive.log is not None:
+            logger.warning(
+                "this restores the full backup of %s; --to latest would add its log up to %s",
+                *(show(archive.log.start), show(archive.log.end)),
+            )
+
+
+def _moment_begun(archive: Archive, store: ConnectTarget) -> Timestamp | None:
+    """Return the moment of an unfinished restore from this log. The end of the log may have moved since."""
+    begun = [each for each in unfinished(store, kind="txn") if each.identity.startswith(f"{archive.plan.id}@")]
+    return Timestamp(begun[0].ts or 0) if begun else None
 
 
 @contextlib.contextmanager
@@ -169,26 +199,30 @@ class _Restore:
 
     def _marker(self, target: Store) -> Unfinished:
         """Return the description of the run. Of the routes, only those stay that go into this store."""
-        folder, plan = str(self._archive.folder), self._archive.plan
+        folder, backup_id = str(self._archive.folder), self._archive.plan.id
+        if self._archive.overlay is not None:
+            folder, backup_id = f"{folder} with --to {self._archive.ts}", f"{backup_id}@{self._archive.ts}"
         if self._tables is None:
             spans = target.spans_to_write([route.source for route in self._routes], self._archive.has_data)
             self._routes = [Route(span) for span in spans]
-            return Unfinished("restore", folder, spans, plan.id)
+            return Unfinished("restore", folder, spans, backup_id)
         target.spans_to_write([self._routes[0].source], bool)
         spans = sorted(route.forward(route.source) for route in self._routes)
         saved = [move.saved.place for move in self._tables.moves]
         restored = [move.restored.place.name for move in self._tables.moves]
-        identity = " ".join([plan.id, *(f"{place.name}:{name}" for place, name in zip(saved, restored, strict=True))])
+        identity = " ".join([backup_id, *(f"{place.name}:{name}" for place, name in zip(saved, restored, strict=True))])
         return Unfinished("restore", folder, spans, identity, tables=restored)
 
     def write(self, writer: Writer) -> None:
         source, job, plan = self._source, self._job, self._archive.plan
         describe(job.report, self._archive)
-        writer.begin(plan.ts, _borders(self._tasks, plan.regions))
+        writer.begin(self._archive.ts, _borders(self._tasks, plan.regions))
         if self._tables is not None:
             self._tables.warn_of_lost_indexes()
             self._tables.raise_sequences(writer)
-        job.expect((task.part, task.source) for task in self._tasks)
+        # The parts do not tell how much a log adds.
+        if self._archive.overlay is None:
+            job.expect((task.part, task.source) for task in self._tasks)
         job.run(lambda task: writer.write(task.span, source.read(task)), _spread(self._tasks, job.jobs))
         if self._tables is not None:
             for key, value in self._tables.write_catalogs(writer):
@@ -223,7 +257,7 @@ def selected(archive: Archive, keys: KeyRange, kind: Kind | None) -> list[Span]:
 
 def describe(report: Report, archive: Archive) -> None:
     """Put the facts of a backup into a report."""
-    report.ts = None if archive.plan.ts is None else Timestamp(archive.plan.ts)
+    report.ts = None if archive.ts is None else Timestamp(archive.ts)
     report.parts, report.stored_bytes = len(archive.parts), sum(part.size for part in archive.parts)
 
 

@@ -98,6 +98,10 @@ class Source:
 
     def scan(self, span: Span) -> Iterator[Pair]:
         """Iterate over the pairs of a span of the backup, in one thread. Raises BackupDamaged."""
+        overlay = self.archive.overlay
+        return self._scan_saved(span) if overlay is None else overlay.pairs(span, self._scan_saved(span))
+
+    def _scan_saved(self, span: Span) -> Iterator[Pair]:
         for part, inside in self._parts_in(span):
             for block in self._blocks(part):
                 found = block.within(inside)
@@ -116,7 +120,7 @@ class Source:
         # Several look-ups in a row usually concern the same part.
         if self._last is None or self._last[0] != part:
             try:
-                self._last = (part, list(self.archive.read(part, part.span)))
+                self._last = (part, list(self.archive.read_saved(part, part.span)))
             except BackupDamaged as error:
                 self._last = (part, str(error))
         if isinstance(self._last[1], str):

@@ -6,7 +6,9 @@ manifest is written last.
 
 from __future__ import annotations
 
+import contextlib
 import datetime
+import hashlib
 import logging
 import uuid
 from collections.abc import Iterable, Mapping
@@ -15,14 +17,16 @@ from typing import Any, Final, Literal
 from msgspec.structs import replace
 
 from pytikv._version import __version__
-from pytikv.backup import manifests, moments
+from pytikv.backup import logs, manifests, moments
 from pytikv.backup.chains import Chains
 from pytikv.backup.claims import Claim
 from pytikv.backup.encryption import Recipients
 from pytikv.backup.errors import BackupError
 from pytikv.backup.folders import Folder, Location
+from pytikv.backup.following import Follow, Follower, follow_options
 from pytikv.backup.job import JOBS, Job, OnProgress, Report
-from pytikv.backup.manifests import Label, Manifest, Plan
+from pytikv.backup.log_writer import LogWriter
+from pytikv.backup.manifests import MANIFEST, PLAN, Label, Manifest, Plan
 from pytikv.backup.moments import Moment
 from pytikv.backup.parts import Part
 from pytikv.backup.reader import copying
@@ -51,6 +55,7 @@ def backup(
     on_progress: OnProgress | None = None,
     at: Moment | None = None,
     encrypt_to: str | Iterable[str] | None = None,
+    follow: bool | Follow = False,
 ) -> Report:
     """Save a keyspace while programs use it: transactional data at one timestamp, raw data with its expiry times.
 
@@ -73,10 +78,13 @@ def backup(
         on_progress: Function that is called with the latest report, from any thread but never twice at once.
         at: Save this past moment: a timestamp, or a datetime with a zone. Raw data has no past, and is left out.
         encrypt_to: Public keys of age or SSH, each of whose identities decrypts the backup. Needs the extra `age`.
+        follow: After the full backup, keep writing the commits into the folder's log, for `restore(to=...)`. The call
+            returns after `Follow.stop`, and the same call continues the log. Raw data is refused without `kind="txn"`.
 
     Raises:
         BackupError: The folder holds something else or cannot be written, another backup has taken it over, or the
             store is only half restored.
+        ChangesLost: The log cannot go on without a gap. Begin a new backup.
         SnapshotTooOld: Garbage collection has passed the backup's timestamp. Start over, or choose a later `at`.
     """
     keys, job = chosen_range(prefix, start, end), Job(jobs, rate, on_progress)
@@ -84,10 +92,53 @@ def backup(
     recipients = None if encrypt_to is None else Recipients(encrypt_to)
     folder = Folder(destination, storage_options)
     folder.check_name()
+    options = follow_options(follow)
     with open_store(store, must_exist=True) as source:
-        spans = _spans(source, keys, kind, ts)
-        _warn_of_cut_tables(source, spans)
-        parts = _Run(folder, source, spans, recipients, job).save(ts, start_over=start_over)
+        named = source.apparent_kind() if kind == "auto" else kind
+        follower = None if options is None else Follower(source, keys, named, options, job)
+        # A log has many files, and listing them takes long on S3.
+        sizes = {} if follower is None else folder.files()
+        job.report.continued = MANIFEST in sizes and PLAN in sizes
+        if not job.report.continued:
+            spans = _spans(source, keys, "txn" if follower else named, ts)
+            _warn_of_cut_tables(source, spans)
+            parts = _Run(folder, source, spans, recipients, job, follower).save(ts, start_over=start_over)
+            job.report.parts, job.report.stored_bytes = len(parts), sum(part.size for part in parts)
+            _warn_if_empty(folder, source, spans, job)
+            sizes = sizes if follower is None else folder.files()
+        if follower is not None:
+            _follow(folder, sizes, source, follower, recipients, job)
+    return job.finish()
+
+
+def _follow(
+    folder: Folder, sizes: Mapping[str, int], source: Store, follower: Follower, recipients: Recipients | None, job: Job
+) -> None:
+    """Write the log of the complete backup in `folder`."""
+    outline = manifests.outline(manifests.read(folder))
+    label, bounds = outline.label, manifests.bounds_of(follower.span, source.origin)
+    if (label.origin.identity, label.kinds, label.bounds) != (source.origin.identity, ["txn"], bounds) or not label.ts:
+        raise BackupError(f"{folder} already holds a complete backup of other data: use a new folder")
+    if set(label.recipients) != set(recipients.texts if recipients else ()):
+        how = "with " + " ".join(f"--encrypt-to {each!r}" for each in label.recipients)
+        raise BackupError(f"continue the backup in {folder} {how if label.recipients else 'without --encrypt-to'}")
+    if not logs.has_log(sizes) and not follower.register(label.id, label.ts, is_new=False):
+        raise BackupError(
+            f"{folder} holds a backup that was made without --follow, or a range delete came after it: use a new folder"
+        )
+    report = job.report
+    report.ts, report.parts = Timestamp(label.ts), len(outline.files)
+    report.txn_pairs, report.bytes = sum(f.pairs for f in outline.files), sum(f.payload for f in outline.files)
+    report.stored_bytes = sum(file.size for file in outline.files)
+    log = LogWriter(folder, sizes, label.id, label.ts, recipients.encrypt if recipients else None)
+    series = hashlib.sha256(f"{folder.parent} {bounds}".encode()).hexdigest()[:32]
+    follower.follow(log, label.id, label.ts, series)
+    if follower.has_successor():
+        log.save("a newer backup beside it has taken over")
+        follower.release()
+
+
+def _warn_if_empty(folder: Folder, source: Store, spans: list[Span], job: Job) -> None:
     if not job.report.pairs:
         logger.warning(
             "THE BACKUP IN %s IS EMPTY: %s had no data among %s. Check the URL, the keyspace and the range",
@@ -95,13 +146,9 @@ def backup(
             source,
             " and ".join(map(str, spans)),
         )
-    job.report.parts, job.report.stored_bytes = len(parts), sum(part.size for part in parts)
-    return job.finish()
 
 
-def _spans(source: Store, keys: KeyRange, kind: Kind | Literal["auto"] | None, at: Timestamp | None) -> list[Span]:
-    if kind == "auto":
-        kind = source.apparent_kind()
+def _spans(source: Store, keys: KeyRange, kind: Kind | None, at: Timestamp | None) -> list[Span]:
     if at is None:
         return [Span(each, *keys) for each in source.kinds_to_read(kind)]
     if kind == "raw":
@@ -131,8 +178,15 @@ class _Run:
     """One run of a backup. Raises BackupError if the folder cannot take it."""
 
     def __init__(
-        self, folder: Folder, source: Store, spans: list[Span], recipients: Recipients | None, job: Job
+        self,
+        folder: Folder,
+        source: Store,
+        spans: list[Span],
+        recipients: Recipients | None,
+        job: Job,
+        follower: Follower | None,
     ) -> None:
+        self._follower = follower
         self._folder = folder
         self._source = source
         self._spans = spans
@@ -150,8 +204,10 @@ class _Run:
                 if plan is None:
                     plan = self._begin(reader.ts)
                 else:
-                    self._claim.resume(plan)
+                    self._resume(plan)
                 parts = Chains(self._folder, plan, reader, self._job, encrypt).complete(self._claim.parts)
+                if self._follower is not None:
+                    self._follower.hold(plan.ts or 0)
         except SnapshotTooOld as error:
             if at is None:
                 raise
@@ -187,8 +243,21 @@ class _Run:
     def _begin(self, ts: int | None) -> Plan:
         origin, regions = self._source.origin, self._source.regions(self._spans)
         plan = Plan(uuid.uuid4().hex, __version__, _now("seconds"), origin, ts and int(ts), self._spans, regions)
+        if self._follower is not None:
+            if self._claim.is_used:
+                with contextlib.suppress(BackupError):
+                    self._follower.release(self._claim.earlier_plan().id)
+            self._follower.register(plan.id, ts or 0, is_new=True)
         self._claim.begin(manifests.label(plan, self._recipients.texts) if self._recipients else plan)
         return plan
+
+    def _resume(self, plan: Plan) -> None:
+        if self._follower is not None and not self._follower.register(plan.id, plan.ts or 0, is_new=False):
+            raise BackupError(
+                f"the unfinished backup in {self._folder} began without --follow, or a range delete has come since: "
+                "discard it with --start-over"
+            )
+        self._claim.resume(plan)
 
     def _encode(self, manifest: Manifest) -> bytes:
         if self._recipients is None:

@@ -57,12 +57,26 @@ _ADVICE: Final[tuple[tuple[type[BaseException], str], ...]] = (
 )
 
 
+def wait_for_clock(store: Store, ts: Timestamp) -> None:
+    """Tables and leases keep timestamps in their values, which must not lie in the target's future."""
+    limit = time.monotonic() + 2 * CLOCK_SKEW_S
+    while (now := patiently(store.txn.current_timestamp)) <= ts:
+        behind = (ts.physical_ms - now.physical_ms) / 1000
+        if behind > CLOCK_SKEW_S or time.monotonic() > limit:
+            raise BackupError(
+                f"the clock of {store} is {behind:,.0f} s behind the data, whose values may contain "
+                "timestamps: correct the clock, or wait"
+            )
+        time.sleep(behind + 0.002)
+
+
 class Writer:
     """One run of a restore or a copy. Threads may share `write`.
 
     `wanted` describes the run. If the store has its marker, the run continues and `marker` says what is done.
     Otherwise the spans must be empty, apart from `clears`, which are deleted first. Nothing is changed before `begin`.
-    The end of the `with` block checks the whole range and removes the marker. Raises BackupError.
+    The end of the `with` block checks the whole range. Then it removes the marker, or gives it its first position if a
+    follower goes on. Raises BackupError.
     """
 
     def __init__(
@@ -172,7 +186,7 @@ class Writer:
     def begin(self, ts: int | None, borders: Sequence[Span]) -> None:
         """Mark the store, delete what is in the way, and split the store at the starts of `borders`."""
         if ts is not None and any(span.kind == "txn" for span in self.marker.spans):
-            self._wait_for_clock(Timestamp(ts))
+            wait_for_clock(self._store, Timestamp(ts))
         self._has_begun = True
         marker = replace(self.marker, ts=ts and int(ts), run=uuid.uuid4().hex, is_stopped=False)
         for other in self._discarded:
@@ -189,18 +203,6 @@ class Writer:
             keys = [span.start for span in borders if span.kind == kind]
             for at in range(0, len(keys), _SPLITS_AT_ONCE):
                 self._split(kind, keys[at : at + _SPLITS_AT_ONCE])
-
-    def _wait_for_clock(self, ts: Timestamp) -> None:
-        """Tables and leases keep timestamps in their values, which must not lie in the target's future."""
-        limit = time.monotonic() + 2 * CLOCK_SKEW_S
-        while (now := patiently(self._store.txn.current_timestamp)) <= ts:
-            behind = (ts.physical_ms - now.physical_ms) / 1000
-            if behind > CLOCK_SKEW_S or time.monotonic() > limit:
-                raise BackupError(
-                    f"the clock of {self._store} is {behind:,.0f} s behind the data, whose values may contain "
-                    "timestamps: correct the clock, or wait"
-                )
-            time.sleep(behind + 0.002)
 
     def _take_over(self, old: Unfinished, new: Unfinished) -> None:
         self._markers.replace(old, new)
@@ -302,7 +304,11 @@ class Writer:
         time.sleep(max(self._alone_at - time.monotonic(), 0))
         with self._naming_changes():
             occupancy.refuse_changes(self._store, self.marker, self.marker.spans, self._job)
-        self._markers.remove(self.marker)
+        if self.marker.follows:
+            self.marker = replace(self.marker, position=self.marker.ts)
+            self._markers.replace(self.marker, self.marker)
+        else:
+            self._markers.remove(self.marker)
         self._job.report.expired = self.marker.expired
 
     def _stop(self, error: BaseException) -> None:

@@ -199,6 +199,14 @@ CASES: dict[str, Case] = {
         {OK: "0+60x30 1800x100", f'pytikv_build_info{{{JOB},version="1"}}': "1x400"}, 55, {"TikvClientSilent": JOB_ONLY}
     ),
     "nobody there": Case({}, 30, {"TikvClientGone": {}}),
+    "follower behind": Case(
+        CALM | {f'tikv_follower_lag_seconds{{{JOB},operation="backup",target="log"}}': "6x9 66+60x60"},
+        30,
+        {"TikvFollowerBehind": {"job": "shop", "instance": "a:1", "operation": "backup", "target": "log"}},
+    ),
+    "follower restarted": Case(
+        CALM | {f'tikv_follower_lag_seconds{{{JOB},operation="backup",target="log"}}': "6x27 130 190 250 6x30"}, 30, {}
+    ),
     "store down": Case(
         CALM | {'up{job="tikv",instance="s:1",role="tikv"}': "1x9 0x60"},
         30,

@@ -59,6 +59,11 @@ class Watch(Generic[C]):
         self._wait(core._plan.progress)
         return None if core._is_closed else core._pop_transaction()
 
+    def _next_changes(self, timeout: float) -> list[C]:
+        """Return the changes of the next batch, or none if none comes within `timeout` seconds."""
+        core = self._core
+        return [core._pop() for _ in range(len(core._ready))] if self._wait(timeout) else []
+
     @property
     def start_ts(self) -> Timestamp:
         """The timestamp after which the changes begin."""

@@ -79,7 +79,7 @@ async def _refuse_restore(plan: Plan, history: History, start_ts: int) -> None:
 
 
 async def _secure_start(plan: Plan, history: History, start_ts: int) -> None:
-    if plan.start_ts is not None:
+    if plan.start_ts is not None and not plan.is_log:
         await _refuse_restore(plan, history, start_ts)
     if plan.keep is not None:
         try:
@@ -121,11 +121,12 @@ class Feed:
         self._history = history
         self._running = running
         self.start_ts = start_ts
-        self.inbox = Inbox(start_ts, self._on_read, ordered=plan.ordered)
+        self.inbox = Inbox(start_ts, self._on_read, ordered=plan.ordered, is_log=plan.is_log)
         self.keeper = None if plan.keep is None else Keeper(rt, history, plan.keep, plan.keep_ttl, max(start_ts, 1))
         limit, ordered = plan.buffer_bytes, plan.ordered
+        spill = Spill(limit, ordered=ordered)
         self._frontier = Frontier(
-            plan.start_key, plan.end_key, start_ts, limit=limit, ordered=ordered, spill=Spill(limit, ordered=ordered)
+            plan.start_key, plan.end_key, start_ts, limit=limit, ordered=ordered, spill=spill, is_log=plan.is_log
         )
         self._subscriptions = Subscriptions(
             rt, stores, self._frontier, self.inbox, timeout_s=plan.timeout_s, wake=self._wake, fail=self._fail

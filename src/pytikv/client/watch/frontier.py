@@ -13,7 +13,8 @@ Their parts get a *ceiling*, collect only what lies below it, and are then *park
 reader has taken everything before them.
 
 A commit that is larger than the buffer is collected in the spill. An unordered watch takes it from there in portions.
-An ordered watch takes it whole, or ends if it is larger than several buffers.
+An ordered watch takes it whole, or ends if it is larger than several buffers. The watch of a follower
+(`is_log`) is an unordered one that delivers nothing early, so it has both the order and the portions.
 """
 
 from __future__ import annotations
@@ -79,7 +80,15 @@ class Frontier:
     """The parts of one watch, and the versions that wait in them. `limit`: the size of the buffer in bytes."""
 
     def __init__(
-        self, start_key: bytes, end_key: bytes, start_ts: int, *, limit: int, ordered: bool, spill: Spill | None = None
+        self,
+        start_key: bytes,
+        end_key: bytes,
+        start_ts: int,
+        *,
+        limit: int,
+        ordered: bool,
+        spill: Spill | None = None,
+        is_log: bool = False,
     ) -> None:
         self.ts = start_ts
         """All versions at or below this timestamp were returned by `release`."""
@@ -87,7 +96,8 @@ class Frontier:
         """In key order, without gaps."""
         self.held = 0
         """The bytes of all rows that wait in the parts."""
-        self.is_ordered = ordered
+        self.is_ordered = ordered or is_log
+        """Whether versions wait for the frontier."""
         self.spill = spill or Spill(0)
         self._limit = limit
         self._crowded_at: int | None = None
@@ -236,7 +246,7 @@ class Frontier:
 
     def release_early(self, part: Part) -> list[Version]:
         """Return the versions of a part that an unordered watch delivers before the frontier has passed them."""
-        if self._delivered is None or not part.versions or not part.is_verified:
+        if self.is_ordered or self._delivered is None or not part.versions or not part.is_verified:
             return []
         # An older version of a key may be in the spill.
         if self._delivered_bytes > self._limit // 4 or self.spill.last_ts:

@@ -66,7 +66,7 @@ def changes_of(batch: Batch, prefix_bytes: int, *, ordered: bool, skip_source: i
 class Inbox:
     """A queue of batches from one feed to one reader. `on_empty` is called when the reader has finished the last."""
 
-    def __init__(self, start_ts: int, on_empty: Callable[[], None], *, ordered: bool) -> None:
+    def __init__(self, start_ts: int, on_empty: Callable[[], None], *, ordered: bool, is_log: bool = False) -> None:
         self.position = start_ts
         """All versions up to this timestamp were added."""
         self.unread = 0
@@ -78,13 +78,14 @@ class Inbox:
         """The arguments of `add`, from the first version that a restore may have written. They count as unread."""
         self._on_empty = on_empty
         self._ordered = ordered
+        self._is_log = is_log
         self._lock = mutex()
         self._batches: deque[Batch] = deque()
         self._arrival: SharedFuture[None] | None = None
 
     def add(self, versions: list[Version], position: int) -> None:
         """Add versions. All versions up to `position` are among them or were added before."""
-        if self.held or RESTORE_SOURCE in map(_source, versions):
+        if self.held or (not self._is_log and RESTORE_SOURCE in map(_source, versions)):
             self.held.append((versions, position))
             with self._lock:
                 self.unread += size_of(versions)

@@ -61,11 +61,14 @@ class Plan:
     timeout_s: float
     start_ts: int | None
     ordered: bool
-    keep: str | None
-    keep_ttl: int
-    progress: float | None
     buffer_bytes: int
-    skip_source: int | None
+    keep: str | None = None
+    keep_ttl: int = 1
+    progress: float | None = None
+    skip_source: int | None = None
+    is_log: bool = False
+    """For followers, without `ordered`: changes come in commit order all the same, but a transaction may come in
+    portions. What a restore writes comes like any other change."""
 
     def __post_init__(self) -> None:
         if self.start_ts is not None:

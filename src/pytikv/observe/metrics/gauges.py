@@ -19,6 +19,7 @@ from typing import Final, Literal, NamedTuple
 from prometheus_client import Counter, Gauge
 from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric
 
+from pytikv.observe.followers import RUNNING
 from pytikv.observe.state import ClusterStats, look
 
 REFRESH_S: Final = 1.0
@@ -60,10 +61,16 @@ REJECTED: Final = _Figure(
 LIMIT: Final = _Figure("tikv_concurrency_limit", "Maximum number of running requests.", ("store",))
 QUEUE: Final = _Figure("tikv_store_queue", "Queued requests.", ("store",))
 TOKENS: Final = _Figure("tikv_retry_budget_tokens", "Remaining retries of the budget.")
+FOLLOWER_LAG: Final = _Figure(
+    "tikv_follower_lag_seconds", "How far a log or a copy is behind its source.", ("operation", "target"), "livemax"
+)
+FOLLOWER_CHANGES: Final = _Figure(
+    "tikv_follower_changes", "Changes that a follower has passed on.", ("operation", "target"), is_counter=True
+)
 
 _ALL: Final = (
     *(IN_FLIGHT, STORE_IN_FLIGHT, POOL, POOL_MAX, POOL_WAITING, REGIONS, STORE_AVOIDED),
-    *(BREAKER, TRANSITIONS, REJECTED, LIMIT, QUEUE, TOKENS),
+    *(BREAKER, TRANSITIONS, REJECTED, LIMIT, QUEUE, TOKENS, FOLLOWER_LAG, FOLLOWER_CHANGES),
 )
 
 Values = dict[_Figure, dict[Labels, float]]
@@ -101,6 +108,9 @@ def values_of(in_flight: int, looks: Iterable[ClusterStats]) -> Values:
                 add(REJECTED, times, guard.address, reason)
         if cluster.retry_tokens is not None:
             add(TOKENS, cluster.retry_tokens)
+    for follower in list(RUNNING):
+        add(FOLLOWER_LAG, follower.lag, *follower.labels)
+        add(FOLLOWER_CHANGES, follower.changes, *follower.labels)
     return values
 
 

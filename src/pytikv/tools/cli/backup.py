@@ -15,14 +15,24 @@ from pytikv.tools.cli.backup_runs import (
     KindOption,
     PrefixOption,
     RateOption,
-    SourceArgument,
     StartOption,
     StartOverOption,
+    ToOption,
+    log_moment,
     moment,
     running,
     summarize,
 )
 from pytikv.tools.cli.failures import FAILED
+from pytikv.tools.cli.following import (
+    AnyVersionOption,
+    ApiV1Option,
+    BufferOption,
+    FollowOption,
+    HoldGcOption,
+    MetricsOption,
+    following,
+)
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, add_command
 
 
@@ -52,26 +62,38 @@ def backup(
     ] = None,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
+    follow: FollowOption = False,
+    hold_gc: HoldGcOption = None,
+    buffer_bytes: BufferOption = None,
+    api_v1: ApiV1Option = False,
+    any_version: AnyVersionOption = False,
+    metrics: MetricsOption = None,
 ) -> None:
     """Save a keyspace while programs use it: transactional data at one timestamp, raw data with its expiry times.
 
-    The same command continues an interrupted backup.
+    The same command continues an interrupted backup. With --follow, it then writes all commits into a log, for
+    `restore --to`. Ctrl-C or SIGTERM catches up to that moment, and the same command continues the log.
     """
     import pytikv.backup
 
     past = None if at is None else moment("--at", at)
-    with running("backup", prefix, start, end, kind, rate, jobs, as_json=as_json) as options:
+    with (
+        following(follow, hold_gc, buffer_bytes, api_v1, any_version, metrics) as how,
+        running("backup", prefix, start, end, kind, rate, jobs, as_json=as_json) as options,
+    ):
         report = pytikv.backup.backup(
-            url, destination, start_over=start_over, at=past, encrypt_to=encrypt_to, **options
+            url, destination, start_over=start_over, at=past, encrypt_to=encrypt_to, follow=how, **options
         )
     summarize("saved", report, as_json=as_json)
 
 
 def verify(
-    source: SourceArgument,
+    source: Annotated[
+        str, typer.Argument(help="Folder of the backup, or the URL of a copy's source.", show_default=False)
+    ],
     against: Annotated[str | None, typer.Option(metavar="URL", help="Compare the contents with this store.")] = None,
     same_ts: Annotated[
-        bool, typer.Option("--same-ts", help="Compare with the saved store as of the backup's timestamp.")
+        bool, typer.Option("--same-ts", help="Compare with the saved store as of the backup's timestamp, or of --to.")
     ] = False,
     identity: IdentityOption = None,
     prefix: PrefixOption = None,
@@ -81,13 +103,20 @@ def verify(
     rate: RateOption = None,
     jobs: JobsOption = 4,
     as_json: JsonOption = False,
+    to: ToOption = None,
 ) -> None:
-    """Read a whole backup and check it. The exit code is 1 if anything is damaged, missing or different."""
+    """Read a whole backup and check it. The exit code is 1 if anything is damaged, missing or different.
+
+    With the URL of a store in place of the folder, it compares the copy --against with that store, even while the
+    copy follows.
+    """
     import pytikv.backup
 
     try:
         with running("verify", prefix, start, end, kind, rate, jobs, as_json=as_json) as options:
-            report = pytikv.backup.verify(source, against, same_ts=same_ts, identity=identity, **options)
+            report = pytikv.backup.verify(
+                source, against, same_ts=same_ts, identity=identity, to=log_moment(to), **options
+            )
     except pytikv.backup.VerifyFailed as error:
         if as_json:
             output.print_json({"problem_count": error.count, "problems": error.problems})
@@ -105,8 +134,13 @@ def register(app: typer.Typer) -> None:
             "pytikv backup s3://backups/shop/2026-12-25 --rate 20MB",
             "pytikv backup /mnt/nightly --kind txn",
             "pytikv backup before-the-delete --at 5m",
+            "pytikv backup s3://backups/shop/week-52 --follow",
         ],
-        verify: ["pytikv verify /mnt/nightly", "pytikv verify /mnt/nightly --against embedded:///var/lib/drill"],
+        verify: [
+            "pytikv verify /mnt/nightly",
+            "pytikv verify /mnt/nightly --against embedded:///var/lib/drill",
+            "pytikv verify tikv://old-pd:2379/shop --against tikv://new-pd:2379/shop",
+        ],
     }
     for command, lines in examples.items():
         add_command(app, command, *lines, panel="Backup")

@@ -42,6 +42,10 @@ RateOption = Annotated[
 IdentityOption = Annotated[
     str | None, typer.Option(metavar="FILE", help="File with the age identity that decrypts the backup.")
 ]
+ToOption = Annotated[
+    str | None,
+    typer.Option(metavar="TIME", help="A moment of the log: a time with a zone, a timestamp, 5m, or latest."),
+]
 JobsOption = Annotated[int, typer.Option(min=1, max=64, help="Number of regions or parts at once.")]
 StartOverOption = Annotated[
     bool, typer.Option("--start-over", help="Delete what an interrupted run wrote, instead of continuing it.")
@@ -118,6 +122,11 @@ def moment(option: str, text: str) -> int | datetime.datetime:
         raise Failure(f"{option} must be {forms}, not {text!r}", code=USAGE) from None
 
 
+def log_moment(text: str | None) -> int | datetime.datetime | Literal["latest"] | None:
+    """Read the value of --to."""
+    return None if text is None else "latest" if text == "latest" else moment("--to", text)
+
+
 def _rate(text: str) -> float:
     match = _RATE.fullmatch(text.strip())
     if match is None:
@@ -127,13 +136,13 @@ def _rate(text: str) -> float:
 
 
 def _logger(name: str, *, as_json: bool) -> Callable[[Report], None]:
-    """Return a function that writes a line of progress now and then, for logs."""
-    due = time.monotonic() + _LOG_EVERY_S
+    """Return a function that writes a line of progress now and then, for logs, and when the following begins."""
+    due, follows = time.monotonic() + _LOG_EVERY_S, False
 
     def log(report: Report) -> None:
-        nonlocal due
-        if time.monotonic() >= due:
-            due = time.monotonic() + _LOG_EVERY_S
+        nonlocal due, follows
+        if time.monotonic() >= due or follows != (report.lag is not None):
+            due, follows = time.monotonic() + _LOG_EVERY_S, report.lag is not None
             output.note(json.dumps({"progress": _record(report)}) if as_json else f"{name}: {_progress(report)}")
             sys.stderr.flush()
 
@@ -141,6 +150,9 @@ def _logger(name: str, *, as_json: bool) -> Callable[[Report], None]:
 
 
 def _progress(report: Report) -> str:
+    if report.lag is not None and report.position is not None:
+        changes = output.amount(report.changes, "change")
+        return f"following, {report.lag:,.1f} s behind, at {output.time_text(report.position)} UTC, {changes}"
     if report.step is not None:
         return f"{report.step}, {output.amount(report.step_pairs, 'pair')} so far"
     text = f"{output.amount(report.pairs, 'pair')}, {size_text(report.bytes)}, {size_text(report.rate)}/s"
@@ -166,15 +178,20 @@ def summarize(verb: str, report: Report, *, as_json: bool) -> None:
         output.print_json(_record(report))
         return
     pairs = f"{report.txn_pairs:,} transactional and {report.raw_pairs:,} raw pairs"
-    output.line(f"{verb} {pairs} ({size_text(report.bytes)}) in {report.seconds:.1f} s, {size_text(report.rate)}/s")
+    # The time of a follower says nothing about its speed.
+    speed = f" in {report.seconds:.1f} s, {size_text(report.rate)}/s" if report.lag is None else ""
+    output.line(f"{verb} {pairs} ({size_text(report.bytes)}){speed}")
     if report.ts is not None:
         output.line(f"timestamp {report.ts} ({output.time_text(report.ts)} UTC)")
     if report.parts:
         output.line(f"the backup has {output.amount(report.parts, 'part')} with {size_text(report.stored_bytes)}")
+    if report.position is not None:
+        what = "the log reaches" if report.lag is None else f"followed {output.amount(report.changes, 'change')}"
+        output.line(f"{what} up to {report.position} ({output.time_text(report.position)} UTC)")
     if report.hashes_only:
         output.line("the backup is encrypted, so only its hashes were checked; --identity checks its contents too")
     # An empty backup has its own warning.
-    if not report.pairs and not report.expired and verb != "saved":
+    if not report.pairs and not report.expired and not report.changes and verb != "saved":
         output.note("there was no data: check the URL, the keyspace and the range")
     if report.expired:
         output.line(f"left out {output.amount(report.expired, 'expired pair')}")

@@ -22,7 +22,8 @@ if TYPE_CHECKING:
 def backups(
     root: Annotated[str, typer.Argument(help="Folder that holds the backups: a path or a URL.", show_default=False)],
     max_age: Annotated[
-        str | None, typer.Option(metavar="AGE", help="Fail unless a complete backup is younger than this, such as 26h.")
+        str | None,
+        typer.Option(metavar="AGE", help="Fail unless a complete backup or its log is younger, such as 26h."),
     ] = None,
     prune: Annotated[bool, typer.Option("--prune", help="Delete old backups. Needs --keep.")] = False,
     keep: Annotated[
@@ -78,7 +79,8 @@ def _show(found: list[tuple[BackupInfo, str | None]], *, as_json: bool) -> None:
 
 
 def _record(info: BackupInfo) -> dict[str, Any]:
-    return dataclasses.asdict(info) | {"time": info.time and info.time.isoformat(timespec="milliseconds")}
+    times = {"time": info.time, "until": info.until}
+    return dataclasses.asdict(info) | {name: at and at.isoformat(timespec="milliseconds") for name, at in times.items()}
 
 
 def _row(info: BackupInfo, action: str | None) -> list[str]:
@@ -92,14 +94,15 @@ def _row(info: BackupInfo, action: str | None) -> list[str]:
 
 
 def _time(info: BackupInfo) -> str:
-    return f"{info.time:%Y-%m-%d %H:%M:%S}" if info.time else ""
+    return " to ".join(f"{moment:%Y-%m-%d %H:%M:%S}" for moment in (info.time, info.until) if moment)
 
 
 def _check_age(found: list[BackupInfo], limit: datetime.timedelta, option: str) -> None:
-    newest = next((info for info in reversed(found) if info.state == "complete"), None)
-    if newest is None or newest.time is None:
+    ends = {end: info for info in found if info.state == "complete" and (end := info.until or info.time)}
+    if not ends:
         raise Failure("there is no complete backup")
-    if datetime.datetime.now(datetime.UTC) - newest.time > limit:
+    newest = ends[max(ends)]
+    if datetime.datetime.now(datetime.UTC) - max(ends) > limit:
         raise Failure(f"the newest complete backup, {newest.folder} of {_time(newest)} UTC, is older than {option}")
 
 

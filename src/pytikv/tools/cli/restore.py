@@ -18,11 +18,22 @@ from pytikv.tools.cli.backup_runs import (
     SourceArgument,
     StartOption,
     StartOverOption,
+    ToOption,
+    log_moment,
     running,
     summarize,
 )
 from pytikv.tools.cli.confirmation import YesOption, confirm_deletion, keys_text
 from pytikv.tools.cli.failures import FAILED, USAGE, Failure
+from pytikv.tools.cli.following import (
+    AnyVersionOption,
+    ApiV1Option,
+    BufferOption,
+    FollowOption,
+    HoldGcOption,
+    MetricsOption,
+    following,
+)
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, add_command
 from pytikv.transfer.escape import escape
 
@@ -61,6 +72,7 @@ def restore(
     start_over: StartOverOption = False,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
+    to: ToOption = None,
 ) -> None:
     """Write a backup, or one of its tables, into a store that has no data there.
 
@@ -68,7 +80,7 @@ def restore(
     """
     import pytikv.backup
 
-    rename = None
+    rename, moment = None, log_moment(to)
     if new_name is not None:
         if tables is None or len(tables) != 1:
             raise Failure("--as needs exactly one --table", code=USAGE)
@@ -79,7 +91,7 @@ def restore(
     result: Report | PartsLost
     with running("restore", prefix, start, end, kind, rate, jobs, as_json=as_json) as options:
         options |= {"tables": tables or None, "rename": rename, "replace": replace, "skip_damaged": skip_damaged}
-        options |= {"start_over": start_over, "identity": identity, "allow_partial": allow_partial}
+        options |= {"start_over": start_over, "identity": identity, "allow_partial": allow_partial, "to": moment}
         try:
             result = pytikv.backup.restore(source, url, **options)
         except pytikv.backup.PartsLost as error:
@@ -121,17 +133,27 @@ def copy(
     jobs: JobsOption = 4,
     start_over: StartOverOption = False,
     as_json: JsonOption = False,
+    follow: FollowOption = False,
+    hold_gc: HoldGcOption = None,
+    buffer_bytes: BufferOption = None,
+    api_v1: ApiV1Option = False,
+    any_version: AnyVersionOption = False,
+    metrics: MetricsOption = None,
 ) -> None:
     """Copy a keyspace into another one, like backup and restore without files.
 
     The stores may differ in kind and API version. The same command continues an interrupted copy, at its timestamp.
+    With --follow, it then applies all commits. Ctrl-C or SIGTERM catches up to that moment, and finishes the copy.
     """
     import pytikv.backup
 
     if replace and not yes:
         confirm_deletion(keys_text(prefix, start, end), to_url)
-    with running("copy", prefix, start, end, kind, rate, jobs, as_json=as_json) as options:
-        options |= {"replace": replace, "allow_old": allow_old}
+    with (
+        following(follow, hold_gc, buffer_bytes, api_v1, any_version, metrics) as how,
+        running("copy", prefix, start, end, kind, rate, jobs, as_json=as_json) as options,
+    ):
+        options |= {"replace": replace, "allow_old": allow_old, "follow": how}
         report = pytikv.backup.copy(from_url, to_url, start_over=start_over, **options)
     summarize("copied", report, as_json=as_json)
 
@@ -142,8 +164,12 @@ def register(app: typer.Typer) -> None:
             "pytikv restore /mnt/nightly --url embedded:///var/lib/drill",
             "pytikv restore /mnt/nightly --table user --as user_before",
             "pytikv restore /mnt/nightly --table user --replace",
+            "pytikv restore s3://backups/shop/week-52 --to 2026-12-25T14:30:00Z",
         ],
-        copy: ["pytikv copy embedded:///var/lib/app tikv://pd1:2379/shop"],
+        copy: [
+            "pytikv copy embedded:///var/lib/app tikv://pd1:2379/shop",
+            "pytikv copy tikv://old-pd:2379/shop tikv://new-pd:2379/shop --follow",
+        ],
     }
     for command, lines in examples.items():
         add_command(app, command, *lines, panel="Backup")

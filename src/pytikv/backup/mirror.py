@@ -1,0 +1,104 @@
+"""The target of `copy --follow`: a store that gets whole transactions in commit order.
+
+Each transaction also writes the position into the copy's marker. So the position always fits the data, and a run
+that has lost the marker cannot commit.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import uuid
+from collections.abc import Mapping
+from typing import Final
+
+from msgspec.structs import replace
+
+from pytikv.backup.markers import Markers, Unfinished, write_options
+from pytikv.backup.moments import show
+from pytikv.backup.steps import Step
+from pytikv.backup.stores import Store
+from pytikv.client.txn.blocking import Transaction
+from pytikv.client.txn.writes.portions import flush_portion
+from pytikv.errors import TikvError, UnsupportedByServer
+
+logger: Final = logging.getLogger("pytikv.backup")
+
+
+class Mirror:
+    """`Target` for a store whose `marker` has a position. Creating it takes the marker over. Raises TakenOver."""
+
+    operation = "copy"
+    remedy = "run the copy again with --start-over"
+
+    def __init__(self, store: Store, marker: Unfinished) -> None:
+        self._store = store
+        self._markers = Markers(store, marker.spans)
+        self._large: Transaction | None = None
+        """The pipelined transaction that collects the portions of a commit."""
+        self._is_pipelined = True
+        self.marker = self._markers.take(marker, uuid.uuid4().hex)
+
+    def __str__(self) -> str:
+        return f"the copy in {self._store}"
+
+    @property
+    def position(self) -> int:
+        """See `Target`."""
+        return self.marker.position or 0
+
+    def resume(self) -> None:
+        """See `Target`. Writing the marker also decides a commit whose response was lost."""
+        self.close()
+        self.marker = self._markers.take(self.marker, self.marker.run)
+
+    def write(self, step: Step) -> None:
+        """See `Target`."""
+        writes = {key: value for _, key, value in step.changes}
+        marker = replace(self.marker, position=step.position)
+        if not step.is_whole and self._is_pipelined and self._send_portion(writes):
+            return
+        if (txn := self._large) is not None:
+            txn._rt.run(flush_portion(txn._core, writes))
+            self._markers.put(txn, marker)
+            txn.commit()
+            self._large = None
+        else:
+            self._store.txn.run(self._apply, writes, marker, **write_options())
+        self.marker = marker
+
+    def _apply(self, txn: Transaction, writes: Mapping[bytes, bytes | None], marker: Unfinished) -> None:
+        self._markers.put(txn, marker)
+        txn.batch_put({key: value for key, value in writes.items() if value is not None})
+        txn.batch_delete([key for key, value in writes.items() if value is None])
+
+    def _send_portion(self, writes: Mapping[bytes, bytes | None]) -> bool:
+        """Add writes to the pipelined transaction. Return False if the store has none."""
+        if self._large is None:
+            self._large = self._store.txn.begin(pipelined=True, **write_options())
+        try:
+            self._large._rt.run(flush_portion(self._large._core, writes))
+        except UnsupportedByServer:
+            self.close()
+            self._is_pipelined = False
+            logger.warning(
+                "%s has no pipelined transactions, so large ones are applied in parts, first after %s",
+                *(self._store, show(self.position)),
+            )
+        return self._is_pipelined
+
+    def save(self, ended: str = "") -> None:
+        """See `Target`. All whole steps are stored already."""
+        self.close()
+        self._markers.check(self.marker)
+
+    def close(self) -> None:
+        """Drop the portions of an incomplete commit."""
+        txn, self._large = self._large, None
+        if txn is not None:
+            with contextlib.suppress(TikvError):
+                txn.rollback()
+
+    def finish(self) -> None:
+        """Remove the marker, so that the store is ready for use."""
+        self._markers.remove(self.marker)

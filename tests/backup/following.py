@@ -1,0 +1,91 @@
+"""Runs followers in threads, with short waits."""
+
+from __future__ import annotations
+
+import concurrent.futures
+import contextlib
+
+import pytest
+
+import pytikv
+from pytikv.backup import Follow, following, log_writer, restore, steps
+from tests.support.waiting import until
+
+
+@pytest.fixture
+def no_waits(monkeypatch):
+    monkeypatch.setattr(steps, "WAIT_S", 0.02)
+    monkeypatch.setattr(steps, "IDLE_EVERY_S", 0.02)
+    monkeypatch.setattr(log_writer, "SAVE_EVERY_S", 0)
+    monkeypatch.setattr(following, "RETRY_AFTER_S", 0)
+    monkeypatch.setattr(following, "CHORES_EVERY_S", 0)
+
+
+def now(url):
+    with pytikv.TransactionClient.connect(url) as db:
+        return db.current_timestamp()
+
+
+def at_once(**options):
+    """Return a `Follow` that catches up and returns."""
+    follow = Follow(**options)
+    follow.stop()
+    return follow
+
+
+def restored(folder, to, **options):
+    """Return the pairs that a backup has at a moment."""
+    with pytikv.TransactionClient.connect("embedded://:memory:") as db:
+        restore(folder, db, to=to, **options)
+        return dict(db.snapshot().scan())
+
+
+class Killed(BaseException):
+    """Ends a follower without a chance to save anything."""
+
+
+class Running:
+    """A call of `backup` or `copy` that follows in a thread."""
+
+    def __init__(self, pool, function, source, target, follow, options):
+        self.position = 0
+        self.follow = follow
+        self.on_report = lambda: None
+        self._source = source
+        self._future = pool.submit(function, source, target, follow=follow, on_progress=self._note, **options)
+
+    def _note(self, report):
+        self.position = report.position or 0
+        self.on_report()
+
+    def catch_up(self):
+        """Wait until the follower has stored all commits, and return a timestamp after them."""
+        ts = now(self._source)
+        until(lambda: self.position >= ts or (self._future.done() and self.result()), 100)
+        return ts
+
+    def result(self):
+        return self._future.result(100)
+
+    def stop(self):
+        self.follow.stop()
+        return self.result()
+
+    def kill(self):
+        def die():
+            raise Killed
+
+        self.on_report = die
+        concurrent.futures.wait([self._future], 100)
+
+
+@contextlib.contextmanager
+def running(function, source, target, follow=None, **options):
+    """The block begins when the call follows. Its end kills the follower, if that still runs."""
+    with concurrent.futures.ThreadPoolExecutor(1) as pool:
+        follower = Running(pool, function, source, target, follow or Follow(), options)
+        try:
+            follower.catch_up()
+            yield follower
+        finally:
+            follower.kill()
