@@ -79,12 +79,15 @@ nav:
       - Benchmark a cluster: howto/bench.md
       - Back up a store: howto/backup.md
       - Restore after an accident: howto/restore.md
+      - Restore to any moment: howto/point-in-time.md
+      - Move without downtime: howto/move.md
       - Collect garbage: howto/gc.md
       - Share a cluster: howto/resource-groups.md
   - Reference:
       - Clients: reference/api.md
       - Tables: reference/tables.md
       - Backups: reference/backup.md
+      - Followers: reference/followers.md
       - Kubernetes: reference/kubernetes.md
       - Errors: reference/errors.md
       - Metrics, traces, logs: reference/observe.md

@@ -1,9 +1,11 @@
-"""Runs followers in threads, with short waits."""
+"""Runs followers in threads with short waits, and as processes."""
 
 from __future__ import annotations
 
 import concurrent.futures
 import contextlib
+import subprocess
+import sys
 
 import pytest
 
@@ -89,3 +91,50 @@ def running(function, source, target, follow=None, **options):
             yield follower
         finally:
             follower.kill()
+
+
+class Process:
+    """`pytikv WORDS --follow` as a process. Its output goes to files, so that it never waits for a reader."""
+
+    def __init__(self, output, *words, environment=None):
+        self._command = [sys.executable, "-m", "pytikv", *map(str, words), "--follow"]
+        self._environment = environment
+        self._out, self._err = output.with_suffix(".out"), output.with_suffix(".err")
+        self._process = None
+
+    def __enter__(self):
+        self.start()
+        return self
+
+    def __exit__(self, *_):
+        self.kill()
+
+    @property
+    def stdout(self):
+        return self._out.read_text()
+
+    @property
+    def stderr(self):
+        return self._err.read_text()
+
+    def start(self):
+        with self._out.open("w") as out, self._err.open("w") as err:
+            self._process = subprocess.Popen(self._command, stdout=out, stderr=err, env=self._environment)
+
+    def is_running(self):
+        assert self._process.poll() is None, self.stderr
+        return True
+
+    def wait_for(self, text="following,"):
+        until(lambda: text in self.stderr or not self.is_running(), 120)
+
+    def kill(self):
+        self._process.kill()
+        self._process.wait()
+
+    def signal(self, number):
+        self._process.send_signal(number)
+
+    def stop(self, number=signal.SIGTERM, code=0):
+        self.signal(number)
+        assert self._process.wait(180) == code, self.stderr

@@ -8,8 +8,10 @@ import subprocess
 import sys
 import urllib.request
 
+import pyrage
 import pytest
 
+from tests.backup.following import Process
 from tests.backup.running import cron_job_commands
 
 pytestmark = pytest.mark.process
@@ -130,3 +132,22 @@ def test_wrong_credentials(s3, keyspaces):
     assert done.returncode == 1
     assert done.stderr.startswith("error: cannot list s3://backups/other: The AWS Access Key Id you provided does not")
     assert SECRET not in done.stderr
+
+
+@pytest.mark.long
+def test_an_encrypted_log_continues_after_a_kill(s3, data, keyspaces, tmp_path):
+    source, target, folder = data.filled(keyspaces(), raw=0), keyspaces(), "s3://backups/logs/week"
+    key = pyrage.x25519.Identity.generate()
+    (tmp_path / "key.txt").write_text(str(key))
+    words = ("backup", folder, "--url", source, "--encrypt-to", key.to_public())
+    with Process(tmp_path / "backup", *words, environment=s3.environment) as follower:
+        follower.wait_for()
+        follower.kill()
+        data.put(source, {b"key_0001": None, b"new": b"1"})
+        follower.start()
+        follower.wait_for()
+        follower.stop()
+    assert "the log reaches up to" in s3.run("verify", folder).stdout
+    done = s3.run("restore", folder, "--to", "latest", "--url", target, "--identity", str(tmp_path / "key.txt"))
+    assert done.returncode == 0, done.stderr
+    assert data.txn(target) == data.txn(source)

@@ -97,10 +97,13 @@ class Target(Protocol):
     """Where the changes go. Its methods may raise TakenOver."""
 
     operation: str
-    position: int
-    """All changes up to this timestamp are stored."""
     remedy: str
     """What the user can do if changes are lost."""
+
+    @property
+    def position(self) -> int:
+        """All changes up to this timestamp are stored."""
+        ...
 
     def resume(self) -> None:
         """Forget what is not stored, and read the position."""

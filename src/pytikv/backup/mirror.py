@@ -19,7 +19,7 @@ from pytikv.backup.moments import show
 from pytikv.backup.steps import Step
 from pytikv.backup.stores import Store
 from pytikv.client.txn.blocking import Transaction
-from pytikv.client.txn.writes.portions import flush_portion
+from pytikv.client.txn.portions import flush_portion
 from pytikv.errors import TikvError, UnsupportedByServer
 
 logger: Final = logging.getLogger("pytikv.backup")
@@ -75,7 +75,7 @@ class Mirror:
     def _send_portion(self, writes: Mapping[bytes, bytes | None]) -> bool:
         """Add writes to the pipelined transaction. Return False if the store has none."""
         if self._large is None:
-            self._large = self._store.txn.begin(pipelined=True, **write_options())
+            self._large = self._store.txn.begin(**write_options() | {"pipelined": True})
         try:
             self._large._rt.run(flush_portion(self._large._core, writes))
         except UnsupportedByServer:

@@ -35,6 +35,10 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
 
     __slots__ = ()
 
+    async def _stop_followers(self, start: bytes, end: bytes) -> None:
+        """Stop the followers of a range. That takes a transaction, so the client implements it."""
+        raise NotImplementedError
+
     def _deadline(self) -> float:
         return self._backend.call().backoffer.deadline
 
@@ -124,11 +128,13 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
         """Remove all versions of all keys of `[start, end)`. Use it only for data that nobody reads or writes.
 
         The call bypasses transactions, and snapshots lose the data too. The removal is not atomic: after an error, a
-        part may be removed.
+        part may be removed. A `backup --follow` or `copy --follow` of these keys ends for good.
         """
         from pytikv.client.txn.admin import ranges
 
-        await ranges.delete_range(self._backend, *check_range(start, end), on_progress=on_progress)
+        await ranges.delete_range(
+            self._backend, *check_range(start, end), self._stop_followers, on_progress=on_progress
+        )
 
     @recorded
     async def unsafe_destroy_range(self, start: bytes | None, end: bytes | None) -> None:
@@ -139,7 +145,7 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
         """
         from pytikv.client.txn.admin import ranges
 
-        await ranges.unsafe_destroy_range(self._backend, *check_range(start, end))
+        await ranges.unsafe_destroy_range(self._backend, *check_range(start, end), self._stop_followers)
 
     @recorded
     async def split(self, keys: Iterable[bytes], *, scatter: bool = False, wait: bool = False) -> list[int]:

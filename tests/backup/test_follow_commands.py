@@ -1,0 +1,107 @@
+"""The commands with `--follow` as processes: signals, output, metrics, and what the guides tell an operator to do."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+import signal
+import socket
+import urllib.request
+
+import pytest
+import yaml
+
+import pytikv
+from pytikv.backup import copy, list_backups, unfinished
+from tests.backup.following import Process, restored, running
+from tests.backup.running import command
+from tests.support.paths import ROOT
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.process
+
+
+def test_the_switch_over(data, keyspaces, tmp_path):
+    source, target = data.filled(keyspaces(), txn=20, raw=3), keyspaces()
+    with Process(tmp_path / "copy", "copy", source, target, "--kind", "txn") as follower:
+        follower.wait_for("s behind")
+        command("verify", source, "--against", target)
+        data.put(source, {b"key_0001": None, b"last": b"write"})
+        follower.stop(signal.SIGINT)
+    assert "followed 2 changes up to" in follower.stdout
+    command("copy", source, target, "--kind", "raw")
+    command("verify", source, "--against", target)
+    assert (data.both(target), unfinished(target)) == (data.both(source), [])
+    data.put(source, {b"too": b"late"})
+    assert "b'too' is missing in the copy" in command("verify", source, "--against", target, code=1).stdout
+
+
+@pytest.mark.long
+def test_a_second_signal_pauses_a_copy(data, keyspaces, leave_locks, tmp_path):
+    source, target = data.filled(keyspaces(), txn=20, raw=0), keyspaces()
+    with pytikv.TransactionClient.connect(source) as db, Process(tmp_path / "copy", "copy", source, target) as follower:
+        follower.wait_for()
+        # The lock keeps the follower from catching up.
+        leave_locks(db, [b"locked"])
+        follower.signal(signal.SIGINT)
+        follower.wait_for("a second signal leaves at once")
+        reports = follower.stderr.count("following,")
+        until(lambda: follower.stderr.count("following,") > reports + 1, 60)
+        follower.stop(signal.SIGINT, code=130)
+        assert unfinished(target)
+        db.resolve_locks()
+        follower.start()
+        follower.wait_for()
+        follower.stop()
+    assert data.txn(target) == data.txn(source)
+
+
+def test_the_target_can_be_used_after_its_source_is_lost(data):
+    source, target = data.filled(txn=5, raw=0), data.new()
+    with running(copy, source, target):
+        pass
+    [marker] = unfinished(target)
+    data.put(target, {marker.key: None})
+    assert (data.txn(target), unfinished(target)) == (data.txn(source), [])
+
+
+def free_port():
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        return server.getsockname()[1]
+
+
+@pytest.mark.long
+def test_the_deployment_begins_a_new_backup_without_a_gap(data, keyspaces, tmp_path):
+    pod = yaml.safe_load((ROOT / "docs/examples/k8s/follow.yaml").read_text())["spec"]["template"]["spec"]
+    [container], source = pod["containers"], data.filled(keyspaces(), txn=20)
+
+    def start(folder, port):
+        words = [word.replace("$(FOLDER)", str(folder)) for word in container["command"][1:] if word != "--follow"]
+        words = [word.replace("0.0.0.0:9464", f"127.0.0.1:{port}") for word in words]
+        return Process(tmp_path / f"pod-{folder.name}", *words, "--url", source, "--json")
+
+    def probe(folder, code):
+        command(
+            *shlex.split(container["startupProbe"]["exec"]["command"][2].replace("$FOLDER", str(folder)))[1:], code=code
+        )
+
+    root, port = tmp_path / "backups", free_port()
+    with start(root / "first", port) as old:
+        old.wait_for('"lag": ')
+        probe(root / "second", code=1)
+        with start(root / "second", 0) as new:
+            until(lambda: new.is_running() and any(info.until for info in list_backups(root / "second")), 120)
+            probe(root / "second", code=0)
+            opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+            with opener.open(f"http://127.0.0.1:{port}/metrics", timeout=60) as response:
+                assert re.search(rb'tikv_follower_lag_seconds\{operation="backup".*\} \d', response.read())
+            old.stop()
+            data.put(source, {b"key": b"value"})
+            new.stop()
+    first, second = list_backups(root)
+    assert second.ts < first.until_ts == json.loads(old.stdout)["position"]
+    assert all(json.loads(line) for line in old.stderr.splitlines())
+    command("backups", root, "--prune", "--keep", "1", "--yes")
+    assert [info.folder for info in list_backups(root)] == [second.folder]
+    assert restored(root / "second", "latest") == data.txn(source)
