@@ -4,23 +4,13 @@ from __future__ import annotations
 
 import concurrent.futures
 import contextlib
+import signal
 import subprocess
 import sys
 
-import pytest
-
 import pytikv
-from pytikv.backup import Follow, following, log_writer, restore, steps
+from pytikv.backup import Follow, restore
 from tests.support.waiting import until
-
-
-@pytest.fixture
-def no_waits(monkeypatch):
-    monkeypatch.setattr(steps, "WAIT_S", 0.02)
-    monkeypatch.setattr(steps, "IDLE_EVERY_S", 0.02)
-    monkeypatch.setattr(log_writer, "SAVE_EVERY_S", 0)
-    monkeypatch.setattr(following, "RETRY_AFTER_S", 0)
-    monkeypatch.setattr(following, "CHORES_EVERY_S", 0)
 
 
 def now(url):
@@ -132,9 +122,9 @@ class Process:
         self._process.kill()
         self._process.wait()
 
-    def signal(self, number):
+    def send(self, number):
         self._process.send_signal(number)
 
     def stop(self, number=signal.SIGTERM, code=0):
-        self.signal(number)
+        self.send(number)
         assert self._process.wait(180) == code, self.stderr

@@ -44,7 +44,7 @@ def test_a_second_signal_pauses_a_copy(data, keyspaces, leave_locks, tmp_path):
         follower.wait_for()
         # The lock keeps the follower from catching up.
         leave_locks(db, [b"locked"])
-        follower.signal(signal.SIGINT)
+        follower.send(signal.SIGINT)
         follower.wait_for("a second signal leaves at once")
         reports = follower.stderr.count("following,")
         until(lambda: follower.stderr.count("following,") > reports + 1, 60)

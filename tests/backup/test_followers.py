@@ -29,7 +29,8 @@ from pytikv.backup import (
 )
 from pytikv.backup.folders import Folder
 from pytikv.client.txn.followers import NOTE_PREFIX
-from tests.backup.following import at_once, no_waits, now, restored, running  # noqa: F401 (a fixture)
+from pytikv.client.watch import spill
+from tests.backup.following import at_once, restored, running
 from tests.backup.running import command
 
 pytestmark = pytest.mark.usefixtures("small_parts", "no_waits")
@@ -292,6 +293,18 @@ def test_a_transaction_of_many_buffers_arrives_whole_although_the_follower_dies_
     assert max(sizes) < 200
     if either.function is backup:
         assert restored(either.target, commit_ts - 1) == before
+
+
+def test_a_transaction_beyond_the_temporary_file_needs_a_larger_buffer(data, either, monkeypatch):
+    source = data.filled(txn=5, raw=0)
+    with either.running(source):
+        pass
+    monkeypatch.setattr(spill, "BUFFERS_IN_FILE", 0)
+    data.put(source, {b"large_%d" % n: bytes(1000) for n in range(20)})
+    with pytest.raises(pytikv.WatchBroken, match="Raise buffer_bytes, or make room for a temporary file"):
+        either.catch_up(source, at_once(buffer_bytes=4096))
+    either.catch_up(source)
+    assert either.pairs() == data.txn(source)
 
 
 def either_target(either):

@@ -27,7 +27,7 @@ from pytikv.backup import (
 )
 from pytikv.backup.claims import is_backup_file
 from pytikv.model import Table
-from tests.backup.following import at_once, no_waits, now, restored, running  # noqa: F401 (a fixture)
+from tests.backup.following import at_once, now, restored, running
 from tests.backup.running import command, contents
 
 pytestmark = pytest.mark.usefixtures("small_parts", "no_waits")
@@ -40,6 +40,12 @@ KEY = pyrage.x25519.Identity.generate()
 class User:
     id: int
     email: str
+
+
+@dataclasses.dataclass
+class Session:
+    id: int
+    until: datetime.datetime
 
 
 USERS = Table("user", User, key="id", unique=["email"])
@@ -163,6 +169,31 @@ def test_an_interrupted_restore_continues_at_its_moment_although_the_log_has_gro
         restore(folder, target, to=later)
     assert restore(folder, target, to="latest").ts == first
     assert (data.txn(target), unfinished(target)) == (expected, [])
+
+
+def test_latest_is_not_the_moment_of_an_unfinished_restore_of_other_keys(data, folder):
+    source, target = data.filled(raw=0), data.new()
+    first = backup(source, folder, follow=at_once()).position
+    with pytest.raises(KeyboardInterrupt):
+        restore(folder, target, to=first, prefix=b"key_00", on_progress=data.stop_after(20))
+    data.put(source, {b"key_0199": b"later"})
+    later = backup(source, folder, follow=at_once()).position
+    with pytest.raises(BackupError, match="finish it first, or give --to a time"):
+        restore(folder, target, to="latest", prefix=b"key_019")
+    restore(folder, target, to=later, prefix=b"key_019")
+    assert data.txn(target)[b"key_0199"] == b"later"
+
+
+def test_a_log_can_begin_at_a_past_moment_and_has_the_sweeps_of_expired_rows(data, folder):
+    source, sessions = data.new(), Table("session", Session, key="id", expires="until")
+    past, future = (datetime.datetime(year, 1, 1, tzinfo=datetime.UTC) for year in (2020, 2200))
+    with pytikv.TransactionClient.connect(source) as db:
+        db.run(sessions.put_many, [Session(1, past), Session(2, future)])
+        moment = db.current_timestamp()
+        sessions.sweep(db)
+        assert backup(source, folder, at=moment, follow=at_once()).ts == moment
+        assert restored(folder, moment) == dict(db.snapshot(moment).scan()) != data.txn(source)
+    assert restored(folder, "latest") == data.txn(source)
 
 
 @pytest.mark.parametrize("how", ["missing", "last missing", "damaged", "swapped"])

@@ -50,7 +50,7 @@ def test_the_api_server_takes_the_examples(k8s: OperatorClient, namespace: str, 
 
 
 def test_the_page_shows_all_examples() -> None:
-    text = PAGE.read_text() + PAGE.with_name("backup.md").read_text()
+    text = "".join(PAGE.with_name(name).read_text() for name in (PAGE.name, "backup.md", "point-in-time.md"))
     assert {path.name for path in EXAMPLES} == set(re.findall(r"examples/k8s/([\w.]+)", text))
 
 

@@ -62,7 +62,7 @@ class Follow:
         hold_gc: Seconds for which garbage collection is held back after the follower's last progress.
         buffer_bytes: Memory for changes. A larger backlog or transaction is sorted in a temporary file, which may take
             256 times as much.
-        api_v1: Allow a source with API v1, where a raw put into the range can crash TiKV.
+        api_v1: Allow a source with API v1, where a raw put into a watched region can crash TiKV.
         any_version: Allow the versions of TiKV that a watch can crash, for builds that have the fix.
     """
 

@@ -103,18 +103,19 @@ def restore(
     moment = None if to is None else in_log(to)
     with contextlib.closing(Archive(Folder(source, storage_options), identity)) as archive:
         archive.require([])
+        begun = _begun(archive, store, names) if moment == "latest" and not start_over else None
         if moment is None:
             _warn_of_log(archive)
-        elif moment == "latest" and not start_over:
-            archive.move_to(_moment_begun(archive, store) or moment, job)
         else:
-            archive.move_to(moment, job)
+            archive.move_to(moment if begun is None else Timestamp(begun.ts or 0), job)
         run = _Restore(Source(archive, skip_damaged=skip_damaged), job)
         with _advising_on_damage():
             run.choose_tables(names, prefix) if names else run.choose_range(keys, kind, allow_partial=allow_partial)
         with open_store(store, must_exist=False) as target:
             with _advising_on_damage():
                 writer = run.prepare(target, start_over=start_over, replace=replace)
+            if begun is not None and not writer.continues:
+                raise BackupError(f"{target} holds {begun}: finish it first, or give --to a time instead of latest")
             with writer:
                 run.write(writer)
         return run.result()
@@ -129,10 +130,12 @@ def _warn_of_log(archive: Archive) -> None:
             )
 
 
-def _moment_begun(archive: Archive, store: ConnectTarget) -> Timestamp | None:
-    """Return the moment of an unfinished restore from this log. The end of the log may have moved since."""
-    begun = [each for each in unfinished(store, kind="txn") if each.identity.startswith(f"{archive.plan.id}@")]
-    return Timestamp(begun[0].ts or 0) if begun else None
+def _begun(archive: Archive, store: ConnectTarget, names: Mapping[str, str]) -> Unfinished | None:
+    """Return an unfinished restore of these tables from this log. The end of the log may have moved since."""
+    for marker in unfinished(store, kind="txn"):
+        if marker.identity.startswith(f"{archive.plan.id}@") and set(marker.tables) == set(names.values()):
+            return marker
+    return None
 
 
 @contextlib.contextmanager
