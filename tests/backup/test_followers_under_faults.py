@@ -39,7 +39,8 @@ class Bank:
 
     def _move_money(self, txn):
         payer, payee = self._rng.sample(ACCOUNTS, 2)
-        balances, amount = txn.batch_get([payer, payee]), self._rng.randint(1, 20)
+        read = txn.batch_get_for_update if txn.is_pessimistic else txn.batch_get
+        balances, amount = read([payer, payee]), self._rng.randint(1, 20)
         txn.put(payer, b"%d" % (int(balances[payer]) - amount))
         txn.put(payee, b"%d" % (int(balances[payee]) + amount))
         txn.put(b"receipt_%02d" % self._rng.randrange(30), self._rng.randbytes(300))
@@ -131,6 +132,7 @@ def test_all_moments_and_sums_are_exact_despite_kills_and_gc(
         verify(source, target)
         assert not unfinished(target)
 
+    assert {sum(int(pairs[key]) for key in ACCOUNTS) for pairs in bank.snapshots.values()} == {TOTAL}
     assert set(bank.sums) == {TOTAL}
     assert len(bank.safe_points) > 2
     [info] = list_backups(folder)
