@@ -130,7 +130,9 @@ def run_command(command: str, folder: Path, url: str) -> str:
     assert ":2379" not in command, f"{command} would connect to a server that the test did not start"
     search_path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
     environment = {**os.environ, "PYTIKV_URL": url, "PATH": search_path}
-    done = subprocess.run(command, shell=True, cwd=folder, env=environment, capture_output=True, text=True, timeout=60)
+    done = subprocess.run(
+        command, shell=True, cwd=folder, env=environment, input="", capture_output=True, text=True, timeout=60
+    )
     assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
     return done.stdout
 
