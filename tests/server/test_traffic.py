@@ -13,6 +13,7 @@ from pytikv.server import serve
 from pytikv.server.pd.http import hotspots
 from pytikv.server.raftstore import pd_worker
 from pytikv.server.traffic import Traffic
+from pytikv.tools.doctor import gather
 from tests.support import served_stores
 from tests.support.command_line import run, url
 from tests.support.serving import Serving
@@ -124,3 +125,9 @@ def test_doctor_finds_a_hot_region_even_if_pd_lists_none(server, run, monkeypatc
     (check,) = (check for check in checks if check["check"] == "hotspots")
     assert "100% of the read traffic of hot regions: 1.9 MiB/s, on store" in json.dumps(check)
     assert "pytikv heat" in json.dumps(check)
+
+
+def test_doctor_does_not_believe_the_last_figure_of_a_region_on_an_idle_store():
+    regions = [{"id": id, "leader": {"store_id": id}, "written_bytes": 600 << 20} for id in (1, 2)]
+    found = gather._busy_regions("write", {"regions": regions}, 60.0, {1: 0.0, 2: 50 << 20})
+    assert [(one.region_id, one.bytes_rate, one.share) for one in found] == [(2, 10 << 20, 1.0)]

@@ -59,7 +59,8 @@ def write(db, table, ids):
 
 
 @OWN
-@pytest.mark.parametrize("kind", ["served v1", "served v2"])
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("kind", ["served v2", "served v1"])
 def test_following_the_advice_spreads_a_hot_end(run, new_place, kind):
     place, prefix = new_place(kind), b"-my app's `\xff/"
     orders, users = Table("order", Order, key="id", index=["day"], prefix=prefix), Table("user", Order, key="id")
@@ -120,6 +121,18 @@ def test_tables_behind_many_other_keys_are_found_by_their_borders(run, new_place
     result = heat(run, place)
     assert hot(result, "written")["parts"] == [{"keyspace": "DEFAULT", "table": "order", "index": None}]
     assert "may have no label" in result["notes"][0]
+
+
+@OWN
+def test_a_range_whose_keys_are_gone_is_named_by_its_keyspace(run, new_place):
+    place = new_place("served v2")
+    with pytikv.RawClient.connect(place.other_keyspace("cache")) as raw:
+        raw.split([b"a", b"b"])
+        raw.put(b"a1", b"x" * 5000)
+        raw.delete(b"a1")
+    written = hot(heat(run, place), "written")
+    assert written["label"] == "cache: raw keys"
+    assert written["finding"].endswith("the keys from a up to b.")
 
 
 @OWN

@@ -13,6 +13,7 @@ from pytikv.tools.heat import sampling
 from pytikv.tools.heat.atlas import Atlas
 from pytikv.tools.heat.parts import END, table_parts
 from pytikv.tools.heat.recording import Recording
+from pytikv.tools.heat.repeats import Repeats
 
 EVERYTHING = [(b"", END)]
 START_S = 1_800_000_000.0
@@ -53,11 +54,11 @@ class Pd:
         return region | ({"buckets": [region["start_key"], region["end_key"]]} if self.buckets else {})
 
 
-def sample(pd, ranges, heartbeat_s):
+def sample(pd, ranges, heartbeat_s, repeats=None):
     async def get(path):
         return pd(path)
 
-    return asyncio.run(sampling.sample(get, ranges, heartbeat_s))
+    return asyncio.run(sampling.sample(get, ranges, heartbeat_s, repeats or Repeats()))
 
 
 def recorded(parts, *pds):

@@ -12,25 +12,37 @@ from pytikv.tools.heat import history, sampling
 from pytikv.tools.heat.hottest import hottest
 from pytikv.tools.heat.parts import END
 from pytikv.tools.heat.picture import lay_out
+from pytikv.tools.heat.repeats import Repeats
 from pytikv.types import Store
 from tests.tools.heat.scenes import EVERYTHING, Pd, border, recorded, sample, table
 
 
-def test_amounts_of_a_heartbeat_become_rates():
-    found = sample(Pd([b"+ &\xff", b"m"], {b"m": (600, 60)}), EVERYTHING, 60.0)
-    assert (found.regions, [span[:4] for span in found.spans]) == (3, [(b"m", END, 10.0, 1.0)])
+def test_amounts_of_a_heartbeat_become_rates_unless_they_are_tiny():
+    found = sample(Pd([b"+ &\xff", b"m"], {b"": (39, 0), b"m": (6000, 600)}), EVERYTHING, 60.0)
+    assert (found.regions, [span[:4] for span in found.spans]) == (3, [(b"m", END, 100.0, 10.0)])
+
+
+def test_the_last_figure_of_a_hibernating_region_expires():
+    repeats, busy = Repeats(60.0), []
+    for minute, (sleeping, working) in enumerate(
+        [(6000, 7000), (6000, 8000), (6000, 8000), (6000, 9000), (6600, 9000)]
+    ):
+        repeats.begin(60.0 * minute)
+        spans = sample(Pd([b"m"], {b"": (sleeping, 0), b"m": (working, 0)}), EVERYTHING, 60.0, repeats).spans
+        busy.append(([span.region_id for span in spans], repeats.count))
+    assert busy == [([1, 2], 0), ([1, 2], 0), ([1, 2], 0), ([2], 1), ([1, 2], 0)]
 
 
 def test_a_region_in_two_ranges_counts_once():
-    found = sample(Pd([b"a", b"y"], {b"a": (5, 0), b"y": (9, 0)}), [(b"b", b"c"), (b"w", b"x")], 1.0)
-    assert (found.regions, [span[:3] for span in found.spans]) == (1, [(b"a", b"y", 5.0)])
+    found = sample(Pd([b"a", b"y"], {b"a": (50, 0), b"y": (90, 0)}), [(b"b", b"c"), (b"w", b"x")], 1.0)
+    assert (found.regions, [span[:3] for span in found.spans]) == (1, [(b"a", b"y", 50.0)])
 
 
 @pytest.mark.parametrize("seed", range(10))
 def test_regions_that_change_between_pages_cover_each_key_once(seed, monkeypatch):
     monkeypatch.setattr(sampling, "_PAGE", 3)
     rng, keys = random.Random(seed), [bytes([n, 0x2B]) for n in range(0, 256, 3)]
-    traffic = dict.fromkeys([b"", *keys], (1, 1))
+    traffic = dict.fromkeys([b"", *keys], (10, 10))
     spans = sample(lambda path: Pd(rng.sample(keys, 30), traffic)(path), EVERYTHING, 1.0).spans
     assert [span.start for span in spans] == [b"", *(span.end for span in spans[:-1])]
     assert spans[-1].end == END
@@ -43,7 +55,7 @@ def test_a_response_of_another_form_is_an_error(page):
 
 
 def test_a_pd_that_repeats_a_page_does_not_hang():
-    page = {"regions": [{"id": 1, "start_key": "", "end_key": "61"}]}
+    page = {"regions": [{"id": 1, "start_key": "", "end_key": "61", "written_bytes": 0, "read_bytes": 0}]}
     assert sample(lambda path: page, EVERYTHING, 1.0).regions == 1
 
 
@@ -68,11 +80,12 @@ def test_hot_buckets_replace_their_region_as_far_as_they_explain_it(of_region, e
 def test_a_large_cluster_is_asked_only_for_the_buckets_of_its_busiest_regions(monkeypatch):
     monkeypatch.setattr(sampling, "_ALL_BUCKETS_UP_TO", 2)
     monkeypatch.setattr(sampling, "_BUSIEST", 1)
-    pd = Pd([b"a", b"m"], {b"a": (1, 0), b"m": (9, 0)}, {"9": []})
+    pd = Pd([b"a", b"m"], {b"a": (10, 0), b"m": (90, 0)}, {"9": []})
     sample(pd, EVERYTHING, 1.0)
     assert pd.paths[-1].endswith("/hotspot/buckets?region_id=3")
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("seed", range(3))
 def test_a_long_run_with_splits_and_merges_keeps_all_traffic_in_bounded_memory(seed, monkeypatch):
     monkeypatch.setattr(history, "MAX_BORDERS", 30)
@@ -81,7 +94,7 @@ def test_a_long_run_with_splits_and_merges_keeps_all_traffic_in_bounded_memory(s
     hot, pds, written = [border("user", 0, 5), border("user", 0, 6)], [], 0
     for _ in range(70):
         borders = rng.sample(pool, 100)
-        traffic = {start: (rng.randrange(100), 0) for start in borders} | {hot[0]: (0, 50_000)}
+        traffic = {start: (rng.randrange(10, 100), 0) for start in borders} | {hot[0]: (0, 50_000)}
         pds.append(Pd([*borders, border("user", 0), *hot], traffic))
         written += sum(amounts[0] for amounts in traffic.values())
     recording = recorded(table("order") + table("user"), *pds[:40], None, *pds[40:])

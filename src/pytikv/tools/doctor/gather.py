@@ -321,32 +321,38 @@ async def hotspots(site: Site, deadline: float) -> list[ev.HotRegion]:
     The list takes some minutes to fill, and with TiKV 8.5.7 that of reads has stayed empty under heavy batch gets.
     """
     metas = await site.need_cluster().pd.get_all_stores(deadline)
-    interval_s: float | None = None
     found: list[ev.HotRegion] = []
     for kind in ("read", "write"):
         try:
-            hot = _hot_regions(kind, await _pd_page(site, f"/pd/api/v1/hotspot/regions/{kind}", deadline))
-            if not hot:
-                page = await _pd_page(site, f"/pd/api/v1/regions/{kind}flow?limit={_BUSIEST}", deadline)
-                if hot := _busy_regions(kind, page):
-                    interval_s = interval_s or await site.rt.run_blocking(heartbeat_s, metas, site.config)
-                    interval_s = interval_s or DEFAULT_HEARTBEAT_S
-                    hot = [one._replace(bytes_rate=one.bytes_rate / interval_s) for one in hot]
+            page = await _pd_page(site, f"/pd/api/v1/hotspot/regions/{kind}", deadline)
+            hot, by_store = _hot_regions(kind, page), _store_rates(page)
+            if not hot and any(by_store.values()):
+                busiest = await _pd_page(site, f"/pd/api/v1/regions/{kind}flow?limit={_BUSIEST}", deadline)
+                interval_s = await site.rt.run_blocking(heartbeat_s, metas, site.config)
+                hot = _busy_regions(kind, busiest, interval_s or DEFAULT_HEARTBEAT_S, by_store)
         except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
             raise CannotCheck(f"PD does not report hot regions ({error})") from error
         found += (one._replace(is_only_store=len(metas) == 1) for one in hot)
     return sorted(found, key=lambda one: (one.share, one.bytes_rate), reverse=True)
 
 
-def _busy_regions(kind: str, page: dict[str, Any]) -> list[ev.HotRegion]:
-    """Return the regions that have traffic, with the bytes of their last heartbeat in place of a rate."""
-    field = "read_bytes" if kind == "read" else "written_bytes"
-    busy = [region for region in page["regions"] or () if region.get(field)]
-    total = sum(region[field] for region in busy)
-    return [
-        ev.HotRegion(kind, int(one["id"]), int(one["leader"].get("store_id", 0)), one[field], 0.0, one[field] / total)
-        for one in busy
-    ]
+def _store_rates(page: dict[str, Any]) -> dict[int, float]:
+    return {int(store_id): store.get("store_bytes", 0) for store_id, store in (page.get("as_peer") or {}).items()}
+
+
+def _busy_regions(kind: str, page: dict[str, Any], interval_s: float, by_store: dict[int, float]) -> list[ev.HotRegion]:
+    """Return the regions that had traffic in their last heartbeat.
+
+    An idle region stops reporting and keeps its last figure, so none counts for more than its whole store has now.
+    """
+    busy = []
+    for region in page["regions"] or ():
+        store_id = int(region["leader"].get("store_id", 0))
+        rate = min(region["read_bytes" if kind == "read" else "written_bytes"] / interval_s, by_store.get(store_id, 0))
+        if rate:
+            busy.append(ev.HotRegion(kind, int(region["id"]), store_id, rate, 0.0, 0.0))
+    total = sum(one.bytes_rate for one in busy)
+    return [one._replace(share=one.bytes_rate / total) for one in busy]
 
 
 def _hot_regions(kind: str, page: dict[str, Any]) -> list[ev.HotRegion]:

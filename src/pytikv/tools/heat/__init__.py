@@ -3,7 +3,7 @@
 | module | job |
 |---|---|
 | `recording` | takes samples until the end; the only module that knows the clock |
-| `sampling` | reads regions and buckets from PD's HTTP API |
+| `sampling`, `repeats` | read regions and buckets from PD's HTTP API; recognize outdated figures |
 | `naming` | finds the tables of the keyspaces that have traffic |
 | `parts`, `atlas` | the key ranges of a table; the name of any range |
 | `spans`, `history` | the samples in bounded memory |

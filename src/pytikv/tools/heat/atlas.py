@@ -46,18 +46,20 @@ def listed(names: Iterable[str]) -> str:
 
 
 class Atlas:
-    """The known parts, which do not overlap. `has_keyspaces`: whether the cluster has API v2."""
+    """The known parts, which do not overlap. With API v2, `keyspaces` names the ranges in which no part is known."""
 
-    def __init__(self, parts: Iterable[Part] = (), *, has_keyspaces: bool = False) -> None:
+    def __init__(self, parts: Iterable[Part] = (), keyspaces: Atlas | None = None) -> None:
         self.parts = sorted(parts, key=lambda part: part.start)
-        self._has_keyspaces = has_keyspaces
-        self._names_keyspaces = any(part.keyspace != "DEFAULT" for part in self.parts)
+        self._keyspaces = keyspaces
+        self._names_keyspaces = any(part.keyspace != "DEFAULT" for part in (keyspaces or self).parts)
         self._starts = [part.start for part in self.parts]
         self._ends = [part.end for part in self.parts]
 
     def parts_in(self, start: bytes, end: bytes) -> Sequence[Part]:
         """Return the parts that overlap a range. Catalogs are tiny, so they count only if there is nothing else."""
         found = self.parts[bisect_right(self._ends, start) : bisect_left(self._starts, end)]
+        if not found and self._keyspaces is not None:
+            return self._keyspaces.parts_in(start, end)
         return [part for part in found if part.detail != CATALOG] or found
 
     def label(self, start: bytes, end: bytes) -> Label:
@@ -82,7 +84,7 @@ class Atlas:
     def _key(self, border: bytes, part: Part) -> str:
         # Raw keys of API v1 are the only borders that are not encoded.
         with contextlib.suppress(ValueError):
-            border = memcomparable.decode(border)[0][_KEYSPACE_BYTES if self._has_keyspaces else 0 :]
+            border = memcomparable.decode(border)[0][_KEYSPACE_BYTES if part.keyspace and self._keyspaces else 0 :]
         if part.head and part.place is not None and not part.place.is_text and border.startswith(part.head):
             # A store may split a region in the middle of a value.
             with contextlib.suppress(InvalidArgument, ValueError):

@@ -26,6 +26,8 @@ __all__ = ["HotRange", "Shape", "hottest"]
 _SHOWN: Final = 3
 _LEAST_SHARE: Final = 0.05
 _CONCENTRATED: Final = 0.5
+_LEAST_ADVISED: Final = 1024
+"""The bytes per second from which PD considers writes hot."""
 _SHARDS: Final = 16
 _BACKTICK: Final = r"\x60"
 """In advice, backticks enclose commands."""
@@ -158,7 +160,7 @@ def _finding(shape: Shape, span: Span, within: float, parts: Sequence[Part], atl
 
 
 def _advice(kind: Kind, shape: Shape, span: Span, parts: Sequence[Part], keyspace: str) -> str:
-    if shape is Shape.SPREAD or (parts and parts[0].detail == CATALOG):
+    if shape is Shape.SPREAD or span.peak(kind) < _LEAST_ADVISED or (parts and parts[0].detail == CATALOG):
         return ""
     tables = list(dict.fromkeys(_split_command(part, keyspace) for part in parts if part.place is not None))
     if shape is Shape.SHARED and tables:

@@ -46,7 +46,7 @@ class Namer:
         self._url = url
         self._ids = keyspaces
         self._whole = {name: _whole(name, keyspace_id) for name, keyspace_id in self._ids.items()}
-        self._unsearched = Atlas(itertools.chain.from_iterable(self._whole.values()))
+        self._keyspaces = Atlas(itertools.chain.from_iterable(self._whole.values()))
         self._found: dict[str, list[Part]] = {}
         self._next_at: dict[str, float] = {}
         self.atlas = self._make_atlas()
@@ -55,11 +55,11 @@ class Namer:
 
     def _make_atlas(self) -> Atlas:
         parts = itertools.chain.from_iterable((self._whole | self._found).values())
-        return Atlas(parts, has_keyspaces=bool(self._ids))
+        return Atlas(parts, self._keyspaces if self._ids else None)
 
     async def look(self, busiest: Sequence[Span]) -> None:
         """Search the keyspaces of some spans, the first ones first, unless that was done a short time ago."""
-        touched = (part.keyspace for span in busiest for part in self._unsearched.parts_in(span.start, span.end))
+        touched = (part.keyspace for span in busiest for part in self._keyspaces.parts_in(span.start, span.end))
         names = dict.fromkeys(touched) if self._ids else [""]
         due = [name for name in names if time.monotonic() >= self._next_at.get(name, 0.0)]
         due.sort(key=lambda name: name in self._next_at)

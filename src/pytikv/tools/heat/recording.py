@@ -24,6 +24,7 @@ from pytikv.tools.heat.atlas import Atlas, printable
 from pytikv.tools.heat.history import History
 from pytikv.tools.heat.naming import Namer, keyspace_ranges
 from pytikv.tools.heat.parts import END
+from pytikv.tools.heat.repeats import Repeats
 
 __all__ = ["Recording", "record"]
 
@@ -133,9 +134,12 @@ async def _keyspaces(pd: _Pd, only: str) -> dict[str, int]:
 class _Recorder:
     """Takes samples. Tables are searched in the background, so that a slow store does not delay the samples."""
 
-    def __init__(self, pd: _Pd, recording: Recording, namer: Namer, ranges: list[tuple[bytes, bytes]]) -> None:
+    def __init__(
+        self, pd: _Pd, recording: Recording, namer: Namer, ranges: list[tuple[bytes, bytes]], repeats: Repeats
+    ) -> None:
         self._pd, self._recording, self._namer, self._ranges = pd, recording, namer, ranges
         self._naming: asyncio.Task[None] | None = None
+        self._repeats = repeats
         self._failed = 0
 
     @classmethod
@@ -149,12 +153,15 @@ class _Recorder:
             )
         keyspaces = await _keyspaces(pd, recording.keyspace)
         ranges = keyspace_ranges(keyspaces[recording.keyspace]) if recording.keyspace else [(b"", END)]
-        return cls(pd, recording, Namer(url, keyspaces), ranges)
+        # Only TiKV has a git hash. Our own stores report the end of traffic.
+        repeats = Repeats(recording.heartbeat_s) if any(store.git_hash for store in stores) else Repeats()
+        return cls(pd, recording, Namer(url, keyspaces), ranges, repeats)
 
     async def sample(self) -> None:
         recording, time_s = self._recording, time.time()
+        self._repeats.begin(time.monotonic())
         try:
-            found = await sampling.sample(self._pd.get, self._ranges, recording.heartbeat_s)
+            found = await sampling.sample(self._pd.get, self._ranges, recording.heartbeat_s, self._repeats)
         except TikvError as error:
             if not recording.history.samples:
                 raise
@@ -162,6 +169,11 @@ class _Recorder:
             recording.problems["samples"] = f"Failed samples: {self._failed:,}. The last error: {error}"
             recording.history.add(time_s, (), (), recording.atlas)
             return
+        if self._repeats.count:
+            recording.problems["repeats"] = (
+                f"Figures that stayed the same for {self._repeats.limit_s:.0f} s count as no traffic, because idle "
+                "regions stop reporting."
+            )
         if self._naming is None or self._naming.done():
             await self.name_all()
             busiest = heapq.nlargest(_NAMED_SPANS, found.spans, key=lambda span: span.written + span.read)

@@ -15,6 +15,7 @@ from urllib.parse import quote
 
 from pytikv.errors import ServerError
 from pytikv.tools.heat.parts import END
+from pytikv.tools.heat.repeats import Repeats
 from pytikv.tools.heat.spans import Span
 
 __all__ = ["Get", "Sample", "sample"]
@@ -27,6 +28,8 @@ _PAGE: Final = 500
 _ALL_BUCKETS_UP_TO: Final = 2_000
 """If more regions have buckets, only those of the `_BUSIEST` are read."""
 _BUSIEST: Final = 200
+_LEAST_RATE: Final = 10
+"""PD ignores a change of less than 500 bytes in a heartbeat, so an idle region can keep such a figure for ever."""
 
 
 class Sample(NamedTuple):
@@ -38,7 +41,7 @@ class Sample(NamedTuple):
     has_buckets: bool
 
 
-async def sample(get: Get, ranges: Sequence[tuple[bytes, bytes]], heartbeat_s: float) -> Sample:
+async def sample(get: Get, ranges: Sequence[tuple[bytes, bytes]], heartbeat_s: float, repeats: Repeats) -> Sample:
     """Return the traffic of the regions that overlap the sorted ranges. Raises ServerError, and what `get` does."""
     borders: list[bytes] = []
     spans: list[Span] = []
@@ -46,10 +49,10 @@ async def sample(get: Get, ranges: Sequence[tuple[bytes, bytes]], heartbeat_s: f
     regions = 0
     try:
         async for start, end, region in _regions(get, ranges):
-            written, read = region.get("written_bytes", 0) / heartbeat_s, region.get("read_bytes", 0) / heartbeat_s
+            written, read = _rate(region["written_bytes"], heartbeat_s), _rate(region["read_bytes"], heartbeat_s)
             store_id = int((region.get("leader") or {}).get("store_id", 0))
             span = Span(start, end, written, read, written, read, 1, int(region["id"]), store_id)
-            (with_buckets if region.get("buckets") else spans).append(span)
+            (with_buckets if region.get("buckets") else spans).append(repeats.fresh(span))
             borders += (start, end)
             regions += 1
         hot = await _hot_buckets(get, with_buckets)
@@ -77,6 +80,11 @@ async def _regions(get: Get, ranges: Sequence[tuple[bytes, bytes]]) -> AsyncIter
                     done = end
             if done <= position:
                 break
+
+
+def _rate(amount: int, heartbeat_s: float) -> float:
+    rate = amount / heartbeat_s
+    return rate if rate >= _LEAST_RATE else 0.0
 
 
 def _range(found: Any) -> tuple[bytes, bytes]:
