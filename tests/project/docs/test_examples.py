@@ -3,8 +3,8 @@
 The `python` blocks of a page share one namespace and run in order. Addresses of servers are replaced by those of the
 test, and paths below /tmp by its folder. They run again with a server in place of the stores in memory, because only
 the URL should have to change. In `console` blocks, each line after `$ ` runs with `PYTIKV_URL` set to the test server,
-except commands that install something or never end. Both kinds find each `python` block that has a title as a file
-of that name. Other blocks do not run.
+except those that install something, never end, or run the demo. Both kinds find each `python` block that has a title
+as a file of that name. Other blocks do not run.
 
 A `text` block with `title="Output"` must match the standard output of the block right before it. As in doctest, `...`
 matches any text, and all white space is equal. Output that differs in every run has another title and is not compared.
@@ -36,7 +36,7 @@ ON_SERVERS = [
 ]
 DEFAULT_URL = "tikv://127.0.0.1:2379"
 MEMORY = "embedded://:memory:"
-NOT_RUN = ("pip install", "make ", "pytikv serve", "pytikv cluster up", "git clone", "cd ")
+NOT_RUN = ("pip install", "make ", "pytikv demo", "pytikv serve", "pytikv cluster up", "git clone", "cd ")
 
 
 @dataclasses.dataclass
