@@ -1,7 +1,8 @@
 """Starts the servers of a local cluster and keeps its description up to date. Used by `local.LocalCluster`.
 
-All servers start at the same time, and stores wait for PD. The cluster is ready when every store is Up, every region
-has its replicas, and a write succeeds. If a server ends during the start, the start fails with the end of its log.
+Stores start together with a single PD and wait for it; several PDs start first. The cluster is ready when every store
+is Up, every region has its replicas, and a write succeeds. If a server ends during the start, the start fails with the
+end of its log.
 """
 
 from __future__ import annotations
@@ -216,6 +217,14 @@ class Launcher:
             return why or next((f"{one.name} has not caught up" for one in able if not self._is_ready(one)), None)
         except (ClusterError, OSError) as error:
             return str(error)
+
+    def missing_pd(self) -> str | None:
+        """Return why PD's leader does not serve yet, or None."""
+        try:
+            self.pd("config/replicate")
+        except ClusterError as error:
+            return str(error)
+        return None
 
     def need_pd(self) -> None:
         """Raise ClusterError if no PD runs, because waiting for stores and regions would then be useless."""

@@ -139,7 +139,12 @@ class LocalCluster:
             self.notes += place(description.members, reserved_ports(launcher.home))
             launcher.home.write(description)
         launcher.write_configs(description.members)
-        for member in description.members:
+        for member in description.pds:
+            self._spawn_new(member)
+        if len(description.pds) > 1:
+            # A follower names the leader before that one serves. TiKV exits if its first timestamp is refused.
+            launcher.wait(launcher.missing_pd, description.pds)
+        for member in description.stores:
             self._spawn_new(member)
         # The write below needs this module, so it is loaded while the servers start.
         importlib.import_module("pytikv.client.raw.blocking")

@@ -39,7 +39,7 @@ class Proxies:
         if not member.inner or member.name in self._open:
             return
         port = member.ports[0]
-        spares = functools.partial(_is_from_server, members, port)
+        spares = functools.partial(_ports_of_servers, members, member)
         try:
             self._open[member.name] = FaultProxy(*split_address(member.inner), listen_port=port, spares=spares).open()
         except OSError as error:
@@ -78,14 +78,16 @@ class Proxies:
             proxy.close()
 
 
-def _is_from_server(members: Sequence[Member], proxy_port: int, peer_port: int) -> bool:
-    """Return whether one of `members` opened the connection from `peer_port` to the proxy."""
+def _ports_of_servers(members: Sequence[Member], target: Member) -> set[int]:
+    """Return the ports from which the members are connected to the proxy of `target`."""
     import psutil
 
-    for pid in filter(None, (member.pid for member in members)):
+    # Asking for a process takes milliseconds, and PD does not connect to stores.
+    others = [one for one in members if one.pid and (target.is_pd or not one.is_pd)]
+    ports: set[int] = set()
+    for member in others:
         # The server may just have ended.
         with contextlib.suppress(psutil.Error):
-            for one in psutil.Process(pid).net_connections("tcp"):
-                if one.raddr and (one.laddr.port, one.raddr.port) == (peer_port, proxy_port):
-                    return True
-    return False
+            found = psutil.Process(member.pid).net_connections("tcp")
+            ports |= {one.laddr.port for one in found if one.raddr and one.raddr.port == target.ports[0]}
+    return ports

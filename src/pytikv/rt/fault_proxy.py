@@ -18,32 +18,34 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import functools
 import socket
 import struct
 import threading
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Literal, TypeVar
 
 T = TypeVar("T")
 Direction = Literal["up", "down"]
 _CHUNK_BYTES = 64 << 10
 _DELAYED_CHUNKS = 1024
-_START_SECONDS = 10.0
+_START_SECONDS = 60.0
 
 
 class FaultProxy:
     """A proxy to `host:port`, used as a context manager. Connect to its `address`.
 
     `connections` counts the accepted connections, `bytes_passed` and `bytes_dropped` the forwarded and discarded bytes.
-    `spares` gets the port from which a connection comes. If it returns True, no fault affects that connection.
+    `spares` returns the ports from which those connections come that no fault may affect. It may take some time.
     """
 
     def __init__(
-        self, host: str, port: int, *, listen_port: int = 0, spares: Callable[[int], bool] | None = None
+        self, host: str, port: int, *, listen_port: int = 0, spares: Callable[[], Iterable[int]] | None = None
     ) -> None:
         self._spares = spares
+        self._spared: set[int] = set()
+        self._sorted = 0  # the number of connections that `_spared` covers
+        self._sorting = asyncio.Lock()
         self._target = (host, port)
         self._listen_port = listen_port
         self._loop = asyncio.new_event_loop()
@@ -121,7 +123,7 @@ class FaultProxy:
             for link in self._links:
                 link.left.clear()
 
-        self._change(change)
+        self._change(change, is_fault=False)
 
     def cut(self) -> None:
         """Reset all current connections."""
@@ -131,8 +133,10 @@ class FaultProxy:
         """Close all current connections normally."""
         self._change(lambda _: self._for_all(_Link.close))
 
-    def _change(self, act: Callable[[_Faults], object]) -> None:
+    def _change(self, act: Callable[[_Faults], object], *, is_fault: bool = True) -> None:
         async def run() -> None:
+            if is_fault:
+                await self._sort()
             act(self._faults)
 
         asyncio.run_coroutine_threadsafe(run(), self._loop).result(_START_SECONDS)
@@ -152,15 +156,25 @@ class FaultProxy:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+        await self._loop.shutdown_default_executor()
 
     def _for_all(self, act: Callable[[_Link], None]) -> None:
         for link in list(self._links):
-            if not link.is_spared():
+            if link.port not in self._spared:
                 act(link)
 
-    def _faults_of(self, is_spared: Callable[[], bool]) -> _Faults:
-        # It can take milliseconds to find out whether a connection is spared.
-        return self._no_faults if self._faults.is_any and is_spared() else self._faults
+    async def _sort(self) -> None:
+        """Find out which of the connections so far are spared."""
+        wanted = self.connections
+        async with self._sorting:
+            if self._spares is not None and self._sorted < wanted:
+                covered, found = self.connections, await asyncio.to_thread(self._spares)
+                # The system's list of connections can have gaps while it changes.
+                self._spared = {*found, *(link.port for link in self._links if link.port in self._spared)}
+                self._sorted = covered
+
+    def _faults_of(self, port: int) -> _Faults:
+        return self._no_faults if port in self._spared else self._faults
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         # The asyncio of Python 3.11 would log a cancellation as an error.
@@ -169,18 +183,18 @@ class FaultProxy:
 
     async def _forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.connections += 1
-        spares, peer = self._spares, writer.get_extra_info("peername")
-        is_spared = functools.cache(lambda: spares is not None and peer is not None and spares(peer[1]))
-        if self._faults_of(is_spared).refusing:
-            _abort(writer)
-            return
+        _, port = writer.get_extra_info("peername") or ("", 0)
         try:
+            if self._faults.is_any or self._sorting.locked():
+                await self._sort()
+            if self._faults_of(port).refusing:
+                raise ConnectionRefusedError
             upstream_reader, upstream = await asyncio.open_connection(*self._target)
-        except OSError:
+        except (OSError, asyncio.CancelledError):
             _abort(writer)
             return
-        faults = self._faults_of(is_spared)
-        link = _Link(writer, upstream, dict(faults.reset_after), is_spared)
+        faults = self._faults_of(port)
+        link = _Link(writer, upstream, dict(faults.reset_after), port)
         self._links.add(link)
         if faults.refusing:
             # The fault began while the proxy connected to the server.
@@ -197,10 +211,10 @@ class FaultProxy:
         self, link: _Link, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, direction: Direction
     ) -> None:
         """Forward one direction until it ends. If one side breaks, reset the other one too."""
-        line = _DelayLine(reader, lambda: self._faults_of(link.is_spared).delay_seconds.get(direction, 0.0))
+        line = _DelayLine(reader, lambda: self._faults_of(link.port).delay_seconds.get(direction, 0.0))
         try:
             while data := await line.read():
-                faults = self._faults_of(link.is_spared)
+                faults = self._faults_of(link.port)
                 await faults.open.wait()
                 if direction in faults.dropped:
                     self.bytes_dropped[direction] += len(data)
@@ -212,7 +226,7 @@ class FaultProxy:
                 if last:
                     link.reset()
                     return
-            faults = self._faults_of(link.is_spared)
+            faults = self._faults_of(link.port)
             await faults.open.wait()
             if direction not in faults.dropped:
                 writer.write_eof()
@@ -269,13 +283,9 @@ class _Link:
     """One connection with both its sides, and the number of bytes until it is reset."""
 
     def __init__(
-        self,
-        client: asyncio.StreamWriter,
-        server: asyncio.StreamWriter,
-        left: dict[Direction, int],
-        is_spared: Callable[[], bool],
+        self, client: asyncio.StreamWriter, server: asyncio.StreamWriter, left: dict[Direction, int], port: int
     ) -> None:
-        self.is_spared = is_spared
+        self.port = port
         self._sides = (client, server)
         self.left = left
 
