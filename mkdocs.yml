@@ -66,6 +66,7 @@ nav:
       - Set deadlines: howto/deadlines.md
       - Pass on request contexts: howto/context.md
       - Build a web service: howto/service.md
+      - Django, Flask and Celery: howto/django-flask-celery.md
       - Test your code: howto/testing.md
       - Run the development server: howto/serve.md
       - Run a local cluster: howto/cluster.md

@@ -1,0 +1,1 @@
+"""A small service for polls on Django, Flask and Celery."""
