@@ -18,13 +18,16 @@ from pytikv.client.arguments import check_count
 from pytikv.client.txn.access import backend_of
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import InvalidArgument, WrongType
+from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SharedFuture
 
-__all__ = ["BATCH", "Jobs", "Pace", "Spans", "Stepped", "behind", "up_to"]
+__all__ = ["BATCH", "Jobs", "Pace", "Spans", "Stepped", "Turns", "behind", "up_to"]
 
 BATCH: Final = 256
 _MAX_JOBS: Final = 64
 _KEYS_AHEAD: Final = 4096
+_LOOP_TURNS: Final = 4
+"""Enough turns of the event loop for a request to reach its socket."""
 
 Spans = Sequence[tuple[bytes, bytes]]
 """Half-open ranges of stored keys, in ascending order."""
@@ -71,6 +74,32 @@ def behind(spans: Spans, after: bytes | None) -> Spans:
 def up_to(spans: Spans, last: bytes | None) -> Spans:
     """Return the parts of spans up to and including a key. None is behind all keys."""
     return spans if last is None else [(low, min(high, last + b"\0")) for low, high in spans if low <= last]
+
+
+class Turns:
+    """Lets each job send its request before the next one processes its rows.
+
+    Jobs get their responses at about the same time. Without this, all would compute first, and then all would wait.
+    """
+
+    def __init__(self, rt: Runtime, pace: Pace) -> None:
+        self._rt = rt
+        self._is_alone = pace.jobs == 1
+        self._last: SharedFuture[None] | None = None
+
+    async def take(self) -> None:
+        """Wait for the jobs that came earlier. They wait for no response meanwhile."""
+        if self._is_alone:
+            return
+        ahead = self._last
+        self._last = own = SharedFuture[None]()
+        try:
+            if ahead is not None:
+                await self._rt.wait(ahead, None)
+            for _ in range(_LOOP_TURNS):
+                await self._rt.sleep(0)
+        finally:
+            own.set_result(None)
 
 
 @dataclasses.dataclass(slots=True, eq=False)

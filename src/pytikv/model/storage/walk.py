@@ -23,7 +23,7 @@ from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.step_size import STEP_BYTES, StepTooLarge, check_step
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, TikvError, TransactionAborted, TransactionTooLarge, WriteConflict
-from pytikv.model.storage.jobs import BATCH, Jobs, Pace, Spans, Stepped, behind, up_to
+from pytikv.model.storage.jobs import BATCH, Jobs, Pace, Spans, Stepped, Turns, behind, up_to
 
 __all__ = [
     "BATCH",
@@ -129,6 +129,7 @@ class Walk:
         self._pace = pace
         self._on_progress = on_progress
         self._steps = Steps(db, pace.step_rows)
+        self._turns = Turns(backend_of(db).rt, pace)
         self._rows = 0
         self._changed = 0
 
@@ -157,6 +158,7 @@ class Walk:
         async def one(part: Spans) -> Stepped:
             snapshot, size = await self._db.snapshot(), self._pace.step_rows
             found = await read_batch(snapshot, part, None, size)
+            await self._turns.take()
             await look(snapshot, found)
             return Stepped(len(found), found[-1][0] if len(found) == size else None)
 
@@ -171,8 +173,12 @@ class Walk:
         is_alone, now = self._pace.jobs == 1, backend_of(self._db).rt.now
         save_at = now() + _SAVE_EVERY_S
 
+        async def in_turn(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
+            await self._turns.take()
+            return await step(txn, found, position)
+
         async def one(part: Spans) -> Stepped:
-            stepped, changed = await self._steps.run(functools.partial(_one, part, step, is_first and is_alone))
+            stepped, changed = await self._steps.run(functools.partial(_one, part, in_turn, is_first and is_alone))
             self._rows += stepped.rows if is_first else 0
             self._changed += changed
             return stepped
