@@ -4,11 +4,12 @@
 
 Three stores and three PDs run behind the proxies of a local cluster, which cause the faults. Each store leads one
 region. Both clients run at the same time, so they see the same faults and the same load. For each region, a client has
-three threads that make one call after the other at a fixed pace: a read with `prefer_leader` 40 times a second, a read
-at the leader 10 times, and a transaction with one put 5 times. Every call takes a new timestamp.
+three threads that make one call after the other with random pauses: a read with `prefer_leader` 25 times a second, a
+read at the leader 10 times, and a transaction with one put 5 times. Every call takes a new timestamp.
 
 The times are those of the region whose leader has the fault; failures count for all regions. The median and the 99th
-percentile are those of the calls that begin when the fault has lasted for `settled_s`.
+percentile are those of the calls that begin when the fault has lasted for `settled_s`. The median of the other regions
+in the same seconds shows how fast the machine was then.
 
 `zones_go` pins a newer client-go than `interop/go`, because v2.0.4 has neither slow scores nor `prefer_leader`.
 """
@@ -33,7 +34,7 @@ from pytikv.cluster import LocalCluster
 
 _KEYS = ("a", "b", "c")
 _KINDS = ("prefer_leader", "read", "write")
-_REST_S = 8.0
+_REST_S = 5.0
 
 
 class Fault(NamedTuple):
@@ -46,12 +47,12 @@ class Fault(NamedTuple):
 
 
 FAULTS = (
-    Fault("none", lambda cluster: None, 20, 0),
-    Fault("store after 200 ms", lambda cluster: cluster.stores[0].delay(0.2), 25, 5),
-    Fault("store refuses", lambda cluster: cluster.stores[0].cut_off(), 15, 5),
-    Fault("store silent", lambda cluster: cluster.stores[0].cut_off(silently=True), 35, 20),
-    Fault("PD's leader refuses", lambda cluster: cluster.pd_leader().cut_off(), 15, 5),
-    Fault("PD's leader silent", lambda cluster: cluster.pd_leader().cut_off(silently=True), 35, 20),
+    Fault("none", lambda cluster: None, 14, 0),
+    Fault("store after 200 ms", lambda cluster: cluster.stores[0].delay(0.2), 19, 5),
+    Fault("store refuses", lambda cluster: cluster.stores[0].cut_off(), 9, 4),
+    Fault("store silent", lambda cluster: cluster.stores[0].cut_off(silently=True), 21, 16),
+    Fault("PD's leader refuses", lambda cluster: cluster.pd_leader().cut_off(), 9, 4),
+    Fault("PD's leader silent", lambda cluster: cluster.pd_leader().cut_off(silently=True), 24, 19),
 )
 
 
@@ -118,14 +119,17 @@ def row(fault: Fault, began: float, calls: Sequence[Call], kind: str) -> str:
     end = began + fault.seconds
     during = [call for call in calls if call.kind == kind and call.began + call.seconds > began and call.began < end]
     affected = [call for call in during if call.key == _KEYS[0]]
-    settled = [call.seconds * 1000 for call in affected if call.began >= began + fault.settled_s and call.is_ok]
+    late = [call for call in during if call.began >= began + fault.settled_s and call.is_ok]
+    settled = [call.seconds * 1000 for call in late if call.key == _KEYS[0]]
+    others = [call.seconds * 1000 for call in late if call.key != _KEYS[0]]
     median = p99 = "-"
     if len(settled) > 1:
         median = f"{statistics.median(settled):.1f}"
         p99 = f"{statistics.quantiles(settled, n=100, method='inclusive')[98]:.1f}"
     longest = max((call.seconds for call in affected), default=0.0)
     failed = sum(not call.is_ok for call in during)
-    return f"{len(settled)} | {median} | {p99} | {longest:.2f} | {failed} of {len(during)}"
+    elsewhere = f"{statistics.median(others):.1f}" if others else "-"
+    return f"{len(settled)} | {median} | {p99} | {elsewhere} | {longest:.2f} | {failed} of {len(during)}"
 
 
 def main() -> None:
@@ -143,8 +147,8 @@ def main() -> None:
         theirs = [str(go), ",".join(pd.address for pd in cluster.pds)]
         with worker(ours, calls["pytikv"]), worker(theirs, calls["client-go"]):
             starts = [cause(cluster, fault) for fault in faults]
-    print("| fault | call | client | calls | median, ms | p99, ms | longest, s | failed |")
-    print("|---|---|---|---|---|---|---|---|")
+    print("| fault | call | client | calls | median, ms | p99, ms | other regions, ms | longest, s | failed |")
+    print("|---|---|---|---|---|---|---|---|---|")
     for fault, began in zip(faults, starts, strict=True):
         for kind in _KINDS:
             for client, made in calls.items():

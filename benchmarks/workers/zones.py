@@ -6,6 +6,7 @@ Prints "kind key start seconds ok" for each call, until its standard input ends.
 
 from __future__ import annotations
 
+import random
 import sys
 import threading
 import time
@@ -38,14 +39,15 @@ def repeat(
             sys.stderr.write(f"pytikv: {kind} {key}: {error!r}\n")
         took = time.time() - began
         sys.stdout.write(f"{kind} {key} {began:.6f} {took:.6f} {outcome}\n")
-        over.wait(every_s - took)
+        # At an even pace, the calls of all threads would begin at the same moments.
+        over.wait(every_s * random.uniform(0.5, 1.5) - took)
 
 
 def main(url: str, *keys: str) -> None:
     over = threading.Event()
     with pytikv.TransactionClient.connect(url, forwarding=True) as db:
         kinds = (
-            ("prefer_leader", read, db.with_options(replica_read="prefer_leader"), 0.025),
+            ("prefer_leader", read, db.with_options(replica_read="prefer_leader"), 0.04),
             ("read", read, db, 0.1),
             ("write", write, db, 0.2),
         )

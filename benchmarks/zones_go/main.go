@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"os"
 	"strings"
 	"sync"
@@ -77,11 +78,11 @@ func main() {
 			if err != nil {
 				fmt.Fprintf(os.Stderr, "client-go: %s %s: %v\n", kind, key, err)
 			}
-			time.Sleep(every - took)
+			time.Sleep(every/2 + rand.N(every) - took)
 		}
 	}
 	for _, key := range os.Args[2:] {
-		lanes.Go(func() { repeat("prefer_leader", read(kv.ReplicaReadPreferLeader), 25*time.Millisecond, key) })
+		lanes.Go(func() { repeat("prefer_leader", read(kv.ReplicaReadPreferLeader), 40*time.Millisecond, key) })
 		lanes.Go(func() { repeat("read", read(kv.ReplicaReadLeader), 100*time.Millisecond, key) })
 		lanes.Go(func() { repeat("write", write, 200*time.Millisecond, key) })
 	}
