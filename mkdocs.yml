@@ -73,6 +73,7 @@ nav:
   - In production:
       - Run in Kubernetes: howto/kubernetes.md
       - Keep working when stores fail: howto/resilience.md
+      - Run in three zones: howto/three-zones.md
       - Metrics, traces and logs: howto/observe.md
       - Dashboards and alerts: howto/monitoring.md
       - Find what is slow: howto/find-bottlenecks.md

@@ -340,7 +340,7 @@ OF_CLIENTS = "close cluster_id config connect is_owner region_ranges serve_metri
 WRITES_NOTHING = {
     "RawClient": f"{OF_CLIENTS} batch_get batch_get_ttl batch_scan checksum exists get get_ttl scan scan_prefix",
     "TransactionClient": f"{OF_CLIENTS} begin check_consistency current_timestamp gc_state list_locks mvcc "
-    "mvcc_by_start_ts snapshot watch",
+    "mvcc_by_start_ts safe_timestamp snapshot watch",
     "Transaction": "assert_exists assert_not_exists batch_delete batch_get batch_get_for_update batch_put commit_ts "
     "delete exists_for_update get get_for_update insert is_open is_pessimistic is_pipelined lock_keys outcome put "
     "rollback savepoint scan scan_prefix start_ts",
