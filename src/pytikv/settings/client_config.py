@@ -136,7 +136,8 @@ class ClientConfig:
         default="leader", metadata=kinds.kind(kinds.choice(*get_args(ReplicaRead)), view="all")
     )
     """Which replicas serve reads. All are linearizable, because a follower asks its leader first. `closest` is a
-    replica whose store has `match_labels`, or else the leader. `learner` is a replica that has no vote, or else any."""
+    replica whose store has `match_labels`, or else the leader. `learner` is a replica that has no vote, or else any.
+    With any value but `leader`, reads avoid slow and unreachable stores."""
 
     match_labels: Labels = field(default=(), metadata=kinds.kind(kinds.labels, view="all"))
     """Labels of the stores to prefer for replica reads, such as `{"zone": "z1"}`. In text `zone=z1,host=h2`."""

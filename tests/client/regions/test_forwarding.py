@@ -295,3 +295,28 @@ def test_a_call_goes_on_after_waiting_for_the_connection_of_a_more_patient_call(
         assert await scene.rt.gather(kv.get(b"k"), hasty()) == [None, None]
 
     play(script)
+
+
+@pytest.mark.breaks_connections
+@pytest.mark.parametrize("is_reset", [False, True], ids=["silent", "reset"])
+def test_no_write_is_sent_to_a_proxy_that_only_accepts_the_connection(play, is_reset):
+    class Proxy:
+        def connection_made(self, transport):
+            if is_reset:
+                transport.abort()
+
+        def data_received(self, data):
+            assert b"precious" not in data
+
+        def connection_lost(self, error):
+            pass
+
+    async def script(scene):
+        listener = scene.world.network._listeners[store_name(1), 20160]
+        serve, listener.factory = listener.factory, Proxy
+        kv = await scene.connect(forwarding=True, timeout=5)
+        error, _ = await scene.attempt(kv.compare_and_swap(b"a", None, b"precious"))
+        assert error.outcome is Outcome.NOT_APPLIED
+        listener.factory = serve
+
+    play(script)

@@ -5,7 +5,9 @@ from __future__ import annotations
 import math
 
 import pytest
+from prometheus_client import CollectorRegistry
 
+from pytikv import metrics
 from pytikv.client.regions.slowness import Pace, blames_follower, judge, needs_copy
 from pytikv.testing.sim import Link
 from pytikv.tools.simulation.capacity import Capacity
@@ -209,5 +211,28 @@ def test_a_diverted_read_is_a_step_that_names_the_avoided_store(play, recorder, 
         first, second = recorder.ended[-1].steps
         assert (first.kind, first.name, first.store) == ("divert", reason, "store-1:20160")
         assert second.store != first.store
+
+    play(script)
+
+
+def test_metrics_count_diverted_reads_and_forwarded_requests(play):
+    registry = CollectorRegistry()
+
+    def count(name):
+        samples = [sample for family in registry.collect() for sample in family.samples if sample.name == name]
+        return {sample.labels["store"]: sample.value for sample in samples}
+
+    async def script(scene):
+        kv = await scene.connect(replica_read="prefer_leader", forwarding=True)
+        scene.world.network.refuse(["client"], [store_name(1)])
+        await kv.put(b"a", b"1")
+        metrics.install(registry)
+        try:
+            await scene.together(3, lambda: kv.put(b"a", b"1"))
+            await scene.together(5, lambda: kv.get(b"a"))
+            assert count("tikv_forwarded_requests_total") == {"store-1:20160": 3}
+            assert count("tikv_diverted_reads_total") == {"store-1:20160": 5}
+        finally:
+            metrics.uninstall(registry)
 
     play(script)

@@ -23,6 +23,7 @@ import logging
 from collections.abc import Sequence
 from typing import Final
 
+from pytikv.client.connections.middleware import AnyPool
 from pytikv.client.connections.pool import ConnectionPool
 from pytikv.client.connections.rpcs import KV_SCAN_LOCK
 from pytikv.client.pd.client import PdClient
@@ -37,7 +38,7 @@ from pytikv.rt.shared import SharedFuture
 from pytikv.wire.errors import RpcError
 from pytikv.wire.ways import join_way
 
-__all__ = ["ForwardingStores", "forwarders_for"]
+__all__ = ["ForwardingStores", "forwarders_for", "reaches"]
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -52,6 +53,21 @@ def forwarders_for(store: CachedStore, stores: Sequence[CachedStore], neighbours
     fit = [one for one in stores if one is not store and one.address and not is_tiflash(one.labels)]
     fit.sort(key=lambda one: (one.failures > 0 or one.forwarder != "", one.id not in neighbours))
     return [one.address for one in fit[:_MAX_FORWARDERS]]
+
+
+async def reaches(pool: AnyPool, store_id: int, way: str, until: float) -> bool:
+    """Return whether the store itself responds on a way through a forwarder.
+
+    A forwarder does not pass on health checks, so this is a read of a region that does not exist.
+    """
+    request = kvrpcpb.ScanLockRequest(limit=1)
+    request.context.peer.store_id = store_id
+    try:
+        channel = await pool.channel(way, until)
+        data = await channel.unary(KV_SCAN_LOCK.path, request.SerializeToString(), deadline=until)
+        return not KV_SCAN_LOCK.read(data).region_error.HasField("store_not_match")
+    except (TikvError, RpcError):
+        return False
 
 
 class _Found(Exception):
@@ -141,24 +157,14 @@ class ForwardingStores(StoreCache):
     async def _works(self, store: CachedStore, forwarder: str, seconds: float) -> bool:
         """Test one way to a store."""
         way, until = join_way(store.address, forwarder), self._rt.now() + seconds
-        with contextlib.suppress(TikvError, RpcError):
-            if await (self._reaches(store.id, way, until) if forwarder else self._prober.shows_life(way, until)):
+        test = reaches(self._prober, store.id, way, until) if forwarder else self._prober.shows_life(way, until)
+        with contextlib.suppress(TikvError):
+            if await test:
                 return True
         # A connection whose packets were dropped may stay dead after its link has returned.
         if way != store.way:
             self._prober.forget(way)
         return False
-
-    async def _reaches(self, store_id: int, way: str, until: float) -> bool:
-        """Return whether the store itself responds through a forwarder.
-
-        A forwarder does not pass on health checks, so this is a read of a region that does not exist.
-        """
-        request = kvrpcpb.ScanLockRequest(limit=1)
-        request.context.peer.store_id = store_id
-        channel = await self._prober.channel(way, until)
-        data = await channel.unary(KV_SCAN_LOCK.path, request.SerializeToString(), deadline=until)
-        return not KV_SCAN_LOCK.read(data).region_error.HasField("store_not_match")
 
     def _switch(self, store: CachedStore, forwarder: str) -> None:
         # The breaker has counted the failures of the old way.
