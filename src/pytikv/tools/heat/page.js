@@ -81,10 +81,12 @@ function paint(canvas, kind) {
   const width = canvas.clientWidth, scale = window.devicePixelRatio;
   [canvas.width, canvas.height] = [Math.round(width * scale), Math.round(layout.height * scale)];
   const context = canvas.getContext("2d");
+  // The offset lets neighbours round their common edge alike, despite errors of floating point.
+  const pixel = place => Math.round(place * scale + 1e-6);
   const fill = (style, { left, top, width, height }) => {
-    const [x, y] = [Math.round(left * scale), Math.round(top * scale)];
+    const [x, y] = [pixel(left), pixel(top)];
     context.fillStyle = style;
-    context.fillRect(x, y, Math.round((left + width) * scale) - x, Math.round((top + height) * scale) - y);
+    context.fillRect(x, y, pixel(left + width) - x, pixel(top + height) - y);
   };
   data.columns.forEach(([, , samples], column) => {
     fill(samples ? "#131120" : "#34323d", box({ column, first: 0, stop: layout.rows.length }, width));
