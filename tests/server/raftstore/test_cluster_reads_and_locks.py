@@ -72,6 +72,9 @@ def test_compare_and_swaps_at_the_same_time(tmp_path: Path) -> None:
 
 
 def test_followers_respond_to_stale_reads_by_themselves(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    # On a loaded machine, the client might avoid a follower as slow.
+    monkeypatch.setattr("pytikv.client.regions.slowness.is_suspicious", lambda pace: False)
+
     async def test(cluster: Cluster) -> None:
         async with await pytikv.AsyncTransactionClient.connect(cluster.url) as db:
             async with await db.begin() as txn:
