@@ -139,11 +139,11 @@ def test_a_range_whose_keys_are_gone_is_named_by_its_keyspace(run, new_place):
 def test_a_cluster_without_transactions(run, new_place):
     place = new_place("served v1ttl")
     with place.connect_raw() as raw:
-        raw.split([b"m"])
+        raw.split([b"m", b"o"])
         raw.put(b"n", b"x" * 1999)
     written = hot(heat(run, place), "written")
     assert (written["bytes_per_second"], written["start_key"]) == (1000, "m")
-    assert "the keys from m to the end" in written["finding"]
+    assert "the keys from m up to o." in written["finding"]
 
 
 def test_a_sample_that_fails_leaves_a_gap(run, new_place, monkeypatch, tmp_path):

@@ -29,7 +29,7 @@ _NAMED_PARTS: Final = 100
 
 def html(recording: Recording) -> str:
     """Return the page."""
-    files = importlib.resources.files(__package__)
+    files = importlib.resources.files("pytikv.tools.heat")
     page, script = (files.joinpath(name).read_text(encoding="utf-8") for name in ("page.html", "page.js"))
     digest = base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()
     # Without `<`, no name can end the element that contains the data.

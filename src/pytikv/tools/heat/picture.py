@@ -66,15 +66,18 @@ def lay_out(recording: Recording, max_rows: int) -> Picture:
         for span in widen(column.spans, borders)
     ]
     cells = sorted((cell for cell in cells if cell.rows), key=lambda cell: -len(cell.rows))
-    highest = {kind: max((cell.span.peak(kind) for cell in cells), default=0.0) for kind in KINDS}
-    return Picture(columns, bands, cells, highest)
+    return Picture(columns, bands, cells, _highest([cell.span for cell in cells]))
+
+
+def _highest(spans: Sequence[Span]) -> dict[Kind, float]:
+    return {kind: max((span.peak(kind) for span in spans), default=0.0) for kind in KINDS}
 
 
 def _bands(borders: Sequence[bytes], spans: Sequence[Span], atlas: Atlas) -> tuple[list[Band], list[bytes]]:
     """Return the bands, and the first key of each row. Bands with hardly any traffic are left out, except tables."""
     ranges = list(itertools.pairwise(borders))
-    least = {kind: max((span.peak(kind) for span in spans), default=0.0) / RANGE for kind in KINDS}
-    notable = [span for span in spans if any(span.peak(kind) > least[kind] for kind in KINDS)]
+    highest = _highest(spans)
+    notable = [span for span in spans if any(span.peak(kind) > highest[kind] / RANGE for kind in KINDS)]
     busy = {row for span in notable for row in range(bisect_left(borders, span.start), bisect_left(borders, span.end))}
     bands: list[Band] = []
     starts: list[bytes] = []

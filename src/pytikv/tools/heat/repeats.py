@@ -39,7 +39,7 @@ class Repeats:
         """Return a region, without its traffic if that has been the same for too long."""
         if not region.written and not region.read:
             return region
-        seen = self._before.get(region.region_id)
+        seen = self._before.pop(region.region_id, None)
         if seen is None or seen[:2] != (region.written, region.read):
             seen = region.written, region.read, self._now_s
         self._seen[region.region_id] = seen
