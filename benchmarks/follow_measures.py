@@ -4,7 +4,8 @@ Each follower is the command in its own process, and the figures are its metrics
 gives its lag. Then it is killed, the writer leaves a backlog, and a new follower catches up. The source and the
 target of the copy are two clusters of one store.
 
-    python benchmarks/follow_measures.py [--binaries DIR] [--seconds N] [--keys N]... [--large-mb N]
+    python benchmarks/follow_measures.py [--binaries DIR] [--seconds N] [--keys N]...
+    python benchmarks/follow_measures.py [--binaries DIR] --large-mb N
 """
 
 from __future__ import annotations
@@ -140,7 +141,7 @@ def main(binaries: str | None, seconds: float, keys: list[int], large_mb: int) -
         LocalCluster(1, 2, binaries or False) as source,
         LocalCluster(1, 2, binaries or False) as target,
     ):
-        for number, (size, name) in enumerate(itertools.product([*keys, 0] if large_mb else keys, ("backup", "copy"))):
+        for number, (size, name) in enumerate(itertools.product([0] if large_mb else keys, ("backup", "copy"))):
             prefix = f"case{number}/"
             places = [str(directory / prefix), "--url", source.url] if name == "backup" else [source.url, target.url]
             case = (f"{name} --follow", [name, *places, "--prefix", prefix], source.url, prefix.encode())
@@ -152,6 +153,6 @@ if __name__ == "__main__":
     parser.add_argument("--binaries", help="folder with pd-server and tikv-server; default: pytikv's servers")
     parser.add_argument("--seconds", type=float, default=15)
     parser.add_argument("--keys", type=int, action="append", help="keys per transaction; default: 2 and 1000")
-    parser.add_argument("--large-mb", type=int, default=0, help="also follow one transaction of this size")
+    parser.add_argument("--large-mb", type=int, default=0, help="follow one transaction of this size instead")
     given = parser.parse_args()
     main(given.binaries, given.seconds, given.keys or [2, 1000], given.large_mb)

@@ -17,6 +17,7 @@ from pytikv.backup import copy, list_backups, unfinished
 from tests.backup.following import Process, restored, running
 from tests.backup.running import command
 from tests.support.paths import ROOT
+from tests.support.places import _leave_locks
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
@@ -38,12 +39,12 @@ def test_the_switch_over(data, keyspaces, tmp_path):
 
 
 @pytest.mark.long
-def test_a_second_signal_pauses_a_copy(data, keyspaces, leave_locks, tmp_path):
+def test_a_second_signal_pauses_a_copy(data, keyspaces, tmp_path):
     source, target = data.filled(keyspaces(), txn=20, raw=0), keyspaces()
     with pytikv.TransactionClient.connect(source) as db, Process(tmp_path / "copy", "copy", source, target) as follower:
         follower.wait_for()
         # The lock keeps the follower from catching up.
-        leave_locks(db, [b"locked"])
+        _leave_locks(db, [b"locked"])
         follower.send(signal.SIGINT)
         follower.wait_for("a second signal leaves at once")
         reports = follower.stderr.count("following,")

@@ -22,7 +22,7 @@ try:
         TakenOver,
         VerifyFailed,
     )
-    from pytikv.backup.following import Follow
+    from pytikv.backup.follow_options import Follow
     from pytikv.backup.job import Report
     from pytikv.backup.listing import BackupInfo, list_backups, prune_backups
     from pytikv.backup.markers import Unfinished, unfinished

@@ -9,7 +9,8 @@ import time
 from typing import Final
 
 from pytikv.backup.errors import BackupError, ChangesLost
-from pytikv.backup.following import Follow, Follower, follow_options
+from pytikv.backup.follow_options import Follow, follow_options
+from pytikv.backup.following import Follower
 from pytikv.backup.job import JOBS, Job, OnProgress, Report
 from pytikv.backup.markers import Markers, Unfinished
 from pytikv.backup.mirror import Mirror

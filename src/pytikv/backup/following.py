@@ -11,7 +11,6 @@ the note after it has received changes and before it passes them on, so no range
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import logging
 import math
 import time
@@ -20,6 +19,7 @@ from collections.abc import Iterator
 from typing import Final, Protocol
 
 from pytikv.backup.errors import BackupError, ChangesLost, TakenOver
+from pytikv.backup.follow_options import Follow
 from pytikv.backup.job import Job
 from pytikv.backup.markers import RESERVED
 from pytikv.backup.moments import show
@@ -27,20 +27,17 @@ from pytikv.backup.spans import Kind, Span
 from pytikv.backup.steps import Step, steps_of
 from pytikv.backup.stores import Store, patiently
 from pytikv.calls.current import current_deadline
-from pytikv.client.arguments import MAX_BARRIER_TTL_S, check_count, check_seconds
 from pytikv.client.txn.blocking import Transaction
 from pytikv.client.txn.followers import NOTE_PREFIX, Note, decode_note
 from pytikv.client.txn.watching import new_watch
 from pytikv.client.watch.blocking import Watch
 from pytikv.client.watch.changes import Change
-from pytikv.client.watch.options import MIN_BUFFER_BYTES, check_flag
 from pytikv.errors import (
     DeadlineExceeded,
     InvalidArgument,
     Outcome,
     SnapshotTooOld,
     TikvError,
-    WrongType,
     format_key,
 )
 from pytikv.observe.followers import RUNNING
@@ -52,45 +49,6 @@ RETRY_AFTER_S: Final = 2.0
 CHORES_EVERY_S: Final = 5.0
 
 logger: Final = logging.getLogger("pytikv.backup")
-
-
-@dataclasses.dataclass(kw_only=True, eq=False)
-class Follow:
-    """How `backup` and `copy` follow their source, and the way to stop them.
-
-    Attributes:
-        hold_gc: Seconds for which garbage collection is held back after the follower's last progress.
-        buffer_bytes: Memory for changes. A larger backlog or transaction is sorted in a temporary file, which may take
-            256 times as much.
-        api_v1: Allow a source with API v1, where a raw put into a watched region can crash TiKV.
-        any_version: Allow the versions of TiKV that a watch can crash, for builds that have the fix.
-    """
-
-    hold_gc: float = 86_400.0
-    buffer_bytes: int = 32 << 20
-    api_v1: bool = False
-    any_version: bool = False
-    is_stopped: bool = dataclasses.field(default=False, init=False)
-
-    def __post_init__(self) -> None:
-        if check_seconds("hold_gc", self.hold_gc, high=MAX_BARRIER_TTL_S) < 1:
-            raise InvalidArgument(f"hold_gc must be at least 1 second, not {self.hold_gc}")
-        check_count("buffer_bytes", self.buffer_bytes, low=MIN_BUFFER_BYTES)
-        check_flag("api_v1", self.api_v1)
-        check_flag("any_version", self.any_version)
-
-    def stop(self) -> None:
-        """Let the call return when it has all commits up to now. Any thread or signal handler may call this."""
-        self.is_stopped = True
-
-
-def follow_options(follow: bool | Follow) -> Follow | None:
-    """Return what the argument `follow` means. Raises WrongType."""
-    if isinstance(follow, bool):
-        return Follow() if follow else None
-    if not isinstance(follow, Follow):
-        raise WrongType(f"follow must be True, False or a Follow, not {type(follow).__name__}")
-    return follow
 
 
 class Target(Protocol):

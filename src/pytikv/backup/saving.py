@@ -23,7 +23,8 @@ from pytikv.backup.claims import Claim
 from pytikv.backup.encryption import Recipients
 from pytikv.backup.errors import BackupError
 from pytikv.backup.folders import Folder, Location
-from pytikv.backup.following import Follow, Follower, follow_options
+from pytikv.backup.follow_options import Follow, follow_options
+from pytikv.backup.following import Follower
 from pytikv.backup.job import JOBS, Job, OnProgress, Report
 from pytikv.backup.log_writer import LogWriter
 from pytikv.backup.manifests import MANIFEST, PLAN, Label, Manifest, Plan
