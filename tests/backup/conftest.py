@@ -7,7 +7,7 @@ import itertools
 import pytest
 
 import pytikv
-from pytikv.backup import following, log_writer, parts, reader, steps, writer
+from pytikv.backup import following, parts, reader, steps, writer
 
 
 @pytest.fixture(autouse=True)
@@ -27,7 +27,6 @@ def small_parts(monkeypatch):
 def no_waits(monkeypatch):
     monkeypatch.setattr(steps, "WAIT_S", 0.02)
     monkeypatch.setattr(steps, "IDLE_EVERY_S", 0.02)
-    monkeypatch.setattr(log_writer, "SAVE_EVERY_S", 0)
     monkeypatch.setattr(following, "RETRY_AFTER_S", 0)
     monkeypatch.setattr(following, "CHORES_EVERY_S", 0)
 

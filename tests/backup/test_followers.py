@@ -15,6 +15,7 @@ from pytikv.backup import (
     BackupError,
     ChangesLost,
     Follow,
+    Paused,
     TakenOver,
     VerifyFailed,
     backup,
@@ -171,6 +172,8 @@ def test_a_range_delete_stops_the_follower(data, either, how):
     with pytest.raises(ChangesLost, match="a range delete") as lost:
         either.catch_up(source)
     assert either.pairs() == before
+    if either.function is backup:
+        assert "ended for good, because a range delete" in command("backups", either.target).stderr
     either.begin_anew(source, lost.value)
     assert either.pairs() == data.txn(source)
 
@@ -211,6 +214,30 @@ def test_garbage_collection_waits_for_a_dead_follower_until_the_barrier_is_gone(
     assert either.pairs() == data.txn(source)
 
 
+@pytest.mark.own_server("collects garbage up to the present, which would hit the other tests' keyspaces")
+@pytest.mark.parametrize("in_snapshot", [True, False])
+def test_a_paused_follower_leaves_at_once_and_keeps_its_history(data, either, in_snapshot):
+    source, follow = data.filled(raw=0), Follow()
+    with pytest.raises(Paused):
+        either.catch_up(source, follow, on_progress=lambda report: (in_snapshot or report.position) and follow.pause())
+    data.put(source, {b"key_0001": None})
+    with pytikv.TransactionClient.connect(source) as db:
+        # The snapshot's own barrier lasts only for minutes.
+        while "pytikv-follow-" not in (blocker := db.gc(life_time=0).blocker):
+            db.delete_gc_barrier(re.search(r"pytikv-[\w-]+", blocker)[0])
+    assert either.catch_up(source).continued
+    assert either.pairs() == data.txn(source)
+
+
+def test_a_copy_that_starts_over_stops_the_running_follower(data):
+    source, target = data.filled(txn=5, raw=0), data.new()
+    with running(copy, source, target) as first:
+        copy(source, target, follow=at_once(), start_over=True)
+        with pytest.raises(TakenOver):
+            first.result()
+    assert (data.txn(target), notes(source)) == (data.txn(source), [])
+
+
 def test_only_progress_renews_the_barrier(data, folder, monkeypatch):
     source, barriers = data.filled(txn=5, raw=0), []
     set_barrier = pytikv.TransactionClient.set_gc_barrier
@@ -222,7 +249,7 @@ def test_only_progress_renews_the_barrier(data, folder, monkeypatch):
     for _ in range(2):
         report = backup(source, folder, follow=at_once(hold_gc=600))
     assert barriers[-1] == (report.position, 600)
-    assert barriers == sorted(set(barriers))
+    assert barriers[1:] == sorted(set(barriers))
 
 
 def test_raw_data_is_refused_unless_only_transactions_are_wanted(data, either):

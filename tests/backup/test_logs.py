@@ -19,7 +19,9 @@ from pytikv.backup import (
     BackupError,
     VerifyFailed,
     backup,
+    following,
     list_backups,
+    log_writer,
     prune_backups,
     restore,
     unfinished,
@@ -294,6 +296,52 @@ def test_a_new_backup_takes_over_without_a_gap_and_the_old_one_is_pruned(data, t
     assert [info.folder for info in prune_backups(tmp_path, keep=1)] == [str(old)]
     assert not old.exists()
     assert restored(new, "latest") == data.txn(source)
+
+
+@pytest.mark.parametrize("how", ["stopped", "killed", "deleted"])
+def test_an_abandoned_backup_beside_a_log_does_not_end_it(data, tmp_path, monkeypatch, how):
+    monkeypatch.setattr(log_writer, "SUCCESSOR_WAIT_S", 0.1)
+    source = data.filled(txn=5, raw=0)
+    with running(backup, source, tmp_path / "real") as follower:
+        with running(backup, source, tmp_path / "trial") as trial:
+            if how == "stopped":
+                trial.stop()
+        if how == "deleted":
+            shutil.rmtree(tmp_path / "trial")
+        follower.stop()
+    assert backup(source, tmp_path / "real", follow=at_once()).continued
+
+
+@pytest.mark.parametrize("how", ["stalls", "fails"])
+def test_changes_that_have_arrived_are_saved_although_the_source(data, folder, monkeypatch, how):
+    source, steps_of = data.filled(txn=5, raw=0), following.steps_of
+    backup(source, folder, follow=at_once())
+    data.put(source, {b"last": b"write"})
+
+    def end_after_a_change(watch):
+        monkeypatch.setattr(following, "CHORES_EVERY_S", 3600 if how == "fails" else 0)
+        yield None
+        yield next(step for step in steps_of(watch) if step and step.changes)
+        if how == "fails":
+            raise pytikv.ConfigError("the source is gone")
+        yield None
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(following, "steps_of", end_after_a_change)
+    with pytest.raises((pytikv.ConfigError, KeyboardInterrupt)):
+        backup(source, folder, follow=True)
+    assert restored(folder, "latest") == data.txn(source)
+
+
+def test_the_followed_store_is_replaced_only_with_a_named_moment(data, folder):
+    source, _ = logged(data, folder, rounds=1)
+    words = ("restore", folder, "--url", source, "--replace", "--yes", "--to")
+    ts = re.search(r"--to (\d+)", command(*words, "latest", code=1).stderr)[1]
+    with pytest.raises(KeyboardInterrupt) as stopped:
+        restore(folder, source, to=int(ts), replace=True, on_progress=data.stop_after(5))
+    assert stopped.value.__notes__[-1].endswith(f"run it again --to {ts} to continue")
+    command(*words, ts)
+    verify(folder, source, to="latest")
 
 
 def test_only_a_sound_log_pushes_out_another(data, tmp_path):

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import functools
+import logging
 from collections.abc import Iterator, Mapping
-from typing import Literal
+from typing import Final, Literal
 
 from msgspec.structs import replace
 
@@ -22,6 +23,8 @@ from pytikv.backup.parts import Block, Part, unpack
 from pytikv.backup.spans import Span
 from pytikv.backup.steps import Write
 from pytikv.types import Timestamp
+
+logger: Final = logging.getLogger("pytikv.backup")
 
 
 def find_manifest(folder: Folder, sizes: Mapping[str, int]) -> Manifest | Outline:
@@ -89,6 +92,8 @@ class Archive:
         if not log.start <= ts <= log.end:
             covered = f"{show(log.start)} to {show(log.end)}"
             raise BackupError(f"the backup in {self.folder} does not cover {show(ts)}, only the span from {covered}")
+        if moment == "latest" and log.head.ended:
+            logger.warning("the log in %s ends at %s, because %s", self.folder, show(ts), log.head.ended)
         self.overlay = overlay = Overlay()
         damage: list[tuple[int, str]] = []
         segments, step = list(log.up_to(ts)), job.step("reading the log")

@@ -48,6 +48,10 @@ class ChangesLost(BackupError):
     """A follower cannot go on without a gap, because of garbage collection or a range delete. It must begin anew."""
 
 
+class Paused(BackupError):
+    """`Follow.pause` has ended a backup or a copy where it was. The same call continues."""
+
+
 class RangeChanged(BackupError):
     """Another program has written into the range of an unfinished restore or copy."""
 

@@ -91,10 +91,16 @@ class Folder:
         """Return a file's name for messages."""
         return f"{self.name.rstrip('/')}/{name}"
 
-    @property
-    def parent(self) -> str:
-        """The path of the folder that holds this one, without the protocol."""
-        return self._root.rpartition("/")[0]
+    def split(self) -> tuple[str, str]:
+        """Return the path of the folder that holds this one, without the protocol, and this folder's name in it."""
+        parent, _, name = self._root.rpartition("/")
+        return parent, name
+
+    def sibling(self, name: str) -> Folder:
+        """Return a folder beside this folder."""
+        sibling = copy.copy(self)
+        sibling.name, sibling._root = self.path(f"../{name}"), f"{self.split()[0]}/{name}"
+        return sibling
 
     def child(self, name: str) -> Folder:
         """Return a folder in this folder."""

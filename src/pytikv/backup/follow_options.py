@@ -26,6 +26,7 @@ class Follow:
     api_v1: bool = False
     any_version: bool = False
     is_stopped: bool = dataclasses.field(default=False, init=False)
+    is_paused: bool = dataclasses.field(default=False, init=False)
 
     def __post_init__(self) -> None:
         if check_seconds("hold_gc", self.hold_gc, high=MAX_BARRIER_TTL_S) < 1:
@@ -37,6 +38,10 @@ class Follow:
     def stop(self) -> None:
         """Let the call return when it has all commits up to now. Any thread or signal handler may call this."""
         self.is_stopped = True
+
+    def pause(self) -> None:
+        """Let the call raise Paused soon, without catching up or finishing a copy. Otherwise like `stop`."""
+        self.is_paused = True
 
 
 def follow_options(follow: bool | Follow) -> Follow | None:

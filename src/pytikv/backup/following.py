@@ -18,7 +18,7 @@ import uuid
 from collections.abc import Iterator
 from typing import Final, Protocol
 
-from pytikv.backup.errors import BackupError, ChangesLost, TakenOver
+from pytikv.backup.errors import BackupError, ChangesLost, Paused, TakenOver
 from pytikv.backup.follow_options import Follow
 from pytikv.backup.job import Job
 from pytikv.backup.markers import RESERVED
@@ -47,6 +47,7 @@ PATIENCE_S: Final = 600.0
 """A follower gives up if its requests have failed for so long, or if it is to stop and gets no further."""
 RETRY_AFTER_S: Final = 2.0
 CHORES_EVERY_S: Final = 5.0
+"""So often a log closes its segment, and the barrier moves."""
 
 logger: Final = logging.getLogger("pytikv.backup")
 
@@ -68,6 +69,9 @@ class Target(Protocol):
 
     def write(self, step: Step) -> None:
         """Take the next changes. They may be stored later."""
+
+    def flush(self) -> None:
+        """Store what was taken."""
 
     def save(self, ended: str = "") -> None:
         """Store what was taken, because the follower stops. `ended`: why none can continue."""
@@ -92,6 +96,7 @@ class Follower:
         self._position = self._held = 0
         self._chores_at = -math.inf
         self._give_up_at = math.inf
+        job.check = self._check_paused
         self._refuse_raw_data()
         with patiently(lambda: self._watch(None)) as probe:
             self._clock = probe.start_ts.physical_ms / 1000 - time.monotonic()
@@ -106,6 +111,10 @@ class Follower:
     def changes(self) -> int:
         """The number of changes that this run has passed on."""
         return self._job.report.changes
+
+    def _check_paused(self) -> None:
+        if self._options.is_paused:
+            raise Paused("the follower was paused: the same call continues")
 
     def _refuse_raw_data(self) -> None:
         for span in self._raw:
@@ -140,20 +149,22 @@ class Follower:
             txn.put(_key(self._id), self._note.encode())
             return True
 
-        return patiently(lambda: self._source.txn.run(write))
+        exists = patiently(lambda: self._source.txn.run(write))
+        if is_new:
+            self.hold(since)
+        return exists
 
     def _read_note(self, value: bytes | None) -> Note | None:
         note = None if value is None else decode_note(_key(self._id), value)
         return note if note is not None and note.since == self._note.since else None
 
     def hold(self, ts: int) -> None:
-        """Keep the history after `ts`. Only progress renews the barrier, so a follower that is stuck lets it expire."""
-        if ts > self._held:
-            ttl = math.ceil(self._options.hold_gc)
-            # PD refuses a barrier below the safe point. The watch notices if it lacks changes because of that.
-            with contextlib.suppress(InvalidArgument):
-                patiently(lambda: self._source.txn.set_gc_barrier(_barrier(self._id), ts, ttl))
-            self._held = ts
+        """Keep the history after `ts`. Call this only after progress, so that a stuck follower lets go."""
+        ttl = math.ceil(self._options.hold_gc)
+        # PD refuses a barrier below the safe point. The watch notices if it lacks changes because of that.
+        with contextlib.suppress(InvalidArgument):
+            patiently(lambda: self._source.txn.set_gc_barrier(_barrier(self._id), ts, ttl))
+        self._held = ts
 
     def release(self, follower_id: str | None = None) -> None:
         """Remove the note and the barrier of this or another follower. If that fails, they do little harm."""
@@ -162,17 +173,16 @@ class Follower:
             self._source.txn.delete_gc_barrier(_barrier(name))
             self._source.txn.run(lambda txn: txn.delete(_key(name)))
 
-    def has_successor(self) -> bool:
-        """Return whether a later follower of the same series has begun to follow."""
+    def successors(self) -> list[str]:
+        """Return the names of the later followers of the same series. They may be long gone."""
         pairs = patiently(lambda: list(self._source.txn.snapshot().scan_prefix(NOTE_PREFIX)))
         notes = [decode_note(*pair) for pair in pairs]
-        return any(note.series == self._note.series and note.since > self._note.since for note in notes)
+        return [note.name for note in notes if note.series == self._note.series and note.since > self._note.since]
 
     def _check_note(self, target: Target) -> None:
-        note = self._read_note(self._source.txn.snapshot().get(_key(self._id)))
-        if note is None:
+        if (value := self._source.txn.snapshot().get(_key(self._id))) is None:
             raise self._lose(target)
-        if note.run != self._run:
+        if decode_note(_key(self._id), value).run != self._run:
             raise TakenOver(f"another follower has taken over {target}, so this one has stopped")
 
     def _lose(self, target: Target) -> ChangesLost:
@@ -187,9 +197,9 @@ class Follower:
 
     # --- following ----------------------------------------------------------------------------------------------------
 
-    def follow(self, target: Target, follower_id: str, since: int, series: str = "") -> None:
+    def follow(self, target: Target, follower_id: str, since: int, series: str = "", name: str = "") -> None:
         """Take over from earlier runs, and pass changes on until `stop` was called and the target has caught up."""
-        self._note = self._note._replace(series=series)
+        self._note = self._note._replace(series=series, name=name)
         self._position = target.position
         self._held = max(self._held, target.position)
         self.labels = (target.operation, str(target))
@@ -199,6 +209,7 @@ class Follower:
         try:
             while not self._attempt(target):
                 time.sleep(RETRY_AFTER_S)
+                self._check_paused()
         finally:
             RUNNING.discard(self)
 
@@ -219,6 +230,10 @@ class Follower:
             # Garbage collection in the target may also have passed one of our transactions.
             if isinstance(error, SnapshotTooOld) and self._is_collected(target.position):
                 raise self._lose(target) from None
+            if not isinstance(error, (TakenOver, ChangesLost)):
+                # The source may be lost for good, so nothing that has arrived is dropped.
+                with contextlib.suppress(TikvError):
+                    target.flush()
             if not _may_pass(error) or self._has_waited_enough():
                 raise
             logger.warning("following from %s again after an error: %s", show(target.position), error)
@@ -250,12 +265,15 @@ class Follower:
                 raise DeadlineExceeded(f"the follower cannot catch up: {lag.detail or lag.reason}")
 
     def _observe(self, target: Target) -> None:
-        now = time.monotonic()
+        if is_due := time.monotonic() >= self._chores_at:
+            self._chores_at = time.monotonic() + CHORES_EVERY_S
+            # This comes before the requests to the source, which may hang.
+            target.flush()
         if target.position > self._position:
             self._position, self._give_up_at = target.position, math.inf
-        if now >= self._chores_at:
-            self._chores_at = now + CHORES_EVERY_S
-            self.hold(target.position)
+        if is_due:
+            if target.position > self._held:
+                self.hold(target.position)
             self._refuse_raw_data()
             self._clock = self._source.txn.current_timestamp().physical_ms / 1000 - time.monotonic()
         self._job.follow(Timestamp(self._position), self.lag)

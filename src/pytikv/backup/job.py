@@ -137,6 +137,8 @@ class Job:
             raise WrongType(f"on_progress must be a function, not {type(on_progress).__name__}")
         self.rate = rate
         self.report = Report()
+        self.check: Callable[[], None] = lambda: None
+        """Is called after each piece of work, and may end the run with an error."""
         self._on_progress = on_progress
         self._expected: tuple[Amount, Amount] | None = None
         self._lock = threading.Lock()
@@ -181,10 +183,13 @@ class Job:
                 due = now + STEP_EVERY_S
                 self._on_progress(dataclasses.replace(self.report, step=name, step_pairs=done.pairs, seconds_left=None))
 
-        return Job(self.jobs, None, show)
+        step = Job(self.jobs, None, show)
+        step.check = self.check
+        return step
 
     def advance(self, kind: Kind, pairs: int, size: int) -> None:
         """Count work that a task has done, then wait as long as the rate requires."""
+        self.check()
         with self._lock:
             self.report.add(kind, pairs, size)
             self._moved = Amount(self._moved.pairs + pairs, self._moved.size + size)
@@ -200,6 +205,7 @@ class Job:
 
     def follow(self, position: Timestamp, lag: float) -> None:
         """Report how far a follower has come."""
+        self.check()
         self.report.position, self.report.lag = position, lag
         self._measure()
         if self._on_progress is not None:

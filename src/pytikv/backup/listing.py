@@ -50,6 +50,7 @@ class BackupInfo:
         problem: Why it is damaged or unreadable, or why its log is shorter than it was.
         until: The last moment that its log covers. None without a log.
         until_ts: The timestamp of that moment.
+        ended: Why its log cannot be continued, if that is so.
     """
 
     folder: str
@@ -66,6 +67,7 @@ class BackupInfo:
     problem: str | None = None
     until: datetime.datetime | None = None
     until_ts: Timestamp | None = None
+    ended: str | None = None
 
 
 class _Found(NamedTuple):
@@ -178,11 +180,13 @@ def _examine(folder: Folder, entries: dict[str, Entry]) -> _Found:
 def _with_log(found: _Found, label: Label, sizes: Mapping[str, int]) -> _Found:
     try:
         log = Log(found.folder, sizes, label.id, label.ts or 0)
-        end, problem, is_followed = Timestamp(log.end), log.missing, not log.head.is_stopped
+        end, problem, is_followed, ended = Timestamp(log.end), log.missing, not log.head.is_stopped, log.head.ended
     except BackupDamaged as error:
-        end, problem, is_followed = Timestamp(label.ts or 0), str(error), True
+        end, problem, is_followed, ended = Timestamp(label.ts or 0), str(error), True, ""
     problem = found.info.problem or problem
-    info = dataclasses.replace(found.info, until=end.datetime, until_ts=end, problem=problem or None)
+    info = dataclasses.replace(
+        found.info, until=end.datetime, until_ts=end, problem=problem or None, ended=ended or None
+    )
     # A service's first backup may be empty, and have all data in its log.
     if info.state == "empty" and any(map(SEGMENT_NAME.match, sizes)):
         info = dataclasses.replace(info, state="complete")

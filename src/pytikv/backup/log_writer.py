@@ -19,8 +19,11 @@ from pytikv.backup.moments import show
 from pytikv.backup.parts import MAX_PAIR_BYTES, Cipher
 from pytikv.backup.steps import Step, Write
 from pytikv.errors import format_key
+from pytikv.types import Timestamp
 
-SAVE_EVERY_S: Final = 5.0
+SUCCESSOR_WAIT_S: Final = 20.0
+_SUCCESSOR_LAG_MS: Final = 120_000
+_LOOK_EVERY_S: Final = 0.25
 _CHANGE_BYTES: Final = 50
 """Makes tiny changes count, so that their number in a segment has a limit."""
 
@@ -41,7 +44,6 @@ class LogWriter:
         self._encrypt = encrypt
         self._start = start
         self._head = Head(backup_id, start, [])
-        self._saved_at = 0.0
         self._load(sizes)
 
     def __str__(self) -> str:
@@ -90,7 +92,10 @@ class LogWriter:
             self._pending.append(change)
             self._size += size + _CHANGE_BYTES
         self._reached = max(self._reached, step.position)
-        if time.monotonic() >= self._saved_at + SAVE_EVERY_S:
+
+    def flush(self) -> None:
+        """See `Target`."""
+        if self._pending or self._reached > self.position:
             self._write_segment()
             self._write_head(is_stopped=False)
 
@@ -98,6 +103,21 @@ class LogWriter:
         """See `Target`."""
         self._write_segment()
         self._write_head(is_stopped=True, ended=ended)
+
+    def is_replaced_by(self, name: str) -> bool:
+        """Return whether the folder `name` beside this one has a sound log that goes on, and passes this log's end."""
+        folder, limit = self._folder.sibling(name), time.monotonic() + SUCCESSOR_WAIT_S
+        with contextlib.suppress(BackupError):
+            label = manifests.outline(manifests.read(folder)).label
+            while time.monotonic() < limit:
+                log = Log(folder, folder.files(), label.id, label.ts or 0)
+                behind_ms = Timestamp(self.position).physical_ms - Timestamp(log.end).physical_ms
+                if log.missing or log.head.is_stopped or behind_ms > _SUCCESSOR_LAG_MS:
+                    return False
+                if log.end >= self.position:
+                    return True
+                time.sleep(_LOOK_EVERY_S)
+        return False
 
     def _write_segment(self) -> None:
         if self._pending:
@@ -109,7 +129,7 @@ class LogWriter:
         runs = [*self._earlier, (self._run, self._count)] if self._count else self._earlier
         head = replace(self._head, position=int(self._reached), runs=runs, is_stopped=is_stopped, ended=ended)
         self._folder.write(f"log-{self._run}.json", manifests.encode(head))
-        self._head, self._saved_at = head, time.monotonic()
+        self._head = head
         while self._old_heads:
             # A follower need not have the right to delete.
             with contextlib.suppress(BackupError):

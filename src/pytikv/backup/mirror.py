@@ -87,8 +87,11 @@ class Mirror:
             )
         return self._is_pipelined
 
-    def save(self, ended: str = "") -> None:
+    def flush(self) -> None:
         """See `Target`. All whole steps are stored already."""
+
+    def save(self, ended: str = "") -> None:
+        """See `Target`."""
         self.close()
         self._markers.check(self.marker)
 

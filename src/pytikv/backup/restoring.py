@@ -112,6 +112,8 @@ def restore(
         with _advising_on_damage():
             run.choose_tables(names, prefix) if names else run.choose_range(keys, kind, allow_partial=allow_partial)
         with open_store(store, must_exist=False) as target:
+            if moment == "latest" and begun is None and (replace or start_over):
+                _refuse_own_deletes(archive, target)
             with _advising_on_damage():
                 writer = run.prepare(target, start_over=start_over, replace=replace)
             if begun is not None and not writer.continues:
@@ -128,6 +130,12 @@ def _warn_of_log(archive: Archive) -> None:
                 "this restores the full backup of %s; --to latest would add its log up to %s",
                 *(show(archive.log.start), show(archive.log.end)),
             )
+
+
+def _refuse_own_deletes(archive: Archive, target: Store) -> None:
+    """After an interruption, the end of a log that follows the target would have the deletes of this restore."""
+    if target.origin.identity == archive.plan.origin.identity and archive.log and not archive.log.head.ended:
+        raise BackupError(f"the log follows {target}, so name the moment that replaces its data: --to {archive.ts}")
 
 
 def _begun(archive: Archive, store: ConnectTarget, names: Mapping[str, str]) -> Unfinished | None:
@@ -179,6 +187,8 @@ class _Restore:
         if self._tables is not None:
             clears = self._tables.clears(target, replace=replace)
         writer = Writer(target, wanted, self._job, start_over=start_over, clears=clears)
+        if self._archive.overlay is not None:
+            writer.again += f" --to {self._archive.ts}"
         self._tasks = [
             task._replace(span=span) for task in source.tasks(self._routes) for span in writer.left(task.span)
         ]

@@ -132,11 +132,12 @@ def _follow(
     report.txn_pairs, report.bytes = sum(f.pairs for f in outline.files), sum(f.payload for f in outline.files)
     report.stored_bytes = sum(file.size for file in outline.files)
     log = LogWriter(folder, sizes, label.id, label.ts, recipients.encrypt if recipients else None)
-    series = hashlib.sha256(f"{folder.parent} {bounds}".encode()).hexdigest()[:32]
-    follower.follow(log, label.id, label.ts, series)
-    if follower.has_successor():
+    parent, name = folder.split()
+    follower.follow(log, label.id, label.ts, hashlib.sha256(f"{parent} {bounds}".encode()).hexdigest()[:32], name)
+    if successor := next(filter(log.is_replaced_by, follower.successors()), None):
         log.save("a newer backup beside it has taken over")
         follower.release()
+        logger.warning("%s has ended for good, because the newer backup %r beside it has taken over", log, successor)
 
 
 def _warn_if_empty(folder: Folder, source: Store, spans: list[Span], job: Job) -> None:

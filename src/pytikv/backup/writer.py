@@ -88,6 +88,8 @@ class Writer:
             # The store runs in this interpreter, so more threads would only take more memory.
             job.jobs = 1
         self._clears = clears
+        self.again = "run it again"
+        """How the advice of an error names the next run."""
         self._markers = Markers(store, wanted.spans)
         self._lock = threading.Lock()
         self._large = threading.Semaphore(LARGE_AT_ONCE)
@@ -319,7 +321,9 @@ class Writer:
             error.add_note("this run has stopped, and the other one decides the result")
             return
         advice = next(advice for kind, advice in _ADVICE if isinstance(error, kind))
-        error.add_note(f"the {self.marker.operation} into {self._store} is unfinished; {advice}")
+        error.add_note(
+            f"the {self.marker.operation} into {self._store} is unfinished; {advice.replace('run it again', self.again)}"
+        )
         if self._is_writing:
             # Without this, the next run only takes longer.
             with contextlib.suppress(TikvError), deadline(_LAST_SAVE_S):

@@ -26,7 +26,8 @@ _ATTEMPTS: Final = 5
 class Note(NamedTuple):
     """Says that `[start, end)` is followed from the timestamp `since`.
 
-    `run` names the process that may do so. `series` is the same for the followers that can replace each other.
+    `run` names the process that may do so. `series` is the same for the logs that can replace each other, and `name`
+    tells their folders apart.
     """
 
     start: bytes
@@ -34,6 +35,7 @@ class Note(NamedTuple):
     since: int
     run: str = ""
     series: str = ""
+    name: str = ""
 
     def encode(self) -> bytes:
         """Return the value of the note's key."""
@@ -48,7 +50,7 @@ def decode_note(key: bytes, value: bytes) -> Note:
     try:
         fields = json.loads(value)["follower"]
         start, end = base64.b64decode(fields["start"]), base64.b64decode(fields["end"])
-        return Note(start, end, int(fields["since"]), fields["run"], fields["series"])
+        return Note(start, end, int(fields["since"]), fields["run"], fields["series"], fields["name"])
     except (ValueError, TypeError, KeyError):
         raise StorageError(f"the reserved key {format_key(key)} is no note of a follower: delete it") from None
 

@@ -76,6 +76,8 @@ def _show(found: list[tuple[BackupInfo, str | None]], *, as_json: bool) -> None:
         for info, action in found:
             if info.problem and not action:
                 output.note(f"warning: {info.problem}")
+            if info.ended and not action:
+                output.note(f"the log in {info.folder} has ended for good, because {info.ended}")
 
 
 def _record(info: BackupInfo) -> dict[str, Any]:
