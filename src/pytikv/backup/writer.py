@@ -320,10 +320,8 @@ class Writer:
         if isinstance(error, TakenOver):
             error.add_note("this run has stopped, and the other one decides the result")
             return
-        advice = next(advice for kind, advice in _ADVICE if isinstance(error, kind))
-        error.add_note(
-            f"the {self.marker.operation} into {self._store} is unfinished; {advice.replace('run it again', self.again)}"
-        )
+        advice = next(advice for kind, advice in _ADVICE if isinstance(error, kind)).replace("run it again", self.again)
+        error.add_note(f"the {self.marker.operation} into {self._store} is unfinished; {advice}")
         if self._is_writing:
             # Without this, the next run only takes longer.
             with contextlib.suppress(TikvError), deadline(_LAST_SAVE_S):
