@@ -129,7 +129,7 @@ def test_a_scan_that_is_the_first_to_meet_the_cut_succeeds(play, cut):
         cut(scene, 1)
         began = scene.now
         assert [pair async for pair in kv.scan(b"a", b"b")] == [(b"a", b"1")]
-        assert scene.now - began < 15.0
+        assert scene.now - began < 6.0
 
     play(script)
 

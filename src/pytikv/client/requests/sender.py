@@ -257,11 +257,17 @@ class RequestSender(FailureHandler):
         return answer
 
     async def _ask_patiently(self, request: Request, route: Route, read_as: ReadAs, is_dedicated: bool) -> RpcResult:
-        """Ask the leader, and wait beyond `rpc_timeout` unless PD names another leader."""
-        rt, region = self._rt, request.region
-        began = rt.now()
+        """Ask the leader, and wait beyond `rpc_timeout` unless PD names another leader or the way has failed."""
+        rt, region, store = self._rt, request.region, route.store
+        began, way, has_searched = rt.now(), store.way, False
 
         def extend() -> float | None:
+            nonlocal has_searched
+            if store.forwarder and store.way != way:
+                return None
+            if not has_searched:
+                has_searched = True
+                self._look_for_way(request, route.peer)
             if region.named is not None and region.named[0] >= began and region.named[1] != route.store.id:
                 return None
             self._loader.check_leader_soon(region)
@@ -273,7 +279,7 @@ class RequestSender(FailureHandler):
         except TimeoutError as error:
             if isinstance(error, TikvError) or is_interrupt(error):
                 raise
-            return RpcError(Status.DEADLINE_EXCEEDED, _MOVED)
+            return RpcError(Status.DEADLINE_EXCEEDED, _MOVED if store.way == way else "no response on the old way")
 
     async def _ask_again(self, request: Request, route: Route, read_as: ReadAs, is_dedicated: bool) -> RpcResult:
         """Ask a store that was late before, and wait for as long as it is alive and leads the region."""
