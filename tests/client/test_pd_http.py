@@ -31,14 +31,14 @@ def ask(response, post=None):
                 request += connection.recv(4096) or b"}"
             connection.sendall(response)
 
-    async def leader(deadline):
-        return f"127.0.0.1:{listener.getsockname()[1]}"
+    async def way(deadline):
+        return types.SimpleNamespace(address=f"127.0.0.1:{listener.getsockname()[1]}")
 
     with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
         listener.settimeout(60)
         pool.submit(respond)
         with contextlib.closing(CallerRuntime()) as rt:
-            cluster = types.SimpleNamespace(rt=rt, pd=types.SimpleNamespace(leader=leader), route=None)
+            cluster = types.SimpleNamespace(rt=rt, pd=types.SimpleNamespace(way=way), route=None)
             return rt.run(pd_http.ask_pd(cluster, pytikv.ClientConfig(), "/path", rt.now() + 60, post=post))
 
 

@@ -1,7 +1,8 @@
 """Requests to PD's HTTP API, for what its gRPC services lack.
 
 A request uses the runtime of a connected cluster, so it takes the same route as the other requests, also through a
-port-forward of Kubernetes. Each request has a connection of its own, and is sent once.
+port-forward of Kubernetes. Each request has a connection of its own, and is sent once. With forwarding it may
+go to a follower, which passes it on to the leader.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ async def ask_pd(
 
     Raises ConnectionFailed and DeadlineExceeded. If a POST was sent, their outcome is UNDETERMINED.
     """
-    rt, address = cluster.rt, await cluster.pd.leader(deadline)
+    rt, address = cluster.rt, (await cluster.pd.way(deadline)).address
     response = _Response(rt.create_future())
     outcome = Outcome.NOT_APPLIED
     try:

@@ -9,8 +9,11 @@ import pytest
 import pytikv
 from pytikv.client.pd import client as pd_client
 from pytikv.client.pd.members import Answer, Members, Way
+from pytikv.client.pd.stream import PdStream
+from pytikv.client.pd_http import ask_pd
 from pytikv.cluster import LocalCluster
 from pytikv.errors import ConnectionFailed, DeadlineExceeded, ServerError
+from pytikv.proto import keyspacepb_pb2 as keyspacepb
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.breaks_connections
@@ -77,6 +80,40 @@ def test_requests_take_the_detour_and_return(fakes, with_pd, monkeypatch, silent
     with_pd(cluster.endpoints, main, forwarding=True, timeout_s=0.3)
 
 
+def test_calls_that_pd_does_not_forward_fail_at_once_and_keep_the_detour(fakes, with_pd):
+    cluster = fakes.cluster(3)
+
+    async def main(pd, rt):
+        cluster.members[0].stop()
+        await pd.tso.get(rt.now() + 20)
+        way = await pd.way(rt.now() + 20)
+        stream = PdStream(rt, pd._connections, pd, b"/pdpb.PD/QueryRegion", is_forwarded=False)
+        with pytest.raises(ConnectionFailed, match="does not forward"):
+            await stream.exchange(b"", rt.now() + 20)
+        with pytest.raises(ConnectionFailed, match="does not forward"):
+            await pd.leader(rt.now() + 20)
+        assert pd._members.way is way
+
+    with_pd(cluster.endpoints, main, forwarding=True)
+
+
+def test_a_keyspace_comes_from_a_follower_if_the_detour_begins_during_the_call(fakes, with_pd, monkeypatch):
+    cluster = fakes.cluster(3)
+
+    async def stored_keyspace(pd, name, deadline):
+        return keyspacepb.KeyspaceMeta(id=7, name=name) if name == "shop" else None
+
+    monkeypatch.setattr("pytikv.client.pd.etcd.stored_keyspace", stored_keyspace)
+
+    async def main(pd, rt):
+        cluster.members[0].stop()
+        assert await pd.load_keyspace("shop", rt.now() + 20) == 7
+        with pytest.raises(ConnectionFailed, match="knows no keyspace 'other'"):
+            await pd.load_keyspace("other", rt.now() + 20)
+
+    with_pd(cluster.endpoints, main, forwarding=True)
+
+
 def test_without_forwarding_no_follower_gets_a_request(fakes, with_pd):
     cluster = fakes.cluster(3)
 
@@ -113,6 +150,9 @@ def test_real_followers_forward_while_the_leader_is_cut_off(real_binaries):
         async def join():
             async with await pytikv.AsyncTransactionClient.connect(url, **options) as other:
                 stamps.append(await other.current_timestamp())
+                backend = other._backend
+                status, _ = await ask_pd(backend._cluster, backend.config, "/pd/api/v1/stores", other._deadline())
+                assert status == 200
                 return await other.snapshot().get(b"key")
 
         with pytikv.TransactionClient.connect(url, **options) as db:

@@ -68,7 +68,7 @@ from pytikv.wire.errors import RpcError, Status
 __all__ = ["PdClient"]
 
 _PD: Final = "/pdpb.PD/"
-_KEYSPACE: Final = "/keyspacepb.Keyspace/"
+_LOAD_KEYSPACE: Final = "/keyspacepb.Keyspace/LoadKeyspace"
 _REFRESH_S: Final = 60.0
 _PROBE_S: Final = 1.0
 _GRACE_S: Final = 0.25
@@ -172,11 +172,14 @@ class PdClient:
     # --- the leader ---------------------------------------------------------------------------------------------------
 
     async def leader(self, deadline: float) -> str:
-        """Return the leader's address, and search for the leader if necessary. Raises ConnectionFailed, ConfigError."""
-        return (await self.way(deadline)).leader
+        """Return the leader's address, for a request that PD does not forward.
+
+        Raises like `way`, and ConnectionFailed while requests go through a follower.
+        """
+        return (await self.way(deadline)).need_direct()
 
     async def way(self, deadline: float) -> Way:
-        """Return the way for a request to the leader. Searches and raises like `leader`."""
+        """Return the way to the leader, after a search if necessary. Raises ConnectionFailed, ConfigError."""
         way = self._members.way
         if way is None:
             await self.loads.run("leader", lambda: self._find_leader(deadline), deadline)
@@ -300,7 +303,7 @@ class PdClient:
         fair_at = rt.now() + self._timeout_s
         while True:
             way = await self.way(deadline)
-            leader = way.address
+            leader = way.need_direct() if path == _LOAD_KEYSPACE else way.address
             request.header.CopyFrom(self.header)
             is_accused = True
             try:
@@ -479,16 +482,20 @@ class PdClient:
         return keyspace.id
 
     async def _keyspace(self, name: str, deadline: float) -> keyspacepb.KeyspaceMeta:
-        if (await self.way(deadline)).metadata:
+        request = keyspacepb.LoadKeyspaceRequest(name=name)
+        try:
+            answer = await self.call(_LOAD_KEYSPACE, request, keyspacepb.LoadKeyspaceResponse.FromString, deadline)
+        except ConnectionFailed as failure:
+            way = self._members.way
+            if way is None or not way.metadata:
+                raise
             # PD does not forward LoadKeyspace. The import is here because a detour is rare.
             from pytikv.client.pd.etcd import stored_keyspace
 
             stored = await stored_keyspace(self, name, deadline)
-            if stored is not None:
-                return stored
-        request = keyspacepb.LoadKeyspaceRequest(name=name)
-        path = _KEYSPACE + "LoadKeyspace"
-        answer = await self.call(path, request, keyspacepb.LoadKeyspaceResponse.FromString, deadline)
+            if stored is None:
+                raise ConnectionFailed(f"PD at {way.address} knows no keyspace {name!r}; {failure}") from None
+            return stored
         error = header_error(answer.header)
         if error is not None:
             raise ConfigError(

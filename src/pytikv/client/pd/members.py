@@ -10,8 +10,9 @@ only reachable names. The first response fixes the cluster id, and a different i
 If PD has one member, the address that responded is the leader's, whatever name the member announces, because that name
 is often unreachable from outside a container or a port forward.
 
-With forwarding, a leader that was asked and did not respond is reached through the member that named it. That member
-passes a request on to the URL in its metadata. Source: pd pkg/utils/grpcutil, server/grpc_service.go.
+With forwarding, a known member that leads and has not responded in the search is reached through the member that named
+it. That member passes a request on to the URL in its metadata. A new leader may not have been asked at all; then the
+first test of the direct way ends the detour. Source: pd pkg/utils/grpcutil, server/grpc_service.go.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from typing import Final, NamedTuple
 
-from pytikv.errors import ConfigError
+from pytikv.errors import ConfigError, ConnectionFailed
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.settings.url import full_endpoint
 from pytikv.wire.request_headers import Metadata
@@ -58,6 +59,12 @@ class Way(NamedTuple):
     leader: str
     address: str
     metadata: Metadata = ()
+
+    def need_direct(self) -> str:
+        """Return the leader's address, for a request that PD does not forward. Raises ConnectionFailed on a detour."""
+        if self.metadata:
+            raise ConnectionFailed(f"PD's leader {self.leader} cannot be reached, and PD does not forward this request")
+        return self.leader
 
 
 def read_answer(asked: str, response: pdpb.GetMembersResponse, *, uses_tls: bool) -> Answer:

@@ -47,7 +47,7 @@ class RegionQueries:
         self._rt = rt
         self._source = source
         self._timeout_s = timeout_s
-        self._stream = PdStream(rt, pool, source, QUERY_PATH)
+        self._stream = PdStream(rt, pool, source, QUERY_PATH, is_forwarded=False)
         self._combiner: Combiner[RegionQuery, Region | None] = Combiner(rt, self._flush, max_batch=_MAX_BATCH)
 
     async def get(self, query: RegionQuery, deadline: float) -> Region | None:

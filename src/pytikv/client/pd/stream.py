@@ -62,8 +62,17 @@ class PdStream:
     """The stream for one method. Only one `exchange` may run at a time."""
 
     def __init__(
-        self, rt: Runtime, pool: ConnectionPool, source: LeaderSource, path: bytes, guards: Guards | None = None
+        self,
+        rt: Runtime,
+        pool: ConnectionPool,
+        source: LeaderSource,
+        path: bytes,
+        guards: Guards | None = None,
+        *,
+        is_forwarded: bool = True,
     ) -> None:
+        """`is_forwarded`: whether PD's followers forward the method. If not, an exchange fails during a detour."""
+        self._is_forwarded = is_forwarded
         self._rt = rt
         self._pool = pool
         self._source = source
@@ -98,6 +107,8 @@ class PdStream:
     async def _exchange(self, request: bytes, deadline: float) -> bytes:
         self._rt.check_loop()
         way = await self._source.way(deadline)
+        if not self._is_forwarded:
+            way.need_direct()
         if self._pool.tokens is not None:
             await self._pool.tokens.ready(deadline)
         opened = self._pick_up(way)

@@ -74,7 +74,7 @@ class ResourceControl:
         self._source = source
         self._replicas_of = replicas_of
         self._costs = costs or Costs()
-        self._stream = PdStream(rt, pool, source, _SERVICE + b"AcquireTokenBuckets")
+        self._stream = PdStream(rt, pool, source, _SERVICE + b"AcquireTokenBuckets", is_forwarded=False)
         self._lock = mutex()
         self._groups: dict[str, Group] = {}
         self._unknown_until: dict[str, float] = {}

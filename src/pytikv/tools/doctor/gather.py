@@ -171,10 +171,10 @@ async def versions(site: Site, deadline: float) -> ev.Versions:
 
 async def _pd_page(site: Site, path: str, deadline: float) -> Any:
     """Read an endpoint of PD's HTTP API. Raises OSError, ValueError."""
-    leader = await site.need_cluster().pd.leader(deadline)
+    address = (await site.need_cluster().pd.way(deadline)).address
     timeout_s = min(_HTTP_S, deadline - site.rt.now())
     config = site.config
-    return await site.rt.run_blocking(get_json, leader, path, config.tls, config.tls_server_name, timeout_s)
+    return await site.rt.run_blocking(get_json, address, path, config.tls, config.tls_server_name, timeout_s)
 
 
 # --- time -------------------------------------------------------------------------------------------------------------

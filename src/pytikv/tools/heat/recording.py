@@ -92,7 +92,7 @@ class _Pd(NamedTuple):
 
     async def get(self, path: str) -> Any:
         """Return the JSON at a path of PD's HTTP API. Raises TikvError."""
-        leader = await self.cluster.pd.leader(self.deadline)
+        leader = (await self.cluster.pd.way(self.deadline)).address
         try:
             status, body = await ask_pd(self.cluster, self.config, path, self.deadline)
         except TikvError:
