@@ -272,6 +272,19 @@ def test_tls(tmp_path):
         assert kv.get(b"k") == b"child"
 
 
+@pytest.mark.own_server("a server with TLS")
+def test_relative_tls_files_are_found_after_a_change_of_directory(tmp_path, monkeypatch, caplog):
+    files = Authority(tmp_path).sign("both", "127.0.0.1")
+    monkeypatch.chdir(tmp_path)
+    relative = pytikv.TLS(*map(os.path.relpath, [files.ca, files.cert, files.key]))
+    with Serving("2", tls=files) as server, server.connect(tls=relative) as kv:
+        monkeypatch.chdir("/")
+        forked(lambda: (kv.put(b"k", b"child"), kv.close()))
+        with pytikv.RawClient.connect(kv) as second:
+            assert kv.get(b"k") == second.get(b"k") == b"child"
+    assert "TLS files" not in caplog.text
+
+
 def test_calls_of_the_child_are_recorded_there(kv, db):
     def child():
         sink.clear()

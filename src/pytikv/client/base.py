@@ -83,6 +83,16 @@ def _anchored(place: Target) -> Target:
     return place if place.path is None else dataclasses.replace(place, path=os.path.abspath(place.path))
 
 
+def _with_anchored_tls(config: ClientConfig) -> ClientConfig:
+    """Make the paths of TLS files absolute. They are read again when they change, and after a fork."""
+    if (tls := config.tls) is None:
+        return config
+    relative = {name: path for name, path in dataclasses.asdict(tls).items() if path and not os.path.isabs(path)}
+    # Unlike `abspath`, this keeps the meaning of `..` after a link.
+    absolute = {name: os.path.join(os.getcwd(), path) for name, path in relative.items()}
+    return config.replace(tls=dataclasses.replace(tls, **absolute)) if absolute else config
+
+
 def install_metrics() -> None:
     """Start to collect metrics in the default registry. Raises ConfigError if prometheus_client is not installed."""
     # The import is here because the module needs prometheus_client.
@@ -173,7 +183,7 @@ class AsyncBase(Generic[BackendT]):
         given: Any = getattr(target, "_last_core", target)
         is_client = isinstance(given, AsyncBase)
         place, gathered = _config_like(given, options) if is_client else gathered_config(given, options)
-        config = gathered.config
+        config = _with_anchored_tls(gathered.config)
         if config.metrics:
             install_metrics()
         if config.tracing:
