@@ -130,6 +130,14 @@ def test_every_table_has_a_name_and_the_lines_of_the_greeting_run(new_place):
             assert len([eval(line.strip(), names) for line in lines]) == 3
 
 
+def test_a_table_hides_no_function_of_python_or_ipython(shell, store):
+    with store.connect() as db:
+        for name in ("In", "license", "list", "print"):
+            Table(name, User, key="id").put(db, ADA)
+    done = shell('print(len(list(tables["list"].query(db))), license.count(db), "In" in globals())')
+    assert (done.out, done.err) == ("1 1 False\n", "")
+
+
 def read_until(terminal, text):
     seen = b""
     while text not in seen:

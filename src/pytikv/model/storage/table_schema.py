@@ -148,11 +148,12 @@ class TableSchema:
 
     @property
     def summary(self) -> str:
-        """The key, the names of the indexes, and the prefix, for the `repr` of a table."""
+        """The key, the names of the indexes, the shards and the prefix, for the `repr` of a table."""
         shown = {
             "key": self.key_fields,
             "unique": [name for name, index in self.indexes.items() if index.is_unique],
             "index": [name for name, index in self.indexes.items() if not index.is_unique],
+            "shards": self.shards,
             "prefix": self.prefix,
         }
         return ", ".join(f"{name}={value!r}" for name, value in shown.items() if value)

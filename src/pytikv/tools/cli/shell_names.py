@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import collections
+import builtins
 import dataclasses
 import datetime
 import enum
@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 import pytikv
 from pytikv.tools.cli import output
 from pytikv.tools.cli.table_cells import texts_of
+from pytikv.tools.cli.table_modules import by_name
 from pytikv.transfer.escape import escape
 
 if TYPE_CHECKING:
@@ -21,14 +22,13 @@ if TYPE_CHECKING:
     from pytikv.model import Table
 
 _OWN_NAMES: Final = frozenset({"db", "kv", "tables", "pytikv", "Table", "Desc"})
+_PROMPT_NAMES: Final = frozenset({"In", "Out", "get_ipython", "exit", "quit"})
+_TAKEN_NAMES: Final = (_OWN_NAMES | _PROMPT_NAMES | set(vars(builtins))) - {"copyright", "credits", "license"}
 _TABLES_SHOWN: Final = 20
 
 
 def reflected_tables(db: TransactionClient) -> dict[str, Table[Any]]:
-    """Return the tables that the store describes, by name. Standard error says what is left out.
-
-    If several tables have one name, those with a prefix are listed as prefix and name.
-    """
+    """Return the tables that the store describes, like `by_name`. Standard error says what is left out."""
     from pytikv.model import SchemaError, Table
     from pytikv.model.dispatch import in_client
     from pytikv.model.schema.discovery import stored_tables
@@ -36,19 +36,17 @@ def reflected_tables(db: TransactionClient) -> dict[str, Table[Any]]:
     stored, is_complete = in_client(db, stored_tables)
     if not is_complete:
         output.note("the store has too many other keys to find all tables: use --tables, or Table.reflect(db, NAME)")
-    counts = collections.Counter(one.name for one in stored)
-    found: dict[str, Table[Any]] = {}
+    found: list[Table[Any]] = []
     for one in stored:
-        name = one.name if counts[one.name] == 1 else escape(one.prefix) + one.name
         try:
-            found[name] = Table.reflect(db, one.name, prefix=one.prefix)
+            found.append(Table.reflect(db, one.name, prefix=one.prefix))
         except SchemaError as error:
-            output.note(f"table {name!r} is left out: {error}")
-    return found
+            output.note(f"table {escape(one.prefix) + one.name!r} is left out: {error}")
+    return by_name(found)
 
 
 def names_of(db: TransactionClient | None, kv: RawClient, tables: Mapping[str, Table[Any]]) -> dict[str, Any]:
-    """Return the global names of the shell. A table hides a class of the same name, but never a client."""
+    """Return the global names of the shell. A table hides a class of the same name, but no other name."""
     from pytikv.model import Desc, Table
 
     classes = {table.cls.__name__: table.cls for table in tables.values() if table.rows.records.kind != "reflected"}
@@ -58,7 +56,7 @@ def names_of(db: TransactionClient | None, kv: RawClient, tables: Mapping[str, T
 
 
 def _is_free(name: str) -> bool:
-    return name.isidentifier() and not keyword.iskeyword(name) and name not in _OWN_NAMES and name[:2] != "__"
+    return name.isidentifier() and not keyword.iskeyword(name) and name not in _TAKEN_NAMES
 
 
 def _expression(name: str) -> str:

@@ -7,6 +7,7 @@ is searched first, as with `python -m`.
 
 from __future__ import annotations
 
+import collections
 import importlib
 import importlib.util
 import sys
@@ -25,7 +26,7 @@ if TYPE_CHECKING:
     from pytikv import TransactionClient
     from pytikv.model import ReflectedTable, Table
 
-__all__ = ["NameArgument", "PrefixOption", "TablesOption", "find_table", "find_tables", "readable_table"]
+__all__ = ["NameArgument", "PrefixOption", "TablesOption", "by_name", "find_table", "find_tables", "readable_table"]
 
 TablesOption = Annotated[
     str | None,
@@ -43,7 +44,7 @@ _ADVICE = "set --tables or PYTIKV_TABLES to a module: shop.tables, shop.tables:u
 
 
 def find_tables(spec: str | None) -> dict[str, Table[Any]]:
-    """Return the tables of a module by name. Raises Failure."""
+    """Return the tables of a module, like `by_name`. Raises Failure."""
     if not spec:
         raise Failure("no tables were specified", advice=_ADVICE, code=USAGE)
     name, _, attribute = spec.partition(":")
@@ -53,7 +54,7 @@ def find_tables(spec: str | None) -> dict[str, Table[Any]]:
         if not hasattr(module, attribute):
             raise Failure(f"module {name} has no {attribute!r}", code=USAGE)
         found = getattr(module, attribute)
-    tables = _tables(found)
+    tables = by_name(_tables(found))
     if not tables:
         raise Failure(f"{spec} declares no table", advice="declare tables at the top level of the module", code=USAGE)
     return tables
@@ -62,9 +63,20 @@ def find_tables(spec: str | None) -> dict[str, Table[Any]]:
 def find_table(spec: str | None, name: str) -> Table[Any]:
     """Return one table of a module. Raises Failure."""
     tables = find_tables(spec)
-    if name not in tables:
+    named = [table for table in tables.values() if table.name == name]
+    if not named:
         raise Failure(f"{spec} has no table {name!r}; it has {', '.join(tables)}", code=USAGE)
-    return tables[name]
+    if len(named) > 1:
+        advice = f"choose one with --tables {str(spec).partition(':')[0]}:ATTRIBUTE"
+        raise Failure(f"{spec} has {len(named)} tables {name!r} with different prefixes", advice=advice, code=USAGE)
+    return named[0]
+
+
+def by_name(tables: Iterable[Table[Any]]) -> dict[str, Table[Any]]:
+    """Return tables by name, or by prefix and name if they share the name. If they share both, the last counts."""
+    places = {(table.schema.prefix, table.name): table for table in tables}
+    counts = collections.Counter(name for _, name in places)
+    return {name if counts[name] == 1 else escape(prefix) + name: table for (prefix, name), table in places.items()}
 
 
 def readable_table(spec: str | None, name: str, url: str, prefix: str | None) -> Table[Any]:
@@ -105,16 +117,16 @@ def _searched(db: TransactionClient, name: str) -> ReflectedTable:
     return Table.reflect(db, name, prefix=prefixes[0])
 
 
-def _tables(found: Any) -> dict[str, Table[Any]]:
+def _tables(found: Any) -> list[Table[Any]]:
     from pytikv.model import Table
 
     if isinstance(found, Table):
-        return {found.name: found}
+        return [found]
     if isinstance(found, Mapping):
         found = found.values()
     if isinstance(found, Iterable) and not isinstance(found, (str, bytes)):
-        return {table.name: table for table in found if isinstance(table, Table)}
-    return {}
+        return [table for table in found if isinstance(table, Table)]
+    return []
 
 
 def _import(name: str) -> Any:

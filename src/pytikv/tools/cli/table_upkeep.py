@@ -46,15 +46,15 @@ def check(
     """Compare the rows with the entries of all indexes. The exit code is 1 if they differ."""
     if after and name is None:
         raise Failure("--after needs a table", code=USAGE)
-    chosen = find_tables(tables).values() if name is None else [find_table(tables, name)]
+    chosen = find_tables(tables) if name is None else {name: find_table(tables, name)}
     reports: dict[str, CheckReport] = {}
     with transaction_client(url, reads=True) as db:
-        for table in chosen:
+        for label, table in chosen.items():
             with _check_progress(table.name, after) as tell:
-                reports[table.name] = table.check(
+                reports[label] = table.check(
                     db, repair=repair, batch=batch, jobs=jobs, rate=rate, after=_position(after), on_progress=tell
                 )
-            _show_report(table.name, reports[table.name], is_named=name is None, as_json=as_json)
+            _show_report(label, reports[label], is_named=name is None, as_json=as_json)
     if unfit := [table for table, report in reports.items() if _has_unreadable(report)]:
         advice = "replace them with `pytikv table put`, or remove them with `pytikv table delete`"
         fault = "have rows that do not fit their class" if unfit[1:] else "has rows that do not fit its class"
