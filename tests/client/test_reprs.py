@@ -54,8 +54,8 @@ def test_a_client_shows_its_keyspace_once(new_place):
 def test_a_table_shows_its_key_and_indexes(db):
     by_age = Index(Desc("age"), covering=["email"], name="oldest")
     assert repr(by_age) == "Index(Desc('age'), covering=('email',), name='oldest')"
-    users = Table("shown", User, key="id", unique=["email"], index=[by_age], prefix=b"a/")
-    layout = "key=('id',), unique=['email'], index=['oldest'], prefix=b'a/'"
+    users = Table("shown", User, key="id", unique=["email"], index=[by_age], shards=4, prefix=b"a/")
+    layout = "key=('id',), unique=['email'], index=['oldest'], shards=4, prefix=b'a/'"
     assert repr(users) == f"Table('shown', User, {layout})"
     users.put(db, User(1, "ada@example.org", 36))
     reflected = Table.reflect(db, "shown", prefix=b"a/")

@@ -88,6 +88,23 @@ def test_following_the_advice_spreads_a_hot_end(run, new_place, kind):
 
 
 @OWN
+def test_one_round_of_advice_finds_the_hot_table_among_many(run, new_place):
+    place = new_place("served v2")
+    tables = [Table(name, Order, key="id") for name in "abcde"] + [Table("e", Order, key="id", prefix=b"old/")]
+    with pytikv.TransactionClient.connect(place.other_keyspace("shop")) as db:
+        for table in tables:
+            write(db, table, range(20))
+        place.server.server.report_traffic(2.0)
+        done = run("heat", "--url", place.url)
+        assert "`PYTIKV_KEYSPACE=shop pytikv table split`" in done.out
+        assert "the same --url" in done.err
+        done = run("table", "split", env={"PYTIKV_URL": place.url, "PYTIKV_KEYSPACE": "shop"})
+        assert done.out.splitlines() == [f"{name}: 2 new regions" for name in [*"abcde", "old/e"]]
+        write(db, tables[-1], range(50))
+    assert hot(heat(run, place), "written")["label"] == "shop: old/e (rows)"
+
+
+@OWN
 def test_keyspaces_indexes_raw_keys_and_other_keys_are_named(run, new_place):
     place = new_place("served v2")
     shop, orders = place.other_keyspace("shop"), Table("order", Order, key="id", index=["day"], keys="text")

@@ -66,8 +66,16 @@ def heat(
         output.print_json(page.record(recording))
         return
     _print(recording)
+    if url != os.environ.get("PYTIKV_URL", DEFAULT_URL) and _advises_a_command(recording):
+        output.note("give `pytikv table split` the same --url as this command")
     if html is not None:
         output.note(f"the page is in {html}")
+
+
+def _advises_a_command(recording: Recording) -> bool:
+    from pytikv.tools.heat.hottest import hottest
+
+    return any("pytikv table split" in one.advice for one in hottest(recording.history, recording.atlas))
 
 
 def _check_writable(path: Path) -> None:

@@ -12,9 +12,7 @@ from collections.abc import Mapping, Sequence, Set
 from typing import TYPE_CHECKING, Any, Final
 
 import pytikv
-from pytikv.tools.cli import output
 from pytikv.tools.cli.table_cells import texts_of
-from pytikv.tools.cli.table_modules import by_name
 from pytikv.transfer.escape import escape
 
 if TYPE_CHECKING:
@@ -25,24 +23,6 @@ _OWN_NAMES: Final = frozenset({"db", "kv", "tables", "pytikv", "Table", "Desc"})
 _PROMPT_NAMES: Final = frozenset({"In", "Out", "get_ipython", "exit", "quit"})
 _TAKEN_NAMES: Final = (_OWN_NAMES | _PROMPT_NAMES | set(vars(builtins))) - {"copyright", "credits", "license"}
 _TABLES_SHOWN: Final = 20
-
-
-def reflected_tables(db: TransactionClient) -> dict[str, Table[Any]]:
-    """Return the tables that the store describes, like `by_name`. Standard error says what is left out."""
-    from pytikv.model import SchemaError, Table
-    from pytikv.model.dispatch import in_client
-    from pytikv.model.schema.discovery import stored_tables
-
-    stored, is_complete = in_client(db, stored_tables)
-    if not is_complete:
-        output.note("the store has too many other keys to find all tables: use --tables, or Table.reflect(db, NAME)")
-    found: list[Table[Any]] = []
-    for one in stored:
-        try:
-            found.append(Table.reflect(db, one.name, prefix=one.prefix))
-        except SchemaError as error:
-            output.note(f"table {escape(one.prefix) + one.name!r} is left out: {error}")
-    return by_name(found)
 
 
 def names_of(db: TransactionClient | None, kv: RawClient, tables: Mapping[str, Table[Any]]) -> dict[str, Any]:

@@ -26,7 +26,15 @@ if TYPE_CHECKING:
     from pytikv import TransactionClient
     from pytikv.model import ReflectedTable, Table
 
-__all__ = ["NameArgument", "PrefixOption", "TablesOption", "by_name", "find_table", "find_tables", "readable_table"]
+__all__ = [
+    "NameArgument",
+    "PrefixOption",
+    "TablesOption",
+    "find_table",
+    "find_tables",
+    "readable_table",
+    "reflected_tables",
+]
 
 TablesOption = Annotated[
     str | None,
@@ -44,7 +52,7 @@ _ADVICE = "set --tables or PYTIKV_TABLES to a module: shop.tables, shop.tables:u
 
 
 def find_tables(spec: str | None) -> dict[str, Table[Any]]:
-    """Return the tables of a module, like `by_name`. Raises Failure."""
+    """Return the tables of a module, like `_by_name`. Raises Failure."""
     if not spec:
         raise Failure("no tables were specified", advice=_ADVICE, code=USAGE)
     name, _, attribute = spec.partition(":")
@@ -54,7 +62,7 @@ def find_tables(spec: str | None) -> dict[str, Table[Any]]:
         if not hasattr(module, attribute):
             raise Failure(f"module {name} has no {attribute!r}", code=USAGE)
         found = getattr(module, attribute)
-    tables = by_name(_tables(found))
+    tables = _by_name(_tables(found))
     if not tables:
         raise Failure(f"{spec} declares no table", advice="declare tables at the top level of the module", code=USAGE)
     return tables
@@ -72,7 +80,25 @@ def find_table(spec: str | None, name: str) -> Table[Any]:
     return named[0]
 
 
-def by_name(tables: Iterable[Table[Any]]) -> dict[str, Table[Any]]:
+def reflected_tables(db: TransactionClient) -> dict[str, Table[Any]]:
+    """Return the tables that the store describes, like `_by_name`. Standard error says what is left out."""
+    from pytikv.model import SchemaError, Table
+    from pytikv.model.dispatch import in_client
+    from pytikv.model.schema.discovery import stored_tables
+
+    stored, is_complete = in_client(db, stored_tables)
+    if not is_complete:
+        output.note("the store has too many other keys to find all tables: use --tables, or Table.reflect(db, NAME)")
+    found: list[Table[Any]] = []
+    for one in stored:
+        try:
+            found.append(Table.reflect(db, one.name, prefix=one.prefix))
+        except SchemaError as error:
+            output.note(f"table {escape(one.prefix) + one.name!r} is left out: {error}")
+    return _by_name(found)
+
+
+def _by_name(tables: Iterable[Table[Any]]) -> dict[str, Table[Any]]:
     """Return tables by name, or by prefix and name if they share the name. If they share both, the last counts."""
     places = {(table.schema.prefix, table.name): table for table in tables}
     counts = collections.Counter(name for _, name in places)

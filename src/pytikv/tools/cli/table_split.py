@@ -2,16 +2,24 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
 from pytikv.tools.cli import output
+from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
 from pytikv.tools.cli.session import transaction_client
-from pytikv.tools.cli.table_modules import NameArgument, PrefixOption, TablesOption, readable_table
+from pytikv.tools.cli.table_modules import PrefixOption, TablesOption, find_tables, readable_table, reflected_tables
+
+if TYPE_CHECKING:
+    from pytikv.model import Table
 
 __all__ = ["split"]
 
 
 def split(
-    name: NameArgument,
+    name: Annotated[str | None, typer.Argument(metavar="[TABLE]", help="Name of the table. Default: all.")] = None,
     prefix: PrefixOption = None,
     tables: TablesOption = None,
     url: UrlOption = DEFAULT_URL,
@@ -24,11 +32,27 @@ def split(
     """
     from pytikv.tools.heat.parts import split_keys_of
 
-    # A prefix wins over PYTIKV_TABLES, so that the commands that `heat` prints work in every shell.
-    table = readable_table(tables if prefix is None else None, name, url, prefix)
+    chosen = _chosen(name, prefix, tables, url)
     with transaction_client(url, reads=True) as db:
-        made = db.split(split_keys_of(table), scatter=True)
-    if as_json:
-        output.print_json({"table": table.name, "new_regions": made})
-    else:
-        output.line(f"{table.name}: {output.amount(len(made), 'new region')}")
+        for label, table in chosen.items():
+            made = db.split(split_keys_of(table), scatter=True)
+            if as_json:
+                output.print_json({"table": label, "new_regions": made})
+            else:
+                output.line(f"{label}: {output.amount(len(made), 'new region')}")
+
+
+def _chosen(name: str | None, prefix: str | None, module: str | None, url: str) -> dict[str, Table[Any]]:
+    """Return the named table, or else all of the module or the store."""
+    if name is not None:
+        # A prefix wins over PYTIKV_TABLES, so that the commands that `heat` prints work in every shell.
+        return {name: readable_table(module if prefix is None else None, name, url, prefix)}
+    if prefix is not None:
+        raise Failure("--prefix needs a table", code=USAGE)
+    if module:
+        return find_tables(module)
+    with transaction_client(url, reads=True) as db:
+        found = reflected_tables(db)
+    if not found:
+        raise Failure("the store has no tables", advice="check the keyspace in the URL")
+    return found

@@ -162,7 +162,7 @@ def _finding(shape: Shape, span: Span, within: float, parts: Sequence[Part], atl
 def _advice(kind: Kind, shape: Shape, span: Span, parts: Sequence[Part], keyspace: str) -> str:
     if shape is Shape.SPREAD or span.peak(kind) < _LEAST_ADVISED or (parts and parts[0].detail == CATALOG):
         return ""
-    tables = list(dict.fromkeys(_split_command(part, keyspace) for part in parts if part.place is not None))
+    tables = _split_commands([part for part in parts if part.place is not None], keyspace)
     if shape is Shape.SHARED and tables:
         commands = "; ".join(tables[:_SHOWN])
         return f"Give each table and index its own regions, then look again: `{commands}`."
@@ -184,11 +184,19 @@ def _advice(kind: Kind, shape: Shape, span: Span, parts: Sequence[Part], keyspac
     )
 
 
-def _split_command(part: Part, keyspace: str) -> str:
-    """Return the command that splits the table of a part, for a user whose URL has `keyspace`."""
+def _split_commands(parts: Sequence[Part], keyspace: str) -> list[str]:
+    """Return the commands that split the tables of some parts, for a user whose URL has `keyspace`."""
+    # Any of the tables may be the hot one, so if they are too many to name, all of their keyspace are split.
+    is_named = len({(part.keyspace, part.place) for part in parts}) <= _SHOWN
+    return list(dict.fromkeys(_split_command(part, keyspace, is_named=is_named) for part in parts))
+
+
+def _split_command(part: Part, keyspace: str, *, is_named: bool) -> str:
     assert part.place is not None
-    words = ["pytikv", "table", "split", part.place.name]
-    if part.place.prefix:
+    words = ["pytikv", "table", "split"]
+    if is_named:
+        words.append(part.place.name)
+    if is_named and part.place.prefix:
         words.append(f"--prefix={escape(part.place.prefix).replace('`', _BACKTICK)}")
     is_other = part.keyspace not in ("", keyspace or "DEFAULT")
     return (f"PYTIKV_KEYSPACE={shlex.quote(printable(part.keyspace))} " if is_other else "") + shlex.join(words)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import time
+from collections import Counter
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Any, Final
 
@@ -126,11 +127,14 @@ async def _parts(snapshot: AsyncSnapshot, places: set[Place]) -> list[Part]:
     catalogs = await snapshot.batch_get([place.catalog_key for place in places])
     parts: list[Part] = []
     taken = [(END, END)]
+    counts = Counter(place.name for place in places)
     for place in places:
         catalog = catalogs.get(place.catalog_key)
         row, keys = CatalogRow.decode(catalog), footprint(place, catalog)
         indexes = [name for name in row.indexes if not marked_version(name)]
-        parts += table_parts(place, indexes, int(row.rows.get("shards", 0)), has_groups=bool(row.rows.get("groups")))
+        own = table_parts(place, indexes, int(row.rows.get("shards", 0)), has_groups=bool(row.rows.get("groups")))
+        shown = place.name if counts[place.name] == 1 else printable(escape(place.prefix), 24) + place.name
+        parts += [part._replace(name=shown) for part in own]
         taken += [*keys.data, *keys.notes, *keys.sequences, (place.catalog_key, place.catalog_key + b"\0")]
     position = b""
     for start, end in sorted(taken):
