@@ -22,8 +22,8 @@ MAX_OTHER_KEYS: Final = 100_000
 
 _NAME: Final = rb"([A-Za-z][A-Za-z0-9_.-]{0,63})"
 # The name as the first part of a tuple, then 0 for a row, 2 for the catalog, or the name of an index. The entries of
-# indexes sort before the rows.
-TUPLE_KEY: Final = re.compile(rb"\x02" + _NAME + rb"\x00(?:\x14|\x15\x02\Z|\x02)")
+# indexes sort before the rows. The name of a counter is followed by its shard, which would look the same.
+TUPLE_KEY: Final = re.compile(rb"\x02(?<!\x02~counter\x00\x02)" + _NAME + rb"\x00(?:\x14|\x15\x02\Z|\x02)")
 TEXT_CATALOG: Final = re.compile(rb"catalog_" + _NAME + rb"\Z")
 
 

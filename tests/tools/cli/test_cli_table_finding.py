@@ -1,4 +1,4 @@
-"""A module may declare tables with one name and different prefixes. No command overlooks one or guesses."""
+"""Commands find each table once, also if several share a name, and take nothing else for a table."""
 
 import dataclasses
 import sys
@@ -6,7 +6,8 @@ import types
 
 import pytest
 
-from pytikv.model import Table
+from pytikv.model import Sequence, Table
+from pytikv.model.patterns import Counter, Lease
 
 
 @dataclasses.dataclass
@@ -49,3 +50,15 @@ def test_commands_for_all_tables_take_each(run, store):
     assert run("table", "apply", *options).code == 0
     done = run("shell", *options, stdin="user.count(db), tables['old/user'].count(db)")
     assert done.out == "(1, 2)\n"
+
+
+def test_counters_leases_and_sequences_are_no_tables(run, store):
+    with store.connect() as db:
+        for prefix in (b"", b"old/"):
+            # With one shard, the key of a counter ends like that of a row.
+            Counter("visits", shards=1, prefix=prefix).add(db)
+            Lease("nightly", prefix=prefix).acquire(db)
+            Sequence("user", prefix=prefix).next(db)
+    assert [line.split()[0] for line in run("table", "ls", "--url", store.url).out.splitlines()] == ["user", "user"]
+    done = run("shell", "--url", store.url, stdin="sorted(tables)")
+    assert (done.out, done.err) == ("['old/user', 'user']\n", "")
