@@ -139,6 +139,7 @@ def test_the_second_follower_takes_over_and_the_first_stops(data, either):
     assert either.pairs() == data.txn(source)
 
 
+@pytest.mark.long
 def test_a_follower_that_wakes_up_after_its_successor_changes_nothing(data, either):
     source = data.filled(txn=5, raw=0)
 
@@ -155,6 +156,7 @@ def test_a_follower_that_wakes_up_after_its_successor_changes_nothing(data, eith
 
 
 @pytest.mark.breaks_watches
+@pytest.mark.long(after=2)
 @pytest.mark.parametrize("how", ["while it runs", "while it is down", "everything", "destroy"])
 def test_a_range_delete_stops_the_follower(data, either, how):
     source = data.filled(txn=20, raw=0)
@@ -215,7 +217,7 @@ def test_garbage_collection_waits_for_a_dead_follower_until_the_barrier_is_gone(
 
 
 @pytest.mark.own_server("collects garbage up to the present, which would hit the other tests' keyspaces")
-@pytest.mark.parametrize("in_snapshot", [True, False])
+@pytest.mark.parametrize("in_snapshot", [pytest.param(True, marks=pytest.mark.long), False])
 def test_a_paused_follower_leaves_at_once_and_keeps_its_history(data, either, in_snapshot):
     source, follow = data.filled(raw=0), Follow()
     with pytest.raises(Paused):
@@ -294,7 +296,7 @@ def write_much(db, *, pipelined):
 
 
 @pytest.mark.usefixtures("small_steps")
-@pytest.mark.parametrize("pipelined", [False, True], ids=["plain", "pipelined"])
+@pytest.mark.parametrize("pipelined", [False, pytest.param(True, marks=pytest.mark.long)], ids=["plain", "pipelined"])
 def test_a_transaction_of_many_buffers_arrives_whole_although_the_follower_dies_in_it(
     data, either, pipelined, monkeypatch
 ):
@@ -338,6 +340,7 @@ def either_target(either):
     return log_writer.LogWriter if either.function is backup else mirror.Mirror
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("small_steps")
 def test_a_target_without_pipelined_transactions_gets_a_large_one_in_parts(data, monkeypatch, caplog):
     async def refuse(txn, writes):
@@ -352,7 +355,7 @@ def test_a_target_without_pipelined_transactions_gets_a_large_one_in_parts(data,
     assert "applied in parts" in caplog.text
 
 
-@pytest.mark.parametrize("is_stored", [False, True])
+@pytest.mark.parametrize("is_stored", [pytest.param(False, marks=pytest.mark.long), True])
 def test_a_write_that_fails_is_repeated_from_what_the_target_has(data, either, monkeypatch, is_stored):
     owner, name = (Folder, "write") if either.function is backup else (mirror.Mirror, "write")
     source, write, calls = data.filled(txn=5, raw=0), getattr(owner, name), itertools.count()
@@ -385,6 +388,7 @@ def test_a_follower_gives_up_if_its_target_stays_out_of_reach(data, folder, monk
             follower.result()
 
 
+@pytest.mark.long
 def test_a_copy_does_not_finish_in_the_middle_of_a_restore_into_its_source(data, folder):
     source, target = data.filled(raw=0), data.new()
     backup(source, folder, kind="txn")

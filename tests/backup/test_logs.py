@@ -68,6 +68,7 @@ def logged(data, folder, rounds=3, **options):
     return source, states
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("keys", [{}, {"prefix": b"key_00"}], ids=["all", "prefix"])
 def test_each_moment_is_the_snapshot_of_the_source(data, folder, keys):
     rng, source, moments = random.Random(1), data.filled(raw=0), []
@@ -145,6 +146,7 @@ def test_tables_come_back_from_the_log_while_it_goes_on(data, folder):
     assert list_backups(folder)[0].state == "complete"
 
 
+@pytest.mark.long
 def test_a_dropped_table_is_gone_after_that_moment_only(data, folder):
     source, users = data.new(), USERS
     with pytikv.TransactionClient.connect(source) as db:
@@ -173,6 +175,7 @@ def test_an_interrupted_restore_continues_at_its_moment_although_the_log_has_gro
     assert (data.txn(target), unfinished(target)) == (expected, [])
 
 
+@pytest.mark.long
 def test_latest_is_not_the_moment_of_an_unfinished_restore_of_other_keys(data, folder):
     source, target = data.filled(raw=0), data.new()
     first = backup(source, folder, follow=at_once()).position
@@ -198,6 +201,7 @@ def test_a_log_can_begin_at_a_past_moment_and_has_the_sweeps_of_expired_rows(dat
     assert restored(folder, "latest") == data.txn(source)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("how", ["missing", "last missing", "damaged", "swapped"])
 def test_verify_finds_a_bad_segment_and_earlier_moments_still_restore(data, folder, how):
     source, states = logged(data, folder)
@@ -298,6 +302,7 @@ def test_a_new_backup_takes_over_without_a_gap_and_the_old_one_is_pruned(data, t
     assert restored(new, "latest") == data.txn(source)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("how", ["stopped", "killed", "deleted"])
 def test_an_abandoned_backup_beside_a_log_does_not_end_it(data, tmp_path, monkeypatch, how):
     monkeypatch.setattr(log_writer, "SUCCESSOR_WAIT_S", 0.1)

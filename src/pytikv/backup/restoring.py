@@ -83,8 +83,7 @@ def restore(
         skip_damaged: Restore all sound parts, and raise PartsLost at the end if there are others.
         identity: For an encrypted backup: the path of an age identity file, or the secret key itself.
         allow_partial: Restore a range although it has only a part of a table. That table then needs a repair.
-        to: Restore this moment from the log that `backup(follow=...)` has written: a timestamp, a datetime with a zone,
-            or "latest" for the end of the log.
+        to: Restore this moment of the backup's log: a timestamp, a datetime with a zone, or "latest" for its end.
 
     Raises:
         BackupDamaged: A file is missing or damaged. Nothing of a damaged part is written.
@@ -100,27 +99,21 @@ def restore(
     check_flag("allow_partial", allow_partial)
     if names and (start is not None or end is not None or kind not in (None, "txn")):
         raise InvalidArgument("a table is restored as a whole, so give no start, end or kind with it")
-    moment = None if to is None else in_log(to)
-    with contextlib.closing(Archive(Folder(source, storage_options), identity)) as archive:
-        archive.require([])
-        begun = _begun(archive, store, names) if moment == "latest" and not start_over else None
-        if moment is None:
-            _warn_of_log(archive)
-        else:
-            archive.move_to(moment if begun is None else Timestamp(begun.ts or 0), job)
-        run = _Restore(Source(archive, skip_damaged=skip_damaged), job)
+    with _opening(Folder(source, storage_options), identity, job, to, skip_damaged=skip_damaged) as run:
+        run.choose_moment(store, names, start_over=start_over)
         with _advising_on_damage():
             run.choose_tables(names, prefix) if names else run.choose_range(keys, kind, allow_partial=allow_partial)
-        with open_store(store, must_exist=False) as target:
-            if moment == "latest" and begun is None and (replace or start_over):
-                _refuse_own_deletes(archive, target)
-            with _advising_on_damage():
-                writer = run.prepare(target, start_over=start_over, replace=replace)
-            if begun is not None and not writer.continues:
-                raise BackupError(f"{target} holds {begun}: finish it first, or give --to a time instead of latest")
-            with writer:
-                run.write(writer)
-        return run.result()
+        return run.into(store, start_over=start_over, replace=replace)
+
+
+@contextlib.contextmanager
+def _opening(
+    folder: Folder, identity: Location | None, job: Job, to: Moment | Literal["latest"] | None, *, skip_damaged: bool
+) -> Iterator[_Restore]:
+    moment = None if to is None else in_log(to)
+    with contextlib.closing(Archive(folder, identity)) as archive:
+        archive.require([])
+        yield _Restore(Source(archive, skip_damaged=skip_damaged), job, moment)
 
 
 def _warn_of_log(archive: Archive) -> None:
@@ -157,13 +150,22 @@ def _advising_on_damage() -> Iterator[None]:
 class _Restore:
     """The steps of `restore`. Only `write` changes the store."""
 
-    def __init__(self, source: Source, job: Job) -> None:
+    def __init__(self, source: Source, job: Job, moment: Timestamp | Literal["latest"] | None) -> None:
+        self._moment = moment
+        self._begun: Unfinished | None = None
         self._source = source
         self._archive = source.archive
         self._job = job
         self._tables: Tables | None = None
         self._routes: list[Route] = []
         self._tasks: list[Task] = []
+
+    def choose_moment(self, store: ConnectTarget, names: Mapping[str, str], *, start_over: bool) -> None:
+        if self._moment is None:
+            return _warn_of_log(self._archive)
+        if self._moment == "latest" and not start_over:
+            self._begun = _begun(self._archive, store, names)
+        return self._archive.move_to(Timestamp(self._begun.ts or 0) if self._begun else self._moment, self._job)
 
     def choose_range(self, keys: KeyRange, kind: Kind | None, *, allow_partial: bool) -> None:
         spans = selected(self._archive, keys, kind)
@@ -178,6 +180,20 @@ class _Restore:
         self._source.require(self._routes)
         for task in self._source.tasks(self._tables.extras):
             self._source.check(task)
+
+    def into(self, store: ConnectTarget, *, start_over: bool, replace: bool) -> Report:
+        """Write what was chosen."""
+        with open_store(store, must_exist=False) as target:
+            if self._moment == "latest" and self._begun is None and (replace or start_over):
+                _refuse_own_deletes(self._archive, target)
+            with _advising_on_damage():
+                writer = self.prepare(target, start_over=start_over, replace=replace)
+            if self._begun is not None and not writer.continues:
+                advice = "finish it first, or give --to a time instead of latest"
+                raise BackupError(f"{target} holds {self._begun}: {advice}")
+            with writer:
+                self.write(writer)
+        return self.result()
 
     def prepare(self, target: Store, *, start_over: bool, replace: bool) -> Writer:
         """Return the writer, after all checks that are possible beforehand."""

@@ -97,16 +97,20 @@ def verify(
             reader = stack.enter_context(reading(store, held, "verify", archive.ts if same_ts else None, job))
             check.readers = {span.kind: reader for span in held}
             check.note(f"the store holds {marker}" for marker in Markers(store, held).find(reader.ts))
-        tasks = [
-            (part, inside)
-            for part in archive.parts
-            for span in spans
-            if span.kind == part.span.kind and (inside := part.span.within(span.start, span.end))
-        ]
-        if moment is None:
-            job.expect(tasks)
-        job.run(lambda task: check.examine(task[1], archive.read(*task)), tasks)
+        _examine_parts(archive, spans, check, job)
     return check.conclude()
+
+
+def _examine_parts(archive: Archive, spans: list[Span], check: _Check, job: Job) -> None:
+    tasks = [
+        (part, inside)
+        for part in archive.parts
+        for span in spans
+        if span.kind == part.span.kind and (inside := part.span.within(span.start, span.end))
+    ]
+    if archive.overlay is None:
+        job.expect(tasks)
+    job.run(lambda task: check.examine(task[1], archive.read(*task)), tasks)
 
 
 def _verify_hashes(folder: Folder, sizes: Mapping[str, int], outline: Outline, check: _Check, job: Job) -> Report:
