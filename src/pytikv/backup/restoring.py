@@ -151,7 +151,7 @@ class _Restore:
     """The steps of `restore`. Only `write` changes the store."""
 
     def __init__(self, source: Source, job: Job, moment: Timestamp | Literal["latest"] | None) -> None:
-        self._moment = moment
+        self._moment: Timestamp | Literal["latest"] | None = moment
         self._begun: Unfinished | None = None
         self._source = source
         self._archive = source.archive
