@@ -25,6 +25,13 @@ def test_only_a_store_that_no_other_store_reaches_counts_as_down():
     assert "forwarding=True" in cut_off.advice
 
 
+@pytest.mark.parametrize(("leader", "advice"), [("b:1", "forwarding=True"), ("a:1", "start them")])
+def test_a_silent_pd_that_the_others_follow_is_not_taken_for_dead(leader, advice):
+    pds = ev.Endpoint("pd", "a:1", is_leader=True, leader=leader), ev.Endpoint("pd", "b:1", error="no answer")
+    (finding,) = judges.endpoints(ev.Endpoints(pds))
+    assert advice in finding.advice
+
+
 @pytest.mark.long
 def test_a_store_that_is_cut_off_is_named(real_binaries, monkeypatch, tmp_path):
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))

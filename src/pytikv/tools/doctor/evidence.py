@@ -21,6 +21,8 @@ class Endpoint(NamedTuple):
     store_id: int = 0
     reached_by: str = ""
     """For a store with an error: another store that has forwarded a request to it."""
+    leader: str = ""
+    """For a PD that responded: the address of the leader that it names."""
 
 
 class Endpoints(NamedTuple):

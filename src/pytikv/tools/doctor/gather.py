@@ -96,7 +96,8 @@ async def _try_pd(site: Site, pool: AnyPool, address: str, deadline: float) -> e
     took_s = site.rt.now() - began
     if not answers.answers:
         return ev.Endpoint("pd", address, took_s, answers.reasons() or "no answer")
-    return ev.Endpoint("pd", address, took_s, is_leader=answers.leader is not None)
+    leader = answers.answers[0].leader or ""
+    return ev.Endpoint("pd", address, took_s, is_leader=bool(leader), leader=leader)
 
 
 async def _try_store(site: Site, cluster: Cluster, meta: Store, deadline: float) -> ev.Endpoint:

@@ -44,7 +44,7 @@ def endpoints(found: ev.Endpoints) -> list[Finding]:
         findings.append(Finding(CRITICAL, "no PD answers", _errors(dead_pds), advice))
     elif dead_pds:
         title = f"{len(dead_pds)} of {len(pds)} PD endpoints do not answer"
-        findings.append(Finding(WARNING, title, _errors(dead_pds), "start them, or remove them from the URL"))
+        findings.append(Finding(WARNING, title, _errors(dead_pds), _advice_for(dead_pds, pds)))
     if pds and len(dead_pds) < len(pds) and not any(one.is_leader for one in pds):
         advice = "PD elects a leader within seconds if a majority of its members is up: see PD's logs"
         findings.append(Finding(CRITICAL, "PD has no leader", (), advice))
@@ -61,6 +61,17 @@ def endpoints(found: ev.Endpoints) -> list[Finding]:
         shown = (f"slowest: {slowest.role} {slowest.address}, {milliseconds(slowest.took_s)}",) if slowest else ()
         findings.append(Finding(OK, f"{len(pds)} PD and {many(len(stores), 'store')} answer", shown))
     return findings
+
+
+def _advice_for(dead_pds: Sequence[ev.Endpoint], pds: Sequence[ev.Endpoint]) -> str:
+    named = {one.leader for one in pds}
+    for one in dead_pds:
+        if one.address in named:
+            return (
+                f"the other members name {one.address} as their leader. Unless it has just failed, check routes and"
+                " firewalls between here and there; meanwhile, clients can use forwarding=True"
+            )
+    return "start them, or remove them from the URL"
 
 
 def _cut_off(store: ev.Endpoint) -> Finding:
