@@ -181,10 +181,10 @@ class Run:
         # A portion from the spill ends with a whole commit.
         assert self.frontier.held + self.inbox.unread <= self.limit + self.has_spilled * self.commit_bytes
 
-    def play(self, seed):
+    def play(self, seed, steps=5000):
         for _ in range(200):
             self.step(is_calm=False)
-        for _ in range(5000):
+        for _ in range(steps):
             self.step(is_calm=True)
             if not self.store.locks and self.delivery.position >= max(ts for _, ts in self.store.versions):
                 break
@@ -216,6 +216,20 @@ def test_an_unordered_watch_delivers_commits_over_the_buffer_once(seeds, limit):
         run.play(seed)
         portions += run.frontier._portions_end > (0,)
     assert portions
+
+
+@pytest.mark.parametrize("ordered", [True, False])
+def test_a_backlog_that_fills_the_file_leaves_room_for_commits_over_the_buffer(seeds, monkeypatch, ordered):
+    monkeypatch.setattr(spill, "BUFFERS_IN_FILE", 40)
+    for seed in seeds(20, least=1, seconds=1):
+        run = Run(seed, ordered, 1024)
+        store = run.store
+        store.most_keys, run.commit_bytes = len(KEYS), run.frontier.spill.commit_limit
+        while len(store.versions) < 200:
+            store.begin()
+            for key in sorted(store.locks):
+                store.finish(key)
+        run.play(seed, steps=40_000)
 
 
 def test_an_ordered_watch_delivers_commits_over_the_buffer_once(seeds):

@@ -22,7 +22,8 @@ from __future__ import annotations
 import dataclasses
 from bisect import bisect_left, bisect_right
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from operator import attrgetter
 from typing import Final
 
@@ -279,7 +280,8 @@ class Frontier:
             return []
         # The next commit is always spilled, because it may be larger than the buffer.
         spilled_ts = max(self.spill.last_ts, self.ts + 1)
-        self._spill_up_to(MAX_TIMESTAMP if self._is_catching_up(unread) else spilled_ts)
+        if not self._spill_up_to(MAX_TIMESTAMP if self._is_catching_up(unread) else spilled_ts, self.spill.add):
+            self._spill_up_to(self.ts + 1, partial(self.spill.add_next, ts=self.ts + 1))
         ceiling = self._ceiling(unread)
         losers = [part for part in self.parts if any(ts > ceiling for ts, _ in self._rows(part))]
         for part in losers:
@@ -305,13 +307,18 @@ class Frontier:
             and sum(size_of(part.versions) for part in self.parts) >= self._limit // 4
         )
 
-    def _spill_up_to(self, ts: int) -> None:
-        """Spill the versions up to `ts`. A ceiling below the spilled versions would make the stores send them again."""
+    def _spill_up_to(self, ts: int, add: Callable[[list[Version]], bool]) -> bool:
+        """Spill the versions up to `ts`. Return False if the spill refuses them.
+
+        A ceiling below the spilled versions would make the stores send them again.
+        """
         versions = [version for part in self.parts for version in part.versions if version[0] <= ts]
-        if versions and self.spill.add(versions):
-            self.held -= size_of(versions)
-            for part in self.parts:
-                part.versions = [version for version in part.versions if version[0] > ts]
+        if versions and not add(versions):
+            return False
+        self.held -= size_of(versions)
+        for part in self.parts:
+            part.versions = [version for version in part.versions if version[0] > ts]
+        return True
 
     def _ceiling(self, unread: int) -> int:
         """Return the timestamp up to which the rows fill half of the buffer."""

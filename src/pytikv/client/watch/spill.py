@@ -5,6 +5,8 @@ written in small *blocks*. The blocks are read back in the order of their first 
 
 A committed version stays true when its subscription fails, so nothing is ever removed early. The next scan may repeat
 it, and repeated versions are dropped when they are delivered.
+
+The last quarter of the file is the *reserve*. It takes only the next commit, so a backlog cannot keep that out.
 """
 
 from __future__ import annotations
@@ -73,6 +75,10 @@ class Spill:
         """The next commit timestamp, if its versions were found to exceed `commit_limit`."""
         self._limit = limit
         self._room = limit * BUFFERS_IN_FILE
+        self._reserve = self._room // 4
+        self._reserved_ts = self._reserved_offset = 0
+        """The commit that has the reserve, and where that begins in the file."""
+        self._has_failed = False
         self._file: io.FileIO | None = None
         self._blocks: list[_Block] = []
         """A heap of the blocks that were not read yet."""
@@ -80,14 +86,25 @@ class Spill:
 
     def add(self, versions: list[Version]) -> bool:
         """Store one or more versions. Return False if the file is full or cannot be written."""
-        if self._room <= 0:
+        return self._room > self._reserve and self._store(versions)
+
+    def add_next(self, versions: list[Version], ts: int) -> bool:
+        """Like `add` after that has failed, for versions of the commit `ts`. All earlier commits were taken."""
+        if self._file is None or self._has_failed:
             return False
+        if ts > self._reserved_ts:
+            if self._reserved_ts:
+                self._file.truncate(self._reserved_offset)
+            self._reserved_ts, self._reserved_offset, self._room = ts, self._file.seek(0, io.SEEK_END), self._reserve
+        return self._room > 0 and self._store(versions)
+
+    def _store(self, versions: list[Version]) -> bool:
         versions.sort()
         try:
             blocks = [self._write(block) for block in _blocks_of(versions, self._limit // _BLOCKS_IN_BUFFER)]
         except OSError as error:
             logger.warning("a watch reads its backlog in slow passes, because a temporary file failed: %s", error)
-            self._room = 0
+            self._room, self._has_failed = 0, True
             return False
         for block in blocks:
             heapq.heappush(self._blocks, block)
@@ -171,5 +188,6 @@ class Spill:
         file, self._file = self._file, None
         self._blocks, self._loaded = [], []
         self.last_ts, self.oversized_ts, self._room = 0, 0, self._limit * BUFFERS_IN_FILE
+        self._reserved_ts, self._has_failed = 0, False
         if file is not None:
             file.close()
