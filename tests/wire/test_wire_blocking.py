@@ -538,7 +538,7 @@ class Sink:
     def close(self) -> None:
         pass
 
-    abort = close
+    abort = discard = close
 
 
 HEAD = encode_headers([(b":status", b"200"), (b"content-type", b"application/grpc")])

@@ -46,7 +46,7 @@ class Wire:
             self.lost = True
             asyncio.get_running_loop().call_soon(self.channel.connection_lost, None)
 
-    abort = close
+    abort = discard = close
 
     def pause_reading(self) -> None:
         raise AssertionError("a client never stops reading")

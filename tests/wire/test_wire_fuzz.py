@@ -38,7 +38,7 @@ class Transport:
             self.lost = True
             asyncio.get_running_loop().call_soon(self.owner.connection_lost, None)
 
-    abort = close
+    abort = discard = close
 
     def pause_reading(self) -> None: ...
     def resume_reading(self) -> None: ...

@@ -28,6 +28,7 @@ from pytikv.errors import ClientClosed, InvalidArgument
 from pytikv.rt.forks import FORKED, in_child
 from pytikv.rt.interface import Extend, Future, SharedFutureLike, StreamProtocol
 from pytikv.rt.names import connect_to_name
+from pytikv.rt.sockets import reset_on_close
 from pytikv.rt.tls import TlsContext
 
 __all__ = ["AioListener", "AioRuntime", "AioTransport"]
@@ -107,6 +108,12 @@ class AioTransport(asyncio.BaseProtocol):
             # RuntimeError means that the loop is closed, which has closed the socket too.
             with contextlib.suppress(RuntimeError):
                 self._transport.abort()
+
+    def discard(self) -> None:
+        """See `Transport.discard`."""
+        if self._transport is not None and not self._lost:
+            reset_on_close(self._transport.get_extra_info("socket"))
+        self.abort()
 
     def pause_reading(self) -> None:
         """See `Transport.pause_reading`."""

@@ -10,20 +10,20 @@ code. These faults affect all current and new connections until `heal`:
 * `reset_after(count, "up")`: reset each connection after this many more bytes in that direction.
 
 `cut()` resets all current connections, `close_all()` closes them normally. A reset sends a real RST (SO_LINGER 0).
-After `heal`, stalled data is forwarded, while dropped data is lost. Methods can be called from any thread and return
-when the fault is active.
+After `heal`, stalled data is forwarded unless its sender has reset the connection, while dropped data is lost. Methods
+can be called from any thread and return when the fault is active.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import socket
-import struct
 import threading
 from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Literal, TypeVar
+
+from pytikv.rt.sockets import reset_on_close
 
 T = TypeVar("T")
 Direction = Literal["up", "down"]
@@ -215,7 +215,12 @@ class FaultProxy:
         try:
             while data := await line.read():
                 faults = self._faults_of(link.port)
-                await faults.open.wait()
+                if not faults.open.is_set():
+                    await faults.open.wait()
+                    # On a real link, stalled data waits in its sender's kernel, and a reset discards it.
+                    if reader.exception() is not None:
+                        link.reset()
+                        return
                 if direction in faults.dropped:
                     self.bytes_dropped[direction] += len(data)
                     continue
@@ -307,9 +312,6 @@ class _Link:
 
 
 def _abort(writer: asyncio.StreamWriter) -> None:
-    """Reset the connection. With SO_LINGER 0, closing sends RST."""
-    connection = writer.get_extra_info("socket")
-    if connection is not None:
-        with contextlib.suppress(OSError):
-            connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    """Reset the connection."""
+    reset_on_close(writer.get_extra_info("socket"))
     writer.transport.abort()

@@ -116,6 +116,10 @@ class Transport(Protocol):
         """Close at once and drop queued data."""
         ...
 
+    def discard(self) -> None:
+        """Like `abort`, and also drop what the kernel holds. It would otherwise go on sending that for minutes."""
+        ...
+
     def pause_reading(self) -> None:
         """Stop receiving until `resume_reading`. The end of the connection may go unnoticed meanwhile."""
         ...

@@ -18,6 +18,7 @@ A transport belongs to the loop in `owner`. Without an owner, nobody reads the t
 from __future__ import annotations
 
 import _socket
+import contextlib
 import logging
 import socket
 import struct
@@ -28,7 +29,7 @@ from typing import Any, Final, Protocol
 from pytikv._interrupts import pass_interrupt
 from pytikv.rt.interface import StreamProtocol
 
-__all__ = ["DIRECT_FROM_S", "READ_BYTES", "SocketTransport", "TransportOwner"]
+__all__ = ["DIRECT_FROM_S", "READ_BYTES", "SocketTransport", "TransportOwner", "reset_on_close"]
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -39,9 +40,17 @@ _LARGE_READ_BYTES: Final = 1 << 20
 _NOW: Final = socket.MSG_DONTWAIT | getattr(socket, "MSG_NOSIGNAL", 0)
 _SLICE_S: Final = 1.0
 _TIMEVAL: Final = struct.Struct("ll")
+_NO_LINGER: Final = struct.pack("ii", 1, 0)
 
 DIRECT_FROM_S: Final = 0.02
 """Shorter waits use `poll`, because the kernel rounds SO_RCVTIMEO to its ticks of up to 10 ms."""
+
+
+def reset_on_close(raw: socket.socket | None) -> None:
+    """Make the closing of a socket discard its unsent data and send RST. The socket may be closed already."""
+    if raw is not None:
+        with contextlib.suppress(OSError):
+            raw.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _NO_LINGER)
 
 
 class TransportOwner(Protocol):
@@ -108,6 +117,11 @@ class SocketTransport:
     def abort(self) -> None:
         """See `Transport.abort`."""
         self._lose_soon(None)
+
+    def discard(self) -> None:
+        """See `Transport.discard`."""
+        reset_on_close(self.socket)
+        self.abort()
 
     def pause_reading(self) -> None:
         """See `Transport.pause_reading`."""

@@ -151,6 +151,11 @@ class SimTransport:
             self._send(lambda: self.peer.end(ConnectionResetError("the peer reset the connection")))
             self.runtime.ready.append(lambda: self.lose(None))
 
+    def discard(self) -> None:
+        if not self.closed:
+            self._held.clear()
+        self.abort()
+
     def pause_reading(self) -> None:
         self._paused = True
 

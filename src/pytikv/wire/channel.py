@@ -87,11 +87,14 @@ class ClientChannel(ClientConnection):
         except TimeoutError:
             self._doubt()
             unsent = batch.forget(ident)
+            self._on_timeout(now)
             pass_interrupt()
             text = f"{self.address}: no answer within the deadline"
             raise RpcError(Status.DEADLINE_EXCEEDED, text, not_processed=unsent) from None
-        except BaseException:
+        except BaseException as error:
             batch.forget(ident)
+            if _is_timeout(error):
+                self._on_timeout(now)
             raise
 
     def _look_further(
@@ -167,9 +170,9 @@ class ClientChannel(ClientConnection):
             raise RpcError(Status.RESOURCE_EXHAUSTED, "too many calls wait for a stream", not_processed=True)
         else:
             self._waiting.append((call, block, data))
-        return await self._answer(call, deadline)
+        return await self._answer(call, now, deadline)
 
-    async def _answer(self, call: UnaryCall, deadline: float) -> bytes:
+    async def _answer(self, call: UnaryCall, began: float, deadline: float) -> bytes:
         try:
             if self._exclusive:
                 return await self._wait(call.future, deadline)
@@ -184,10 +187,13 @@ class ClientChannel(ClientConnection):
                 not_processed=call.stream is None,
             )
             call.fail(error)
+            self._on_timeout(began)
             pass_interrupt()
             raise error from None
-        except BaseException:
+        except BaseException as failure:
             call.fail(RpcError(Status.CANCELLED, "cancelled by the caller"))
+            if _is_timeout(failure):
+                self._on_timeout(began)
             raise
 
     def stream(self, path: bytes | str, *, deadline: float | None, metadata: Metadata = ()) -> ClientStream:
@@ -253,3 +259,7 @@ class ClientChannel(ClientConnection):
         if not self._is_doubtful:
             self._is_doubtful = True
             self._keepalive.restart(self._used)
+
+
+def _is_timeout(error: BaseException) -> bool:
+    return isinstance(error, RpcError) and error.status == Status.DEADLINE_EXCEEDED

@@ -7,6 +7,9 @@ closes itself after the last call.
 After `authorize`, new streams carry the new credential. A BatchCommands stream opened with an older credential is
 *retired*: it still receives responses, but new commands use another stream.
 
+A connection on which a request got no response ends with a reset. After a normal close, the kernel would deliver the
+request when a cut link returns, and a write that was repeated meanwhile would then overwrite later ones.
+
 Nothing waits for the peer's acknowledgement of our SETTINGS, and only `waits_for_settings` for its own.
 """
 
@@ -63,6 +66,8 @@ class ChannelConfig:
     on_health_feedback: Callable[[bytes], None] | None = None
     waits_for_settings: bool = False
     """Whether `connect` succeeds only when the server has responded, which takes one more round trip."""
+    given_up_after: float = math.inf
+    """On an exclusive runtime, the connection ends if a request times out after so long a silence."""
 
 
 class ClientConnection:
@@ -99,6 +104,8 @@ class ClientConnection:
         self._used = self.opened_at = rt.now()
         self._is_doubtful = False
         """On an exclusive runtime: whether the last call got no response and nothing has arrived since."""
+        self.has_timed_out = False
+        """Whether any request has ever timed out."""
 
     # --- life -------------------------------------------------------------------------------------------------------
 
@@ -168,6 +175,9 @@ class ClientConnection:
         transport = self.transport
         if transport is None or self._error is not None:
             return
+        if self.has_timed_out:
+            self.abort("the channel was closed")
+            return
         self.engine.goaway()
         self._write_out()
         self._end(ConnectionLost(f"{self.address}: the channel was closed"))
@@ -175,9 +185,20 @@ class ClientConnection:
 
     def abort(self, reason: str) -> None:
         """Drop the connection at once. Calls in flight fail with `reason`. Idempotent."""
+        has_unanswered = self.has_timed_out or self.in_flight > 0
         self._end(ConnectionLost(f"{self.address}: {reason}"))
-        if self.transport is not None:
+        if self.transport is None:
+            return
+        if has_unanswered:
+            self.transport.discard()
+        else:
             self.transport.abort()
+
+    def _on_timeout(self, began: float) -> None:
+        """Note that a request has had no response since `began`. Its caller may repeat it on another connection."""
+        self.has_timed_out = True
+        if self._exclusive and self.rt.now() - max(began, self._keepalive.heard) >= self.config.given_up_after:
+            self.abort("another request got no response: the server or the network is down")
 
     def authorize(self, metadata: Metadata) -> None:
         """Send `metadata` (an ``authorization`` entry, or nothing) with each new stream from now on."""

@@ -83,3 +83,22 @@ def test_a_watch_waits_for_the_link_and_misses_nothing(cluster):
             assert not watch.poll(0.5)
             cluster.heal()
             assert watch.poll(60).value == b"1"
+
+
+async def write_twice_during_a_cut(cluster, twin, recorder):
+    async with inside(TWINS[twin][0].connect(cluster.url, **OPTIONS)) as kv:
+        store = lead_all(cluster)
+        await done(kv.put(b"a", b"before"))
+        store.cut_off(silently=True)
+        await done(kv.put(b"a", b"first"))
+        await done(kv.put(b"a", b"second"))
+        cluster.heal()
+        until = time.monotonic() + 60
+        while await is_forwarded(kv, recorder):
+            assert time.monotonic() < until
+        assert await done(kv.get(b"a")) == b"second"
+
+
+def test_a_put_that_was_left_in_a_silent_link_does_not_arrive_after_later_puts(cluster, recorder):
+    for twin, (_, _, run) in TWINS.items():
+        run(write_twice_during_a_cut(cluster, twin, recorder))

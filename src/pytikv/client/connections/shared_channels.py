@@ -210,9 +210,10 @@ class SharedChannels:
             await self._rt.sleep(0.01 if is_busy else 0)
 
     async def _close(self, channel: ClientChannel) -> None:
-        """Close a channel after its running calls."""
+        """Close a channel after its running calls, or as soon as one has timed out."""
         until = self._rt.now() + _DRAIN_S
-        while channel.in_flight and channel.usable and self._rt.now() < until:
+        # A write that has timed out is repeated elsewhere, so its first copy must not wait here.
+        while channel.in_flight and channel.usable and not channel.has_timed_out and self._rt.now() < until:
             await self._rt.sleep(0.05)
         await channel.close()
         self._slots.give_back()

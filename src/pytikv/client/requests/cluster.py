@@ -7,6 +7,7 @@ the codec for keys. Both end within the client's `timeout`, and close everything
 from __future__ import annotations
 
 import dataclasses
+import math
 import weakref
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
@@ -148,6 +149,8 @@ def _pool(rt: Runtime, config: ClientConfig, tls: TlsContext | None, feedbacks: 
         on_health_feedback=feedbacks.take,
         # Behind a proxy, a cut link still accepts connections. A write that is sent into one has an unknown outcome.
         waits_for_settings=config.forwarding,
+        # A write is repeated on another way, so no other thread may keep its first copy waiting in a cut link.
+        given_up_after=config.rpc_timeout / 2 if config.forwarding else math.inf,
     )
     settings = PoolSettings(
         grpc_concurrency=config.grpc_concurrency,
