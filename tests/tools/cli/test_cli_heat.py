@@ -254,3 +254,12 @@ def test_a_hundred_thousand_regions_take_less_than_200_mb(monkeypatch):
     result = json.loads(done.stdout)
     assert (result["regions"], hot(result, "written")["region_id"]) == (100_000, 77_778)
     assert int(re.search(r"VmHWM:\s+(\d+) kB", done.stderr)[1]) < 200_000
+
+
+@OWN
+def test_the_search_for_names_does_not_make_a_table_look_hot(run, new_place):
+    place = new_place("served v2")
+    with place.connect() as db:
+        write(db, Table("order", Order, key="id"), range(300))
+    heat(run, place)
+    assert hot(heat(run, place), "read")["bytes_per_second"] < 1024

@@ -40,18 +40,24 @@ class StoredTable(NamedTuple):
 async def stored_tables(db: AsyncTransactionClient, prefix: bytes = b"") -> tuple[list[StoredTable], bool]:
     """Return the tables whose keys begin with `prefix`, and whether the search reached the end."""
     snapshot, found = await db.snapshot(), []
-    start, others, refuted = prefix, 0, b""
+    start, end, others, refuted = prefix, prefix_end(prefix) if prefix else None, 0, b""
+    # One key is enough to recognize a table. A whole page of its rows would count as its traffic.
+    limit: int | None = 1
     while True:
-        async for key, _ in snapshot.scan(start, prefix_end(prefix) if prefix else None, keys_only=True):
+        async for key, _ in snapshot.scan(start, end, limit=limit, keys_only=True):
             match = TUPLE_KEY.search(key) or TEXT_CATALOG.search(key)
             if match and (head := key[: match.end(1) + 1]) != refuted:
                 if table := await _table(snapshot, match):
                     found.append(table)
                     start = prefix_range(head)[1] if table.keys == "tuple" else key + b"\0"
+                    limit = 1
                     break
                 refuted = head
             if (others := others + 1) > MAX_OTHER_KEYS:
                 return found, False
+            if limit:
+                start, limit = key + b"\0", None
+                break
         else:
             return found, True
 
