@@ -174,7 +174,7 @@ def play(test, api_version="1", **settings):
 
     async def main():
         rt = world.process("server")
-        server = Server(rt, config, engine=Disk())
+        server = Server(rt, config, engine=Disk(), splits_keyspaces=False)
         await server.start()
         scene = Scene(rt, server)
         await test(scene)
