@@ -134,6 +134,26 @@ def test_a_scan_that_is_the_first_to_meet_the_cut_succeeds(play, cut):
     play(script)
 
 
+def test_a_scan_searches_again_if_no_forwarder_worked(play):
+    async def script(scene):
+        kv = await scene.connect(forwarding=True, rpc_timeout=1, timeout=10)
+        await kv.put(b"a", b"1")
+        for number in (1, 2, 3):
+            drop(scene, number)
+
+        async def mend():
+            await scene.rt.sleep(3)
+            scene.world.network.heal()
+            drop(scene, 1)
+
+        async def scan():
+            return [pair async for pair in kv.scan(b"a", b"b")]
+
+        assert (await scene.rt.gather(scan(), mend()))[0] == [(b"a", b"1")]
+
+    play(script)
+
+
 @cuts
 def test_a_client_that_connects_during_the_cut_works(play, cut):
     async def script(scene):

@@ -259,14 +259,15 @@ class RequestSender(FailureHandler):
     async def _ask_patiently(self, request: Request, route: Route, read_as: ReadAs, is_dedicated: bool) -> RpcResult:
         """Ask the leader, and wait beyond `rpc_timeout` unless PD names another leader or the way has failed."""
         rt, region, store = self._rt, request.region, route.store
-        began, way, has_searched = rt.now(), store.way, False
+        began = search_at = rt.now()
+        way = store.way
 
         def extend() -> float | None:
-            nonlocal has_searched
+            nonlocal search_at
             if store.forwarder and store.way != way:
                 return None
-            if not has_searched:
-                has_searched = True
+            if rt.now() >= search_at:
+                search_at = rt.now() + self._config.rpc_timeout
                 self._look_for_way(request, route.peer)
             if region.named is not None and region.named[0] >= began and region.named[1] != route.store.id:
                 return None
