@@ -8,6 +8,7 @@ import os
 import signal
 import sys
 import time
+import weakref
 from collections.abc import Callable, Generator, Iterator
 from typing import Any
 
@@ -15,6 +16,7 @@ import pytest
 import typer.main
 from hypothesis import HealthCheck, settings
 
+from pytikv.model.storage import registry
 from tests.support import older_tikv, selection, watch_witness
 from tests.support.places import db, new_module_place, new_place, real_binaries, short_waits_on_real_tikv
 from tests.support.wire_guard import MARKS, WireGuard
@@ -111,6 +113,12 @@ def watches_deliver_the_versions(request: pytest.FixtureRequest, witness: watch_
     found = witness.findings()
     if found and request.node.get_closest_marker("breaks_watches") is None:
         pytest.fail("; ".join(found[:5]) + " (see tests/support/watch_witness.py)", pytrace=False)
+
+
+@pytest.fixture(autouse=True)
+def tables_of_others_are_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Allow a test to reuse the table names of other tests."""
+    monkeypatch.setattr(registry, "_registered", weakref.WeakValueDictionary())
 
 
 class StoreChecks:

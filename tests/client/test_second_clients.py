@@ -46,7 +46,8 @@ def test_raw_regions_are_split_and_listed(served):
     with pytikv.RawClient.connect(served) as kv:
         assert len(kv.split([b"m", b"d", b""])) == 2
         assert kv.split([b"d", b"m"]) == []
-        assert kv.region_ranges() == [(b"", b"d"), (b"d", b"m"), (b"m", b"")]
+        assert kv.region_ranges(b"", b"n") == [(b"", b"d"), (b"d", b"m"), (b"m", b"n")]
+        assert kv.region_ranges()[-1].end_key == b""
         assert kv.region_ranges(b"c", b"m") == [(b"c", b"d"), (b"d", b"m")]
         assert kv.region_ranges(b"c", b"c") == []
 

@@ -42,6 +42,7 @@ def test_the_generated_code_is_up_to_date():
     assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
 
 
+@pytest.mark.long
 def test_changes_reach_the_twin(package):
     original, twin = package / "client/raw/client.py", package / "client/raw/blocking.py"
     replace(original, "\n    async def exists(", NEW_METHOD)

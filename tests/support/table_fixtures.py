@@ -2,21 +2,13 @@
 
 from __future__ import annotations
 
-import weakref
 from collections.abc import Iterator
 from typing import Any
 
 import pytest
 
-from pytikv.model.storage import registry
 from tests.support.model_drivers import DRIVERS
 from tests.support.places import NewPlace, Place
-
-
-@pytest.fixture(autouse=True)
-def tables_of_others_are_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Allow a test to reuse the table names of other tests."""
-    monkeypatch.setattr(registry, "_registered", weakref.WeakValueDictionary())
 
 
 @pytest.fixture(params=DRIVERS)

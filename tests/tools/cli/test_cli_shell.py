@@ -15,9 +15,6 @@ import pytest
 from pytikv.model import Table
 from pytikv.tools.cli.shell_names import banner, names_of
 from pytikv.tools.cli.table_modules import reflected_tables
-from tests.support.table_fixtures import tables_of_others_are_unknown
-
-__all__ = ["tables_of_others_are_unknown"]
 
 MODULE = """
 import dataclasses, datetime

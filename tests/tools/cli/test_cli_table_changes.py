@@ -15,9 +15,6 @@ from pytikv.model.dispatch import in_client
 from pytikv.model.schema import sizes
 from pytikv.model.schema.dropping import drop_table
 from pytikv.tools.cli import output
-from tests.support.table_fixtures import tables_of_others_are_unknown
-
-__all__ = ["tables_of_others_are_unknown"]
 
 MODULE = """
 import dataclasses

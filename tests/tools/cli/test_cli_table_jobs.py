@@ -7,10 +7,9 @@ import pytikv
 from pytikv import model
 from pytikv.model.schema.checks import Check
 from pytikv.tools.cli import progress_lines
-from tests.support.table_fixtures import tables_of_others_are_unknown
 from tests.tools.cli.test_cli_table_changes import MODULE, shop
 
-__all__ = ["shop", "tables_of_others_are_unknown"]
+__all__ = ["shop"]
 
 
 def test_an_interrupted_check_says_how_to_continue(shop, monkeypatch):

@@ -11,9 +11,6 @@ import pytest
 import pytikv
 from pytikv.model import Table
 from pytikv.model.description.stored_form import description_key
-from tests.support.table_fixtures import tables_of_others_are_unknown
-
-__all__ = ["tables_of_others_are_unknown"]
 
 
 @dataclasses.dataclass

@@ -110,6 +110,7 @@ def questions() -> dict[str, str]:
     return of(CLIENT_BOARD, "pytikv") | of(SERVER_BOARD, "tikv|pd") | {rule.name: rule.name for rule in RECORDINGS}
 
 
+@pytest.mark.long
 @pytest.mark.breaks_protocol
 def test_every_panel_and_rule_has_data(tmp_path: Path, prometheus: StartPrometheus) -> None:
     with ServerProcess(str(tmp_path / "store")) as server, demo(server.url) as metrics:

@@ -152,6 +152,7 @@ def test_a_follower_that_applies_before_its_leader_is_found(monkeypatch: pytest.
     assert found("before its leader", max_delay_seconds=0.002)
 
 
+@pytest.mark.long
 def test_an_applied_entry_that_is_lost_by_a_restart_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     def hasty(engine: Engine) -> Iterator[PeerLog]:
         for log in load_logs(engine):
