@@ -16,6 +16,8 @@ from pytikv.backup.locations import url_mistake, without_secrets
 @pytest.fixture(autouse=True)
 def here(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
+    # A real cluster that starts during a test stays for later tests, so its data must not move with the home.
+    monkeypatch.setenv("XDG_DATA_HOME", os.environ.get("XDG_DATA_HOME") or os.path.expanduser("~/.local/share"))
     monkeypatch.setenv("HOME", str(tmp_path / "home"))
 
 
