@@ -27,7 +27,7 @@ from pytikv.cluster.home import Description, Home, choosing_ports, clusters, run
 from pytikv.cluster.launcher import Launcher
 from pytikv.cluster.members import Member, Programs, pd_command, pd_settings, store_command, store_settings
 from pytikv.cluster.ports import choose_ports, place, reserved_ports
-from pytikv.cluster.readiness import can_catch_up, missing_replicas, missing_stores
+from pytikv.cluster.readiness import can_catch_up, leader_of, missing_replicas, missing_stores
 from pytikv.cluster.running import _signals
 from pytikv.errors import ConfigError
 from pytikv.rt.own_command import own_command
@@ -124,6 +124,11 @@ def test_ports_of_stopped_servers_stay_reserved():
 
 
 # --- readiness --------------------------------------------------------------------------------------------------------
+
+
+def test_a_region_keeps_its_leader_while_real_pd_moves_its_only_replica():
+    peers = [{"store_id": 1, "role_name": "DemotingVoter"}, {"store_id": 2, "role_name": "IncomingVoter"}]
+    assert leader_of({"peers": peers, "leader": {"store_id": 1}}, running={1, 2}) == 1
 
 
 def page(state: str = "Up", start: int = 100) -> dict:

@@ -8,6 +8,7 @@ end of its log.
 from __future__ import annotations
 
 import contextlib
+import functools
 import shutil
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -296,9 +297,9 @@ class Launcher:
         }
 
     def leader(self, region: Mapping[str, Any]) -> int | None:
-        """Return the store id of a region's leader, or None during an election. Raises ClusterError
+        """Return the store id of a region's leader, or None during an election.
 
-        if no leader can be elected.
+        Raises ClusterError if no leader can be elected.
         """
         running, cut = self.running_ids(), self._faults.cut_ids(self.ids)
         if not serving_voters(region, running, cut):
@@ -308,13 +309,24 @@ class Launcher:
     def transfer_leaders(self, region_ids: Sequence[int], store_id: int) -> None:
         """Make a store the leader of regions, and wait for the transfers. Raises ClusterError."""
         for region_id in region_ids:
-            self.pd("operators", "POST", {"name": "transfer-leader", "region_id": region_id, "to_store_id": store_id})
+            self.wait(functools.partial(self._order_transfer, region_id, store_id))
 
         def missing() -> str | None:
             others = (one for one in region_ids if self.leader(self.region(one)) != store_id)
             return next((f"region {region_id} has another leader" for region_id in others), None)
 
         self.wait(missing)
+
+    def _order_transfer(self, region_id: int, store_id: int) -> str | None:
+        """Ask PD to move a leader. Return why it cannot yet, or None. Raises ClusterError if waiting does not help."""
+        try:
+            self.pd("operators", "POST", {"name": "transfer-leader", "region_id": region_id, "to_store_id": store_id})
+        except ClusterError as error:
+            # A real PD says so while the replica is behind, as it is right after a split.
+            if "unhealthy" not in str(error) or store_id not in self.running_ids():
+                raise
+            return str(error)
+        return None
 
     @property
     def faults(self) -> Faults:

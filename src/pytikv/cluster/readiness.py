@@ -79,4 +79,5 @@ def can_catch_up(store_id: int, regions: Mapping[str, Any], running: Collection[
 
 
 def _voters(region: Mapping[str, Any]) -> list[int]:
-    return [peer["store_id"] for peer in region.get("peers", ()) if peer.get("role_name", "Voter") == "Voter"]
+    # While a real PD moves a replica, the voters are called IncomingVoter and DemotingVoter.
+    return [peer["store_id"] for peer in region.get("peers", ()) if peer.get("role_name") != "Learner"]

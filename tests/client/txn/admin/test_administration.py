@@ -66,7 +66,8 @@ def test_gc_resolves_locks_first(db: pytikv.TransactionClient, place: Place, lea
     leave_locks(db, [b"a", b"b"])
     later = db.begin(pessimistic=True)
     report = db.gc(0)
-    assert report.resolved_locks == 2
+    # A real cluster may have locks that earlier tests left in other keyspaces.
+    assert report.resolved_locks >= 2 if place.is_real else report.resolved_locks == 2
     # PD splits regions at the borders of keyspaces, and garbage collection visits them all.
     assert report.regions >= 5 if place.has_regions else report.regions == 1
     assert db.list_locks() == []

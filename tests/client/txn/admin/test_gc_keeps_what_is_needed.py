@@ -242,7 +242,9 @@ def test_a_raw_client_collects_like_a_transactional_client(
             assert "API v1" in report.blocker
             assert (report.safe_point, db.gc_state().txn_safe_point, len(db.list_locks())) == (0, 0, 1)
         else:
-            assert (report.resolved_locks, report.blocker, db.list_locks()) == (1, "", [])
+            # A real cluster may have locks that earlier tests left in other keyspaces.
+            assert report.resolved_locks >= 1 if place.is_real else report.resolved_locks == 1
+            assert (report.blocker, db.list_locks()) == ("", [])
             assert report.safe_point == report.target == db.gc_state().gc_safe_point
         with pytest.raises(InvalidArgument, match="life_time"):
             kv.gc(-1)
