@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import itertools
 import threading
 from collections.abc import Coroutine
@@ -10,6 +11,8 @@ from typing import Any
 
 import pytest
 
+import pytikv
+from pytikv.calls.current import on_behalf
 from pytikv.errors import Overloaded
 from pytikv.observe import telemetry
 from pytikv.observe.telemetry import MAX_STEPS, CallRecord, Sink, Step, Telemetry, as_step, behind, current_record
@@ -208,3 +211,15 @@ def test_installing_and_removing_sinks_in_many_threads() -> None:
         telemetry._listeners.remove(heard.append)
     assert telemetry.sinks() == ()
     assert heard[-1] is False
+
+
+@pytest.mark.parametrize("wrap", [lambda work: behind(Clock(), "later", work), on_behalf], ids=["record", "context"])
+def test_abandoned_background_work_can_be_closed_in_another_context(wrap):
+    async def call():
+        with pytikv.context(tenant_id="a"):
+            return wrap(lambda: asyncio.sleep(0))
+
+    job = asyncio.run(Telemetry(Clock(), Clock()).run("commit", call()))()
+    contextvars.Context().run(job.send, None)
+    job.close()
+    assert job.cr_frame is None

@@ -20,6 +20,7 @@ Tasks that work for many calls first call `forget_ambient`.
 
 from __future__ import annotations
 
+import contextlib
 import math
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from contextvars import ContextVar, Token
@@ -274,7 +275,9 @@ def on_behalf(work: Callable[[], Coroutine[Any, Any, T]]) -> Callable[[], Corout
         try:
             return await work()
         finally:
-            _ambient.reset(token)
+            # A coroutine that was abandoned is closed in another context.
+            with contextlib.suppress(ValueError):
+                _ambient.reset(token)
 
     return run
 

@@ -22,6 +22,7 @@ of the runtime's `now()`; `Telemetry.wall_time` converts them to Unix seconds.
 
 from __future__ import annotations
 
+import contextlib
 import logging
 from collections.abc import Callable, Coroutine, Sequence
 from contextvars import ContextVar
@@ -338,7 +339,9 @@ def behind(now: Callable[[], float], name: str, work: Callable[[], Coroutine[Any
         try:
             return await as_step(now, "phase", name, work())
         finally:
-            _current.reset(token)
+            # A coroutine that was abandoned is closed in another context.
+            with contextlib.suppress(ValueError):
+                _current.reset(token)
 
     return observed
 
