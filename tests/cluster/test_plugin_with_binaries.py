@@ -89,7 +89,9 @@ def test_no_test_runs_without_the_binaries(tmp_path, value, said):
 
 
 @pytest.mark.long
-def test_a_cluster_is_reused_until_a_test_changes_it_for_good(folder):
+def test_a_cluster_is_reused_until_a_test_changes_it_for_good(folder, monkeypatch):
+    monkeypatch.setattr("pytikv.client.txn.reads.visibility.Visibility.notice_s", 0.0)
+
     def use(work):
         with stores.empty("1") as url, pytikv.TransactionClient.connect(url) as db:
             assert list(db.snapshot().scan()) == []
@@ -106,7 +108,8 @@ def test_a_cluster_is_reused_until_a_test_changes_it_for_good(folder):
     try:
         first = use(lambda db: None)
         assert use(lambda db: db.set_gc_barrier("left", db.current_timestamp(), 600)) is first
-        second = use(split)
+        assert use(split) is first
+        second = use(lambda db: db.gc(0))
         assert second is not first
         with pytest.raises(ClusterError, match="store-1 exited"), stores.empty("1"):  # noqa: PT012  # raised at its end
             third = stores._pool[0].cluster
