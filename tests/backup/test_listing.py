@@ -222,3 +222,11 @@ def test_wrong_usage(tmp_path, words):
 def test_pruning_keeps_at_least_one(tmp_path):
     with pytest.raises(pytikv.InvalidArgument, match="keep"):
         prune_backups(tmp_path, keep=0)
+
+
+def test_backups_of_one_millisecond_are_ordered_by_their_timestamps(source, save, tmp_path):
+    with pytikv.TransactionClient.connect(source) as db:
+        later = next(ts for _ in range(1000) if (ts := db.current_timestamp()).logical)
+    save("later", at=later)
+    save("earlier", at=later - 1)
+    assert names(list_backups(tmp_path)) == ["earlier", "later"]

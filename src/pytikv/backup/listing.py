@@ -132,8 +132,8 @@ def _search(root: Location, options: Mapping[str, Any] | None) -> list[_Found]:
     return sorted(_walk(folder, folder.entries(), DEPTH), key=_age_order)
 
 
-def _age_order(found: _Found) -> tuple[datetime.datetime, str, str]:
-    return found.info.time or _NEVER, found.finished, found.info.folder
+def _age_order(found: _Found) -> tuple[datetime.datetime, int, str, str]:
+    return found.info.time or _NEVER, found.info.ts or 0, found.finished, found.info.folder
 
 
 def _walk(folder: Folder, entries: dict[str, Entry], depth: int) -> Iterator[_Found]:
