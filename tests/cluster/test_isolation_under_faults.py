@@ -44,7 +44,9 @@ class Faults:
         yield from (self.pause_leader, self._cluster.heal, self.kill_everything)
 
     def split(self):
-        self._regions += self._cluster.split([self._borders.pop(), self._borders.pop()])
+        # A new leader of PD may lack regions until their next report, which takes up to a minute.
+        with pytikv.TransactionClient.connect(self._cluster.url, timeout=PATIENCE_S) as db:
+            self._regions += db.split([self._borders.pop(), self._borders.pop()])
 
     def _some_region(self):
         """Return a region of the workload, the stores with its replicas, and the other stores."""

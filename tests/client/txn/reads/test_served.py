@@ -489,9 +489,11 @@ def test_threads_that_meet_the_same_locks_ask_together(db: Db, monkeypatch: pyte
         return await send_to_key(backend, rpc, key, request, call)
 
     found: dict[bytes, bytes | None] = {}
+    # The question names the reader's timestamp, so only readers with the same one can share it.
+    read_ts = db.now()
 
     def work(mine: list[bytes]) -> None:
-        snapshot = db.client.snapshot()
+        snapshot = db.client.snapshot(read_ts)
         for key in mine:
             found[key] = snapshot.get(key)
 
