@@ -322,6 +322,9 @@ class Launcher:
         try:
             self.pd("operators", "POST", {"name": "transfer-leader", "region_id": region_id, "to_store_id": store_id})
         except ClusterError as error:
+            # The store has become the leader meanwhile.
+            if "no operator step is built" in str(error):
+                return None
             # A real PD says so while the replica is behind after a split, or its store has only just returned.
             is_early = "unhealthy" in str(error) or "target leader is not allowed" in str(error)
             if not is_early or store_id not in self.running_ids():
