@@ -20,13 +20,11 @@ from pytikv.client.txn.admin.range_task import CONCURRENCY
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.key_batches import for_each_batch
 from pytikv.client.txn.key_errors import key_error
+from pytikv.client.txn.scattering import CHECK_EVERY_S, UNREPORTED_S, scatter_one
 from pytikv.errors import DeadlineExceeded, ServerError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
 KEYS_A_REQUEST: Final = 2048
-_CHECK_EVERY_S: Final = 0.1
-_UNREPORTED_S: Final = 2.0
-"""How long PD may not know a new region: until its leader is elected and has reported the region."""
 
 
 async def split(backend: TxnBackend, keys: Sequence[bytes]) -> list[int]:
@@ -57,7 +55,7 @@ async def _is_border(backend: TxnBackend, key: bytes, call: Call) -> bool:
 async def scatter(backend: TxnBackend, region_ids: Sequence[int]) -> None:
     """Ask PD to spread regions over the stores. Raises ServerError at the end if PD refused some."""
     deadline = backend.call().backoffer.deadline
-    patient_until = backend.rt.now() + _UNREPORTED_S
+    patient_until = backend.rt.now() + UNREPORTED_S
     refused: dict[int, ServerError] = {}
 
     async def ask(region_id: int) -> None:
@@ -74,28 +72,13 @@ async def scatter(backend: TxnBackend, region_ids: Sequence[int]) -> None:
         )
 
 
-async def scatter_one(backend: TxnBackend, region_id: int, deadline: float, patient_until: float | None = None) -> None:
-    """Ask PD to spread a region, which may be new. Raises ServerError."""
-    rt = backend.rt
-    end = min(deadline, rt.now() + _UNREPORTED_S if patient_until is None else patient_until)
-    while True:
-        try:
-            await backend.scatter_region(region_id, deadline)
-        except ServerError as error:
-            if "not found" not in str(error) or rt.now() + _CHECK_EVERY_S >= end:
-                raise
-        else:
-            return
-        await rt.sleep(_CHECK_EVERY_S)
-
-
 async def wait_scattered(backend: TxnBackend, region_ids: Sequence[int]) -> None:
     """Wait until PD has scattered all regions. Raises DeadlineExceeded after `timeout`."""
     deadline = backend.call().backoffer.deadline
     left = list(region_ids)
     while left:
         left = [region_id for region_id in left if not await backend.is_scattered(region_id, deadline)]
-        if left and backend.rt.now() + _CHECK_EVERY_S >= deadline:
+        if left and backend.rt.now() + CHECK_EVERY_S >= deadline:
             raise DeadlineExceeded(f"PD is still scattering {len(left)} of {len(region_ids)} regions")
         if left:
-            await backend.rt.sleep(_CHECK_EVERY_S)
+            await backend.rt.sleep(CHECK_EVERY_S)

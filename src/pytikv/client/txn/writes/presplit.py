@@ -10,6 +10,7 @@ from pytikv.client.requests.call import Call, RegionStale
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.plan import Plan, mutation_key, split_keys
+from pytikv.client.txn.scattering import scatter_one
 from pytikv.errors import TikvError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
@@ -18,8 +19,6 @@ logger: Final = logging.getLogger("pytikv")
 
 async def presplit(backend: TxnBackend, plan: Plan, options: TxnOptions, call: Call) -> None:
     """Split and scatter regions that would get `presplit_keys` writes or more at once. Failures are ignored."""
-    from pytikv.client.txn.admin.split import scatter_one
-
     for region, items in await backend.group(plan.mutations, mutation_key, call):
         keys = split_keys(items) if len(items) >= options.presplit_keys else []
         if not keys:

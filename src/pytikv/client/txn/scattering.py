@@ -1,0 +1,27 @@
+"""Asks PD to move the peers of a region to other stores, for large commits and for administration."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from pytikv.client.txn.backend import TxnBackend
+from pytikv.errors import ServerError
+
+CHECK_EVERY_S: Final = 0.1
+UNREPORTED_S: Final = 2.0
+"""How long PD may not know a new region: until its leader is elected and has reported the region."""
+
+
+async def scatter_one(backend: TxnBackend, region_id: int, deadline: float, patient_until: float | None = None) -> None:
+    """Ask PD to spread a region, which may be new. Raises ServerError."""
+    rt = backend.rt
+    end = min(deadline, rt.now() + UNREPORTED_S if patient_until is None else patient_until)
+    while True:
+        try:
+            await backend.scatter_region(region_id, deadline)
+        except ServerError as error:
+            if "not found" not in str(error) or rt.now() + CHECK_EVERY_S >= end:
+                raise
+        else:
+            return
+        await rt.sleep(CHECK_EVERY_S)
