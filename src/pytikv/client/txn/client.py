@@ -250,11 +250,6 @@ class AsyncTransactionClient(AsyncAdministration):
             any_version=any_version,
         )
 
-    async def _stop_followers(self, start: bytes, end: bytes) -> None:
-        from pytikv.client.txn.followers import stop_followers
-
-        await stop_followers(self._backend, start, end)
-
     @recorded
     async def current_timestamp(self) -> Timestamp:
         """Return a new timestamp from PD, larger than all earlier timestamps."""

@@ -35,10 +35,6 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
 
     __slots__ = ()
 
-    async def _stop_followers(self, start: bytes, end: bytes) -> None:
-        """Stop the followers of a range. That takes a transaction, so the client implements it."""
-        raise NotImplementedError
-
     def _deadline(self) -> float:
         return self._backend.call().backoffer.deadline
 
@@ -132,9 +128,7 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
         """
         from pytikv.client.txn.admin import ranges
 
-        await ranges.delete_range(
-            self._backend, *check_range(start, end), self._stop_followers, on_progress=on_progress
-        )
+        await ranges.delete_range(self._backend, *check_range(start, end), on_progress=on_progress)
 
     @recorded
     async def unsafe_destroy_range(self, start: bytes | None, end: bytes | None) -> None:
@@ -145,7 +139,7 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
         """
         from pytikv.client.txn.admin import ranges
 
-        await ranges.unsafe_destroy_range(self._backend, *check_range(start, end), self._stop_followers)
+        await ranges.unsafe_destroy_range(self._backend, *check_range(start, end))
 
     @recorded
     async def split(self, keys: Iterable[bytes], *, scatter: bool = False, wait: bool = False) -> list[int]:

@@ -14,7 +14,7 @@ Sources: client-go txnkv/rangetask/delete_range.go, tikv/gc.go.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from typing import Final
 
 from pytikv.calls.current import effective
@@ -24,13 +24,12 @@ from pytikv.client.requests.by_region import Piece
 from pytikv.client.requests.call import Call
 from pytikv.client.txn.admin.range_task import OnProgress, RangeTask
 from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.followers import stop_followers
 from pytikv.errors import InvalidArgument, Outcome, ServerError, TikvError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
 DESTROY_TIMEOUT_S: Final = 300.0
 """The call waits while the stores remove files."""
-
-StopFollowers = Callable[[bytes, bytes], Awaitable[None]]
 
 
 def _wire_range(backend: TxnBackend, start: bytes, end: bytes) -> tuple[bytes, bytes]:
@@ -41,25 +40,23 @@ def _wire_range(backend: TxnBackend, start: bytes, end: bytes) -> tuple[bytes, b
 
 
 @contextlib.asynccontextmanager
-async def _stopping_followers(stop: StopFollowers, start: bytes, end: bytes) -> AsyncIterator[None]:
+async def _stopping_followers(backend: TxnBackend, start: bytes, end: bytes) -> AsyncIterator[None]:
     """Stop the followers of a range before the block removes it, and then those that began meanwhile."""
     if end and start >= end:
         yield
         return
     try:
-        await stop(start, end)
+        await stop_followers(backend, start, end)
     except TikvError as error:
         error.outcome = Outcome.NOT_APPLIED
         raise
     yield
     # The range is gone, and an error would say otherwise.
     with contextlib.suppress(TikvError):
-        await stop(start, end)
+        await stop_followers(backend, start, end)
 
 
-async def delete_range(
-    backend: TxnBackend, start: bytes, end: bytes, stop: StopFollowers, *, on_progress: OnProgress | None = None
-) -> None:
+async def delete_range(backend: TxnBackend, start: bytes, end: bytes, *, on_progress: OnProgress | None = None) -> None:
     """Remove a range of user keys, region by region."""
     low, high = _wire_range(backend, start, end)
 
@@ -70,11 +67,11 @@ async def delete_range(
             check_text(response.error)
         return 0, None
 
-    async with _stopping_followers(stop, start, end):
+    async with _stopping_followers(backend, start, end):
         await RangeTask(backend, low, high, step, on_progress=on_progress).run()
 
 
-async def unsafe_destroy_range(backend: TxnBackend, start: bytes, end: bytes, stop: StopFollowers) -> None:
+async def unsafe_destroy_range(backend: TxnBackend, start: bytes, end: bytes) -> None:
     """Remove a range of user keys from the disks of all stores. Raises ServerError with the stores that failed."""
     low, high = _wire_range(backend, start, end)
     if not low:
@@ -83,7 +80,7 @@ async def unsafe_destroy_range(backend: TxnBackend, start: bytes, end: bytes, st
         return
     request = kvrpcpb.UnsafeDestroyRangeRequest(start_key=low, end_key=high)
     call = backend.call(effective(backend.rt.now(), max(DESTROY_TIMEOUT_S, backend.config.timeout)))
-    async with _stopping_followers(stop, start, end):
+    async with _stopping_followers(backend, start, end):
         answers = await backend.send_to_all_stores(UNSAFE_DESTROY_RANGE, request, call)
     failed = [f"{address}: {reason}" for address, answer in answers if (reason := _failure(answer))]
     if failed:
