@@ -10,17 +10,18 @@ import base64
 import json
 from typing import Final, NamedTuple
 
+from pytikv.client.txn.attempts import Attempts
 from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.factories import PLAIN, run_retried
 from pytikv.client.txn.options import ReadOptions, TxnOptions
 from pytikv.client.txn.restores import RECORD_PREFIX
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.errors import StorageError, WriteConflict, format_key
+from pytikv.errors import StorageError, format_key
 
 __all__ = ["NOTE_PREFIX", "Note", "decode_note", "stop_followers"]
 
 NOTE_PREFIX: Final = RECORD_PREFIX + b"follower/"
-_ATTEMPTS: Final = 5
 
 
 class Note(NamedTuple):
@@ -62,12 +63,7 @@ async def stop_followers(backend: TxnBackend, start: bytes, end: bytes) -> None:
         note = decode_note(key, value)
         if (not end or note.start < end) and (not note.end or start < note.end):
             keys.append(key)
-    for left in reversed(range(_ATTEMPTS if keys else 0)):
-        try:
-            async with AsyncTransaction(backend, TxnOptions()) as txn:
-                await txn.batch_delete(keys)
-            return
-        except WriteConflict:
-            # A follower that starts writes its note.
-            if not left:
-                raise
+    if keys:
+        # A follower that starts writes its note, so there may be a conflict.
+        tries = Attempts(backend.rt, None, backend.config, is_pessimistic=False)
+        await run_retried(PLAIN, backend, AsyncTransaction.batch_delete, (keys,), tries, TxnOptions)
