@@ -42,6 +42,7 @@ from pytikv.client.connections.pool import ConnectionPool
 from pytikv.client.connections.rpcs import is_write_name
 from pytikv.client.connections.shared_loads import SharedLoads
 from pytikv.client.pd.discovery import Round, ask_members
+from pytikv.client.pd.keyspaces import LOAD_KEYSPACE, find_keyspace, usable_id
 from pytikv.client.pd.members import Members, Way
 from pytikv.client.pd.messages import region_from, regions_from_scan, store_from
 from pytikv.client.pd.region_queries import RegionQueries, RegionQuery
@@ -58,7 +59,6 @@ from pytikv.errors import (
     TikvError,
 )
 from pytikv.observe.telemetry import as_step, forget_record
-from pytikv.proto import keyspacepb_pb2 as keyspacepb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.interface import Runtime
 from pytikv.rt.tracebacks import to_keep
@@ -68,7 +68,6 @@ from pytikv.wire.errors import RpcError, Status
 __all__ = ["PdClient"]
 
 _PD: Final = "/pdpb.PD/"
-_LOAD_KEYSPACE: Final = "/keyspacepb.Keyspace/LoadKeyspace"
 _REFRESH_S: Final = 60.0
 _PROBE_S: Final = 1.0
 _GRACE_S: Final = 0.25
@@ -76,7 +75,6 @@ _REFUSED_PATIENCE_S: Final = 2.0
 _SILENT_PATIENCE_S: Final = 10.0
 _SEARCH_S: Final = 0.5  # between searches for a leader; all calls of a client share one
 _TOMBSTONE: Final = 2
-_TSO_GROUP: Final = "tso_keyspace_group_id"  # in a keyspace's config; pd pkg/keyspace/keyspace.go
 
 
 class _Response(Protocol):
@@ -150,6 +148,12 @@ class PdClient:
     def endpoints(self) -> list[str]:
         """The known addresses, the leader's first."""
         return self._members.candidates()
+
+    @property
+    def detour(self) -> str | None:
+        """The address of the follower through which requests go now, or None."""
+        way = self._members.way
+        return way.address if way is not None and way.metadata else None
 
     async def connect(self, deadline: float) -> None:
         """Find the members, the leader and the cluster id. Raises ConnectionFailed, ConfigError.
@@ -303,7 +307,7 @@ class PdClient:
         fair_at = rt.now() + self._timeout_s
         while True:
             way = await self.way(deadline)
-            leader = way.need_direct() if path == _LOAD_KEYSPACE else way.address
+            leader = way.need_direct() if path == LOAD_KEYSPACE else way.address
             request.header.CopyFrom(self.header)
             is_accused = True
             try:
@@ -468,41 +472,7 @@ class PdClient:
 
         With `needs_timestamps` also if the keyspace does not use the clock that `tso` reads.
         """
-        keyspace = await self._keyspace(name, deadline)
-        if keyspace.state != keyspacepb.ENABLED:
-            state = keyspacepb.KeyspaceState.Name(keyspace.state)
-            raise ConfigError(f"keyspace {name!r} is {state.lower()}")
-        group = keyspace.config.get(_TSO_GROUP, "0")
-        if needs_timestamps and group.isdecimal() and int(group):
-            raise ConfigError(
-                f"keyspace {name!r} gets its timestamps from keyspace group {group} ({_TSO_GROUP}), but pytikv can "
-                "only use those of the default group 0, so transactions would miss each other's commits: use a "
-                "keyspace of group 0"
-            )
-        return keyspace.id
-
-    async def _keyspace(self, name: str, deadline: float) -> keyspacepb.KeyspaceMeta:
-        request = keyspacepb.LoadKeyspaceRequest(name=name)
-        try:
-            answer = await self.call(_LOAD_KEYSPACE, request, keyspacepb.LoadKeyspaceResponse.FromString, deadline)
-        except ConnectionFailed as failure:
-            way = self._members.way
-            if way is None or not way.metadata:
-                raise
-            # PD does not forward LoadKeyspace. The import is here because a detour is rare.
-            from pytikv.client.pd.etcd import stored_keyspace
-
-            stored = await stored_keyspace(self, name, deadline)
-            if stored is None:
-                raise ConnectionFailed(f"PD at {way.address} knows no keyspace {name!r}; {failure}") from None
-            return stored
-        error = header_error(answer.header)
-        if error is not None:
-            raise ConfigError(
-                f"could not load keyspace {name!r}: {error.message or 'no such keyspace'}; "
-                "create it with `pytikv keyspace create NAME`"
-            )
-        return answer.keyspace
+        return usable_id(await find_keyspace(self, name, deadline), name, needs_timestamps=needs_timestamps)
 
 
 _LEFT_TO_METHODS: Final = frozenset({pdpb.REGION_NOT_FOUND, pdpb.ENTRY_NOT_FOUND, pdpb.STORE_TOMBSTONE})
