@@ -35,18 +35,9 @@ from pytikv.wire.http2.connection import Connection
 from pytikv.wire.http2.frames import ErrorCode, ProtocolError
 from pytikv.wire.http2.headers import Header
 from pytikv.wire.http2.streams import Stream, StreamSink
-from pytikv.wire.server_calls import (
-    CallInfo,
-    Page,
-    PlainRequest,
-    Route,
-    ServerCall,
-    ServerStream,
-    StreamHandler,
-    Streaming,
-    Unary,
-    UnaryServerCall,
-)
+from pytikv.wire.plain_requests import Page, PlainRequest
+from pytikv.wire.server_call_base import CallInfo, ServerCall
+from pytikv.wire.server_calls import Route, ServerStream, StreamHandler, Streaming, Unary, UnaryServerCall
 from pytikv.wire.server_config import ServerConfig
 
 __all__ = [
