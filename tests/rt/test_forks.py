@@ -44,6 +44,21 @@ def on_waiting(monkeypatch, call):
     monkeypatch.setattr(unfinished_imports, "time", clock)
 
 
+def test_this_python_shows_the_locks_of_its_imports(gate):
+    found = unfinished_imports._of_other_threads()
+    assert "slow_library" in found, "importlib has changed its private locks: adapt rt/unfinished_imports.py"
+
+
+@pytest.mark.parametrize(
+    "locks", [None, [], {"json": object()}, {"json": object}], ids=["none", "list", "value", "lock"]
+)
+def test_a_fork_works_without_the_locks_of_imports(locks, monkeypatch):
+    monkeypatch.setattr(unfinished_imports, "_locks", locks)
+    owner = Owner()
+    forks.in_child(owner, lambda owner: setattr(owner, "has_run", True))
+    assert forked(lambda: owner.has_run)
+
+
 def test_a_fork_waits_for_an_import(gate, monkeypatch):
     on_waiting(monkeypatch, gate.may_end.set)
     assert forked(lambda: (importlib.import_module("slow_library").is_whole, gate.runs)) == (True, 1)

@@ -7,7 +7,9 @@ fork waits for such imports. If one is still running after all, the child remove
 This covers only modules that pytikv may need. A module of the program can do anything while it is imported, so it may
 never finish, and must not run twice.
 
-The locks are a private part of `importlib`, with the same form in CPython 3.11 to 3.14.
+Python has no public way to tell which thread imports a module, or to free its lock. The locks are a private part of
+`importlib`, with the same form in CPython 3.11 to 3.14. If they are missing or have another form, this module does
+nothing, the rest of the handling of forks still works, and `tests/rt/test_forks.py` fails.
 """
 
 from __future__ import annotations
@@ -36,7 +38,8 @@ _LIBRARIES: Final = frozenset(
 _LONGEST_WAIT_S: Final = 5.0
 _POLL_S: Final = 0.002
 
-_locks: Final[dict[str, Any]] = getattr(sys.modules.get("_frozen_importlib"), "_module_locks", {})
+_locks: Final[Any] = getattr(sys.modules.get("_frozen_importlib"), "_module_locks", None)
+"""Maps the name of a module to a weak reference to its lock, whose `owner` is the id of a thread or None."""
 
 
 def wait() -> None:
@@ -60,7 +63,11 @@ def remove() -> None:
 
 def _of_other_threads() -> list[str]:
     """Return the names of the modules whose locks other threads hold."""
-    return [name for name, reference in _locks.copy().items() if _may_be_needed(name) and _is_foreign(reference())]
+    try:
+        return [name for name, reference in _locks.copy().items() if _may_be_needed(name) and _is_foreign(reference())]
+    except (AttributeError, TypeError):
+        # The locks have another form. An error would keep the child from closing what it has inherited.
+        return []
 
 
 def _may_be_needed(name: str) -> bool:
