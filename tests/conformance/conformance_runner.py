@@ -204,9 +204,7 @@ class Runner:
         return answer
 
     async def _context(self, key: bytes, api: str) -> kvrpcpb.Context:
-        request = pdpb.GetRegionRequest(header=self._header, region_key=key)
-        data = await self._cluster.pd("/pdpb.PD/GetRegion", request.SerializeToString())
-        found = pdpb.GetRegionResponse.FromString(data)
+        found = await self._region(key)
         region: metapb.Region = found.region
         context = kvrpcpb.Context(
             region_id=region.id,
@@ -218,6 +216,16 @@ class Runner:
             context.api_version = kvrpcpb.V2
             context.keyspace_id = 0
         return context
+
+    async def _region(self, key: bytes) -> pdpb.GetRegionResponse:
+        """Ask PD for a region. After a split, PD has a gap until both parts have been reported."""
+        request = pdpb.GetRegionRequest(header=self._header, region_key=key).SerializeToString()
+        for _ in range(300):
+            found = pdpb.GetRegionResponse.FromString(await self._cluster.pd("/pdpb.PD/GetRegion", request))
+            if found.HasField("region"):
+                return found
+            await self._cluster.sleep(0.1)
+        raise AssertionError(f"PD knows no region for {key!r}")
 
 
 def _route(tree: Tree) -> str:

@@ -8,6 +8,7 @@ import contextlib
 import pytest
 
 from pytikv.cluster import LocalCluster
+from pytikv.testing.real_stores import wait_for_first_splits
 from tests.conformance.conformance_clusters import ShiftedRuntime, external
 from tests.conformance.conformance_runner import Runner, load
 
@@ -44,6 +45,7 @@ def cluster_of(real_binaries):
             if api not in clusters:
                 cluster = LocalCluster(1, api.removeprefix("v"), real_binaries, store_config=QUIET)
                 clusters[api] = stack.enter_context(cluster)
+                wait_for_first_splits(cluster)
             return clusters[api]
 
         yield of

@@ -20,7 +20,7 @@ from pytikv.cluster.binaries import find_binaries
 from pytikv.codec import memcomparable
 from pytikv.testing.wiping import wipe
 
-__all__ = ["RealStores", "real_cluster"]
+__all__ = ["RealStores", "real_cluster", "wait_for_first_splits"]
 
 _MAX_KEYSPACES: Final = 150
 """Each keyspace adds regions, and PD needs longer for the next one."""
@@ -37,6 +37,16 @@ _STORE_CONFIG: Final = {"cdc": {"min-ts-interval": "100ms"}, "causal-ts": {"allo
 def real_cluster(binaries: str, api_version: str, stores: int) -> LocalCluster:
     """Return a cluster with settings for tests. It is not started yet."""
     return LocalCluster(stores, api_version, binaries, store_config=_STORE_CONFIG)
+
+
+def wait_for_first_splits(cluster: LocalCluster) -> None:
+    """Wait until PD has split off the default keyspace, a few seconds after the start. That could disturb a test."""
+
+    def missing() -> str | None:
+        return None if _borders(cluster) >= _FIRST_BORDERS else "PD has not split off the default keyspace yet"
+
+    if cluster.launcher.pd("config").get("keyspace", {}).get("wait-region-split"):
+        cluster.launcher.wait(missing)
 
 
 @dataclasses.dataclass(slots=True, eq=False)
@@ -119,9 +129,7 @@ class RealStores:
         cluster = real_cluster(self.binaries, api_version, stores)
         cluster.start()
         self._pool.append(_Pooled(cluster, api_version, stores))
-        # PD splits off the default keyspace a few seconds after the start, which must not disturb the first test.
-        if cluster.launcher.pd("config").get("keyspace", {}).get("wait-region-split"):
-            cluster.launcher.wait(lambda: _missing_first_splits(cluster))
+        wait_for_first_splits(cluster)
         return self._pool[-1]
 
     def _stop_idle_clusters(self) -> None:
@@ -193,7 +201,3 @@ def _has_raw_borders(cluster: LocalCluster) -> bool:
     except ValueError:
         return True
     return False
-
-
-def _missing_first_splits(cluster: LocalCluster) -> str | None:
-    return None if _borders(cluster) >= _FIRST_BORDERS else "PD has not split off the default keyspace yet"
