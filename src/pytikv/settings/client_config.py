@@ -62,7 +62,8 @@ class ClientConfig:
     api_version: int | None = field(default=None, metadata=kinds.kind(kinds.version))
     """API version of the data, 1 or 2.
 
-    By default, clients take the version from the stores, or use 1 if no store responds while they connect.
+    By default, clients take the version from the stores. If no store responds while they connect, they assume 1, and
+    check that before their first request.
     A new embedded store gets 2. Stores in v1ttl mode have version 1. A mismatch is a ConfigError."""
 
     keyspace: str | None = field(default=None, metadata=kinds.kind(kinds.text))

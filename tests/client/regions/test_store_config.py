@@ -58,6 +58,11 @@ class Stores:
             cache.put(meta)
         return StoreConfigs(rt, cache, self)
 
+    def ask(self, method: Any = StoreConfigs.find_version) -> Storage | None:
+        with World(1) as world:
+            rt = world.process("main")
+            return world.run(method(self.configs(rt), rt.now() + 5))
+
 
 def refuses(version: str) -> kvrpcpb.RawGetResponse:
     return kvrpcpb.RawGetResponse(error=REFUSAL.format(version))
@@ -68,24 +73,31 @@ NO_REGION = kvrpcpb.RawGetResponse(region_error=errorpb.Error(region_not_found=e
 
 
 @pytest.mark.parametrize("version", list(Storage))
-def test_a_store_names_its_version(model, version: Storage) -> None:
-    stores = Stores({"a:1": refuses(version.value)})
-    assert model.rt.run(stores.configs(model.rt).find_version(model.rt.now() + 5)) is version
+def test_a_store_names_its_version(version: Storage) -> None:
+    assert Stores({"a:1": refuses(version.value)}).ask() is version
 
 
-def test_the_first_response_of_a_store_is_used(model) -> None:
+def test_the_first_response_of_a_store_is_used() -> None:
     answers = {"a:1": ConnectionFailed("refused"), "b:1": NO_REGION, "c:1": refuses("V2"), "d:1": refuses("V2")}
     stores = Stores(answers)
-    assert model.rt.run(stores.configs(model.rt).find_version(model.rt.now() + 5)) is Storage.V2
+    assert stores.ask() is Storage.V2
     assert stores.asked == ["a:1", "b:1", "c:1"]
 
 
 @pytest.mark.parametrize("more", [{"state": 2}, {"labels": (("engine", "tiflash"),)}])
-def test_no_store_responds(model, more: dict[str, Any]) -> None:
-    assert model.rt.run(Stores({"a:1": NO_REGION}).configs(model.rt).find_version(model.rt.now() + 5)) is None
+def test_no_store_responds(more: dict[str, Any]) -> None:
+    assert Stores({"a:1": NO_REGION}).ask() is None
     stores = Stores({"a:1": refuses("V2")}, **more)
-    assert model.rt.run(stores.configs(model.rt).find_version(model.rt.now() + 5)) is None
+    assert stores.ask() is None
     assert stores.asked == []
+
+
+def test_a_busy_store_is_worth_asking_again_but_an_old_store_is_not() -> None:
+    busy = kvrpcpb.RawGetResponse(region_error=errorpb.Error(server_is_busy=errorpb.ServerIsBusy()))
+    for answers in ({}, {"a:1": busy}, {"a:1": busy, "b:1": ConnectionFailed("refused")}):
+        with pytest.raises(ConnectionFailed, match="no store has named its API version"):
+            Stores(answers).ask(StoreConfigs.ask_stores)
+    assert Stores({"a:1": NO_REGION, "b:1": ConnectionFailed("refused")}).ask(StoreConfigs.ask_stores) is None
 
 
 def test_agreed_versions() -> None:
@@ -172,7 +184,7 @@ def test_clients_adopt_the_version_of_the_stores(serving, mode: str) -> None:
 
 @pytest.mark.parametrize(("mode", "wrong"), [("1", 2), ("1ttl", 2), ("2", 1)])
 def test_a_store_that_refuses_the_version(serving, monkeypatch: pytest.MonkeyPatch, mode: str, wrong: int) -> None:
-    # No store responded while the client connected.
+    # The stores do not name their version.
     async def unknown(*_: object) -> None:
         pass
 
@@ -180,7 +192,7 @@ def test_a_store_that_refuses_the_version(serving, monkeypatch: pytest.MonkeyPat
     with serving(mode) as server:
         with pytest.raises(ConfigError, match=hint):
             pytikv.RawClient.connect(server.url, api_version=wrong)
-        monkeypatch.setattr(StoreConfigs, "find_version", unknown)
+        monkeypatch.setattr(StoreConfigs, "ask_stores", unknown)
         with pytikv.RawClient.connect(server.url, api_version=wrong) as kv:
             for work in (
                 lambda: kv.get(b"k"),

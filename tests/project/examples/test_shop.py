@@ -140,11 +140,9 @@ class Buyers:
 def test_stock_and_orders_add_up_although_a_leader_is_killed_under_load(real_binaries, tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
     (metrics := tmp_path / "metrics").mkdir()
-    # On a busy machine, new stores may not tell their API version in time.
-    variables = {"PYTIKV_API_VERSION": "2", "PROMETHEUS_MULTIPROC_DIR": str(metrics)}
     with (
         LocalCluster(api_version="2", binaries=real_binaries) as cluster,
-        serving(tmp_path, workers=2, PYTIKV_URL=cluster.url, **variables) as (shop, log),
+        serving(tmp_path, workers=2, PYTIKV_URL=cluster.url, PROMETHEUS_MULTIPROC_DIR=str(metrics)) as (shop, log),
     ):
         shop.post("/customers", json=ADA).raise_for_status()
         shop.headers["Authorization"] = "Bearer " + shop.post("/logins", json=ADA).json()["token"]

@@ -15,25 +15,28 @@ from __future__ import annotations
 
 import enum
 import re
+from collections.abc import Sequence
 from typing import Final
 
+from pytikv._interrupts import ignore_timeout
 from pytikv.client.connections.pool import ConnectionPool
 from pytikv.client.connections.rpc_errors import is_transient
 from pytikv.client.connections.rpcs import RAW_GET
 from pytikv.client.regions.replica_selector import is_tiflash
 from pytikv.client.regions.stores import CachedStore, StoreCache
 from pytikv.codec.hot_raw import context_field
-from pytikv.errors import ConfigError, ConnectionFailed, TikvError, UnsupportedByServer
+from pytikv.errors import ConfigError, ConnectionFailed, DeadlineExceeded, Overloaded, TikvError, UnsupportedByServer
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.rt.interface import Runtime
+from pytikv.rt.shared import SharedFuture
 from pytikv.settings.client_config import ClientConfig
 from pytikv.wire.errors import RpcError
 
 __all__ = ["Storage", "StoreConfigs", "agreed_version"]
 
 _QUICK_S: Final = 1.0
+"""After this time all stores have been asked. Each waits half as long for its turn as the one before."""
 _PATIENCE_S: Final = 5.0
-"""When connecting, the last store that is asked gets more time, because it may only be busy."""
 _QUESTION: Final = context_field(kvrpcpb.Context(api_version=kvrpcpb.V1TTL).SerializeToString())
 _ANSWER: Final = re.compile(r"storage: (V1ttl|V1|V2)\b")
 
@@ -74,6 +77,27 @@ def agreed_version(found: Storage | None, config: ClientConfig, *, is_raw: bool)
     return found.api_version
 
 
+class _Found(Exception):
+    """Ends the questions to the other stores."""
+
+    def __init__(self, storage: Storage) -> None:
+        super().__init__()
+        self.storage = storage
+
+
+def _may_tell_later(errors: Sequence[Exception]) -> bool:
+    """Return whether it is worth asking again, given the error of each store. A ValueError is an old store."""
+    if any(isinstance(error, ValueError) for error in errors):
+        return False
+    return not errors or any(_is_outage(error) for error in errors)
+
+
+def _is_outage(error: Exception) -> bool:
+    if isinstance(error, RpcError):
+        return is_transient(error)
+    return isinstance(error, (ConnectionFailed, DeadlineExceeded, Overloaded))
+
+
 class StoreConfigs:
     """The API versions of all stores, requested when needed. Safe for threads and tasks."""
 
@@ -84,19 +108,42 @@ class StoreConfigs:
         self._known: dict[int, Storage] = {}
 
     async def find_version(self, deadline: float) -> Storage | None:
-        """Return the version of the first store that responds, or None if all refuse or are silent for 5 s.
+        """Like `ask_stores`, but return None if no store responds."""
+        try:
+            return await self.ask_stores(deadline)
+        except ConnectionFailed:
+            return None
 
-        No store is asked twice, so that many new clients do not keep an overloaded cluster busy.
+    async def ask_stores(self, deadline: float) -> Storage | None:
+        """Return the version of the first store that names one, or None if those that respond do not.
+
+        The next store is asked when one has failed or is late, and the late one may still respond. No store is asked
+        twice, so that many new clients do not keep an overloaded cluster busy. Raises ConnectionFailed if all stores
+        are down, or silent for 5 s.
         """
-        asked = [store for store in self._stores.entries() if store.state == 0 and not is_tiflash(store.labels)]
+        stores = [store for store in self._stores.entries() if store.address and not is_tiflash(store.labels)]
         began = self._rt.now()
-        for store in asked:
-            now = self._rt.now()
-            until = began + _PATIENCE_S if store is asked[-1] else now + (began + _QUICK_S - now) / 2
+        until = min(began + _PATIENCE_S, deadline)
+        failures = [SharedFuture[Exception]() for _ in stores]
+
+        async def ask(turn: int) -> None:
+            if turn:
+                with ignore_timeout():
+                    await self._rt.wait(failures[turn - 1], min(began + _QUICK_S * (1 - 0.5**turn), until))
             try:
-                return await self._ask(store, min(until, deadline))
-            except (TikvError, RpcError, ValueError):
-                continue
+                storage = await self._ask(stores[turn], until)
+            except (TikvError, RpcError, ValueError) as error:
+                failures[turn].set_result(error.with_traceback(None))
+            else:
+                raise _Found(storage)
+
+        try:
+            await self._rt.gather(*(ask(turn) for turn in range(len(stores))))
+        except _Found as found:
+            return found.storage
+        errors = [failure.result() for failure in failures]
+        if _may_tell_later(errors):
+            raise ConnectionFailed(f"no store has named its API version: {errors[-1] if errors else 'PD knows none'}")
         return None
 
     async def require_ttl(self, store_id: int, declared: bool | None, deadline: float) -> None:
@@ -128,6 +175,8 @@ class StoreConfigs:
         """Request a store's version. Raises TikvError, RpcError, ValueError."""
         channel = await self._pool.channel(store.way, until)
         answer = RAW_GET.read(await channel.unary(RAW_GET.path, _QUESTION, deadline=until))
+        if answer.region_error.HasField("server_is_busy"):
+            raise Overloaded(f"store {store.id} is busy")
         found = _ANSWER.search(answer.error)
         if found is None:
             raise ValueError("it does not say which API version it has")

@@ -20,6 +20,7 @@ from pytikv.client.connections.middleware import AnyPool, MiddlewarePool
 from pytikv.client.connections.pool import ConnectionPool, PoolSettings
 from pytikv.client.connections.tokens import AuthorizedPool, TokenSource
 from pytikv.client.pd.client import PdClient
+from pytikv.client.regions.assumed_version import AssumedVersion
 from pytikv.client.regions.cache import RegionCache
 from pytikv.client.regions.health_feedback import HealthFeedbacks
 from pytikv.client.regions.loader import RegionLoader
@@ -205,6 +206,9 @@ async def connect_cluster(
         found = await cluster.store_configs.find_version(deadline)
         version = agreed_version(found, config, is_raw=is_raw)
         check_config(config.replace(api_version=version))
+        if found is None:
+            assumed = AssumedVersion(rt, cluster.stores, cluster.store_configs, config, is_raw=is_raw)
+            cluster.locator.before_load = assumed.confirm
         if version == 1:
             return cluster, api.raw_v1() if is_raw else api.txn_v1()
         keyspace_id = api.DEFAULT_KEYSPACE_ID

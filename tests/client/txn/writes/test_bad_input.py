@@ -215,11 +215,11 @@ def test_stores_that_allow_only_raw_data(serving: Any, monkeypatch: pytest.Monke
         with pytikv.RawClient.connect(server.url) as kv:
             kv.put(b"k", b"v", ttl=60)
 
-        # The client behaves as if no store had responded in time.
+        # The client behaves as if the stores did not name their version.
         async def unknown(*_: object, **__: object) -> None:
             pass
 
-        monkeypatch.setattr("pytikv.client.regions.store_config.StoreConfigs.find_version", unknown)
+        monkeypatch.setattr("pytikv.client.regions.store_config.StoreConfigs.ask_stores", unknown)
         with pytikv.TransactionClient.connect(server.url) as db:
             for work in (lambda: db.snapshot().get(b"k"), lambda: db.run(lambda txn: txn.put(b"k", b"v"))):
                 with pytest.raises(pytikv.ConfigError, match="raw data only: use another cluster for transactions"):
@@ -234,7 +234,7 @@ def test_stores_of_another_version(serving: Any, monkeypatch: pytest.MonkeyPatch
     with serving(mode) as server:
         with pytest.raises(pytikv.ConfigError, match=rf"\?api_version={mode}"):
             pytikv.TransactionClient.connect(server.url, api_version=wrong)
-        monkeypatch.setattr("pytikv.client.regions.store_config.StoreConfigs.find_version", unknown)
+        monkeypatch.setattr("pytikv.client.regions.store_config.StoreConfigs.ask_stores", unknown)
         with pytikv.TransactionClient.connect(server.url, api_version=wrong) as db:
             for work in (
                 lambda: db.snapshot().get(b"k"),
