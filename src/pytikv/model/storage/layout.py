@@ -36,14 +36,14 @@ from pytikv.model.storage.digests import sha256
 from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema
 from pytikv.model.storage.tuples import Desc, decode, encode, encode_int, prefix_range
 
-__all__ = ["Entry", "Layout", "Range", "Span", "given_key"]
+__all__ = ["FIRST_SHARD", "Entry", "Layout", "Range", "Span", "given_key"]
 
 _ROWS: Final = 0
 _GROUPS: Final = 1
 _CATALOG: Final = 2
 _NOTES: Final = 3
 _SWEEPS: Final = 4
-_FIRST_SHARD: Final = 256  # from here on all shards take the same number of bytes
+FIRST_SHARD: Final = 256  # from here on all shards take the same number of bytes
 _INSTANT_BYTES: Final = 9
 _INT_ENDS: Final = (-(2**2048), 2**2048)
 """Ints with the lowest and the highest type code."""
@@ -108,7 +108,7 @@ class Layout:
         """Returns the key values of a record."""
         self.pickers = {name: records.key_picker(index.fields) for name, index in schema.indexes.items()}
         self._plain_keys = self._kinds_of_plain_keys()
-        self._shards = [encode((_FIRST_SHARD + shard,)) for shard in range(schema.shards)]
+        self._shards = [encode((FIRST_SHARD + shard,)) for shard in range(schema.shards)]
         self._shard_bytes = len(self._shard(b""))
 
     def _kinds_of_plain_keys(self) -> frozenset[type]:

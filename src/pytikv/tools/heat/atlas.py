@@ -9,8 +9,9 @@ from typing import Final, NamedTuple
 
 from pytikv.codec import memcomparable
 from pytikv.errors import InvalidArgument
+from pytikv.model.storage.layout import FIRST_SHARD
 from pytikv.model.storage.tuples import Desc, decode
-from pytikv.tools.heat.parts import CATALOG, END, FIRST_SHARD, Part
+from pytikv.tools.heat.parts import CATALOG, END, Part
 from pytikv.transfer.escape import escape
 
 __all__ = ["Atlas", "Label", "listed", "printable"]

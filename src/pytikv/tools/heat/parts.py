@@ -11,14 +11,14 @@ from typing import Any, Final, NamedTuple
 from pytikv.codec.api import ABOVE_ALL
 from pytikv.model import Table
 from pytikv.model.schema.footprint import ROWS, Place
+from pytikv.model.storage.layout import FIRST_SHARD
 from pytikv.model.storage.tuples import encode, prefix_range
 
-__all__ = ["CATALOG", "END", "FIRST_SHARD", "Part", "split_keys_of", "table_parts"]
+__all__ = ["CATALOG", "END", "Part", "split_keys_of", "table_parts"]
 
 END: Final = ABOVE_ALL
 """Stands for the open end of the last region."""
 CATALOG: Final = "catalog"
-FIRST_SHARD: Final = 256
 
 
 class Part(NamedTuple):
