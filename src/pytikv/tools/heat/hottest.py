@@ -96,19 +96,20 @@ def hottest(history: History, atlas: Atlas, keyspace: str = "") -> list[HotRange
             if rank and tally.total < _LEAST_SHARE * everything:
                 break
             shape, span, within = tally.conclude()
-            figures = tally.total / history.samples, tally.total / everything
+            rate, share = tally.total / history.samples, tally.total / everything
             finding = _finding(shape, span, within, parts, atlas)
             advice = _advice(kind, shape, span, parts, keyspace)
             if shape in (Shape.SHARED, Shape.WHOLE) and _was_split(span, history):
                 advice = "The region has been split since."
-            found.append(HotRange(kind, atlas.label(*span[:2]), parts, *figures, shape, span, finding, advice))
+            label = atlas.label(span.start, span.end)
+            found.append(HotRange(kind, label, parts, rate, share, shape, span, finding, advice))
     return found
 
 
 def _was_split(span: Span, history: History) -> bool:
     newest = next(column for column in reversed(history.columns) if column.samples)
-    has_parts = any(span.start < border < span.end for border in newest.borders)
-    return has_parts and all(other[:2] != span[:2] for other in newest.spans)
+    is_divided = any(span.start < border < span.end for border in newest.borders)
+    return is_divided and all(other.borders != span.borders for other in newest.spans)
 
 
 def _tallies(history: History, atlas: Atlas, kind: Kind) -> dict[tuple[Part, ...], _Tally]:

@@ -29,7 +29,8 @@ __all__ = ["Namer", "keyspace_ranges"]
 
 _SEARCH_S: Final = 30.0
 _AGAIN_S: Final = 30.0
-_REST: Final = 100
+_PAUSE_FACTOR: Final = 100
+"""A keyspace is searched again after so many times the duration of its search, and at least after `_AGAIN_S`."""
 _AT_ONCE: Final = 8
 """The most keyspaces to search after one sample."""
 
@@ -59,7 +60,7 @@ class Namer:
         return Atlas(parts, self._keyspaces if self._ids else None)
 
     async def look(self, busiest: Sequence[Span]) -> None:
-        """Search the keyspaces of some spans, the first ones first, unless that was done a short time ago."""
+        """Search the keyspaces of some spans that are due. New keyspaces come first, in the order of the spans."""
         touched = (part.keyspace for span in busiest for part in self._keyspaces.parts_in(span.start, span.end))
         names = dict.fromkeys(touched) if self._ids else [""]
         due = [name for name in names if time.monotonic() >= self._next_at.get(name, 0.0)]
@@ -74,7 +75,7 @@ class Namer:
                 # The last three come from a damaged catalog row, or borders that are not those of transactions.
                 self.problems[name] = str(error) or f"the search took more than {_SEARCH_S:.0f} s"
             self.atlas = self._make_atlas()
-            self._next_at[name] = began + max(_AGAIN_S, _REST * (time.monotonic() - began))
+            self._next_at[name] = began + max(_AGAIN_S, _PAUSE_FACTOR * (time.monotonic() - began))
 
     async def _search(self, name: str, busiest: Sequence[Span]) -> list[Part]:
         options: dict[str, Any] = {"keyspace": name} if name else {}
@@ -105,7 +106,7 @@ def _with_borders(part: Part, codec: api.KeyCodec) -> Part:
 def _user_keys(codec: api.KeyCodec, spans: Sequence[Span]) -> list[bytes]:
     """Return those borders of the spans that are keys of a keyspace."""
     keys = []
-    for border in (border for span in spans for border in span[:2]):
+    for border in (border for span in spans for border in span.borders):
         try:
             keys.append(codec.decode_key(memcomparable.decode(border)[0]))
         except ValueError:

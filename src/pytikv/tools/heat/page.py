@@ -41,7 +41,7 @@ def _data(recording: Recording) -> dict[str, Any]:
     picture, atlas = lay_out(recording, MAX_BORDERS), recording.atlas
     ranges: dict[tuple[bytes, bytes], int] = {}
     cells = [
-        [column, rows.start, rows.stop, ranges.setdefault(span[:2], len(ranges)), *map(_rate, span[2:6]), *span[6:]]
+        [column, rows.start, rows.stop, ranges.setdefault(span.borders, len(ranges)), *_figures(span)]
         for column, rows, span in picture.cells
     ]
     hot = hottest(recording.history, atlas, recording.keyspace)
@@ -58,6 +58,12 @@ def _data(recording: Recording) -> dict[str, Any]:
         "cells": cells,
         "hottest": [(one.kind, str(one.label), one.figures, one.share, one.finding, one.advice) for one in hot],
     }
+
+
+def _figures(span: Span) -> tuple[float, ...]:
+    """Return the rest of a cell, in the order in which `page.js` reads it."""
+    rates = map(_rate, (span.written, span.read, span.peak_written, span.peak_read))
+    return *rates, span.count_busy, span.region_id, span.store_id, span.is_bucket
 
 
 def _rate(rate: float) -> float:
@@ -78,7 +84,7 @@ def record(recording: Recording) -> dict[str, Any]:
             {
                 "time": datetime.datetime.fromtimestamp(column.first_s, datetime.UTC).isoformat(timespec="seconds"),
                 "samples": column.samples,
-                "ranges": [{"label": label(*span[:2]), **_place(span), **_rates(span)} for span in column.spans],
+                "ranges": [{"label": label(*span.borders), **_place(span), **_rates(span)} for span in column.spans],
             }
             for column in recording.history.columns
         ],

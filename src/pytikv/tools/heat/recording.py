@@ -73,7 +73,7 @@ async def record(
                 if next_at > end:
                     break
                 await asyncio.sleep(next_at - time.monotonic())
-            await recorder.name_all()
+            await recorder.finish_naming()
         finally:
             await recorder.close()
 
@@ -175,7 +175,7 @@ class _Recorder:
                 "regions stop reporting."
             )
         if self._naming is None or self._naming.done():
-            await self.name_all()
+            await self.finish_naming()
             busiest = heapq.nlargest(_NAMED_SPANS, found.spans, key=lambda span: span.written + span.read)
             self._naming = asyncio.create_task(self._namer.look(busiest))
             await asyncio.wait([self._naming], timeout=_NAMING_WAIT_S)
@@ -183,7 +183,7 @@ class _Recorder:
         recording.regions, recording.has_buckets = found.regions, found.has_buckets
         recording.history.add(time_s, found.borders, found.spans, recording.atlas)
 
-    async def name_all(self) -> None:
+    async def finish_naming(self) -> None:
         """Wait for the search that is running."""
         if self._naming is not None:
             await self._naming

@@ -46,4 +46,4 @@ class Repeats:
         if self._now_s - seen[2] <= self.limit_s:
             return region
         self.count += 1
-        return region._replace(written=0.0, read=0.0, peak_written=0.0, peak_read=0.0)
+        return region.with_rates(0.0, 0.0)

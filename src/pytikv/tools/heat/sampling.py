@@ -60,7 +60,7 @@ async def sample(get: Get, ranges: Sequence[tuple[bytes, bytes]], heartbeat_s: f
             spans += _by_buckets(span, hot.get(str(span.region_id), ()))
     except (ValueError, KeyError, TypeError, AttributeError, OverflowError) as error:
         raise ServerError(f"PD's list of regions has an unknown form ({error!r:.200})") from error
-    borders += (border for span in spans if span.is_bucket for border in span[:2])
+    borders += (border for span in spans if span.is_bucket for border in span.borders)
     return Sample(borders, [span for span in spans if span.written or span.read], regions, bool(with_buckets))
 
 
@@ -109,12 +109,12 @@ def _by_buckets(region: Span, buckets: Sequence[Any]) -> list[Span]:
         written, read = float(bucket["write_bytes"]), float(bucket["read_bytes"])
         # After a split, PD has the buckets of the former region until the next report.
         if region.start <= start < end <= region.end:
-            spans.append(Span(start, end, written, read, written, read, *region[6:9], is_bucket=True))
-    if len(spans) == 1 and spans[0][:2] == region[:2]:
+            spans.append(region._replace(start=start, end=end, is_bucket=True).with_rates(written, read))
+    if len(spans) == 1 and spans[0].borders == region.borders:
         return [spans[0]._replace(is_bucket=False)]
     written = _unexplained(region.written, sum(span.written for span in spans))
     read = _unexplained(region.read, sum(span.read for span in spans))
-    return [*spans, region._replace(written=written, read=read, peak_written=written, peak_read=read)]
+    return [*spans, region.with_rates(written, read)]
 
 
 def _unexplained(of_region: float, of_buckets: float) -> float:

@@ -42,11 +42,19 @@ class Span(NamedTuple):
     store_id: int = 0
     is_bucket: bool = False
 
+    @property
+    def borders(self) -> tuple[bytes, bytes]:
+        return self.start, self.end
+
     def rate(self, kind: Kind) -> float:
         return self.written if kind == "written" else self.read
 
     def peak(self, kind: Kind) -> float:
         return self.peak_written if kind == "written" else self.peak_read
+
+    def with_rates(self, written: float, read: float) -> Span:
+        """Return a single region or bucket with other traffic."""
+        return self._replace(written=written, read=read, peak_written=written, peak_read=read)
 
 
 def choose_borders(borders: Iterable[bytes], spans: Sequence[Span], atlas: Atlas, limit: int) -> list[bytes]:
@@ -62,8 +70,8 @@ def choose_borders(borders: Iterable[bytes], spans: Sequence[Span], atlas: Atlas
     by_reads = heapq.nlargest(limit, (span for span in spans if span.read), key=lambda span: span.peak_read)
     hottest = [span for pair in itertools.zip_longest(by_writes, by_reads) for span in pair if span]
     wishes = itertools.zip_longest(
-        (span[:2] for span in by_writes),
-        (span[:2] for span in by_reads),
+        (span.borders for span in by_writes),
+        (span.borders for span in by_reads),
         _edges(known, hottest, atlas),
         ((border,) for border in heapq.nsmallest(limit, known, key=zlib.crc32)),
         fillvalue=(),
@@ -97,10 +105,12 @@ def widen(spans: Iterable[Span], borders: Sequence[bytes]) -> list[Span]:
             written, read = other.written + span.written, other.read + span.read
             peaks = max(other.peak_written, span.peak_written), max(other.peak_read, span.peak_read)
             merged[place] = Span(other.start, other.end, written, read, *peaks, other.count_busy + span.count_busy)
-        elif span[:2] == (borders[low], borders[high]):
+        elif span.borders == (borders[low], borders[high]):
             merged[place] = span
         else:
-            merged[place] = Span(borders[low], borders[high], *span[2:7])
+            merged[place] = span._replace(
+                start=borders[low], end=borders[high], region_id=0, store_id=0, is_bucket=False
+            )
     return list(merged.values())
 
 
@@ -109,8 +119,8 @@ def add_up(weighted: Iterable[tuple[Iterable[Span], float]]) -> list[Span]:
     sums: dict[tuple[bytes, bytes], Span] = {}
     for spans, weight in weighted:
         for span in spans:
-            before = sums.get(span[:2]) or Span(span.start, span.end, 0.0, 0.0, 0.0, 0.0)
-            sums[span[:2]] = span._replace(
+            before = sums.get(span.borders) or Span(span.start, span.end, 0.0, 0.0, 0.0, 0.0)
+            sums[span.borders] = span._replace(
                 written=before.written + weight * span.written,
                 read=before.read + weight * span.read,
                 peak_written=before.peak_written + weight * span.peak_written,
