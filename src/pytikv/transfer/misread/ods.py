@@ -21,11 +21,11 @@ _ODD_TIME: Final = r"-PT|PT(?:2[4-9]|[3-9]\d|\d{3,})H|PT\d+H\d+M\d+\.\d{7}"
 _TIME: Final = re.compile(rf"(?={_ODD_TIME})(-?)PT(\d+)H(\d+)M(\d+(?:\.\d+)?)S")
 _CODE: Final = re.compile(r"[^<\d.,]{0,40}0\d|[^<]{0,40}\d[-)] ?\d")
 """The start of a number that is shown with a leading zero, or with a hyphen or a bracket between its digits."""
-_SIGN: Final = re.compile(
+_SUSPECT: Final = re.compile(
     rf"""value-type=["']error|time-value=["'](?:{_ODD_TIME})|"""
     rf"""value-type=["']float["'][^>]*>\s*<text:p>(?:{_CODE.pattern})""".encode()
 )
-"""OpenDocument has no type for errors. LibreOffice marks them with `calcext:value-type`."""
+"""Finds at least the files with misread cells. Errors have no standard type; LibreOffice uses `calcext:value-type`."""
 
 
 def find(file: BinaryIO, sheet: Any) -> Found:
@@ -35,7 +35,7 @@ def find(file: BinaryIO, sheet: Any) -> Found:
     codes gives, its other numbers are codes too.
     """
     with zipfile.ZipFile(file) as archive:
-        if not contains(archive.open("content.xml"), _SIGN):
+        if not contains(archive.open("content.xml"), _SUSPECT):
             return
         with archive.open("content.xml") as data:
             found = list(_of_sheet(data, sheet.name))

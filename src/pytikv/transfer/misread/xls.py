@@ -14,6 +14,7 @@ __all__ = ["find"]
 _BOUND_SHEET, _FORMAT, _STYLE, _END = 0x85, 0x41E, 0xE0, 0x0A
 _BOOL_ERR, _FORMULA, _NUMBER, _RK, _MUL_RK = 0x205, 0x06, 0x203, 0x27E, 0xBD
 _LAST_SECTOR: Final = 0xFFFFFFFA
+_MINI_SECTOR_BYTES: Final = 64
 
 
 def find(file: BinaryIO, sheet: Any) -> Found:
@@ -35,10 +36,10 @@ def _text(data: bytes) -> str:
 
 def _of_sheet(stream: bytes, start: int, codes: Mapping[int, CodeFormat]) -> Found:
     for kind, body in _records(stream, start):
-        is_result = kind == _FORMULA and body[6] == 2 and body[12:14] == b"\xff\xff"
-        if is_result or (kind == _BOOL_ERR and body[7]):
+        is_failed_formula = kind == _FORMULA and body[6] == 2 and body[12:14] == b"\xff\xff"
+        if is_failed_formula or (kind == _BOOL_ERR and body[7]):
             row, column = struct.unpack_from("<HH", body)
-            yield row, column, error(ERRORS.get(body[8 if is_result else 6]))
+            yield row, column, error(ERRORS.get(body[8 if is_failed_formula else 6]))
         for at, (style, number) in enumerate(_cell_numbers(kind, body)):
             if held := of_number(number, codes.get(style)):
                 row, column = struct.unpack_from("<HH", body)
@@ -68,21 +69,29 @@ def _records(stream: bytes, at: int) -> Iterator[tuple[int, bytes]]:
 def _workbook_stream(data: bytes) -> bytes:
     """Return the stream `Workbook` of a compound file. It is empty for the formats before Excel 97."""
     size = 1 << struct.unpack_from("<H", data, 30)[0]
-    directory, _, small, small_table, _, more, more_count = struct.unpack_from("<7I", data, 48)
+    directory, _, mini_limit, mini_table = struct.unpack_from("<4I", data, 48)
     sectors = data[size:]
-    places = list(_numbers(data[76:512]))
-    for _ in range(min(more_count, len(sectors) // size)):
-        *listed, more = _numbers(sectors[more * size :][:size])
-        places += listed
-    table = _numbers(b"".join(sectors[at * size : (at + 1) * size] for at in places if at <= _LAST_SECTOR))
+    table = _sector_table(data, sectors, size)
     entries = list(struct.iter_unpack("<64s52xII4x", _chain(sectors, size, table, directory)))
     for name, first, length in entries:
         if name.decode("utf-16-le", "replace").lower().startswith("workbook\0"):
-            if length >= small:
+            if length >= mini_limit:
                 return _chain(sectors, size, table, first)
-            pieces, links = (_chain(sectors, size, table, one) for one in (entries[0][1], small_table))
-            return _chain(pieces, 64, _numbers(links), first)
+            # Short streams are made of mini sectors, which are in the stream of the root entry.
+            _, root, _ = entries[0]
+            mini_sectors, links = _chain(sectors, size, table, root), _chain(sectors, size, table, mini_table)
+            return _chain(mini_sectors, _MINI_SECTOR_BYTES, _numbers(links), first)
     return b""
+
+
+def _sector_table(data: bytes, sectors: bytes, size: int) -> tuple[int, ...]:
+    """Return the FAT. The header lists its first sectors, and a chain of further lists has the others."""
+    places = list(_numbers(data[76:512]))
+    next_list, lists = struct.unpack_from("<2I", data, 68)
+    for _ in range(min(lists, len(sectors) // size)):
+        *listed, next_list = _numbers(sectors[next_list * size :][:size])
+        places += listed
+    return _numbers(b"".join(sectors[at * size : (at + 1) * size] for at in places if at <= _LAST_SECTOR))
 
 
 def _numbers(data: bytes) -> tuple[int, ...]:

@@ -39,7 +39,7 @@ def find(file: BinaryIO, sheet: Any) -> Found:
         listed = map(attributes, package.tree(package.main).iterfind("{*}sheets/{*}sheet"))
         part = package.sheet(next(one["id"] for one in listed if one.get("name") == sheet.name))
         codes = _code_styles(package)
-        if not contains(package.open(part), _sign(codes, has_times)):
+        if not contains(package.open(part), _suspect(codes, has_times)):
             return
         with package.open(part) as data:
             row = 0
@@ -50,15 +50,15 @@ def find(file: BinaryIO, sheet: Any) -> Found:
                     element.clear()
 
 
-def _sign(codes: Mapping[int, CodeFormat], has_times: bool) -> re.Pattern[bytes]:
+def _suspect(codes: Mapping[int, CodeFormat], has_times: bool) -> re.Pattern[bytes]:
     """Return a pattern that finds at least the sheets with misread cells."""
-    signs = [r"""t=["']e["']|<(?:\w+:)?f[ >/]"""]
+    patterns = [r"""t=["']e["']|<(?:\w+:)?f[ >/]"""]
     if has_times:
-        signs.append("v>-")
+        patterns.append("v>-")
     if codes:
         # A cell that names no style has the first.
-        signs.append("v>" if 0 in codes else f"""s=["'](?:{"|".join(map(str, codes))})["']""")
-    return re.compile("|".join(signs).encode())
+        patterns.append("v>" if 0 in codes else f"""s=["'](?:{"|".join(map(str, codes))})["']""")
+    return re.compile("|".join(patterns).encode())
 
 
 def _code_styles(package: Package) -> dict[int, CodeFormat]:

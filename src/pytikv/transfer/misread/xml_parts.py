@@ -12,12 +12,15 @@ _PIECE_BYTES: Final = 1 << 20
 _LONGEST_MATCH: Final = 512
 
 
-def contains(data: IO[bytes], sign: re.Pattern[bytes]) -> bool:
-    """Search the bytes of a member, which is much faster than parsing them. This also verifies its checksum."""
+def contains(data: IO[bytes], pattern: re.Pattern[bytes]) -> bool:
+    """Search the bytes of a member and close it. That is much faster than parsing them.
+
+    Without a match the whole member is read, which verifies its checksum.
+    """
     tail = b""
     with data:
         while piece := data.read(_PIECE_BYTES):
-            if sign.search(tail + piece):
+            if pattern.search(tail + piece):
                 return True
             tail = piece[-_LONGEST_MATCH:]
     return False
