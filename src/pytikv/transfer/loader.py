@@ -16,12 +16,12 @@ import contextlib
 import dataclasses
 import itertools
 import signal
-import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 
+from pytikv._signals import handling
 from pytikv.calls.outcome import settle
 from pytikv.errors import BatchError, InvalidArgument, Outcome, TikvError
 from pytikv.transfer.duplicates import Duplicates
@@ -279,18 +279,9 @@ class _StopSignal:
         self.urgent = False
         self._reading = False
 
-    @contextlib.contextmanager
-    def listening(self) -> Iterator[None]:
+    def listening(self) -> contextlib.AbstractContextManager[None]:
         """Handle SIGINT and SIGTERM. Only possible in the main thread."""
-        if threading.current_thread() is not threading.main_thread():
-            yield
-            return
-        before = {number: signal.signal(number, self._heard) for number in (signal.SIGINT, signal.SIGTERM)}
-        try:
-            yield
-        finally:
-            for number, handler in before.items():
-                signal.signal(number, handler)
+        return handling(self._heard, signal.SIGINT, signal.SIGTERM)
 
     @contextlib.contextmanager
     def interruptible(self) -> Iterator[None]:

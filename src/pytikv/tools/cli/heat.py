@@ -7,7 +7,6 @@ import math
 import os
 import signal
 import sys
-import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import FrameType
@@ -15,6 +14,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from pytikv._signals import handling
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, add_command
@@ -54,8 +54,9 @@ def heat(
     if seconds is None:
         seconds = math.inf if is_live else 0.0
     recording = Recording()
+    view = _view(recording) if is_live else contextlib.nullcontext(lambda: None)
     try:
-        with _sigterm_interrupts(), _view(recording) if is_live else contextlib.nullcontext(lambda: None) as update:
+        with handling(_interrupt, signal.SIGTERM), view as update:
             asyncio.run(record(url, recording, seconds, every, update))
     except KeyboardInterrupt:
         if not recording.history.samples:
@@ -84,23 +85,11 @@ def _check_writable(path: Path) -> None:
         raise Failure(f"{path} cannot be written", advice="check that its folder exists", code=USAGE)
 
 
-@contextlib.contextmanager
-def _sigterm_interrupts() -> Iterator[None]:
+def _interrupt(number: int, frame: FrameType | None) -> None:
     """Treat SIGTERM like Ctrl-C, so that `timeout` and service managers get the result too."""
-    if threading.current_thread() is not threading.main_thread():
-        yield
-        return
-
-    def interrupt(number: int, frame: FrameType | None) -> None:
-        # asyncio's handler cancels the samples at a safe point. A background job has none.
-        handler = signal.getsignal(signal.SIGINT)
-        (handler if callable(handler) else signal.default_int_handler)(number, frame)
-
-    before = signal.signal(signal.SIGTERM, interrupt)
-    try:
-        yield
-    finally:
-        signal.signal(signal.SIGTERM, before)
+    # asyncio's handler cancels the samples at a safe point. A background job has none.
+    handler = signal.getsignal(signal.SIGINT)
+    (handler if callable(handler) else signal.default_int_handler)(number, frame)
 
 
 @contextlib.contextmanager
