@@ -155,22 +155,23 @@ def test_a_region_that_is_reported_together_with_a_locked_one_is_not_taken_for_s
     play(test)
 
 
+def lose_lock(scene, key):
+    commit_ts = scene.set(key)
+    scene.prewrite([(PREFIX + b"a", b"lost"), (PREFIX + key, b"lost")], commit_ts)
+    scene.rollback([PREFIX + b"a", PREFIX + key], commit_ts)
+
+
 @pytest.mark.parametrize("saw_the_lock", [True, False])
 def test_a_lock_that_the_store_counts_after_its_removal_does_not_stop_the_watch(play, saw_the_lock):
-    def lose_a_lock(scene):
-        commit_ts = scene.set(b"b")
-        scene.prewrite([(PREFIX + b"a", b"lost"), (PREFIX + b"b", b"lost")], commit_ts)
-        scene.rollback([PREFIX + b"a", PREFIX + b"b"], commit_ts)
-
     async def test(scene):
         async with scene.db.watch(b"other"):
             await scene.rt.sleep(1)
             if not saw_the_lock:
-                lose_a_lock(scene)
+                lose_lock(scene, b"b")
             async with scene.db.watch() as watch:
                 await scene.rt.sleep(1)
                 if saw_the_lock:
-                    lose_a_lock(scene)
+                    lose_lock(scene, b"b")
                 last, subscribed = scene.set(b"c"), list(scene.hub.queues)
                 await scene.until(lambda: watch.lag.detail.endswith("a lock that is gone"))
                 assert len(await scene.up_to(watch, last)) == 1 + saw_the_lock
@@ -182,6 +183,64 @@ def test_a_lock_that_the_store_counts_after_its_removal_does_not_stop_the_watch(
                 assert (list(scene.hub.queues), watch.lag.reason) == (subscribed, "none")
 
     play(test)
+
+
+def test_a_transaction_outside_the_range_does_not_hide_a_lost_lock(play):
+    async def test(scene):
+        async with scene.db.watch(b"order_") as watch:
+            await scene.rt.sleep(1)
+            put = [mutation(PREFIX + b"import", b"1")]
+            lock = {"primary_lock": put[0].key, "start_version": scene.ts(), "lock_ttl": 600_000}
+            scene.execute("KvPrewrite", PrewriteRequest(mutations=put, **lock))
+            lose_lock(scene, b"order_1")
+            assert len(await scene.up_to(watch, scene.set(b"order_2"), 8)) == 2
+
+    play(test)
+
+
+@pytest.mark.parametrize(("version", "is_resolved"), [("7.5.7", True), ("8.5.7", False)])
+def test_locks_outside_the_range_are_resolved_only_if_the_store_counts_them(play, version, is_resolved):
+    async def test(scene):
+        scene.report_version(version)
+        async with scene.db.watch(b"order_") as watch:
+            await scene.rt.sleep(1)
+            scene.prewrite([(PREFIX + b"import", b"1")])
+            scene.prewrite([(PREFIX + b"order_1", b"1")])
+            await scene.up_to(watch, scene.set(b"order_2"), 8)
+            assert (not await scene.db.list_locks()) is is_resolved
+
+    play(test)
+
+
+def test_the_lock_of_a_dead_client_is_not_blamed_on_the_store(play):
+    async def test(scene):
+        async with scene.db.watch() as watch:
+            await scene.rt.sleep(1)
+            # The rollback of these locks leaves a lost one, so the store stands still after it.
+            scene.prewrite([(PREFIX + b"a", b"dead"), (PREFIX + b"b", b"dead")], scene.set(b"b"))
+            last, reasons = scene.set(b"c"), set()
+            while watch.resume_ts < last:
+                await watch.poll(0.05)
+                reasons.add(watch.lag.reason)
+            assert reasons == {"none", "lock"}
+
+    play(test)
+
+
+def test_many_lost_locks_from_before_a_watch_cost_one_warning_and_no_more_delay_than_one(play, caplog):
+    async def test(scene):
+        async with scene.db.watch(b"other"):
+            await scene.rt.sleep(1)
+            for number in range(8):
+                lose_lock(scene, b"order_%d" % number)
+            async with scene.db.watch(b"order_") as watch:
+                await scene.up_to(watch, scene.set(b"order_new"))
+                for _ in range(20):
+                    assert len(await scene.up_to(watch, scene.set(b"order_new"), 4)) == 1
+                assert watch.lag.reason == "none"
+
+    play(test)
+    assert caplog.text.count("stands still without a lock") == 1
 
 
 def test_a_watch_advances_and_tells_the_reason_while_no_remedy_reaches_the_lock(play, monkeypatch):

@@ -77,7 +77,7 @@ class _History:
 
     async def resolve_expired(self, start_key: bytes, end_key: bytes, ts: int) -> Holder | int:
         now = await self.now()
-        clear_ts = int(now)
+        clear_ts, ended = int(now), None
         # A region may reach into other keyspaces.
         low, high = self._backend.codec.encode_range(b"", b"")
         position: bytes | None = max(start_key, low)
@@ -87,9 +87,11 @@ class _History:
             clear_ts = min([clear_ts, *(lock.lock_version for lock in locks)])
             if (holder := await self._resolve(old)) is not None:
                 return holder
+            if old:
+                ended = self._holder(old, 0)
             # A dead client may have left many transactions, which would otherwise stop the watch one after another.
             await self._resolve([lock for lock in locks if lock.lock_version > ts])
-        return clear_ts
+        return ended or clear_ts
 
     async def _page(self, start_key: bytes, end_key: bytes, now: int) -> tuple[list[kvrpcpb.LockInfo], bytes | None]:
         """Return the first locks of a range that will write, and the key to continue at (None: done)."""
@@ -113,7 +115,10 @@ class _History:
         if not wait_ms:
             return None
         running = [lock for lock in locks if resolver.statuses.get(lock.lock_version) is None] or locks
-        oldest = min(running, key=lambda lock: lock.lock_version)
+        return self._holder(running, wait_ms)
+
+    def _holder(self, locks: list[kvrpcpb.LockInfo], wait_ms: int) -> Holder:
+        oldest = min(locks, key=lambda lock: lock.lock_version)
         return Holder(oldest.lock_version, user_key(oldest.key, self._backend.codec), wait_ms / 1000)
 
     async def record_rollbacks(self, locks: Sequence[tuple[int, bytes]]) -> None:

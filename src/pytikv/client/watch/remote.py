@@ -42,6 +42,7 @@ _PROTOCOL_VERSION: Final = "7.5.0"
 """Stores choose the features of a stream by the version of TiCDC that the requests name."""
 _READ_OLD_VALUE: Final = b"\x40\x01"
 """The field `extra_op`, without which TiKV 5 sends no old values."""
+_LOCKS_BY_RANGE: Final = features.Feature("resolved timestamps for a part of a region", (8, 5, 0))
 _SHORTEST_REST_S: Final = 0.02
 _LONGEST_REST_S: Final = 0.1
 _TRICKLE_BYTES: Final = 32 << 10
@@ -67,7 +68,9 @@ class ClusterStores:
         codec = self._codec
         region = await self._cluster.locator.locate(codec.region_key(key), deadline, codec.region_border(end_key))
         borders = self._border(region.start_key), self._border(region.end_key)
-        return Place(region.id, *region.epoch, region.leader.store.id, *borders, region)
+        store = region.leader.store
+        counts_all_locks = _LOCKS_BY_RANGE.is_missing_in(store.version, store.git_hash)
+        return Place(region.id, *region.epoch, store.id, *borders, region, counts_all_locks)
 
     def moved(self, place: Place, error: cdcpb.Error | None) -> None:
         regions, now = self._cluster.regions, self._cluster.rt.now()

@@ -75,8 +75,8 @@ class Stalls:
     async def _unblock(self, subscription: Subscription) -> None:
         part, place, matcher = subscription.part, subscription.place, subscription.matcher
         stuck_at = matcher.reported
-        # Before TiKV 8.5, locks outside the watched range count too.
-        found = await self._history.resolve_expired(place.start_key, place.end_key, stuck_at)
+        counted = place if place.counts_all_locks else part
+        found = await self._history.resolve_expired(counted.start_key, counted.end_key, stuck_at)
         if matcher.reported != stuck_at or part.matcher is not matcher:
             return
         subscription.holder = found if isinstance(found, Holder) else None
@@ -98,19 +98,21 @@ class Stalls:
         locks = matcher.locked_keys(clear_ts)
         if matcher.lost_ts == part.lost_ts:
             locks += [(part.lost_ts, key) for key in matcher.suspects]
-        # The first look only waits if it knows no key: the lock may be in another region of the store's group.
-        waits = subscription.empty_looks == 1 and (bool(locks) or not was_stuck)
-        if waits:
+        is_first_look = subscription.empty_looks == 1
+        if is_first_look:
             await self._history.record_rollbacks(locks)
-            self._next_look[part] = self._rt.now() + STALL_S
-        if matcher.lost_ts and (waits or not locks):
+        if matcher.lost_ts and (is_first_look or not locks):
             part.searched_ts = matcher.lost_ts
-        if not waits:
+        if is_first_look and not was_stuck:
+            # The records may be enough, or the lock may be in another region of the store's group.
+            self._next_look[part] = self._rt.now() + STALL_S
+        elif part.matcher is matcher:
             self._subscribe_again(subscription, clear_ts)
 
     def _subscribe_again(self, subscription: Subscription, clear_ts: int) -> None:
-        part = subscription.part
-        level = logging.DEBUG if part.searched_ts == part.lost_ts else logging.WARNING
+        part, matcher = subscription.part, subscription.matcher
+        # One warning is enough until the store has caught up with the watch.
+        level = logging.DEBUG if matcher.reported < matcher.clear_ts else logging.WARNING
         region_id = subscription.place.region_id
         logger.log(level, "a watch subscribes again, because region %d stands still without a lock", region_id)
         # The pause lets the store forget the region's locks, if it has no other watcher.

@@ -24,6 +24,8 @@ class Place(NamedTuple):
     end_key: bytes
     region: Any = None
     """For the `Stores` that found the region."""
+    counts_all_locks: bool = False
+    """Whether locks outside the watched range hold the region's resolved timestamp back too."""
 
 
 class Link(Protocol):
@@ -63,7 +65,7 @@ class Stores(Protocol):
 
 
 class Holder(NamedTuple):
-    """A running transaction whose lock holds a region's resolved timestamp back."""
+    """A transaction whose lock holds a region's resolved timestamp back."""
 
     start_ts: int
     key: bytes
@@ -92,8 +94,9 @@ class History(Protocol):
     async def resolve_expired(self, start_key: bytes, end_key: bytes, ts: int) -> Holder | int:
         """Resolve the expired locks in a range of wire keys.
 
-        Return a running transaction that began at `ts` or before. Otherwise return a timestamp up to which the range
-        has all its commits: the start_ts of the oldest lock that was found, or the time of the call.
+        Return a transaction that began at `ts` or before: a running one, or else one whose locks were just resolved.
+        Otherwise return a timestamp up to which the range has all its commits: the start_ts of the oldest lock that was
+        found, or the time of the call.
         """
         ...
 
