@@ -324,6 +324,25 @@ def test_a_transaction_of_many_buffers_arrives_whole_although_the_follower_dies_
         assert restored(either.target, commit_ts - 1) == before
 
 
+def test_a_copy_joins_only_as_many_deletions_as_a_watch_of_its_target_can_hold(data, monkeypatch):
+    monkeypatch.setattr(steps, "JOINED_BYTES", 10_000)
+    source, target, keys = data.new(), data.new(), [b"photo_%02d" % n for n in range(20)]
+    data.put(source, dict.fromkeys(keys, bytes(3000)))
+    with running(copy, source, target):
+        pass
+    for key in keys:
+        data.put(source, {key: None})
+    counts, write = [], mirror.Mirror.write
+
+    def count(target, step):
+        counts.append(len(step.changes))
+        write(target, step)
+
+    monkeypatch.setattr(mirror.Mirror, "write", count)
+    copy(source, target, follow=at_once())
+    assert (max(counts), sum(counts), data.txn(target)) == (3, len(keys), {})
+
+
 def test_a_transaction_beyond_the_temporary_file_needs_a_larger_buffer(data, either, monkeypatch):
     source = data.filled(txn=5, raw=0)
     with either.running(source):

@@ -4,18 +4,23 @@ from __future__ import annotations
 
 import time
 from bisect import bisect_right
+from collections import Counter
 from collections.abc import Iterator
+from itertools import groupby
 from operator import itemgetter
 from typing import Final, NamedTuple
 
 from pytikv.backup.markers import MARKER_PREFIX
-from pytikv.client.txn.step_size import CHANGE_BYTES
+from pytikv.client.txn import step_size
 from pytikv.client.watch.blocking import Watch
 from pytikv.client.watch.changes import Change
 
 STEP_BYTES: Final = 2 << 20
 WHOLE_BYTES: Final = 8 << 20
 """The changes of one commit timestamp come in portions if they take more."""
+JOINED_BYTES: Final = step_size.STEP_BYTES // 2
+"""A step is one transaction of a copy's target. So it joins only as many commits as suit a watch of that target, which
+also holds the values that they replace."""
 WAIT_S: Final = 0.2
 IDLE_EVERY_S: Final = 1.0
 
@@ -38,17 +43,37 @@ class Step(NamedTuple):
 
 def size_of(changes: list[Write]) -> int:
     """Return about the bytes that changes take in memory."""
-    return sum(CHANGE_BYTES + len(key) + len(value or b"") for _, key, value in changes)
+    return sum(step_size.CHANGE_BYTES + len(key) + len(value or b"") for _, key, value in changes)
+
+
+def _whole_steps(changes: list[Write], position: int, replaced: Counter[int]) -> Iterator[Step]:
+    """Join whole commits into steps. This removes them from `replaced`, which has the bytes of their old values."""
+    joined: list[Write] = []
+    joined_size = 0
+    for commit_ts, group in groupby(changes, _commit_ts):
+        commit = list(group)
+        size = size_of(commit) + replaced.pop(commit_ts, 0)
+        if joined and joined_size + size > JOINED_BYTES:
+            yield Step(joined, commit_ts - 1)
+            joined, joined_size = [], 0
+        joined += commit
+        joined_size += size
+    yield Step(joined, position)
 
 
 def steps_of(watch: Watch[Change]) -> Iterator[Step | None]:
     """Iterate without end. None comes after each wait that has led to no step."""
     pending: list[Write] = []
+    replaced: Counter[int] = Counter()
     size, position = 0, int(watch.start_ts)
     complete, idle_at, wait_s = position, 0.0, WAIT_S
     while True:
         taken = watch._next_changes(wait_s)
-        new = [(int(one.commit_ts), one.key, one.value) for one in taken if not one.key.startswith(MARKER_PREFIX)]
+        wanted = [one for one in taken if not one.key.startswith(MARKER_PREFIX)]
+        for one in wanted:
+            if one.old:
+                replaced[one.commit_ts] += len(one.old)
+        new = [(int(one.commit_ts), one.key, one.value) for one in wanted]
         pending += new
         size += size_of(new)
         # The last commit may have more changes, unless the watch has gone past it.
@@ -60,7 +85,7 @@ def steps_of(watch: Watch[Change]) -> Iterator[Step | None]:
         if complete > position and (pending or time.monotonic() >= idle_at):
             whole, pending = pending[:cut], pending[cut:]
             size, position, idle_at = size_of(pending), complete, time.monotonic() + IDLE_EVERY_S
-            yield Step(whole, position)
+            yield from _whole_steps(whole, position, replaced)
         elif size >= WHOLE_BYTES and len(pending) > 1:
             # The last change stays behind, so that the commit ends with a step that has changes.
             portion, pending = pending[:-1], pending[-1:]
