@@ -13,7 +13,7 @@ import pytest
 import yaml
 
 import pytikv
-from pytikv.backup import copy, list_backups, unfinished
+from pytikv.backup import backup, copy, list_backups, unfinished
 from tests.backup.following import Process, restored, running
 from tests.backup.running import command
 from tests.support.paths import ROOT
@@ -72,20 +72,34 @@ def free_port():
         return server.getsockname()[1]
 
 
+def follower_container():
+    pod = yaml.safe_load((ROOT / "docs/examples/k8s/follow.yaml").read_text())["spec"]["template"]["spec"]
+    [container] = pod["containers"]
+    return container
+
+
+def probe(folder, code):
+    script = follower_container()["startupProbe"]["exec"]["command"][2]
+    command(*shlex.split(script.replace("$FOLDER", str(folder)))[1:], code=code)
+
+
+@pytest.mark.usefixtures("no_waits")
+def test_the_deployment_starts_on_an_empty_keyspace(data, folder):
+    probe(folder, code=1)
+    with running(backup, data.new(), folder):
+        probe(folder, code=0)
+        assert "add --allow-empty" in command("backups", folder, "--max-age", "2m", code=1).stderr
+    command("backups", folder, "--allow-empty", code=2)
+
+
 @pytest.mark.long
 def test_the_deployment_begins_a_new_backup_without_a_gap(data, keyspaces, tmp_path):
-    pod = yaml.safe_load((ROOT / "docs/examples/k8s/follow.yaml").read_text())["spec"]["template"]["spec"]
-    [container], source = pod["containers"], data.filled(keyspaces(), txn=20)
+    container, source = follower_container(), data.filled(keyspaces(), txn=20)
 
     def start(folder, port):
         words = [word.replace("$(FOLDER)", str(folder)) for word in container["command"][1:] if word != "--follow"]
         words = [word.replace("0.0.0.0:9464", f"127.0.0.1:{port}") for word in words]
         return Process(tmp_path / f"pod-{folder.name}", *words, "--url", source, "--json")
-
-    def probe(folder, code):
-        command(
-            *shlex.split(container["startupProbe"]["exec"]["command"][2].replace("$FOLDER", str(folder)))[1:], code=code
-        )
 
     root, port = tmp_path / "backups", free_port()
     with start(root / "first", port) as old:

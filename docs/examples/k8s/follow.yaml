@@ -31,7 +31,7 @@ spec:
             - secretRef: {name: backup-s3}
           startupProbe:                 # succeeds when the full backup is complete and the log has caught up
             exec:
-              command: [sh, -c, 'pytikv backups "$FOLDER" --max-age 2m']
+              command: [sh, -c, 'pytikv backups "$FOLDER" --max-age 2m --allow-empty']
             periodSeconds: 60
             timeoutSeconds: 55
             failureThreshold: 1440

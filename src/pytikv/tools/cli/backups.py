@@ -25,6 +25,9 @@ def backups(
         str | None,
         typer.Option(metavar="AGE", help="Fail unless a complete backup or its log is younger, such as 26h."),
     ] = None,
+    allow_empty: Annotated[
+        bool, typer.Option("--allow-empty", help="For --max-age, also count backups without any data.")
+    ] = False,
     prune: Annotated[bool, typer.Option("--prune", help="Delete old backups. Needs --keep.")] = False,
     keep: Annotated[
         int | None, typer.Option(min=1, help="Number of complete backups to keep of each origin.", show_default=False)
@@ -43,6 +46,8 @@ def backups(
     limit = None if max_age is None else duration(max_age)
     if max_age is not None and limit is None:
         raise Failure(f"--max-age must be a duration such as 90m, 26h or 8d, not {max_age!r}", code=USAGE)
+    if allow_empty and limit is None:
+        raise Failure("--allow-empty needs --max-age", code=USAGE)
     if prune != (keep is not None) or (dry_run and not prune):
         raise Failure("--prune and --keep need each other, and --dry-run needs both", code=USAGE)
     pruned = [] if keep is None else prune_backups(root, keep=keep, dry_run=dry_run, confirm=None if yes else _ask)
@@ -50,7 +55,7 @@ def backups(
     action = "would be deleted" if dry_run else "deleted"
     _show([*((info, action) for info in pruned), *((info, None) for info in kept)], as_json=as_json)
     if limit is not None:
-        _check_age(kept, limit, f"--max-age {max_age}")
+        _check_age(kept, limit, f"--max-age {max_age}", allow_empty=allow_empty)
 
 
 def _is_interactive() -> bool:
@@ -99,8 +104,11 @@ def _time(info: BackupInfo) -> str:
     return " to ".join(f"{moment:%Y-%m-%d %H:%M:%S}" for moment in (info.time, info.until) if moment)
 
 
-def _check_age(found: list[BackupInfo], limit: datetime.timedelta, option: str) -> None:
-    ends = {end: info for info in found if info.state == "complete" and (end := info.until or info.time)}
+def _check_age(found: list[BackupInfo], limit: datetime.timedelta, option: str, *, allow_empty: bool) -> None:
+    states = ("complete", "empty") if allow_empty else ("complete",)
+    ends = {end: info for info in found if info.state in states and (end := info.until or info.time)}
+    if not ends and any(info.state == "empty" for info in found):
+        raise Failure("there is no complete backup with data", advice="if the store has none yet, add --allow-empty")
     if not ends:
         raise Failure("there is no complete backup")
     newest = ends[max(ends)]
