@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
+from pytikv._signals import handling
 from pytikv.tools.cli.backup_runs import duration
 from pytikv.tools.cli.failures import USAGE, WANTS_JSON, Failure
 
@@ -104,9 +105,5 @@ def _stopping_at_signals(options: Follow) -> Iterator[None]:
         elif time.monotonic() > stopped_at + _ECHO_S:
             raise KeyboardInterrupt
 
-    before = {number: signal.signal(number, stop) for number in (signal.SIGINT, signal.SIGTERM)}
-    try:
+    with handling(stop, signal.SIGINT, signal.SIGTERM):
         yield
-    finally:
-        for number, handler in before.items():
-            signal.signal(number, handler)

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-import contextlib
 import enum
 import json
 import signal
 import sys
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
+from pytikv._signals import handling
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import (
@@ -102,7 +102,8 @@ def watch(
 def _follow(changes: Watch[Any], show: Callable[[Any], None], limit: int | None, *, as_json: bool) -> None:
     """Print changes, and then the position after the printed ones, whatever ends the watch."""
     position, count = int(changes.start_ts), 0
-    with changes, _exiting_at_sigterm():
+    # SIGTERM becomes SystemExit, so that `timeout` and service managers get the position too.
+    with changes, handling(lambda number, _: sys.exit(128 + number), signal.SIGTERM):
         try:
             output.note(json.dumps({"start_ts": position}) if as_json else f"watching from {position}")
             while count != limit:
@@ -113,16 +114,6 @@ def _follow(changes: Watch[Any], show: Callable[[Any], None], limit: int | None,
                 position = int(changes.resume_ts)
         finally:
             output.note(json.dumps({"resume_ts": position}) if as_json else f"continue with --from {position}")
-
-
-@contextlib.contextmanager
-def _exiting_at_sigterm() -> Generator[None]:
-    """Turn SIGTERM into SystemExit, so that `timeout` and service managers get the position too."""
-    before = signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
-    try:
-        yield
-    finally:
-        signal.signal(signal.SIGTERM, before)
 
 
 def _print_pair(shown: output.Shown, as_json: bool, change: Change) -> None:
