@@ -349,7 +349,7 @@ def test_a_transaction_beyond_the_temporary_file_needs_a_larger_buffer(data, eit
         pass
     monkeypatch.setattr(spill, "BUFFERS_IN_FILE", 0)
     data.put(source, {b"large_%d" % n: bytes(1000) for n in range(20)})
-    with pytest.raises(pytikv.WatchBroken, match="Raise buffer_bytes, or make room for a temporary file"):
+    with pytest.raises(pytikv.WatchBroken, match=r"fit into the temporary file.* Raise buffer_bytes"):
         either.catch_up(source, at_once(buffer_bytes=4096))
     either.catch_up(source)
     assert either.pairs() == data.txn(source)

@@ -7,7 +7,7 @@ import pytest
 import pytikv
 from pytikv.client.regions.features import safe_for_watch_instead
 from pytikv.client.txn import watching
-from pytikv.client.watch import remote
+from pytikv.client.watch import remote, spill
 from pytikv.client.watch.frontier import Frontier
 from pytikv.proto.kvrpcpb_pb2 import PrewriteRequest
 from pytikv.server import serve
@@ -334,6 +334,25 @@ def test_uncommitted_writes_over_the_buffer_make_the_watch_wait_until_they_are_r
 
 
 @pytest.mark.breaks_connections
+def test_the_error_for_a_transaction_beyond_the_temporary_file_says_what_helps(play, monkeypatch):
+    def no_room(**options):
+        raise OSError("no space left on device")
+
+    async def test(scene):
+        start_ts = scene.ts()
+        scene.put(*[(PREFIX + b"%d" % number, bytes(1000)) for number in range(400)])
+        async with scene.db.watch(start_ts=start_ts, ordered=False, buffer_bytes=4096) as watch:
+            with pytest.raises(pytikv.WatchBroken, match=r"file, which may take 16384 bytes\. Raise buffer_bytes$"):
+                await watch.poll(30)
+        monkeypatch.setattr(tempfile, "TemporaryFile", no_room)
+        async with scene.db.watch(start_ts=start_ts, ordered=False, buffer_bytes=4096) as watch:
+            with pytest.raises(pytikv.WatchBroken, match=r"more than 4096 bytes.* or make room for a temporary file"):
+                await watch.poll(30)
+
+    monkeypatch.setattr(spill, "BUFFERS_IN_FILE", 4)
+    play(test)
+
+
 def test_a_commit_over_max_message_bytes_comes_from_a_scan_or_ends_the_watch(play, monkeypatch):
     receive = remote._Link.receive
 

@@ -28,7 +28,7 @@ from operator import attrgetter
 from typing import Final
 
 from pytikv.client.watch.matcher import Matcher, Version, size_of
-from pytikv.client.watch.spill import Position, Spill, too_large
+from pytikv.client.watch.spill import Position, Spill
 from pytikv.proto import cdcpb_pb2 as cdcpb
 from pytikv.types import MAX_TIMESTAMP
 
@@ -231,7 +231,7 @@ class Frontier:
     def _release_portion(self, room: int) -> list[Version]:
         """Return the next versions of the oversized commit after the frontier. Raises WatchBroken if ordered."""
         if self._delivered is None:
-            raise too_large(self.ts + 1, self.spill.commit_limit, is_spilled=True)
+            raise self.spill.too_large(self.ts + 1)
         if room <= 0:
             return []
         end, versions = self.spill.take_portion(room)
@@ -343,7 +343,7 @@ class Frontier:
         """Raise WatchBroken if the versions at `ts` are the next to deliver, and overflow the buffer."""
         versions = {version[2]: version for part in self.parts for version in part.versions if version[0] == ts}
         if ts == self.ts + 1 and size_of(versions.values()) > self._limit:
-            raise too_large(ts, self._limit, is_spilled=False)
+            raise self.spill.too_large(ts)
 
     def _rows(self, part: Part) -> Iterator[tuple[int, int]]:
         """Yield the earliest possible commit timestamp and the size of each row that waits in a part."""

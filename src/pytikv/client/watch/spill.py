@@ -22,7 +22,7 @@ from typing import Final, NamedTuple
 from pytikv.client.watch.matcher import Version, size_of
 from pytikv.errors import WatchBroken
 
-__all__ = ["BUFFERS_IN_COMMIT", "Position", "Spill", "too_large"]
+__all__ = ["BUFFERS_IN_COMMIT", "Position", "Spill"]
 
 Position = tuple[int] | tuple[int, int, bytes]
 """The first fields of a version. It sorts before that version."""
@@ -34,15 +34,6 @@ _BLOCKS_IN_BUFFER: Final = 1024
 """Reading needs memory for one block of each buffer that was written."""
 
 logger: Final = logging.getLogger("pytikv")
-
-
-def too_large(commit_ts: int, limit: int, *, is_spilled: bool) -> WatchBroken:
-    """Return the error for a commit timestamp whose changes take more than `limit` bytes."""
-    advice = ", or pass ordered=False" if is_spilled else ", or make room for a temporary file"
-    return WatchBroken(
-        f"a transaction is too large for the watch: the changes that were committed at {commit_ts} take more than "
-        f"{limit} bytes. Raise buffer_bytes{advice}"
-    )
 
 
 class _Block(NamedTuple):
@@ -182,6 +173,19 @@ class Spill:
         except (OSError, EOFError) as error:
             raise WatchBroken(f"the temporary file of the watch cannot be read: {error}") from None
         return versions
+
+    def too_large(self, commit_ts: int) -> WatchBroken:
+        """Return the error for a commit that cannot be stored here, or cannot be read back whole."""
+        if commit_ts == self.oversized_ts:
+            reason = f"take more than {self.commit_limit} bytes. Raise buffer_bytes, or pass ordered=False"
+        elif self._has_failed:
+            reason = f"take more than {self._limit} bytes. Raise buffer_bytes, or make room for a temporary file"
+        else:
+            room = self._limit * BUFFERS_IN_FILE
+            reason = f"do not fit into the temporary file, which may take {room} bytes. Raise buffer_bytes"
+        return WatchBroken(
+            f"a transaction is too large for the watch: the changes that were committed at {commit_ts} {reason}"
+        )
 
     def clear(self) -> None:
         """Forget all versions and delete the file."""
