@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import gc
+import importlib
 import os
 import signal
-import sys
 import time
 import weakref
 from collections.abc import Callable, Generator, Iterator
@@ -18,14 +19,11 @@ from hypothesis import HealthCheck, settings
 
 from pytikv.model.storage import registry
 from tests.support import older_tikv, selection, watch_witness
+from tests.support.paths import ROOT
 from tests.support.places import db, new_module_place, new_place, real_binaries, short_waits_on_real_tikv
 from tests.support.wire_guard import MARKS, WireGuard
 
 __all__ = ["db", "new_module_place", "new_place", "real_binaries", "short_waits_on_real_tikv"]
-
-# If the environment disables .pyc files, every process that a test starts would have to compile everything again.
-sys.dont_write_bytecode = False
-os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
 # Containers often set this. It would hide output that a command does not flush.
 os.environ.pop("PYTHONUNBUFFERED", None)
@@ -61,18 +59,35 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_collection() -> Generator[None, object, object]:
+def pytest_collection(session: pytest.Session) -> Generator[None, object, object]:
     """Hide the imported modules and the collected tests from the cycle collector.
 
     They are half a million objects that live until the end, and each full collection would search all of them.
     """
     gc.disable()
     try:
+        _import_own_share(session.config)
         return (yield)
     finally:
         gc.collect()
         gc.freeze()
         gc.enable()
+
+
+def _import_own_share(config: pytest.Config) -> None:
+    """Let each worker begin with other test modules, so that the rest is compiled by the time it needs them.
+
+    In a fresh checkout, all workers would otherwise compile the same module at the same moment.
+    """
+    worker = getattr(config, "workerinput", None)
+    if worker is None or config.args != config.getini("testpaths"):
+        return
+    paths = sorted(path.relative_to(ROOT) for path in (ROOT / "tests").rglob("test_*.py"))
+    number, size = int(worker["workerid"].removeprefix("gw")), len(paths) // worker["workercount"]
+    for path in paths[number * size : (number + 1) * size]:
+        # The collection imports such a module again, and reports the error.
+        with contextlib.suppress(Exception, pytest.skip.Exception):
+            importlib.import_module(".".join(path.with_suffix("").parts))
 
 
 @pytest.fixture(autouse=True, scope="session")
