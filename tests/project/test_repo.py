@@ -6,6 +6,7 @@ import ast
 import re
 import subprocess
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -25,17 +26,37 @@ def test_import_contracts_hold() -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-@pytest.mark.parametrize("path", SOURCES, ids=lambda p: str(p.relative_to(ROOT / "src")))
-def test_sizes_and_docstrings(path: Path) -> None:
-    text = path.read_text()
+def functions_in(node: ast.AST) -> Iterator[ast.FunctionDef | ast.AsyncFunctionDef]:
+    """Yield the functions at any depth. Expressions contain none, and are most of a tree."""
+    for child in ast.iter_child_nodes(node):
+        if isinstance(child, ast.FunctionDef | ast.AsyncFunctionDef):
+            yield child
+        if not isinstance(child, ast.expr):
+            yield from functions_in(child)
+
+
+def breaches_of(text: str) -> Iterator[str]:
     tree = ast.parse(text)
-    assert ast.get_docstring(tree), "a module must start with a docstring"
-    assert text.count("\n") <= MODULE_LINES_MAX
-    for node in ast.walk(tree):
-        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-            assert node.end_lineno is not None
-            lines = node.end_lineno - node.lineno + 1
-            assert lines <= FUNCTION_LINES_MAX, f"{node.name} has {lines} lines"
+    if not ast.get_docstring(tree):
+        yield "a module must start with a docstring"
+    if (lines := text.count("\n")) > MODULE_LINES_MAX:
+        yield f"the module has {lines} lines"
+    for node in functions_in(tree):
+        if (lines := node.end_lineno - node.lineno + 1) > FUNCTION_LINES_MAX:
+            yield f"{node.name} has {lines} lines"
+
+
+def test_sizes_and_docstrings() -> None:
+    assert [f"{path.relative_to(ROOT)}: {text}" for path in SOURCES for text in breaches_of(path.read_text())] == []
+
+
+def test_each_breach_of_a_size_is_found() -> None:
+    nested = "class A:\n try: pass\n except E:\n  async def f():\n" + "   pass\n" * MODULE_LINES_MAX
+    assert list(breaches_of(nested)) == [
+        "a module must start with a docstring",
+        f"the module has {MODULE_LINES_MAX + 4} lines",
+        f"f has {MODULE_LINES_MAX + 1} lines",
+    ]
 
 
 def test_the_package_is_pure_python() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import functools
 import re
 import tomllib
 from pathlib import Path
@@ -24,14 +25,21 @@ def features() -> dict[tuple[str, str], str]:
     return found
 
 
+@functools.cache
+def long_by_name(text: str) -> dict[str, bool]:
+    """Return whether each function or class of a module is marked long."""
+    named = [node for node in ast.parse(text).body if hasattr(node, "name")]
+    return {node.name: not LONG.isdisjoint(map(ast.unparse, node.decorator_list)) for node in named}
+
+
 def is_quick(test: str) -> bool:
     """Return whether `make test` runs a test of this file whose name begins as given."""
     file, _, function = test.partition("::")
     text = (ROOT / file).read_text()
     if re.search(r"^pytestmark = .*mark\.long", text, re.MULTILINE):
         return False
-    named = [node for node in ast.parse(text).body if getattr(node, "name", "").startswith(function or "test_")]
-    return not named or any(not LONG & set(map(ast.unparse, node.decorator_list)) for node in named)
+    marked = [is_long for name, is_long in long_by_name(text).items() if name.startswith(function or "test_")]
+    return not marked or not all(marked)
 
 
 def test_every_feature_has_tests() -> None:

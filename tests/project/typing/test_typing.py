@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import pathlib
 import subprocess
 import sys
@@ -16,10 +17,10 @@ PROGRAMS = ["public_api.py", "model_api.py", "batch_api.py"]
 
 
 @pytest.mark.timeout(300)
-def test_public_api_types(tmp_path: pathlib.Path) -> None:
+def test_public_api_types() -> None:
     pytest.importorskip("mypy")
     command = [sys.executable, "-m", "mypy", "--strict", "--warn-unused-ignores", "--follow-imports=silent",
-               f"--cache-dir={tmp_path}", *(str(HERE / name) for name in PROGRAMS)]  # fmt: skip
+               f"--cache-dir={os.devnull}", *(str(HERE / name) for name in PROGRAMS)]  # fmt: skip
     done = subprocess.run(command, capture_output=True, text=True, check=False, cwd=ROOT)
     assert done.returncode == 0, done.stdout + done.stderr
 
