@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 import re
 import sys
 
@@ -36,7 +35,6 @@ def tables(tmp_path, monkeypatch):
     monkeypatch.setenv("PYTIKV_TABLES", "visit_tables.py")
     yield
     sys.modules.pop("visit_tables", None)
-    gc.collect()
 
 
 @pytest.mark.parametrize(

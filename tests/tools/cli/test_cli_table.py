@@ -60,7 +60,6 @@ def tables(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     yield str(path)
     for name in ("some_tables", "later_tables"):
         sys.modules.pop(name, None)
-    gc.collect()
 
 
 @pytest.fixture

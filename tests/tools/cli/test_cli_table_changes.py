@@ -1,7 +1,6 @@
 """`table update`, `truncate`, `drop` and `ls --sizes`, and how rows fit a terminal."""
 
 import dataclasses
-import gc
 import sys
 import uuid
 
@@ -51,7 +50,6 @@ def shop(tmp_path, monkeypatch, run):
         assert run("table", "load", name, "-", "--format", "jsonl", stdin=lines).code == 0
     yield run
     del sys.modules["changed_tables"]
-    gc.collect()
 
 
 def stored(url):
