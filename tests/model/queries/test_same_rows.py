@@ -294,7 +294,12 @@ def same_rows(db, prefix, kind, has_hook, declared, stored, others, own, is_pess
 
 
 @pytest.mark.parametrize(
-    "examples", [60, pytest.param(600, marks=[pytest.mark.long, pytest.mark.own_server("takes minutes on real TiKV")])]
+    "examples",
+    [
+        20,
+        pytest.param(60, marks=pytest.mark.long(on_tikv=True)),
+        pytest.param(600, marks=[pytest.mark.long, pytest.mark.own_server("takes minutes on real TiKV")]),
+    ],
 )
 def test_every_way_to_read_gives_the_same_rows(db, new_prefix, examples):
     @settings(max_examples=examples)

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
+from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule, run_state_machine_as_test
 
 import pytikv
 from pytikv.model import Desc, Index, SchemaError, Table, UniqueViolation
@@ -289,5 +289,8 @@ class Releases(RuleBasedStateMachine):
             assert sorted((row["id"], row["city"]) for row in found) == sorted(wanted.items())
 
 
-TestReleases = Releases.TestCase
-TestReleases.settings = settings(settings.default, max_examples=20, stateful_step_count=20)
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("examples", [5, 20])
+def test_releases_agree_with_the_stored_rows(examples):
+    chosen = settings(settings.default, max_examples=examples, stateful_step_count=20)
+    run_state_machine_as_test(Releases, settings=chosen)

@@ -81,6 +81,7 @@ def all_orders(shop):
         params["cursor"] = page["cursor"]
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_copy_passes_its_own_tests(real_binaries, tmp_path):
     shutil.copytree(ROOT / "examples" / "shop", tmp_path / "shop")
     command = [sys.executable, "-m", "pytest", "-q", "shop"]

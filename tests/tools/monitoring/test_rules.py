@@ -101,7 +101,6 @@ CASES: dict[str, Case] = {
     "conflicts are no failures": Case(
         CALM | {f'{COUNT}{{{JOB},method="txn_commit",status="WriteConflict"}}': "0+6000x400"}, 120, {}
     ),
-    "one call of 5000 fails": Case(failing(1), 390, {}),
     "2 % fail": Case(
         failing(120),
         120,
@@ -111,6 +110,7 @@ CASES: dict[str, Case] = {
             "TikvErrorBudgetBurnsSlowly": JOB_ONLY,
         },
     ),
+    "one call of 5000 fails": Case(failing(1), 390, {}),
     "1 % fail": Case(failing(60), 390, {"TikvErrorBudgetBurns": JOB_ONLY, "TikvErrorBudgetBurnsSlowly": JOB_ONLY}),
     "failures that are over": Case(
         CALM | {f'{COUNT}{{{JOB},method="raw_get",status="ConnectionFailed"}}': "0+120x20 2400x100"},
@@ -248,7 +248,7 @@ def run_unit_tests(rules: Path, tests: list[dict[str, object]]) -> None:
     promtool("test", "rules", "tests.yml", cwd=rules)
 
 
-@pytest.mark.long(after=4)
+@pytest.mark.long(after=3)
 @needs_promtool
 @pytest.mark.parametrize("name", CASES)
 def test_alerts_fire_only_when_they_should(rules: Path, name: str) -> None:

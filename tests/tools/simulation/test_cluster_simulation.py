@@ -114,6 +114,7 @@ def test_a_commit_before_a_majority_is_found(monkeypatch: pytest.MonkeyPatch) ->
     assert found("which only")
 
 
+@pytest.mark.long
 def test_an_old_terms_entry_committed_by_counting_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     def careless(raft: Raft) -> bool:
         before = raft.log.committed
@@ -125,12 +126,14 @@ def test_an_old_terms_entry_committed_by_counting_is_found(monkeypatch: pytest.M
     assert found("of an older term by counting")
 
 
+@pytest.mark.long
 def test_a_lease_that_outlasts_a_pause_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Timing, "lease_s", 30.0)
     monkeypatch.setattr(ClusterNemesis, "actions", lambda self: [(self._pause, 1)])
     assert found("both have a lease", fault_every_seconds=2.0, fault_lasts_seconds=4.0)
 
 
+@pytest.mark.long
 def test_a_new_leader_that_does_not_ask_pd_for_max_ts_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     async def known(self: TimestampPool, deadline: float) -> int:
         return self.current() or await self._get()
@@ -166,6 +169,7 @@ def test_an_applied_entry_that_is_lost_by_a_restart_is_found(monkeypatch: pytest
 
 
 @pytest.mark.breaks_protocol
+@pytest.mark.long
 def test_a_snapshot_that_overwrites_newer_data_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     def careless(raft: Raft, snapshot: Snapshot) -> bool:
         raft.log.restore(snapshot)

@@ -45,12 +45,13 @@ def test_enough_faults_occur() -> None:
     assert sum(count["ok"] for count in counts) > 1000
 
 
-def test_a_seed_replays_exactly() -> None:
-    for seed in (3, 14, 21):
-        first, second = outcome_of(seed), run_fleet(seed)
-        assert first.digest == second.digest
-        assert list(first.history.to_json_lines()) == list(second.history.to_json_lines())
-        assert outcome_of(seed + 1).digest != first.digest
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("seed", [3, 14, 21])
+def test_a_seed_replays_exactly(seed: int) -> None:
+    first, second = outcome_of(seed), run_fleet(seed)
+    assert first.digest == second.digest
+    assert list(first.history.to_json_lines()) == list(second.history.to_json_lines())
+    assert outcome_of(seed + 1).digest != first.digest
 
 
 # --- planted mistakes ---

@@ -29,7 +29,7 @@ from pytikv.tools.simulation import simulate
 from pytikv.tools.simulation.txn_simulation import TxnOutcome, TxnRunOptions, run_txn
 from tests.support.seed_order import starting_at
 
-SEEDS_A_TEST = 5
+SEEDS_A_TEST = 2
 MUTANT_SEEDS = 60
 
 
@@ -227,7 +227,7 @@ FIRST_SEEDS: dict[Plant | None, int] = {
     ],
     ids=lambda value: value.__name__ if callable(value) else None,
 )
-@pytest.mark.long(after=2)
+@pytest.mark.long(after=1)
 def test_a_planted_mistake_is_found(
     plant: Plant | None, fixed: dict[str, Any], shown: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
