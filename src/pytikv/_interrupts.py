@@ -11,6 +11,7 @@ is the frame before it. Source: the documentation of Python's `signal.signal`.
 from __future__ import annotations
 
 import sys
+from functools import partial
 from types import FrameType, TracebackType
 from typing import Any, Final
 
@@ -58,9 +59,17 @@ def _is_handler(frame: FrameType, interrupted: FrameType) -> bool:
     for value in variables.values():
         if value is interrupted or (type(value) is tuple and any(item is interrupted for item in value[:3])):
             return True
-    # A handler may have deleted its arguments.
-    if all(name in variables for name in code.co_varnames[: code.co_argcount]):
-        return False
+    # A handler may have deleted its arguments, or changed the frame to walk up the stack.
     signal: Any = sys.modules.get("signal")
-    handlers = () if signal is None else map(signal.getsignal, signal.valid_signals())
-    return any(getattr(handler, "__code__", None) is code for handler in handlers)
+    if signal is None:
+        return False
+    if all(name in variables for name in code.co_varnames[: code.co_argcount]):
+        numbers = [value for value in variables.values() if isinstance(value, int) and 0 < value < signal.NSIG]
+    else:
+        numbers = signal.valid_signals()
+    return any(_code_of(signal.getsignal(number)) is code for number in numbers)
+
+
+def _code_of(handler: object) -> object:
+    function = handler.func if isinstance(handler, partial) else handler
+    return getattr(function, "__code__", None)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import contextvars
+import functools
 import gc
 import itertools
 import os
@@ -175,6 +176,12 @@ def without_arguments(number, frame):
     raise TimeoutError
 
 
+def walks_the_stack(number, frame):
+    while frame is not None:
+        frame = frame.f_back
+    raise TimeoutError
+
+
 class Limit:
     def __call__(self, *arguments):
         self.fail()
@@ -183,9 +190,18 @@ class Limit:
         raise TimeoutError
 
 
-@pytest.fixture(params=[plain, without_arguments, Limit()], ids=["plain", "without arguments", "object"])
+HANDLERS = {
+    "plain": plain,
+    "without arguments": without_arguments,
+    "walks the stack": walks_the_stack,
+    "partial": functools.partial(walks_the_stack),
+    "object": Limit(),
+}
+
+
+@pytest.fixture(params=HANDLERS)
 def handler(request):
-    before = signal.signal(signal.SIGUSR1, request.param)
+    before = signal.signal(signal.SIGUSR1, HANDLERS[request.param])
     yield
     signal.signal(signal.SIGUSR1, before)
 
