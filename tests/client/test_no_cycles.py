@@ -175,3 +175,30 @@ def test_calls_that_fail(twin, fault, server_url, caplog):
         return await proceed(rpc)
 
     check(twin, server_url, interceptors=fail, retry=pytikv.RetryPolicy(max_attempts=1), failing=is_failing)
+
+
+def test_a_request_that_is_cancelled_behind_an_interceptor(server_url):
+    """Resource control is an interceptor too, and each hedged read cancels a request."""
+
+    async def cancel(rpc, proceed):
+        if rpc.name == "RawGet":
+            asyncio.current_task().cancel()
+        return await proceed(rpc)
+
+    async def get(kv):
+        with contextlib.suppress(asyncio.CancelledError):
+            await kv.get(b"a")
+            raise AssertionError("the request was not cancelled")
+
+    async def cycles():
+        async with pytikv.AsyncRawClient.connect(server_url, interceptors=cancel) as kv:
+            await kv.put(b"a", b"1")
+            # The first round imports modules.
+            for _ in range(2):
+                gc.collect()
+                gc.freeze()
+                await asyncio.create_task(get(kv))
+            return garbage()
+
+    with no_collector():
+        assert not asyncio.run(cycles())

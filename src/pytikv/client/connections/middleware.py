@@ -212,6 +212,9 @@ class MiddlewareChannel:
         except Exception as error:
             pass_interrupt()
             raise _account_for(error, rpc, met) from error.__cause__
+        finally:
+            # The errors reference this frame, so they would form a reference cycle.
+            met.clear()
 
 
 def _around(interceptor: Interceptor, proceed: Proceed) -> Proceed:
