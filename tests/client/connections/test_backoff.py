@@ -113,6 +113,18 @@ def test_the_error_is_of_the_kind_that_slept_longest(fake_rt) -> None:
     assert "tikvServerBusy 4x" in str(ended.value)
 
 
+@pytest.mark.parametrize("is_forked", [False, True])
+def test_the_cause_of_the_longest_wait_outlasts_later_causes(fake_rt, is_forked) -> None:
+    """The last attempt has little time, so it fails for reasons that say nothing about the call."""
+    offer = Backoffer(fake_rt, fake_rt.now() + 2)
+    part = offer.fork() if is_forked else offer
+    fake_rt.run(part.backoff(backoff.TXN_LOCK, "locked by 7"))
+    offer.merge(part)
+    fake_rt.run(offer.backoff(backoff.REGION_MISS, "a"))
+    offer.note("b")
+    assert str(offer.fork().exhausted("c")).endswith("last causes: locked by 7; a; b; c")
+
+
 def test_the_last_three_causes_are_kept(fake_rt) -> None:
     offer = Backoffer(fake_rt, fake_rt.now() + 2)
     for cause in ("a", "b", "b", ValueError("c"), OSError(), "e"):

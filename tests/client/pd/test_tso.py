@@ -294,3 +294,28 @@ def test_read_timestamps_must_not_lie_in_the_future(fakes, with_pd) -> None:
                 await pd.tso.validate_read_ts(wrong, until)
 
     with_pd(cluster.endpoints, main)
+
+
+def test_the_first_call_that_a_silent_pd_ends_names_pd(fakes, with_pd) -> None:
+    cluster = fakes.cluster()
+
+    async def main(pd, rt):
+        await pd.tso.get(rt.now() + 5)
+        cluster.members[0].hangs = True
+        with pytest.raises(TikvError, match="PD"):
+            await pd.tso.get(rt.now() + 0.2)
+
+    with_pd(cluster.endpoints, main)
+
+
+def test_a_call_whose_time_is_over_neither_asks_nor_blames_pd(fakes, with_pd) -> None:
+    cluster = fakes.cluster()
+
+    async def main(pd, rt):
+        await pd.tso.get(rt.now() + 5)
+        with pytest.raises(DeadlineExceeded, match=r"^the time for the call is over$"):
+            await pd.tso.get(rt.now())
+        await pd.tso.get(rt.now() + 5)
+        assert cluster.tso.requests == [2, 2]
+
+    with_pd(cluster.endpoints, main)

@@ -8,7 +8,7 @@ deadline:
   another attempt. If less than the kind's base remains, the call ends.
 * The call then raises the error of the kind that waited longest in sum, not of the last kind. For example, a busy store
   that was reached after two cache misses is `Overloaded`. If there was no time to wait at all, the call raises
-  `DeadlineExceeded`. The text contains the last three causes.
+  `DeadlineExceeded`. The text contains the last three causes, after the last one of the kind that waited longest.
 * A store may say how long to wait (`at_least_s`). If the reason to wait has a known end, the caller passes that end
   (`at_most_s`).
 * `backoff` always sleeps, so a retry loop cannot spin.
@@ -181,7 +181,7 @@ class Backoffer:
     For one coroutine. Each parallel part of a call uses a `fork()`, and the caller can `merge` the fork.
     """
 
-    __slots__ = ("_causes", "_rt", "_slept_ms", "_used", "deadline", "rules", "total_slept_s")
+    __slots__ = ("_causes", "_main_cause", "_rt", "_slept_ms", "_used", "deadline", "rules", "total_slept_s")
 
     def __init__(self, rt: Runtime, deadline: float, rules: RetryRules | None = None) -> None:
         self._rt = rt
@@ -191,6 +191,8 @@ class Backoffer:
         self._used: dict[BackoffKind, int] | None = None
         self._slept_ms: dict[BackoffKind, float] = {}
         self._causes: tuple[str, ...] = ()
+        self._main_cause = ""
+        """The last cause of the kind that has waited longest."""
 
     @property
     def causes(self) -> tuple[str, ...]:
@@ -246,6 +248,8 @@ class Backoffer:
             seconds = left / 2
         self._slept_ms[kind] = slept_ms + seconds * 1000
         self.total_slept_s += seconds
+        if kind is self._longest():
+            self._main_cause = self._causes[-1]
         await as_step(rt.now, "backoff", kind.name, rt.sleep(seconds), detail=self._causes[-1])
 
     def _allowed(self, rules: RetryRules, kind: BackoffKind, is_free: bool) -> BackoffKind:
@@ -256,6 +260,9 @@ class Backoffer:
             raise kind.error(f"{kind.text}, and {why}; last causes: {'; '.join(self._causes)}", retryable=True)
         return rules.row(kind)
 
+    def _longest(self) -> BackoffKind:
+        return max(self._slept_ms, key=self._slept_ms.__getitem__)
+
     def _retrying_ms(self) -> float:
         return sum(slept_ms for kind, slept_ms in self._slept_ms.items() if kind not in _NOT_RETRIES)
 
@@ -263,10 +270,14 @@ class Backoffer:
         """Return the error that ends the call: that of the kind that waited longest, or DeadlineExceeded."""
         if cause is not None:
             self.note(cause)
-        causes = f"; last causes: {'; '.join(self._causes)}" if self._causes else ""
+        told = self._causes
+        # The last attempt has little time, and its failures must not displace what the call has waited for.
+        if self._main_cause and self._main_cause not in told:
+            told = (self._main_cause, *told)
+        causes = f"; last causes: {'; '.join(told)}" if told else ""
         if not self._slept_ms:
             return DeadlineExceeded(f"the time for the call is over{causes}", outcome=outcome)
-        kind = max(self._slept_ms, key=self._slept_ms.__getitem__)
+        kind = self._longest()
         waits = ", ".join(f"{kind.name} {count}x" for kind, count in (self._used or {}).items())
         text = f"{kind.text}, and the time for the call is over (waited {self.total_slept_s:.3g} s: {waits}){causes}"
         error = kind.error(text)
@@ -281,11 +292,12 @@ class Backoffer:
         child.total_slept_s = self.total_slept_s
         if self._used is not None:
             child._used, child._slept_ms = self._used.copy(), self._slept_ms.copy()
-        child._causes = self._causes
+        child._causes, child._main_cause = self._causes, self._main_cause
         return child
 
     def merge(self, child: Backoffer) -> None:
         """Use the counters of a parallel part if that part has waited longer."""
         if child.total_slept_s > self.total_slept_s:
             self.total_slept_s = child.total_slept_s
-            self._used, self._slept_ms, self._causes = child._used, child._slept_ms, child._causes
+            self._used, self._slept_ms = child._used, child._slept_ms
+            self._causes, self._main_cause = child._causes, child._main_cause

@@ -142,12 +142,12 @@ class TsoClient:
                 # If the request has failed before, there is no other leader to try.
                 if backoffer is not None:
                     raise copy.copy(error.error) from error
-                cause: Exception = to_keep(error)
+                cause: object = to_keep(error)
             except RpcError as error:
                 fatal = fatal_status(error, "Tso", "PD")
                 if fatal is not None:
                     raise fatal from error
-                cause, kind = to_keep(error), reason_to_wait(error)
+                cause, kind = f"Tso at PD: {error}", reason_to_wait(error)
             except CircuitOpen as error:
                 # The breakers of all members are open.
                 raise copy.copy(error) from error
@@ -176,6 +176,9 @@ class TsoClient:
         now, count, cluster_id = self._rt.now(), 2 * len(deadlines), self._source.header.cluster_id
         until = now + self._timeout_s
         if until > deadlines[0] - _MARGIN_S:
+            if deadlines[0] <= now:
+                # A request without time would only close the stream, and make PD look guilty.
+                raise DeadlineExceeded("the time for the call is over")
             # End a little before that deadline, so that the error has the reason and is not only a timeout.
             until = min(until, deadlines[0] - min(_MARGIN_S, (deadlines[0] - now) / 10))
         exchange = self._stream.exchange(_request(cluster_id, count), until)

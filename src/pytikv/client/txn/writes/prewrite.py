@@ -241,5 +241,6 @@ async def _settle(backend: TxnBackend, locks: Sequence[kvrpcpb.LockInfo], start_
     wait_ms = await resolver.resolve_for_write(locks, start_ts, call, resolve_pessimistic_region=True)
     if wait_ms > 0:
         key = format_key(backend.codec.decode_key(locks[0].key))
-        cause = f"a write met {len(locks)} locks, the first on {key} of transaction {locks[0].lock_version}"
+        met = "a lock" if len(locks) == 1 else f"{len(locks)} locks, the first"
+        cause = f"a write met {met} on {key} of transaction {locks[0].lock_version}"
         await call.backoffer.backoff(backoff.TXN_LOCK, cause, at_most_s=wait_ms / 1000)
