@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import random
 import threading
+import weakref
 from collections.abc import Callable
 from typing import Any
 
@@ -463,3 +465,30 @@ def test_a_busy_combiner_goes_on_if_its_only_caller_leaves_before_the_flush() ->
 
     for turns in range(5):
         asyncio.run(scenario(turns))
+
+
+def test_a_failed_flight_keeps_nothing_of_its_followers() -> None:
+    class Page:
+        pass
+
+    pages: list[weakref.ref[Page]] = []
+    with World(4) as world:
+        rt = world.process("main")
+        flights = SingleFlight(rt)
+
+        async def fails() -> None:
+            await rt.sleep(1)
+            raise ValueError("no such region")
+
+        async def ask() -> None:
+            page = Page()
+            pages.append(weakref.ref(page))
+            with contextlib.suppress(ValueError):
+                await flights.run("key", fails, rt.now() + 30)
+
+        gc.disable()
+        try:
+            world.run(rt.gather(ask(), ask(), ask()))
+            assert [page() for page in pages] == [None] * 3
+        finally:
+            gc.enable()

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import gc
+import weakref
 from collections.abc import Callable, Coroutine
 from typing import Any
 from unittest import mock
@@ -593,3 +596,25 @@ def test_invalid_metadata(scripted: Any, metadata: Any) -> None:
         assert s.channel.in_flight == 0
 
     scripted(body)
+
+
+def test_a_failed_unary_call_keeps_nothing_of_its_caller(scripted: Any) -> None:
+    class Page:
+        pass
+
+    async def ask(s: Script, page: Page) -> None:
+        with contextlib.suppress(RpcError):
+            await s.channel.unary(b"/a/b", b"", deadline=s.rt.now() + 0.01)
+
+    async def body(s: Script) -> None:
+        kept = weakref.ref(page := Page())
+        await ask(s, page)
+        del page
+        await s.turn()
+        assert kept() is None
+
+    gc.disable()
+    try:
+        scripted(body)
+    finally:
+        gc.enable()

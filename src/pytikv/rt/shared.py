@@ -32,6 +32,7 @@ from typing import Any, Final, Generic, TypeVar, cast
 from pytikv._interrupts import pass_interrupt
 from pytikv.rt.interface import Runtime
 from pytikv.rt.timers import LazyTimer
+from pytikv.rt.tracebacks import to_keep
 
 __all__ = ["Combiner", "SharedFuture", "SingleFlight"]
 
@@ -147,7 +148,14 @@ class SingleFlight:
                 # The future may keep the exception, which references this frame.
                 own = flight = SharedFuture()
                 raise
-            value = await self._rt.wait(flight, deadline)
+            try:
+                value = await self._rt.wait(flight, deadline)
+            except Exception as error:
+                pass_interrupt()
+                # The flight keeps the error, so the frames that reference the flight would form a reference cycle.
+                del flight
+                to_keep(error)
+                raise
             if value is not _ABANDONED:
                 return cast("T", value)
 

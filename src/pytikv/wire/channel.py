@@ -17,6 +17,7 @@ from typing import Final
 
 from pytikv._interrupts import pass_interrupt
 from pytikv.rt.interface import Future
+from pytikv.rt.tracebacks import to_keep
 from pytikv.wire import grpc
 from pytikv.wire.batch_commands import BATCH_COMMANDS_PATH, BatchStream, Tell
 from pytikv.wire.calls import ClientStream, UnaryCall
@@ -170,7 +171,13 @@ class ClientChannel(ClientConnection):
             raise RpcError(Status.RESOURCE_EXHAUSTED, "too many calls wait for a stream", not_processed=True)
         else:
             self._waiting.append((call, block, data))
-        return await self._answer(call, now, deadline)
+        try:
+            return await self._answer(call, now, deadline)
+        except RpcError as error:
+            # The call keeps the error, so the frames that reference the call would form a reference cycle.
+            del call
+            to_keep(error)
+            raise
 
     async def _answer(self, call: UnaryCall, began: float, deadline: float) -> bytes:
         try:
