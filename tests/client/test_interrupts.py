@@ -155,6 +155,14 @@ def test_at_every_point_of_an_increment(clients, monkeypatch):
     check(clients, ["RawClient.increment", "RawClient.increment refused"], KINDS, 1, monkeypatch)
 
 
+@pytest.mark.parametrize("kind", [RuntimeError, OSError])
+@pytest.mark.own_server("it is about the embedded store")
+def test_a_store_on_disk_does_not_take_it_for_a_failure_of_the_disk(kind, tmp_path, monkeypatch):
+    """RocksDB's errors have built-in classes too, and a failed write makes the store read-only."""
+    with pytikv.RawClient.connect(f"embedded://{tmp_path}/store") as kv:
+        check(Clients(kv, None), ["RawClient.put", "RawClient.get"], [kind], 1, monkeypatch)
+
+
 @pytest.mark.long
 @pytest.mark.timeout(900)
 @pytest.mark.own_server("repeats each call hundreds of times, and the store plays no part")

@@ -9,10 +9,10 @@ cost of a write. After a power failure the mark may be older than the last flush
 
 from __future__ import annotations
 
-import contextlib
 import os
 from typing import Final
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.rt.locks import mutex
 
 _FILE_NAME: Final = "pytikv.durable"
@@ -32,12 +32,15 @@ class DurableMark:
 
     def move(self, sequence: int, *, sync: bool = False) -> None:
         """Record that all writes up to `sequence` are on disk. With `sync`, do so durably."""
-        # An error is ignored: the write has succeeded, and an old mark only weakens the check.
-        with self._lock, contextlib.suppress(OSError):
-            if self._fd >= 0:
-                os.pwrite(self._fd, b"%020d\n" % sequence, 0)
-                if sync:
-                    os.fsync(self._fd)
+        try:
+            with self._lock:
+                if self._fd >= 0:
+                    os.pwrite(self._fd, b"%020d\n" % sequence, 0)
+                    if sync:
+                        os.fsync(self._fd)
+        except OSError:
+            # An error is ignored: the write has succeeded, and an old mark only weakens the check.
+            pass_interrupt()
 
     def close(self) -> None:
         """Close the file. Idempotent."""

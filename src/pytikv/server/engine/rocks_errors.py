@@ -9,6 +9,7 @@ from typing import Final
 
 from rocksdict import DbClosedError
 
+from pytikv._interrupts import is_interrupt
 from pytikv.errors import StorageError
 
 _MODULES: Final = ("builtins", "rocksdict")
@@ -22,7 +23,9 @@ def is_damage(exception: Exception) -> bool:
 
 def is_foreign(exception: Exception) -> bool:
     """Return whether a signal handler of the program raised the exception, such as a time limit, and not rocksdict."""
-    return isinstance(exception, TimeoutError) or type(exception).__module__ not in _MODULES
+    if isinstance(exception, TimeoutError) or type(exception).__module__ not in _MODULES:
+        return True
+    return is_interrupt(exception)
 
 
 def mapped(exception: Exception, path: str) -> StorageError:
