@@ -157,6 +157,17 @@ async def conflict(clients: Clients) -> None:
         await commit()(clients)
 
 
+_unused_keys = (b"unused %d" % number for number in itertools.count())
+
+
+async def locked(clients: Clients) -> None:
+    # An interrupted transaction may leave its lock, so each use has its own key.
+    key = next(_unused_keys)
+    async with inside(clients.db.begin(pessimistic=True)) as txn:
+        await done(txn.lock_keys([key]))
+        await in_transaction(lambda other: other.lock_keys([key], wait=0), pessimistic=True)(clients)
+
+
 async def savepoint(clients: Clients) -> None:
     async with inside(clients.db.begin()) as txn, inside(txn.savepoint()):
         await done(txn.put(b"a", b"1"))
@@ -257,6 +268,7 @@ CALLS: dict[str, Use] = dict(
         ("Transaction.insert Transaction.rollback Table.insert Table.insert_many", insert),
         ("Transaction.insert refused", failing(pytikv.TikvError, txn("insert", b"a", b"1")[1])),
         ("Transaction.insert refused by a lock", failing(pytikv.TikvError, txn("insert", b"a", b"1", locks=True)[1])),
+        ("Transaction.lock_keys refused", failing(pytikv.KeyLocked, locked)),
         ("Transaction.savepoint", savepoint),
         ("Transaction.commit TransactionClient.begin", commit()),
         ("Transaction.commit in two phases", commit(async_commit=False, one_pc=False)),

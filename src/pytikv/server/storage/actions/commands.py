@@ -245,7 +245,8 @@ def lock_all(txn: MvccTxn, reader: MvccReader, keys: Sequence[KeyToLock], params
             locked.append(acquire_pessimistic_lock(txn, reader, wanted, params))
         except KeyIsLocked as error:
             txn.clear()
-            return LockAll(blocked=Blocked(wanted, error))
+            # The traceback leads to the caller, who keeps the error, so it would form a reference cycle.
+            return LockAll(blocked=Blocked(wanted, error.with_traceback(None)))
         except NotInShrinkMode as found:
             return LockAll(shrinking=_shrink(txn, wanted.key, found.container))
     return LockAll(locked)
