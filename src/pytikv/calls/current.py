@@ -20,12 +20,12 @@ Tasks that work for many calls first call `forget_ambient`.
 
 from __future__ import annotations
 
-import contextlib
 import math
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from contextvars import ContextVar, Token
 from typing import Any, NamedTuple, Protocol, TypeVar
 
+from pytikv._context_vars import reset_variable
 from pytikv.calls.context import NOBODY, CallContext
 from pytikv.calls.service_classes import Sla
 from pytikv.errors import InvalidArgument, WrongType
@@ -275,9 +275,7 @@ def on_behalf(work: Callable[[], Coroutine[Any, Any, T]]) -> Callable[[], Corout
         try:
             return await work()
         finally:
-            # A coroutine that was abandoned is closed in another context.
-            with contextlib.suppress(ValueError):
-                _ambient.reset(token)
+            reset_variable(token)
 
     return run
 

@@ -11,12 +11,12 @@ to a number of such writes. There are three kinds of counts:
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from types import TracebackType
 from typing import Any, TypeVar
 
+from pytikv._context_vars import reset_variable
 from pytikv.errors import Outcome, TikvError
 
 __all__ = ["WriteCount", "count_writes", "counted", "settle"]
@@ -54,8 +54,7 @@ class WriteCount:
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         # A coroutine that was abandoned is closed in another context, which never had this count.
-        with contextlib.suppress(ValueError):
-            _current.reset(self._token)
+        if reset_variable(self._token):
             count_writes(self.writes)
         if isinstance(error, TikvError):
             settle(error, self.writes)

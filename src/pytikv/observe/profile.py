@@ -19,7 +19,6 @@ others is the client's.
 
 from __future__ import annotations
 
-import contextlib
 import threading
 import time
 from collections import defaultdict
@@ -27,6 +26,7 @@ from collections.abc import Callable
 from contextvars import ContextVar, Token
 from typing import Any, Final
 
+from pytikv._context_vars import reset_variable
 from pytikv.observe import telemetry
 from pytikv.observe.attribution import Call, Part, Slot, attribute, move_cpu
 from pytikv.observe.report import MethodStats, Report, StoreStats
@@ -162,9 +162,7 @@ class profile:
     def __exit__(self, *_: object) -> None:
         telemetry.remove(self._collector)
         if self._token is not None:
-            # ValueError means that the block ended in another context than it started in.
-            with contextlib.suppress(ValueError):
-                _present.reset(self._token)
+            reset_variable(self._token)
         ended, cpu_s = self._now(), self._collector.cpu.seconds
         collector, report = self._collector, self._report
         collector.finish(ended)

@@ -22,13 +22,13 @@ of the runtime's `now()`; `Telemetry.wall_time` converts them to Unix seconds.
 
 from __future__ import annotations
 
-import contextlib
 import logging
 from collections.abc import Callable, Coroutine, Sequence
 from contextvars import ContextVar
 from types import CoroutineType
 from typing import Any, Final, NamedTuple, TypeVar
 
+from pytikv._context_vars import reset_variable
 from pytikv._interrupts import pass_interrupt
 from pytikv.calls.context import CallContext
 from pytikv.calls.current import current_ambient
@@ -255,11 +255,7 @@ class Telemetry:
             _fail(record, error)
             raise
         finally:
-            try:  # noqa: SIM105  # contextlib.suppress is too slow here
-                _current.reset(token)
-            except ValueError:
-                # An abandoned call was closed in another context, so there is nothing to reset.
-                pass
+            reset_variable(token)
             record.ended = self._now()
             for on_end in _on_end:
                 try:
@@ -339,9 +335,7 @@ def behind(now: Callable[[], float], name: str, work: Callable[[], Coroutine[Any
         try:
             return await as_step(now, "phase", name, work())
         finally:
-            # A coroutine that was abandoned is closed in another context.
-            with contextlib.suppress(ValueError):
-                _current.reset(token)
+            reset_variable(token)
 
     return observed
 

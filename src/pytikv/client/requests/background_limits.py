@@ -11,11 +11,11 @@ A slot is held for one attempt, not during the wait before the next. Requests of
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from typing import Final, TypeVar
 
+from pytikv._context_vars import reset_variable
 from pytikv.client.connections.backoff import Backoffer
 from pytikv.client.resilience.bulkhead import Bulkhead, QueueTimeout
 from pytikv.rt.interface import Runtime
@@ -56,9 +56,7 @@ class BackgroundLimits:
                     await self._enter(("store", store_id, "regions"), self._regions_per_store, backoffer, held)
             return await send()
         finally:
-            # A coroutine that is closed with its client runs this in another context.
-            with contextlib.suppress(ValueError):
-                current_limits.reset(token)
+            reset_variable(token)
             for key in reversed(held):
                 self._leave(key)
 
