@@ -1,4 +1,4 @@
-"""The runtime on asyncio and uvloop.
+"""The runtime on asyncio and uvloop. Its connections and listeners are in `rt.aio_sockets`.
 
 It differs from asyncio's own functions in a few points: `gather` waits until all tasks have ended and raises the first
 error itself, not an ExceptionGroup. `wait` does not cancel the future when its deadline passes, and returns a value
@@ -11,11 +11,9 @@ InvalidArgument. `run_blocking` uses up to `blocking_threads` threads, started w
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import contextvars
 import logging
 import random
-import socket
 import time
 import weakref
 from collections.abc import Callable, Coroutine
@@ -23,12 +21,10 @@ from concurrent import futures
 from functools import partial
 from typing import Any, Final, NoReturn, TypeVar, cast
 
-from pytikv.codec.address import join_address
 from pytikv.errors import ClientClosed, InvalidArgument
+from pytikv.rt.aio_sockets import AioListener, AioTransport, listen, open_connection
 from pytikv.rt.forks import FORKED, in_child
 from pytikv.rt.interface import Extend, Future, SharedFutureLike, StreamProtocol
-from pytikv.rt.names import connect_to_name
-from pytikv.rt.sockets import reset_on_close
 from pytikv.rt.tls import TlsContext
 
 __all__ = ["AioListener", "AioRuntime", "AioTransport"]
@@ -38,126 +34,9 @@ T = TypeVar("T")
 logger: Final = logging.getLogger("pytikv")
 
 _BLOCKING_THREADS: Final = 16
-_HIGH_WATER_BYTES: Final = 1 << 20
 _MORE_THAN_A_READ: Final = 1 << 20
-_BACKLOG: Final = 1024
-_HANDSHAKE_TIMEOUT_S: Final = 10.0
-_ACCEPT_PAUSE_S: Final = 0.1
 _CLOSING_TURNS: Final = 10
 _NO_TASK: Final[Any] = None
-
-
-class AioTransport(asyncio.BaseProtocol):
-    """Both sides of a connection: a protocol for asyncio, and a `Transport` for our protocol."""
-
-    def __init__(self, protocol: StreamProtocol) -> None:
-        self._protocol = protocol
-        self._full = False
-        self._lost = False
-        self._transport: asyncio.Transport | None = None
-        # An attribute of the instance, so that asyncio and uvloop call our protocol directly.
-        self.data_received = protocol.data_received
-
-    @property
-    def is_lost(self) -> bool:
-        """Whether the connection has ended or was never made."""
-        return self._lost or self._transport is None
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Called by asyncio when the connection, including TLS, is established."""
-        self._transport = cast("asyncio.Transport", transport)
-        self._transport.set_write_buffer_limits(high=_HIGH_WATER_BYTES)
-        self._write = self._transport.write
-        raw = transport.get_extra_info("socket")
-        if raw is not None and raw.family in (socket.AF_INET, socket.AF_INET6):
-            raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self._protocol.connection_made(self)
-
-    def connection_lost(self, exc: BaseException | None) -> None:
-        """Called by asyncio when the connection has ended."""
-        self._lost = True
-        self._protocol.connection_lost(exc)
-
-    def eof_received(self) -> bool:
-        """Called by asyncio when the peer sends no more. Half-open streams are not supported."""
-        return False
-
-    def pause_writing(self) -> None:
-        """Called by asyncio when the buffer exceeds its high-water mark."""
-        self._full = True
-
-    def resume_writing(self) -> None:
-        """Called by asyncio when the buffer is below its low-water mark again."""
-        self._full = False
-        self._protocol.writable()
-
-    def write(self, data: bytes) -> bool:
-        """See `Transport.write`."""
-        if not self._lost:
-            self._write(data)
-        return not self._full
-
-    def close(self) -> None:
-        """See `Transport.close`."""
-        if self._transport is not None:
-            self._transport.close()
-
-    def abort(self) -> None:
-        """See `Transport.abort`."""
-        if self._transport is not None:
-            # RuntimeError means that the loop is closed, which has closed the socket too.
-            with contextlib.suppress(RuntimeError):
-                self._transport.abort()
-
-    def discard(self) -> None:
-        """See `Transport.discard`."""
-        if self._transport is not None and not self._lost:
-            reset_on_close(self._transport.get_extra_info("socket"))
-        self.abort()
-
-    def pause_reading(self) -> None:
-        """See `Transport.pause_reading`."""
-        if self._transport is not None and not self._lost and self._transport.is_reading():
-            self._transport.pause_reading()
-
-    def resume_reading(self) -> None:
-        """See `Transport.resume_reading`."""
-        if self._transport is not None and not self._transport.is_closing():
-            self._transport.resume_reading()
-
-    @property
-    def peer_name(self) -> str:
-        """See `Transport.peer_name`."""
-        name = None if self._transport is None else self._transport.get_extra_info("peername")
-        return _format_peer(name)
-
-    @property
-    def alpn(self) -> str | None:
-        """See `Transport.alpn`."""
-        tls = None if self._transport is None else self._transport.get_extra_info("ssl_object")
-        return None if tls is None else cast("str | None", tls.selected_alpn_protocol())
-
-
-class AioListener:
-    """A listening socket: an asyncio server, or for TLS a task that accepts, so that certificates are reloaded."""
-
-    def __init__(self, port: int, server: asyncio.Server | None, task: asyncio.Task[None] | None) -> None:
-        self._port = port
-        self._server = server
-        self._task = task
-
-    @property
-    def port(self) -> int:
-        """See `Listener.port`."""
-        return self._port
-
-    async def close(self) -> None:
-        """See `Listener.close`."""
-        if self._server is not None:
-            self._server.close()
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.wait([self._task])
 
 
 def _keep_reads_on_the_heap() -> None:
@@ -458,25 +337,7 @@ class AioRuntime:
         self, host: str, port: int, protocol: StreamProtocol, *, deadline: float, tls: TlsContext | None = None
     ) -> AioTransport:
         """See `Runtime.connect`."""
-        loop = self._running()
-        left_s = deadline - self.now()
-        if left_s <= 0:
-            raise TimeoutError
-        options: dict[str, Any] = {}
-        if tls is not None:
-            options = {
-                "ssl": tls.context(),
-                "server_hostname": tls.server_name or host,
-                "ssl_handshake_timeout": left_s,
-            }
-
-        async def connect(family: int, address: Any, until: float) -> AioTransport:
-            adaptor = AioTransport(protocol)
-            async with asyncio.timeout(until - self.now()):
-                await loop.create_connection(lambda: adaptor, address[0], address[1], **options)
-            return adaptor
-
-        adaptor = await connect_to_name(host, port, deadline, self.wait, connect)
+        adaptor = await open_connection(self, self._running(), host, port, protocol, deadline, tls)
         self._connected.add(adaptor)
         return adaptor
 
@@ -484,44 +345,7 @@ class AioRuntime:
         self, host: str, port: int, factory: Callable[[], StreamProtocol], *, tls: TlsContext | None = None
     ) -> AioListener:
         """See `Runtime.listen`. With port 0 and a name with several addresses, returns the first address's port."""
-        loop = self._running()
-        if tls is None:
-            server = await loop.create_server(lambda: AioTransport(factory()), host, port, backlog=_BACKLOG)
-            return AioListener(server.sockets[0].getsockname()[1], server, None)
-        tls.context()
-        listening = socket.create_server((host, port), family=_family(host), backlog=_BACKLOG)
-        listening.setblocking(False)
-        task = self.spawn(self._accept_tls(listening, factory, tls), name=f"accept on port {port}")
-        return AioListener(listening.getsockname()[1], None, task)
-
-    async def _accept_tls(
-        self, listening: socket.socket, factory: Callable[[], StreamProtocol], tls: TlsContext
-    ) -> None:
-        with listening:
-            while True:
-                try:
-                    connection, _ = await self._loop.sock_accept(listening)
-                except OSError as error:
-                    # The process may be out of file descriptors, for example, so accepting is tried again later.
-                    logger.warning("cannot accept a connection: %s", error)
-                    await asyncio.sleep(_ACCEPT_PAUSE_S)
-                    continue
-                self.spawn(self._do_handshake(connection, factory, tls), name="TLS handshake")
-
-    async def _do_handshake(
-        self, connection: socket.socket, factory: Callable[[], StreamProtocol], tls: TlsContext
-    ) -> None:
-        try:
-            await self._loop.connect_accepted_socket(
-                lambda: AioTransport(factory()),
-                connection,
-                ssl=tls.context(),
-                ssl_handshake_timeout=_HANDSHAKE_TIMEOUT_S,
-            )
-        except (OSError, EOFError) as error:
-            # SSLError and TimeoutError are OSErrors.
-            connection.close()
-            logger.info("a TLS handshake failed: %s", str(error) or "the other side closed the connection")
+        return await listen(self, self._running(), host, port, factory, tls)
 
     def attach(self, transport: object) -> None:
         """See `Runtime.attach`: connections are shared here."""
@@ -570,13 +394,3 @@ class AioRuntime:
 
 def _refuse_after_fork(*_: object) -> NoReturn:
     raise ClientClosed(FORKED)
-
-
-def _format_peer(name: object) -> str:
-    if isinstance(name, tuple) and len(name) >= 2:
-        return join_address(str(name[0]), name[1])
-    return str(name) if name else "?"
-
-
-def _family(host: str) -> socket.AddressFamily:
-    return socket.AF_INET6 if ":" in host else socket.AF_INET
