@@ -234,8 +234,10 @@ def test_an_unknown_service_class(run, fleet) -> None:
 
 
 def in_flight(client: Any) -> int:
-    pool = client._backend._cluster.connections
-    return sum(channel.in_flight for state in pool._addresses.values() for channel in state.channels)
+    """Count the requests to stores. After a call has given up, PD is asked for the leader in the background."""
+    addresses = client._backend._cluster.connections._addresses
+    stores = [state for address, state in addresses.items() if address.startswith("store-")]
+    return sum(channel.in_flight for state in stores for channel in state.channels)
 
 
 def test_the_deadline_ends_all_parallel_requests(run, fleet, world) -> None:
