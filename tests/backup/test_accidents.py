@@ -43,6 +43,7 @@ def commands(heading, replacements=()):
     return [shlex.split(line)[1:] for line in text.splitlines()]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_wrong_delete(db):
     users = fill(db, declare("user"))
     save, beside, replace = commands("A wrong delete", {"10m": db.current_timestamp()})
@@ -56,6 +57,7 @@ def test_a_wrong_delete(db):
     assert_whole(db, users)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_lost_cluster(data, place, db, tmp_path):
     old = data.filled(raw=0)
     with pytikv.TransactionClient.connect(old) as lost:
@@ -74,6 +76,7 @@ def test_a_lost_cluster(data, place, db, tmp_path):
     assert Sequence("orders").next(db) > max(known)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_damaged_backup(data, db, tmp_path):
     old = data.new()
     with pytikv.TransactionClient.connect(old) as lost:

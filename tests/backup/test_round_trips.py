@@ -52,6 +52,7 @@ def test_a_backup_holds_both_kinds(data, folder):
 
 @pytest.mark.process
 @pytest.mark.parametrize("way", ["to the server", "from the server", "between keyspaces"])
+@pytest.mark.long(after=3, on_tikv=True)
 def test_between_embedded_stores_and_keyspaces(data, keyspaces, move, way):
     source = data.filled(data.new() if way == "to the server" else keyspaces())
     target = data.new() if way == "from the server" else keyspaces()

@@ -102,13 +102,13 @@ assert len(list_backups("s3://backups/options", storage_options=options)) == 1
     subprocess.run([sys.executable, "-c", program, keyspaces()], env=s3.environment, check=True, timeout=100)
 
 
-@pytest.mark.long
+@pytest.mark.long(on_tikv=True)
 def test_an_empty_shell_variable_is_refused(s3, keyspaces):
     done = s3.run("backup", "s3://backups//night", "--url", keyspaces())
     assert (done.returncode, "is a shell variable empty?" in done.stderr) == (2, True)
 
 
-@pytest.mark.long
+@pytest.mark.long(on_tikv=True)
 def test_a_missing_bucket_is_not_created(s3, keyspaces):
     done = s3.run("backup", "s3://typo/night", "--url", keyspaces())
     assert done.returncode == 1

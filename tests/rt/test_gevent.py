@@ -81,7 +81,6 @@ if "close" in sys.argv:
 
 
 @pytest.mark.parametrize(("first", "second", "end"), [(PATCH, IMPORT, "exit"), (IMPORT, PATCH, "close")])
-@pytest.mark.long(after=1)
 def test_clients_work_in_greenlets(start_server: Callable[..., Any], first: str, second: str, end: str) -> None:
     server = start_server()
     command = [sys.executable, "-W", "ignore", "-c", f"{first}\n{second}\n{PROGRAM}", server.url, end]
