@@ -80,6 +80,20 @@ def late():
 """
 
 
+# At exit, Python empties the modules that are still referenced, the newest first. Those that `connect` imports are newer
+# than the module that holds the transaction, as a test module does in pytest.
+OPEN_TRANSACTION = """
+import sys, types
+from pytikv import TransactionClient
+
+holder = sys.modules["holder"] = types.ModuleType("holder")
+with TransactionClient.connect(sys.argv[1]) as db:
+    holder.txn = db.begin(pessimistic=True)
+    holder.txn.get_for_update(b"k")
+sys.kept = list(sys.modules.values())
+"""
+
+
 def run(code: str, url: str) -> str:
     program = subprocess.run([sys.executable, "-c", code, url], capture_output=True, text=True, timeout=60, check=False)
     assert (program.returncode, program.stderr) == (0, "")
@@ -115,3 +129,7 @@ def test_asyncio_after_the_main_thread_has_ended(tmp_path: Path, start: str) -> 
     run(AFTER_THE_MAIN_THREAD + start, f"embedded://{tmp_path}/db")
     with pytikv.TransactionClient.connect(f"embedded://{tmp_path}/db") as db:
         assert db.snapshot().get(b"2/599") == b"v"
+
+
+def test_a_transaction_with_locks_is_dropped_at_the_end_without_a_traceback() -> None:
+    run(OPEN_TRANSACTION, "embedded://:memory:")

@@ -6,6 +6,7 @@ guard gets the class `Disarmed` when the transaction ends, so no code runs when 
 
 from __future__ import annotations
 
+import sys
 import warnings
 
 from pytikv.client.txn import engine
@@ -37,13 +38,14 @@ class DropGuard(Disarmed):
     __slots__ = ()
 
     def __del__(self) -> None:
-        # Ctrl-C may have come before `__init__`. At interpreter exit `warnings` may be gone.
-        if not hasattr(self, "_pipeline") or warnings is None:
+        # Ctrl-C may have come before `__init__`. At interpreter exit the modules may be gone.
+        if not hasattr(self, "_pipeline") or sys is None or warnings is None:
             return
         # The transaction goes on in the parent process.
         if self._depth != forks.depth:
             return
-        if self._locks is not None:
+        # At exit no heartbeat runs any more, and its module may be empty.
+        if self._locks is not None and not sys.is_finalizing():
             self._locks.end_beat()
         if len(self._buffer) or (self._pipeline is not None and self._pipeline.has_flushed):
             text = f"transaction {self._start_ts} was neither committed nor rolled back"
