@@ -54,6 +54,10 @@ def test_clean_server(clean_tikv_server, again):
     with pytikv.TransactionClient.connect(clean_tikv_server.url) as db, db.begin() as txn:
         txn.insert(b"k", b"v")
 
+def test_raw_client_beside_the_fixture(tikv_db):
+    with pytikv.RawClient.connect(tikv_db) as kv:
+        kv.put(b"k", b"v")
+
 def test_names():
     from pytikv import testing
     assert all(getattr(testing, name) for name in testing.__all__)
@@ -79,7 +83,7 @@ def test_fixtures_in_a_separate_project(tmp_path: Path) -> None:
         str(tmp_path),
     ]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=100, check=False)
-    assert "10 passed, 1 error" in done.stdout, done.stdout + done.stderr
+    assert "11 passed, 1 error" in done.stdout, done.stdout + done.stderr
     assert "the test left behind: thread 'forgotten'" in done.stdout
 
 
@@ -168,3 +172,5 @@ def test_calls_to_a_paused_server_end_by_their_deadline() -> None:
             client.get(b"k")
         server.resume()
         assert client.with_options(timeout=10.0).get(b"k") == b"v"
+        server.pause()
+        assert server.stop() == 0

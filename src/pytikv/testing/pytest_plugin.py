@@ -5,11 +5,11 @@
   the test: `async with async_tikv_db as db`.
 * `tikv_server`: a development server in its own process, with `.url`, `.client(**options)` and `.restart()`. There is
   one per session, and tests share its data: use separate keys, or call `.clear()`.
-* `clean_tikv_server`: the same server, emptied before the test.
+* `clean_tikv_server`: the same server, running and emptied before the test.
 * `tikv_cluster`, `async_tikv_cluster`: a cluster of PD and three stores as processes, one per session. Tests can kill
   and pause its servers. The cluster is healed before each test. Tests share its data, so use separate keys.
-* `pytikv_leak_guard`: fails a test that leaves behind a thread, a socket or an unfinished asyncio task. Use it in an
-  autouse fixture in your conftest.
+* `pytikv_leak_guard`: fails a test that leaves behind a thread, a socket or an unfinished asyncio task. To guard
+  all tests, request it in an autouse fixture in your conftest.
 
 The ini option `pytikv_api_version` (`1`, `1ttl` or `2`) sets the API version of all these stores. Without the option,
 the embedded stores have version 2, and the server and the cluster version 1.
@@ -19,6 +19,7 @@ With `--pytikv-binaries=DIR`, or the ini option `pytikv_binaries`, all these sto
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager, closing
 from pathlib import Path
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
 
 
 _MEMORY = "embedded://:memory:"
+_NUMBERS = itertools.count(1)
 _OPTION = "pytikv_api_version"
 _BINARIES = "pytikv_binaries"
 _EMBEDDED_OPTIONS = {"": "", "1": "?api_version=1", "1ttl": "?api_version=1&ttl=true", "2": "?api_version=2"}
@@ -96,11 +98,15 @@ def _real_stores(pytestconfig: pytest.Config) -> Iterator[RealStores | None]:
 
 
 @pytest.fixture
-def _new_url(pytestconfig: pytest.Config, _real_stores: RealStores | None) -> Iterator[Callable[[], str]]:
+def _new_url(request: pytest.FixtureRequest, _real_stores: RealStores | None) -> Iterator[Callable[[], str]]:
     """A function that returns the URL of an empty store for this test."""
-    version = _api_version(pytestconfig)
+    # The guard must end after the clients, whatever the order of the test's arguments.
+    if "pytikv_leak_guard" in request.fixturenames:
+        request.getfixturevalue("pytikv_leak_guard")
+    version = _api_version(request.config)
     if _real_stores is None:
-        yield lambda: _MEMORY + _EMBEDDED_OPTIONS[version]
+        # With a name, the test can open further clients of the store, as it can with real servers.
+        yield lambda: f"{_MEMORY}pytest{next(_NUMBERS)}{_EMBEDDED_OPTIONS[version]}"
         return
     with ExitStack() as stack:
         yield lambda: stack.enter_context(_real_stores.empty(version or "2"))
@@ -174,7 +180,8 @@ def tikv_server(pytestconfig: pytest.Config, _real_stores: RealStores | None) ->
 
 @pytest.fixture
 def clean_tikv_server(tikv_server: ServerProcess | RealServer) -> ServerProcess | RealServer:
-    """The session's development server, emptied."""
+    """The session's development server, emptied. It runs, even if an earlier test has paused or killed it."""
+    tikv_server.heal()
     tikv_server.clear()
     return tikv_server
 

@@ -35,7 +35,7 @@ class RealServer:
         return self._cluster.client(**options)
 
     def clear(self) -> None:
-        """Delete all data, raw and transactional."""
+        """Delete all data, raw and transactional, and all locks."""
         wipe(self.url, self._cluster.launcher.description.api_version)
 
     def start(self) -> None:
@@ -62,6 +62,10 @@ class RealServer:
         """Resume paused servers."""
         for server in self._servers:
             server.resume()
+
+    def heal(self) -> None:
+        """Resume the servers if they are paused, and start them again if they have ended."""
+        self._cluster.heal()
 
     def restart(self, *, kill: bool = False) -> None:
         """Stop the servers, with SIGKILL if `kill`, and start them again with their data and addresses."""

@@ -75,7 +75,7 @@ class ServerProcess:
         return pytikv.RawClient.connect(self.url, **options)
 
     def clear(self) -> None:
-        """Delete all data, raw and transactional."""
+        """Delete all data, raw and transactional, and all locks."""
         wipe(self.url, self._api_version)
 
     # --- the process --------------------------------------------------------------------------------------------------
@@ -113,6 +113,8 @@ class ServerProcess:
         """Stop the process with SIGTERM and return its exit code."""
         process = self._running()
         process.terminate()
+        # A paused process does not handle SIGTERM.
+        process.send_signal(signal.SIGCONT)
         try:
             code = process.wait(_STOP_SECONDS)
         except subprocess.TimeoutExpired:
@@ -135,6 +137,14 @@ class ServerProcess:
     def resume(self) -> None:
         """Resume a paused process."""
         os.kill(self.pid, signal.SIGCONT)
+
+    def heal(self) -> None:
+        """Resume the process if it is paused, and start it again if it has ended."""
+        if self._process is not None and self._process.poll() is None:
+            self.resume()
+            return
+        self._forget()
+        self.start()
 
     def restart(self, *, kill: bool = False, pd_address: str | None = None) -> None:
         """Stop the process, with SIGKILL if `kill`, and start it again with its data.

@@ -2,19 +2,28 @@
 
 from __future__ import annotations
 
+import contextlib
+
 import pytikv
+from pytikv.codec.api import ABOVE_ALL
 
 __all__ = ["wipe"]
 
-_LAST_KEY = b"\xff" * 64  # with API v1, transactional ranges need an end
-
 
 def wipe(url: str, api_version: str) -> None:
-    """Delete all data, raw and transactional. `api_version` is "1", "1ttl" or "2"."""
+    """Delete all data, raw and transactional, and all locks. `api_version` is "1", "1ttl" or "2"."""
     number = 2 if api_version == "2" else 1
     # A store in v1ttl mode does not support transactions.
     if api_version != "1ttl":
-        with pytikv.TransactionClient.connect(url, api_version=number) as db:
-            db.delete_range(b"", _LAST_KEY)
+        # Nor does a store with API v1 that was split at a raw key. If it has such data, the raw delete below says so.
+        with pytikv.TransactionClient.connect(url, api_version=number) as db, contextlib.suppress(pytikv.ConfigError):
+            _wipe_transactions(db)
     with pytikv.RawClient.connect(url, api_version=number) as client:
         client.delete_range(b"", b"")
+
+
+def _wipe_transactions(db: pytikv.TransactionClient) -> None:
+    db.delete_range(b"", ABOVE_ALL)
+    # Pessimistic locks survive a range delete. Resolving them may write rollback records.
+    if db.resolve_locks().items:
+        db.delete_range(b"", ABOVE_ALL)

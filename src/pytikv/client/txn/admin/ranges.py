@@ -2,8 +2,8 @@
 
 `delete_range` removes every version of every key region by region, through Raft. `unsafe_destroy_range` removes the
 files directly on each store. Both leave no tombstones: reads at any timestamp find nothing, or only a part, and locks
-in the range are gone. Use them for data that nobody needs; they cannot be undone. After a failure a part may be
-removed: repeat the call.
+in the range are gone, except pessimistic ones. Use them for data that nobody needs; they cannot be undone. After a
+failure a part may be removed: repeat the call.
 
 In API v1 the stores do not accept an open end, so the caller must give an end, and for `unsafe_destroy_range` also a
 start.
