@@ -80,8 +80,8 @@ def late():
 """
 
 
-# At exit, Python empties the modules that are still referenced, the newest first. Those that `connect` imports are newer
-# than the module that holds the transaction, as a test module does in pytest.
+# At exit, Python empties the modules that are still referenced, the newest first. Those that `connect` imports are
+# newer than the module that holds the transaction, as a test module does in pytest.
 OPEN_TRANSACTION = """
 import sys, types
 from pytikv import TransactionClient
