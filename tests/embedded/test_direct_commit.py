@@ -73,3 +73,12 @@ def test_an_option_is_served_like_in_the_protocol_or_leaves_the_commit_to_it(nam
         assert (3 in sizes) is (name in direct_commit.SERVED_OPTIONS)
         monkeypatch.setattr(embedded_txn, "may_be_direct", lambda *_: False)
         assert committed(db, b"second_", name) == changes
+
+
+@pytest.mark.parametrize("name", ["commit_ts_check", "commit_wait_until"])
+def test_an_option_that_refuses_the_commit_is_obeyed(name):
+    with pytikv.TransactionClient.connect("embedded://:memory:") as db:
+        refusals = {"commit_ts_check": lambda ts: False, "commit_wait_until": db.current_timestamp() + (1 << 40)}
+        with pytest.raises(pytikv.TikvError) as caught, db.begin(**{name: refusals[name]}) as txn:
+            txn.put(b"k", b"v")
+        assert (caught.value.outcome, db.snapshot().get(b"k")) == (pytikv.Outcome.NOT_APPLIED, None)

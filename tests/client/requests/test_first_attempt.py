@@ -15,6 +15,7 @@ from pytikv.client.connections.slots import NoFreeConnection
 from pytikv.client.requests.remote_view import RemoteView
 from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+from pytikv.tools.simulation.fleet import store_name
 from pytikv.wire.errors import ConnectionLost, MessageTooLarge, RpcError, Status
 from tests.support.scenes import play
 
@@ -53,8 +54,29 @@ SETTINGS = {
     "context": ({"priority": "low"}, lambda: pytikv.context(tenant_id="a", priority="high", trace_id="1" * 32)),
     "token": ({}, lambda: pytikv.context(user_token="secret")),
     "service class": ({"sla": {"quick": 0.4}, "service_class": "quick"}, contextlib.nullcontext),
+    "follower": ({"replica_read": "follower"}, contextlib.nullcontext),
+    "hedged": ({"hedge_after_ms": 50}, contextlib.nullcontext),
+    "forwarded": ({"forwarding": True}, contextlib.nullcontext),
+    "doubted store": ({}, contextlib.nullcontext),
+    "unreachable store": ({}, contextlib.nullcontext),
+    "slow store": ({"replica_read": "prefer_leader"}, contextlib.nullcontext),
 }
 CALLS = {"get": lambda kv: kv.get(b"a"), "put": lambda kv: kv.put(b"a", b"new")}
+
+
+async def prepare(scene, kv, setting):
+    """Bring the leader's store into the state that the setting names."""
+    stores = kv._backend._cluster.stores
+    if setting == "forwarded":
+        scene.world.network.refuse(["client"], [store_name(1)])
+        await kv.get(b"a")
+        assert stores.entry(1).forwarder
+    elif setting == "doubted store":
+        stores.entry(1).doubt()
+    elif setting == "unreachable store":
+        stores.mark_unreachable(1, scene.now)
+    elif setting == "slow store":
+        stores.mark_slow(1, scene.now, 60.0)
 
 
 async def observe(scene, setting, fault):
@@ -79,11 +101,13 @@ async def observe(scene, setting, fault):
     for call in CALLS.values():
         kv = await scene.connect(interceptors=(interfere,), **options)
         await kv.put(b"a", b"old")
+        await prepare(scene, kv, setting)
         due[:] = [FAULTS[fault]()]
         with block():
             limit = scene.now + (0.1 if fault == "cancelled" else 99)
             result, took_s = await scene.attempt(scene.rt.with_deadline(call(kv), limit))
         due.clear()
+        scene.world.network.heal()
         stores = [(store.failures, store.is_doubted) for store in kv._backend._cluster.stores.entries()]
         seen.append((repr(result), getattr(result, "outcome", None), round(took_s, 4), stores))
     return seen

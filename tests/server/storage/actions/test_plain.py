@@ -3,7 +3,8 @@
 import contextlib
 from unittest import mock
 
-from hypothesis import example, given, settings
+import pytest
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pytikv.codec import memcomparable
@@ -25,6 +26,9 @@ TIMES = st.integers(1, 8)
 VALUES = st.sampled_from([b"", b"v", b"v\x01v", bytes(255), bytes(256)])
 OPS = st.sampled_from([Op.Put] * 6 + [Op.Del, Op.Insert] * 2 + [Op.Lock, Op.CheckNotExists])
 ASSERTIONS = st.sampled_from([0] * 14 + [kvrpcpb.Exist, kvrpcpb.NotExist])
+# Before a "marked" commit, a transaction that began at the commit_ts is rolled back, which marks async commit locks.
+COMMITS = ["commit", "commit of repeated keys", "commit of marked keys", "commit with a marked last key"]
+ENDS = st.sampled_from([*COMMITS, *["commit"] * 3, "rollback", "protected rollback", "repeat", "none"])
 
 
 @st.composite
@@ -39,6 +43,7 @@ def transactions(draw):
     props = TransactionProperties(
         start_ts,
         primary,
+        for_update_ts=draw(st.sampled_from([0] * 5 + [start_ts + 1])),
         commit_kind=draw(st.sampled_from(CommitKind)),
         max_commit_ts=draw(st.sampled_from([0, 0, start_ts + 2])),
         lock_ttl_ms=draw(st.sampled_from([0, 3000])),
@@ -49,8 +54,7 @@ def transactions(draw):
         txn_source=draw(st.sampled_from([0, 7])),
     )
     secondaries = tuple(key for key in keys if key != primary) if props.commit_kind is CommitKind.ASYNC else None
-    end = draw(st.sampled_from(["commit"] * 4 + ["rollback", "protected rollback", "repeat", "none"]))
-    return props, mutations, secondaries, end, start_ts + draw(st.integers(1, 4)), draw(TIMES)
+    return props, mutations, secondaries, draw(ENDS), start_ts + draw(st.integers(1, 4)), draw(TIMES)
 
 
 class Store:
@@ -74,7 +78,7 @@ class Store:
         def publish(keys, lock):
             return max(lock.min_commit_ts, max_ts + 1)
 
-        is_one_pc = props.commit_kind is CommitKind.ONE_PC
+        is_one_pc = props.commit_kind is CommitKind.ONE_PC and not props.is_pessimistic
         if self.is_quick and is_one_pc and plain.are_free(reader, props.start_ts, mutations):
             commit_ts = max(props.min_commit_ts, props.start_ts + 1, max_ts + 1)
             if not 0 < props.max_commit_ts < commit_ts:
@@ -86,13 +90,16 @@ class Store:
         keys = [mutation.key for mutation in mutations]
         for _ in range(2 if end == "repeat" else 1):
             self.run(props.start_ts, lambda *state: self.prewrite(*state, props, mutations, secondaries, max_ts))
-        if end == "commit":
-            self.run(props.start_ts, lambda *state: commit.commit_all(*state, keys, commit_ts))
+        if "marked" in end:
+            self.roll_back(commit_ts, keys[-1:] if "last" in end else keys, protects=True)
+        if end in COMMITS:
+            named = keys * 2 if "repeated" in end else keys
+            self.run(props.start_ts, lambda *state: commit.commit_all(*state, named, commit_ts))
         elif end.endswith("rollback"):
-            protects = end != "rollback"
-            self.run(
-                props.start_ts, lambda *state: [cleanup(*state, key, 0, protect_rollback=protects) for key in keys]
-            )
+            self.roll_back(props.start_ts, keys, protects=end != "rollback")
+
+    def roll_back(self, start_ts, keys, *, protects):
+        self.run(start_ts, lambda *state: [cleanup(*state, key, 0, protect_rollback=protects) for key in keys])
 
 
 @contextlib.contextmanager
@@ -104,19 +111,40 @@ def only_general_code():
         yield
 
 
-def put(start_ts, end):
-    mutations = [Mutation(Op.Put, memcomparable.encode(b"a"), b"v")]
-    return TransactionProperties(start_ts, b"a"), mutations, None, end, start_ts + 1, 1
-
-
-# A late prewrite meets its rollback, which is only a mark in the record of another transaction.
-@example([put(1, "commit"), put(2, "rollback"), put(2, "commit")])
-@settings(max_examples=80)
-@given(st.lists(transactions(), min_size=1, max_size=6))
-def test_results_and_records_are_those_of_the_general_code(history):
+def compare(history):
     quick, general = Store(is_quick=True), Store(is_quick=False)
     for transaction in history:
         quick.play(*transaction)
         with only_general_code():
             general.play(*transaction)
         assert quick.log == general.log
+
+
+@pytest.mark.parametrize("examples", [60, pytest.param(600, marks=pytest.mark.long)])
+def test_results_and_records_are_those_of_the_general_code(examples):
+    settings(max_examples=examples)(given(st.lists(transactions(), min_size=1, max_size=6))(compare))()
+
+
+def put(start_ts, end="commit", keys=(b"a",), op=Op.Put, assertion=0, **options):
+    mutations = [Mutation(op, memcomparable.encode(key), b"v", assertion) for key in keys]
+    props = TransactionProperties(start_ts, b"a", **options)
+    return props, mutations, keys[1:] if props.commit_kind is CommitKind.ASYNC else None, end, start_ts + 1, 1
+
+
+RARE_CASES = {
+    "a rollback that is only a mark in another record": [put(1), put(2, "rollback"), put(2)],
+    "an insert over an older value": [put(1), put(5, op=Op.Insert)],
+    "a conflict on a key below the first one": [put(5), put(1, keys=(b"b", b"a"))],
+    "a false assertion": [put(1, assertion=kvrpcpb.Exist, assertion_level=kvrpcpb.AssertionLevel.Strict)],
+    "a last lock with a higher min_commit_ts": [
+        put(1, "none", keys=(b"c",), min_commit_ts=5),
+        put(1, keys=(b"a", b"b", b"c"), min_commit_ts=2),
+    ],
+    "a pessimistic prewrite": [put(1, keys=(b"a", b"b"), for_update_ts=2)],
+    **{end: [put(1, end, keys=(b"a", b"b", b"c"), commit_kind=CommitKind.ASYNC)] for end in COMMITS},
+}
+
+
+@pytest.mark.parametrize("case", RARE_CASES)
+def test_so_are_those_of_cases_that_are_seldom_generated(case):
+    compare(RARE_CASES[case])
