@@ -233,11 +233,10 @@ def test_an_unknown_service_class(run, fleet) -> None:
 # --- ends -------------------------------------------------------------------------------------------------------------
 
 
-def in_flight(client: Any) -> int:
-    """Count the requests to stores. After a call has given up, PD is asked for the leader in the background."""
+def in_flight(client: Any, prefix: str = "") -> int:
     addresses = client._backend._cluster.connections._addresses
-    stores = [state for address, state in addresses.items() if address.startswith("store-")]
-    return sum(channel.in_flight for state in stores for channel in state.channels)
+    states = [state for address, state in addresses.items() if address.startswith(prefix)]
+    return sum(channel.in_flight for state in states for channel in state.channels)
 
 
 def test_the_deadline_ends_all_parallel_requests(run, fleet, world) -> None:
@@ -250,7 +249,8 @@ def test_the_deadline_ends_all_parallel_requests(run, fleet, world) -> None:
         with pytikv.deadline(0.2), pytest.raises(pytikv.DeadlineExceeded):
             await client.batch_get(keys)
         assert rt.now() - began == pytest.approx(0.2, abs=0.001)
-        assert in_flight(client) == 0
+        # PD is asked for the leader in the background.
+        assert in_flight(client, "store-") == 0
         fleet.seen.clear()
         await rt.sleep(5.0)
         assert [seen.method for seen in fleet.seen if seen.method.startswith("Raw")] == []
