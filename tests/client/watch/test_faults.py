@@ -243,6 +243,20 @@ def test_many_lost_locks_from_before_a_watch_cost_one_warning_and_no_more_delay_
     assert caplog.text.count("stands still without a lock") == 1
 
 
+def test_a_lost_lock_from_before_the_safe_point_does_not_end_the_watch(play):
+    async def test(scene):
+        async with scene.db.watch(b"other"):
+            await scene.rt.sleep(1)
+            lose_lock(scene, b"order_1")
+            await scene.rt.sleep(2)
+            scene.server.pd.advance_txn_safe_point(scene.ts())
+            async with scene.db.watch(b"order_") as watch:
+                for _ in range(3):
+                    assert len(await scene.up_to(watch, scene.set(b"order_2"))) == 1
+
+    play(test)
+
+
 def test_a_watch_advances_and_tells_the_reason_while_no_remedy_reaches_the_lock(play, monkeypatch):
     async def in_vain(backend, locks):
         pass

@@ -1,11 +1,14 @@
 """A watch goes on after a rollback without a record, whose lock TiKV's change feed keeps counting."""
 
+import contextlib
+
 import pytest
 
 import pytikv
 from pytikv.client.txn.writes import committer
 from pytikv.client.watch import stalls
 from tests.client.watch.conftest import QUICK, read_up_to, write
+from tests.support.places import _leave_locks
 from tests.support.waiting import until
 
 TAKEN = b"z_taken"
@@ -90,6 +93,19 @@ def test_the_store_counts_the_lock_for_a_later_subscription(new_place, quick, ot
                 for _ in range(2):
                     read_up_to(other, db.current_timestamp())
                 assert (watch.poll(), watch.resume_ts) == (None, lost_ts)
+
+
+@pytest.mark.parametrize("begins_later", [False, True])
+def test_a_watch_goes_on_after_a_range_delete_has_removed_a_lock(db, begins_later):
+    with contextlib.ExitStack() as stack:
+        if not begins_later:
+            watch = stack.enter_context(db.watch(b"order_"))
+            read_up_to(watch, db.current_timestamp())
+        _leave_locks(db, [b"order_1"])
+        db.delete_range(b"order_", b"order_2")
+        if begins_later:
+            watch = stack.enter_context(db.watch(b"order_"))
+        assert keys_up_to(watch, write(db, {b"order_2": b"placed"})) == [b"order_2"]
 
 
 def test_a_given_start_ts_leaves_no_lost_lock(db, monkeypatch):

@@ -99,12 +99,14 @@ async def test_later_one_phase_commits_are_above_the_resolved_timestamp(scene):
 
 
 @in_scene()
-async def test_a_deleted_range_frees_the_resolved_timestamp(scene):
+async def test_a_lock_in_a_deleted_range_counts_until_its_rollback(scene):
     call = await scene.watch()
     deleted_ts, _ = scene.prewrite([(b"a", b"1")])
     kept_ts, _ = scene.prewrite([(b"b", b"1")])
     assert resolved_of(await call.read())[-1] == deleted_ts
     scene.execute("KvDeleteRange", kvrpcpb.DeleteRangeRequest(start_key=b"a", end_key=b"b"))
+    assert resolved_of(await call.read())[-1] == deleted_ts
+    scene.rollback([b"a"], deleted_ts)
     assert resolved_of(await call.read())[-1] == kept_ts
 
 

@@ -1,9 +1,10 @@
 """The locks that a feed still counts after they were removed. This imitates a fault of TiKV 8.5.
 
 TiKV's feed ignores the removal of a lock, and forgets the lock when it sees the transaction's record for that key. But
-an unprotected rollback writes no record if another transaction has committed the key at exactly this start_ts. The
-*lost* lock then holds the resolved timestamp back until a protected rollback rewrites that record, another transaction
-locks the key, or the region's last subscription ends. All subscriptions of a region share the count, also later ones.
+a range delete writes no record, and neither does an unprotected rollback if another transaction has committed the key
+at exactly this start_ts. The *lost* lock then holds the resolved timestamp back until a protected rollback writes the
+record, another transaction locks the key, or the region's last subscription ends. All subscriptions of a region share
+the count, also later ones.
 
 Source: TiKV components/cdc/src/delegate.rs (sink_data, push_lock, pop_lock).
 """
@@ -12,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from pytikv.server.engine.interface import CF_LOCK, CF_WRITE, DELETE, PUT, Modify
+from pytikv.server.engine.interface import CF_LOCK, CF_WRITE, DELETE, DELETE_RANGE, PUT, Modify
 from pytikv.server.feed.rows import CHANGING_LOCKS
 from pytikv.server.mvcc.keys import TS_BYTES, TS_MAX, data_key
 from pytikv.server.mvcc.records import decode_lock
@@ -46,7 +47,10 @@ class LostLocks:
         for kind, cf, key, data in modifies:
             if cf != CF_LOCK:
                 continue
-            if kind == PUT and data[:1] in CHANGING_LOCKS:
+            if kind == DELETE_RANGE:
+                inside = [locked for locked in self._present if key <= locked and (not data or locked < data)]
+                removed.update((locked, self._present.pop(locked)) for locked in inside)
+            elif kind == PUT and data[:1] in CHANGING_LOCKS:
                 self._present[key] = data
                 self._lost.pop(key, None)
             elif (lock := self._present.pop(key, None)) is not None and kind == DELETE:
