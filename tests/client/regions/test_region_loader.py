@@ -7,7 +7,7 @@ import pytest
 from pytikv.client.regions.cache import RegionCache
 from pytikv.client.regions.loader import RegionLoader
 from pytikv.client.regions.stores import CachedStore
-from pytikv.errors import RegionUnavailable
+from pytikv.errors import DeadlineExceeded, RegionUnavailable
 from pytikv.types import Peer, Region
 
 PEERS = (Peer(1, 1),)
@@ -97,6 +97,21 @@ def test_a_lasting_gap_raises_at_the_deadline(fake_rt, pd, loader) -> None:
     with pytest.raises(RegionUnavailable):
         fake_rt.run(loader.locate(b"e", until))
     assert fake_rt.now() <= until
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+@pytest.mark.parametrize(("late", "kind"), [(1, DeadlineExceeded), (5, RegionUnavailable)])
+def test_a_gap_is_named_although_the_last_request_had_no_time(fake_rt, pd, loader, reverse, late, kind) -> None:
+    def run_out_of_time() -> None:
+        if pd.asked.count("region") == late:
+            raise DeadlineExceeded("no time left")
+
+    pd.regions.pop(2)
+    pd.on_ask = run_out_of_time
+    locate = loader.locate_end if reverse else loader.locate
+    with pytest.raises(kind, match="no time left") as raised:
+        fake_rt.run(locate(b"e", fake_rt.now() + 2))
+    assert ("PD does not know the region" in str(raised.value)) is (kind is RegionUnavailable)
 
 
 @pytest.mark.parametrize("reverse", [False, True])

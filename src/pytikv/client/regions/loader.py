@@ -16,20 +16,22 @@ A store that does not respond cannot say that it has lost a region, so `check_le
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Awaitable, Callable
-from typing import Final
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any, Final, TypeVar
 
 from pytikv.client.connections import backoff
 from pytikv.client.connections.backoff import Backoffer, RetryRules
 from pytikv.client.connections.shared_loads import SharedLoads
 from pytikv.client.pd.client import PdClient
 from pytikv.client.regions.cache import CachedRegion, RegionCache
-from pytikv.errors import ClientClosed, TikvError
+from pytikv.errors import ClientClosed, DeadlineExceeded, TikvError
 from pytikv.observe.telemetry import as_step, forget_record
 from pytikv.rt.interface import Runtime
 from pytikv.types import Region
 
 __all__ = ["RegionLoader"]
+
+T = TypeVar("T")
 
 _AHEAD: Final = 128
 _HIGH_KEY: Final = b"\xff" * 256
@@ -77,7 +79,7 @@ class RegionLoader:
             if hint is not None and request_key[0] == "cold":
                 request_key = ("outdated", hint.start_key)
             load = self._loads.run(request_key, lambda: self._load(key, deadline, until), deadline)
-            asked, old = await as_step(self._rt.now, "region_load", "reload" if hint is not None else "miss", load)
+            asked, old = await self._step("reload" if hint is not None else "miss", load, backoffer)
             region = self._regions.locate(key, self._rt.now())
             if region is not None:
                 return region
@@ -87,6 +89,15 @@ class RegionLoader:
                 if old is not None and backoffer.uses(backoff.REGION_MISS):
                     return old
                 await backoffer.backoff(backoff.REGION_MISS, "PD does not know the region yet")
+
+    async def _step(self, reason: str, load: Coroutine[Any, Any, T], backoffer: Backoffer) -> T:
+        try:
+            return await as_step(self._rt.now, "region_load", reason, load)
+        except DeadlineExceeded as error:
+            # The last request has little time, but the call has spent its time on waiting for the region.
+            if backoffer.uses(backoff.REGION_MISS):
+                raise backoffer.exhausted(error) from None
+            raise
 
     async def _load(self, key: bytes, deadline: float, until: bytes | None) -> tuple[bytes, CachedRegion | None]:
         """Load a region from PD into the cache.
@@ -110,7 +121,7 @@ class RegionLoader:
             if self.before_load is not None:
                 await self.before_load(backoffer)
             load = self._below(key, deadline) if key else self._last(deadline)
-            old = self._take(await as_step(self._rt.now, "region_load", "miss", load))
+            old = self._take(await self._step("miss", load, backoffer))
             region = self._regions.locate_end(key, self._rt.now())
             if region is not None:
                 return region
