@@ -132,3 +132,35 @@ def test_the_leader_of_a_new_region_is_found_and_can_be_kept_or_moved(tikv_clust
     monkeypatch.setattr("pytikv.cluster.launcher._REPORT_S", 0.0)
     with pytest.raises(ClusterError, match="there is no region 99999"):
         tikv_cluster.leader(99999)
+
+
+def test_a_region_is_waited_for_while_pd_has_a_gap(tikv_cluster, monkeypatch):
+    launcher = tikv_cluster.launcher
+    region_id = tikv_cluster.split([b"gap 1", b"gap 2"])[-1]
+    launcher.region(region_id)
+    others = [region for region in launcher.pd("regions")["regions"] if region["id"] != region_id]
+    pd, late = launcher.pd, [{"regions": others}] * 3
+    monkeypatch.setattr("pytikv.cluster.launcher._REPORT_S", 0.0)
+    monkeypatch.setattr(launcher, "pd", lambda path: late.pop() if late else pd(path))
+    assert launcher.region(region_id)["id"] == region_id
+
+
+@pytest.mark.parametrize("refusal", [None, "unhealthy"], ids=["dropped", "refused"])
+def test_a_transfer_is_ordered_again_until_the_store_leads(tikv_cluster, monkeypatch, refusal):
+    launcher = tikv_cluster.launcher
+    region_id = launcher.region(None)["id"]
+    other = next(store for store in tikv_cluster.stores if store.name != tikv_cluster.leader().name)
+    pd, lost = launcher.pd, []
+
+    def lose_the_first_order(path, *args):
+        if path != "operators" or lost:
+            return pd(path, *args)
+        lost.append(args)
+        if refusal:
+            raise ClusterError(refusal)
+        return None
+
+    monkeypatch.setattr(launcher, "pd", lose_the_first_order)
+    tikv_cluster.transfer_leader(region_id, other)
+    assert lost
+    assert tikv_cluster.leader().name == other.name

@@ -44,7 +44,7 @@ class Faults:
         yield from (self.pause_leader, self._cluster.heal, self.kill_everything)
 
     def split(self):
-        # A new leader of PD may lack regions until their next report, which takes up to a minute.
+        # A new leader of PD lacks the regions of a recent split until their next report, for up to a minute.
         with pytikv.TransactionClient.connect(self._cluster.url, timeout=PATIENCE_S) as db:
             self._regions += db.split([self._borders.pop(), self._borders.pop()])
 

@@ -8,7 +8,6 @@ end of its log.
 from __future__ import annotations
 
 import contextlib
-import functools
 import shutil
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -34,6 +33,7 @@ from pytikv.cluster.processes import Processes
 from pytikv.cluster.proxies import Proxies, need_psutil
 from pytikv.cluster.readiness import (
     can_catch_up,
+    has_gap,
     leader_of,
     missing_replicas,
     missing_stores,
@@ -268,14 +268,16 @@ class Launcher:
     def region(self, region_id: int | None) -> Mapping[str, Any]:
         """Return the given region, or by default the first region.
 
-        Waits a few seconds for the report of a split. Raises ClusterError.
+        Waits a few seconds for the report of a split, and up to `timeout` while PD has a gap. Raises ClusterError.
         """
-        deadline = time.monotonic() + _REPORT_S
+        began = time.monotonic()
         while True:
-            for region in self.regions().get("regions") or ():
+            regions = self.regions().get("regions") or ()
+            for region in regions:
                 if region["id"] == region_id or (region_id is None and not region["start_key"]):
                     return dict(region)
-            if time.monotonic() > deadline:
+            # A new leader of PD lacks the regions of a recent split until their next report, for up to a minute.
+            if time.monotonic() > began + (self.timeout if has_gap(regions) else _REPORT_S):
                 raise ClusterError(
                     "PD knows no first region" if region_id is None else f"there is no region {region_id}"
                 )
@@ -308,29 +310,29 @@ class Launcher:
 
     def transfer_leaders(self, region_ids: Sequence[int], store_id: int) -> None:
         """Make a store the leader of regions, and wait for the transfers. Raises ClusterError."""
-        for region_id in region_ids:
-            self.wait(functools.partial(self._order_transfer, region_id, store_id))
 
         def missing() -> str | None:
-            others = (one for one in region_ids if self.leader(self.region(one)) != store_id)
-            return next((f"region {region_id} has another leader" for region_id in others), None)
+            reasons = [self._order_transfer(self.region(region_id), store_id) for region_id in region_ids]
+            return next(filter(None, reasons), None)
 
         self.wait(missing)
 
-    def _order_transfer(self, region_id: int, store_id: int) -> str | None:
-        """Ask PD to move a leader. Return why it cannot yet, or None. Raises ClusterError if waiting does not help."""
+    def _order_transfer(self, region: Mapping[str, Any], store_id: int) -> str | None:
+        """Return None if the store leads the region. Otherwise ask PD for that, and return what is still missing.
+
+        Raises ClusterError if waiting does not help.
+        """
+        if self.leader(region) == store_id:
+            return None
+        order = {"name": "transfer-leader", "region_id": region["id"], "to_store_id": store_id}
         try:
-            self.pd("operators", "POST", {"name": "transfer-leader", "region_id": region_id, "to_store_id": store_id})
+            self.pd("operators", "POST", order)
         except ClusterError as error:
-            # The store has become the leader meanwhile.
-            if "no operator step is built" in str(error):
-                return None
-            # A real PD says so while the replica is behind after a split, or its store has only just returned.
-            is_early = "unhealthy" in str(error) or "target leader is not allowed" in str(error)
-            if not is_early or store_id not in self.running_ids():
+            # PD refuses for a while if it has another order, the replica is behind, or its store has just returned.
+            if store_id not in serving_voters(region, self.running_ids(), self._faults.cut_ids(self.ids)):
                 raise
             return str(error)
-        return None
+        return f"region {region['id']} has another leader"
 
     @property
     def faults(self) -> Faults:

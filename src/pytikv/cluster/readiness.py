@@ -7,7 +7,7 @@ from typing import Any, TypeAlias
 
 from pytikv.cluster.members import Member
 
-__all__ = ["can_catch_up", "leader_of", "missing_replicas", "missing_stores", "serving_voters", "store_of"]
+__all__ = ["can_catch_up", "has_gap", "leader_of", "missing_replicas", "missing_stores", "serving_voters", "store_of"]
 
 Cut: TypeAlias = Collection[frozenset[int]]
 
@@ -46,6 +46,11 @@ def leader_of(region: Mapping[str, Any], running: Collection[int], cut: Cut = fr
     """Return the store that leads a region, or None if PD does not know yet that another one must be elected."""
     leader = region.get("leader", {}).get("store_id")
     return leader if leader in serving_voters(region, running, cut) else None
+
+
+def has_gap(regions: Collection[Mapping[str, Any]]) -> bool:
+    """Return whether some keys are in none of PD's regions."""
+    return not regions or {one["start_key"] for one in regions} != {one["end_key"] for one in regions}
 
 
 def missing_replicas(
