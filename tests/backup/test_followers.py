@@ -196,7 +196,6 @@ def test_a_range_delete_during_the_snapshot_is_noticed(data, either):
         either.catch_up(source, jobs=1, on_progress=lambda _: deletes and db.delete_range(*deletes.pop()))
 
 
-@pytest.mark.own_server("collects garbage up to the present, which would hit the other tests' keyspaces")
 def test_garbage_collection_waits_for_a_dead_follower_until_the_barrier_is_gone(data, either):
     source = data.filled(txn=5, raw=0)
     with pytikv.TransactionClient.connect(source) as db:
@@ -216,7 +215,6 @@ def test_garbage_collection_waits_for_a_dead_follower_until_the_barrier_is_gone(
     assert either.pairs() == data.txn(source)
 
 
-@pytest.mark.own_server("collects garbage up to the present, which would hit the other tests' keyspaces")
 @pytest.mark.parametrize("in_snapshot", [pytest.param(True, marks=pytest.mark.long), False])
 def test_a_paused_follower_leaves_at_once_and_keeps_its_history(data, either, in_snapshot):
     source, follow = data.filled(raw=0), Follow()

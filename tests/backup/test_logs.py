@@ -281,7 +281,6 @@ def test_max_age_counts_the_log(data, folder, monkeypatch):
     command("backups", folder, "--max-age", "3599s", code=1)
 
 
-@pytest.mark.own_server("collects garbage up to the present, which would hit the other tests' keyspaces")
 def test_a_new_backup_takes_over_without_a_gap_and_the_old_one_is_pruned(data, tmp_path):
     source, old, new = data.filled(txn=5, raw=0), tmp_path / "week-1", tmp_path / "week-2"
     with running(backup, source, old) as first, running(backup, source, new) as second:
