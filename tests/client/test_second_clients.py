@@ -37,8 +37,11 @@ def test_a_client_is_a_target_for_every_class():
 def test_a_private_store_has_no_second_client(tikv, tikv_db):
     assert tikv.cluster_id != tikv_db.cluster_id
     assert tikv.region_ranges(b"a") == [(b"a", b"")]
-    with pytest.raises(pytikv.ConfigError, match="belongs to one client"):
-        pytikv.RawClient.connect(tikv)
+    with (
+        pytikv.RawClient.connect("embedded://:memory:") as private,
+        pytest.raises(pytikv.ConfigError, match="belongs to one client"),
+    ):
+        pytikv.RawClient.connect(private)
 
 
 @pytest.mark.process
