@@ -26,10 +26,10 @@ ADVICE = r"no store responded while the client connected.*API v2.*connect again.
 @contextlib.contextmanager
 def no_store_responds():
     async def unknown(*_):
-        pass
+        raise pytikv.ConnectionFailed("no store has named its API version")
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(StoreConfigs, "find_version", unknown)
+        patch.setattr(StoreConfigs, "ask_stores", unknown)
         yield
 
 
@@ -76,8 +76,7 @@ def test_no_call_sends_a_request_with_the_wrong_version(serving, mode, options, 
             asyncio.run(main(server.url, pytikv.AsyncRawClient, pytikv.AsyncTransactionClient))
         else:
             run_now(main(server.url, pytikv.RawClient, pytikv.TransactionClient))
-    # The safe timestamp is that of a whole store, whatever its version.
-    assert sent <= {"GetStoreSafeTS"}
+    assert not sent
 
 
 @pytest.mark.parametrize("is_silent", [False, True], ids=["refusing", "silent"])
@@ -97,11 +96,13 @@ def test_a_client_with_the_right_version_works_once_the_stores_are_back(mode, op
         async def main():
             async with await AsyncTransactionClient._open(rt, URL, options) as db:
                 began = rt.now()
-                with pytest.raises((pytikv.ConnectionFailed, pytikv.DeadlineExceeded), match="no store"):
+                assert await db.region_ranges()
+                with pytest.raises((pytikv.ConnectionFailed, pytikv.DeadlineExceeded, pytikv.RegionUnavailable)):
                     await db.with_options(timeout=8).snapshot().get(b"k")
                 assert rt.now() - began < 8.1
                 await rt.gather(revive(), db.run(lambda txn: txn.put(b"k", b"v")))
                 assert await db.snapshot().get(b"k") == b"v"
+                assert db._backend._cluster.pool is db._backend._cluster.connections
 
         world.run(main())
 

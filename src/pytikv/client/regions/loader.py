@@ -16,7 +16,7 @@ A store that does not respond cannot say that it has lost a region, so `check_le
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Coroutine
 from typing import Any, Final, TypeVar
 
 from pytikv.client.connections import backoff
@@ -59,8 +59,6 @@ class RegionLoader:
         self._regions = regions
         self._loads = loads or SharedLoads(rt)
         self._checks: list[None] = []  # one entry for each running check; append and pop are atomic
-        self.before_load: Callable[[Backoffer], Awaitable[None]] | None = None
-        """Runs before a region is loaded, and raises if the client must not use it."""
 
     async def locate(self, key: bytes, deadline: float, until: bytes | None = None) -> CachedRegion:
         """Return the region that holds `key`. `until`: the caller continues up to this key (`b""`: to the end).
@@ -73,8 +71,6 @@ class RegionLoader:
             region = self._regions.locate(key, self._rt.now())
             if region is not None:
                 return region
-            if self.before_load is not None:
-                await self.before_load(backoffer)
             hint = self._regions.hint(key)
             if hint is not None and request_key[0] == "cold":
                 request_key = ("outdated", hint.start_key)
@@ -118,8 +114,6 @@ class RegionLoader:
             region = self._regions.locate_end(key, self._rt.now())
             if region is not None:
                 return region
-            if self.before_load is not None:
-                await self.before_load(backoffer)
             load = self._below(key, deadline) if key else self._last(deadline)
             old = self._take(await self._step("miss", load, backoffer))
             region = self._regions.locate_end(key, self._rt.now())

@@ -146,6 +146,18 @@ class StoreConfigs:
             raise ConnectionFailed(f"no store has named its API version: {errors[-1] if errors else 'PD knows none'}")
         return None
 
+    async def version_at(self, address: str, deadline: float) -> Storage | None:
+        """Return the version of one store, or None if it does not say. Raises ConnectionFailed if it may say later."""
+        store = next((store for store in self._stores.entries() if store.address == address), None)
+        if store is None:
+            raise ConnectionFailed(f"the store at {address} has moved")
+        try:
+            return self._known.get(store.id) or await self._ask(store, deadline)
+        except (TikvError, RpcError, ValueError) as error:
+            if _is_outage(error):
+                raise ConnectionFailed(f"store {store.id} has not named its API version: {error}") from None
+            return None
+
     async def require_ttl(self, store_id: int, declared: bool | None, deadline: float) -> None:
         """Check that a store has TTL, because RawGetKeyTTL crashes a TiKV without TTL.
 

@@ -30,6 +30,7 @@ from pytikv.client.regions.stores import StoreCache
 from pytikv.client.resilience.guard import Guards
 from pytikv.codec import api
 from pytikv.codec.api import KeyCodec
+from pytikv.errors import ConnectionFailed
 from pytikv.observe import telemetry
 from pytikv.observe.state import ClusterStats
 from pytikv.rt.interface import Runtime
@@ -73,6 +74,8 @@ class Cluster:
     """Limits requests to their resource groups. None if the option is off."""
     route: Route | None = None
     """The connection to a cluster in Kubernetes, or None."""
+    assumed: AssumedVersion | None = None
+    """The client's API version, as long as no store has confirmed it."""
     _users: weakref.WeakSet[PoolUser] = dataclasses.field(default_factory=weakref.WeakSet)
     _lock: AbstractContextManager[object] = dataclasses.field(default_factory=mutex)
 
@@ -98,14 +101,23 @@ class Cluster:
         May be called from any thread and repeatedly.
         """
         with self._lock:
-            needs_middleware = is_observed or self.interceptors != () or self.guards is not None
-            if needs_middleware is isinstance(self.pool, MiddlewarePool):
-                return
-            plain = self.connections
-            self.pool = self._with_middleware(plain) if needs_middleware else plain
-            self.pd.use_pool(self.pool)
-            for user in self._users:
-                user.use_pool(self.pool)
+            needs_middleware = is_observed or self._all_interceptors() != () or self.guards is not None
+            if needs_middleware is not isinstance(self.pool, MiddlewarePool):
+                self._replace_pool(needs_middleware)
+
+    def assume(self, assumed: AssumedVersion | None) -> None:
+        """Begin or end checking the API version before each request. May be called from any thread."""
+        with self._lock:
+            self.assumed = assumed
+            self._replace_pool(needs_middleware=True)
+        self.observe(bool(telemetry.sinks()))
+
+    def _replace_pool(self, needs_middleware: bool) -> None:
+        plain = self.connections
+        self.pool = self._with_middleware(plain) if needs_middleware else plain
+        self.pd.use_pool(self.pool)
+        for user in self._users:
+            user.use_pool(self.pool)
 
     def stats(self, target: str) -> ClusterStats:
         """Return the present connections, regions and stores. `target` names the cluster."""
@@ -123,7 +135,10 @@ class Cluster:
         )
 
     def _with_middleware(self, plain: ConnectionPool) -> MiddlewarePool:
-        return MiddlewarePool(plain, guards=self.guards, interceptors=self.interceptors)
+        return MiddlewarePool(plain, guards=self.guards, interceptors=self._all_interceptors())
+
+    def _all_interceptors(self) -> tuple[Interceptor, ...]:
+        return self.interceptors if self.assumed is None else (self.assumed, *self.interceptors)
 
     async def close(self) -> None:
         """Close all connections."""
@@ -203,12 +218,8 @@ async def connect_cluster(
     deadline = effective(rt.now(), config.timeout)
     cluster = await open_cluster(rt, target, config)
     try:
-        found = await cluster.store_configs.find_version(deadline)
-        version = agreed_version(found, config, is_raw=is_raw)
+        version = await _api_version(cluster, config, deadline, is_raw=is_raw)
         check_config(config.replace(api_version=version))
-        if found is None:
-            assumed = AssumedVersion(rt, cluster.stores, cluster.store_configs, config, is_raw=is_raw)
-            cluster.locator.before_load = assumed.confirm
         if version == 1:
             return cluster, api.raw_v1() if is_raw else api.txn_v1()
         keyspace_id = api.DEFAULT_KEYSPACE_ID
@@ -218,6 +229,16 @@ async def connect_cluster(
     except BaseException:
         await cluster.close()
         raise
+
+
+async def _api_version(cluster: Cluster, config: ClientConfig, deadline: float, *, is_raw: bool) -> int:
+    """Return the client's API version. If no store responds now, the first request checks it."""
+    try:
+        found = await cluster.store_configs.ask_stores(deadline)
+    except ConnectionFailed:
+        found = None
+        cluster.assume(AssumedVersion(cluster.store_configs, config, is_raw, on_confirmed=lambda: cluster.assume(None)))
+    return agreed_version(found, config, is_raw=is_raw)
 
 
 async def open_cluster(rt: Runtime, target: Target, config: ClientConfig) -> Cluster:

@@ -88,6 +88,9 @@ class ClusterStores:
         store = await self._cluster.stores.resolve(store_id, deadline)
         if not store.address:
             raise RegionUnavailable(f"store {store_id} has left the cluster")
+        # A stream passes no interceptors.
+        if (assumed := self._cluster.assumed) is not None:
+            await assumed.confirm(store.address, deadline)
         if store.version.removeprefix("v").startswith("7.3."):
             self._old.add(store_id)
         pool = self._cluster.connections

@@ -106,7 +106,7 @@ async def _try_store(site: Site, cluster: Cluster, meta: Store, deadline: float)
     error = ""
     try:
         # A failed connection gives a more precise error than the health check.
-        await cluster.pool.channel(meta.address, until)
+        await cluster.connections.channel(meta.address, until)
         if not await cluster.pool.is_alive(meta.address, until):
             error = f"the health check failed ({site.rt.now() - began:.1f} s)"
     except (TikvError, RpcError) as failure:
