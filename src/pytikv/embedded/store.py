@@ -44,7 +44,7 @@ from pytikv.server.engine.interface import Engine
 from pytikv.server.engine.meta import EngineMeta, check_alone, check_format, stored_api_version
 from pytikv.server.engine.opening import open_engine
 from pytikv.server.pd.errors import PdError
-from pytikv.server.pd.server import PdServer
+from pytikv.server.pd.server import PdConfig, PdServer
 from pytikv.server.storage.api_version import ApiVersion
 from pytikv.server.storage.causal_ts import CausalTs
 from pytikv.server.storage.raw import open_raw as open_raw_storage
@@ -81,7 +81,8 @@ class EmbeddedStore:
         check_alone(engine)
         self.engine = engine
         self.api_version = version
-        self.pd = PdServer(EngineMeta(engine), time=time, getrandbits=bits)
+        # A snapshot of an embedded store at a given time is exact to the millisecond.
+        self.pd = PdServer(EngineMeta(engine), PdConfig(tso_step_ms=1), time=time, getrandbits=bits)
         self.raw = open_raw_storage(
             engine, version, now_s=time, causal_ts=CausalTs(self.pd.get_ts, _TIMESTAMPS_PER_BATCH)
         )

@@ -39,6 +39,7 @@ from pytikv.server.pd.state.resolved import ResolvedTimestamps
 from pytikv.server.pd.state.resource_groups import ResourceGroups
 from pytikv.server.pd.state.storage import MetaStorage, load_number, u64_key
 from pytikv.server.pd.state.stores import StoreInfo, StoreTable
+from pytikv.server.pd.state.tso import STEP_MS
 from pytikv.types import Timestamp
 
 __all__ = ["PdConfig", "PdServer"]
@@ -57,6 +58,7 @@ class PdConfig:
     data_dir: str = ""
     schedule: Schedule = ONE_STORE
     keyspaces: tuple[str, ...] = ()
+    tso_step_ms: int = STEP_MS
 
 
 class PdServer:
@@ -80,7 +82,7 @@ class PdServer:
         self._writer = mutex()
         self.started_at_s = time()
         self._cluster = self._load_cluster(getrandbits)
-        self.oracle = TimestampOracle(storage, self._writer, time)
+        self.oracle = TimestampOracle(storage, self._writer, time, self.config.tso_step_ms)
         self.stores = StoreTable(storage, self._writer, time)
         self.regions = RegionMap(storage, self._writer)
         self.resolved = ResolvedTimestamps(self.stores, self.regions)

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from pytikv.server.engine.memory import MemoryEngine
 from pytikv.server.engine.meta import EngineMeta
 from pytikv.server.pd.state.oracle import TimestampOracle
-from pytikv.server.pd.state.tso import MAX_COUNT, MAX_STALL_MS, WINDOW_MS, BoundReached, TsoAllocator
+from pytikv.server.pd.state.tso import MAX_COUNT, MAX_STALL_MS, STEP_MS, WINDOW_MS, BoundReached, TsoAllocator
 
 
 def test_no_timestamp_before_a_limit_is_saved():
@@ -25,6 +25,23 @@ def test_no_timestamp_before_a_limit_is_saved():
     assert tso.allocate(10, 1_000) == (1_000, 11) == tso.last
     assert tso.next_bound(1_000) is None
     assert tso.next_bound(1_000 + WINDOW_MS) == 1_000 + 2 * WINDOW_MS
+
+
+def test_timestamps_are_consecutive_between_two_steps_of_the_clock():
+    tso = TsoAllocator(step_ms=STEP_MS)
+    tso.bound_saved(10_000)
+    stamps = [tso.allocate(1, now_ms) for now_ms in (5_000, 5_001, 5_049, 5_050, 5_099, 5_321)]
+    assert stamps == [(5_000, 1), (5_000, 2), (5_000, 3), (5_050, 1), (5_050, 2), (5_321, 1)]
+
+
+def test_a_server_hands_out_consecutive_timestamps_like_pd(new_place):
+    with new_place("served v2").connect() as db:
+        stamps = []
+        while len({stamp.physical_ms for stamp in stamps}) < 4:
+            stamps.append(db.current_timestamp())
+    steps = sorted({stamp.physical_ms for stamp in stamps})
+    # A timer that is late once is early the next time.
+    assert steps[-1] - steps[0] >= STEP_MS
 
 
 def test_the_counter_continues_in_the_next_millisecond():

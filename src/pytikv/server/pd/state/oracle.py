@@ -21,14 +21,16 @@ _log = logging.getLogger("pytikv.server")
 
 
 class TimestampOracle:
-    """Allocates timestamps. `time`: the wall clock in Unix seconds."""
+    """Allocates timestamps. `time`: the wall clock in Unix seconds. `step_ms`: see `TsoAllocator`."""
 
-    def __init__(self, storage: MetaStorage, writer: AbstractContextManager[object], time: Callable[[], float]) -> None:
+    def __init__(
+        self, storage: MetaStorage, writer: AbstractContextManager[object], time: Callable[[], float], step_ms: int = 1
+    ) -> None:
         self._storage = storage
         self._writer = writer
         self._time = time
         self._mutex = mutex()
-        self._tso = TsoAllocator(load_number(storage.get(TSO_KEY)))
+        self._tso = TsoAllocator(load_number(storage.get(TSO_KEY)), step_ms)
         self._is_ahead = False
         self.saves = 0
         """The number of persisted bounds."""

@@ -10,6 +10,9 @@ A timestamp has 46 bits of Unix milliseconds and 18 bits of a counter. The alloc
 The clock is only a hint: it moves `physical` forward, never back. When the 2^18 - 1 counters of a millisecond are used
 up, `physical` increases by one anyway. The oracle may thus run slightly ahead of the clock, which is harmless.
 
+PD moves `physical` only every `STEP_MS`, and counts in between. So a commit timestamp that a store has calculated often
+equals the next start timestamp, which clients and stores must cope with.
+
 If the clock is set back by more than `MAX_STALL_MS`, `physical` goes on at half the clock's speed until the clock has
 caught up. PD's time stands still in that case, but then the locks of dead clients would not expire.
 
@@ -26,8 +29,10 @@ from typing import Final
 
 from pytikv.types import LOGICAL_BITS
 
-__all__ = ["MAX_COUNT", "MAX_STALL_MS", "WINDOW_MS", "BoundReached", "TsoAllocator"]
+__all__ = ["MAX_COUNT", "MAX_STALL_MS", "STEP_MS", "WINDOW_MS", "BoundReached", "TsoAllocator"]
 
+STEP_MS: Final = 50
+"""The default of PD's `tso-update-physical-interval`."""
 WINDOW_MS: Final = 3_000
 _MARGIN_MS: Final = 20
 """How far the bound is above a `physical` that is ahead of the clock. A whole window would add up over restarts."""
@@ -45,11 +50,15 @@ class BoundReached(Exception):
 
 
 class TsoAllocator:
-    """Allocates blocks of timestamps. `saved_ms` is the last persisted bound, or 0."""
+    """Allocates blocks of timestamps.
 
-    __slots__ = ("_anchor", "_bound_ms", "_logical", "_physical_ms")
+    `saved_ms` is the last persisted bound, or 0. `physical` follows the clock once it is `step_ms` behind.
+    """
 
-    def __init__(self, saved_ms: int = 0) -> None:
+    __slots__ = ("_anchor", "_bound_ms", "_logical", "_physical_ms", "_step_ms")
+
+    def __init__(self, saved_ms: int = 0, step_ms: int = 1) -> None:
+        self._step_ms = step_ms
         self._physical_ms = saved_ms
         self._logical = 0
         self._bound_ms = saved_ms
@@ -82,7 +91,7 @@ class TsoAllocator:
         physical_ms, last = self._physical_ms, self._logical + count
         if now_ms < physical_ms:
             now_ms = self._moving(now_ms)
-        if now_ms > physical_ms:
+        if now_ms >= physical_ms + self._step_ms:
             physical_ms, last = now_ms, count
         elif last > MAX_COUNT:
             physical_ms, last = physical_ms + 1, count
