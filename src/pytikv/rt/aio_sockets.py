@@ -184,7 +184,7 @@ async def listen(
     listening = socket.create_server((host, port), family=_family(host), backlog=_BACKLOG)
     listening.setblocking(False)
     task = rt.spawn(_accept_tls(rt, listening, factory, tls), name=f"accept on port {port}")
-    return AioListener(listening.getsockname()[1], None, task)
+    return AioListener(listening.getsockname()[1], None, cast("asyncio.Task[None]", task))
 
 
 async def _accept_tls(
