@@ -49,6 +49,7 @@ FAULTS = {
 SETTINGS = {
     "plain": ({}, contextlib.nullcontext),
     "once": ({"retry_lost_writes": False, "timeout": 0.5}, contextlib.nullcontext),
+    "one attempt": ({"timeout": 0.5, "rpc_timeout": 0.5}, contextlib.nullcontext),
     "deadline": ({}, lambda: pytikv.deadline(0.3)),
     "no time": ({}, lambda: pytikv.deadline(0)),
     "context": ({"priority": "low"}, lambda: pytikv.context(tenant_id="a", priority="high", trace_id="1" * 32)),

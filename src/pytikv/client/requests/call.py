@@ -121,9 +121,9 @@ class Request:
     extra: Extra
     is_for_leader: bool
     """Whether only the leader may serve the request."""
+    waited_s: float = 0.0
+    """How long the last failed attempt took."""
     may_be_too_large: bool = False
     """Whether an attempt counts as lost because a message that was too large ended the shared stream."""
-    waited_s: float = 0.0
-    """How long the last failed attempt of the sender took."""
     selector: ReplicaSelector = dataclasses.field(init=False)
     """Chooses the replicas after the first attempt."""

@@ -37,6 +37,9 @@ T = TypeVar("T")
 
 _NOTHING: Final = Ambient()
 
+_FirstAttempt = tuple[CachedRegion, Asked, float]
+"""An attempt that has failed: its region, its peer with the result, and its seconds."""
+
 
 class RemoteView:
     """The base of the backends for a cluster. Views of a cluster with different options share its state."""
@@ -116,7 +119,7 @@ class RemoteView:
         now = self._now()
         place = key if self._region_key is None else self._region_key(key)
         region = self._find_cached(place, now) if at_leader else None
-        asked: tuple[CachedRegion, Asked] | None = None
+        asked: _FirstAttempt | None = None
         if region is not None and now < region.leader.store.sound_until:
             route, ambient = region.leader, self._ambient()
             if ambient is None:
@@ -143,7 +146,7 @@ class RemoteView:
                     raise
                 if (data := response_in(rpc, result)) is not None:
                     return read(data)
-                asked = region, (route.peer, result)
+                asked = region, (route.peer, result), self._now() - now
         return read(await self._send_with_care(rpc, key, body, self._call(now), extra, asked))
 
     def _ambient_context(self, region: CachedRegion, now: float, ambient: Ambient, extra: Extra) -> tuple[bytes, float]:
@@ -164,18 +167,18 @@ class RemoteView:
         body: bytes,
         call: Call,
         extra: Extra = NO_EXTRA,
-        asked: tuple[CachedRegion, Asked] | None = None,
+        asked: _FirstAttempt | None = None,
     ) -> bytes:
         """Like `_send`, with any replica and through all failures. `asked`: the first attempt, if there was one."""
-        region, first = asked or (None, None)
+        region, first, waited_s = asked or (None, None, 0.0)
         try:
             while True:
                 if region is None:
                     region = await self._map.find(key, call)
                 try:
-                    return await self._sender.send(rpc, region, body, call, extra, first)
+                    return await self._sender.send(rpc, region, body, call, extra, first, waited_s)
                 except RegionStale:
-                    region = first = None
+                    region, first, waited_s = None, None, 0.0
         except TikvError as error:
             call.settle(error)
             raise

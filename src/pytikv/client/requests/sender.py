@@ -102,13 +102,14 @@ class RequestSender(FailureHandler):
         call: Call,
         extra: Extra = NO_EXTRA,
         asked: Asked | None = None,
+        waited_s: float = 0.0,
     ) -> bytes:
         """Send a request without its context to `region`, and return the response's bytes without region errors.
 
-        `asked`: the leader that the caller has already asked, and the result. Raises RegionStale, or the TikvError that
-        ends the call.
+        `asked`: the leader that the caller has already asked, and the result, which took `waited_s`. Raises
+        RegionStale, or the TikvError that ends the call.
         """
-        request = Request(rpc, region, body, call, extra, self._is_for_leader(rpc, extra))
+        request = Request(rpc, region, body, call, extra, self._is_for_leader(rpc, extra), waited_s)
         leader = region.leader
         try:
             if asked is None and request.is_for_leader and self._rt.now() < leader.store.sound_until:
