@@ -113,15 +113,20 @@ class TxnRunner:
         """
         held = hold or self.take(keys, cost)
         try:
-            txn = MvccTxn(start_ts)
-            work = Work(txn, MvccReader(self.engine, self._first), self.concurrency, self.statuses)
-            result = decide(work)
-            ticket = 0
-            if txn.batch.modifies:
-                check_entry(txn.batch)
-                ticket = self.write(txn.batch, cost)
-            self.engine.when_visible(ticket, self._finish, held, work)
+            try:
+                txn = MvccTxn(start_ts)
+                work = Work(txn, MvccReader(self.engine, self._first), self.concurrency, self.statuses)
+                result = decide(work)
+                ticket = 0
+                if txn.batch.modifies:
+                    check_entry(txn.batch)
+                    ticket = self.write(txn.batch, cost)
+                self.engine.when_visible(ticket, self._finish, held, work)
+            except BaseException:
+                self._end(held)
+                raise
         except BaseException:
+            # Ctrl-C may have interrupted that `_end`.
             self._end(held)
             raise
         return result, ticket
