@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import importlib
+import itertools
 import logging
 import subprocess
 import sys
@@ -24,6 +25,7 @@ from pytikv.errors import KeyExists, WriteConflict, WrongType
 from pytikv.observe import telemetry, tracing
 from pytikv.observe.telemetry import CallRecord, Telemetry, current_record
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+from tests.support.interrupts import Interrupt
 
 TRACE, SPAN = "0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331"
 UNIX = 1_700_000_000.0
@@ -454,3 +456,21 @@ def test_other_attribute_names_are_in_the_conventions(spans: Spans) -> None:
     ours = {name for name in names if name.startswith("tikv.")}
     assert names - ours <= known
     assert {"db.system.name", "db.operation.batch.size", "error.type", "rpc.method", "server.port"} <= names
+
+
+@pytest.mark.filterwarnings("ignore:coroutine")
+def test_opentelemetry_cannot_drop_an_interrupt_at_the_end_of_a_call(spans: Spans) -> None:
+    """Its `detach` logs every exception, also that of a signal handler."""
+    with pytikv.RawClient.connect("embedded://:memory:") as kv:
+        kv.get(b"k")
+        for number in itertools.count():
+            is_raised = False
+            try:
+                with Interrupt(number, RuntimeError, within="contextvars_context") as interrupt:
+                    kv.get(b"k")
+            except RuntimeError:
+                is_raised = True
+            if not interrupt.has_come:
+                break
+            # The SDK's span processor calls `detach` too, which is beyond our reach.
+            assert is_raised or "SpanProcessor" in interrupt.place, interrupt.place

@@ -18,6 +18,7 @@ import threading
 from contextvars import Context
 from typing import Any, Final, Protocol
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.calls.current import end_of_call
 from pytikv.client.base import AsyncBase
 from pytikv.client.lifetime import CLOSED, Closed, Connection, Forked
@@ -148,6 +149,7 @@ class _Attempt:
         try:
             threading.Thread(target=Context().run, args=[self._run], name="pytikv-reconnect", daemon=True).start()
         except RuntimeError:
+            pass_interrupt()
             # No further thread can start.
             self._run()
 

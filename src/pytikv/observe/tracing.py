@@ -26,10 +26,10 @@ on after a call, such as committing secondary keys, has child spans that start a
 
 from __future__ import annotations
 
-from contextlib import suppress
 from contextvars import Token
 from typing import Any, Final
 
+from pytikv._interrupts import pass_interrupt
 from pytikv._version import __version__
 from pytikv.calls import current as ambient
 from pytikv.errors import ConfigError, WrongType
@@ -86,9 +86,16 @@ class _Open:
 
     def leave(self) -> None:
         """Restore the context from before the call."""
-        # If an abandoned call is closed in another context, there is nothing to restore.
-        with suppress(ValueError):
+        try:
             self._ambient.__exit__(None, None, None)
+        except ValueError:
+            # An abandoned call is closed in another context, where there is nothing to restore.
+            pass_interrupt()
+            return
+        # `detach` would drop the exception of a signal handler. Only a plug-in's context has other tokens.
+        if type(self._token) is Token:
+            self._token.var.reset(self._token)
+        else:
             contexts.detach(self._token)
 
 

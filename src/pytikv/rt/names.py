@@ -89,6 +89,7 @@ def _look_up(host: str, port: int) -> Lookup:
         try:
             work.start()
         except RuntimeError:
+            pass_interrupt()
             # No further thread can start.
             _ask(host, port, own)
     return shared

@@ -193,6 +193,7 @@ class Connector:
             if channel.transport is not None:
                 self._rt.attach(channel.transport)
         except RuntimeError:
+            pass_interrupt()
             return False
         return True
 
