@@ -155,6 +155,33 @@ def test_at_every_point_of_an_increment(clients, monkeypatch):
     check(clients, ["RawClient.increment", "RawClient.increment refused"], KINDS, 1, monkeypatch)
 
 
+@pytest.mark.own_server("repeats each call hundreds of times, and the store plays no part")
+@pytest.mark.parametrize(
+    "name", ["RawClient.get", pytest.param("TransactionClient.current_timestamp", marks=pytest.mark.long)]
+)
+def test_no_slot_of_a_bulkhead_is_lost(name, new_place, monkeypatch):
+    monkeypatch.setattr(caller, "_GRACE_S", 0.01)
+    place, one = new_place("served v2"), pytikv.BulkheadPolicy(max_in_flight=1, max_queue_s=20)
+    with place.connect_raw(bulkhead=one) as kv, place.connect(bulkhead=one) as db:
+        check(Clients(kv, db), [name], [RuntimeError], 1, monkeypatch)
+    gc.collect()
+
+
+@pytest.mark.own_server("it is about the embedded store")
+def test_a_refused_command_of_the_embedded_store_keeps_no_latch(new_place, monkeypatch):
+    monkeypatch.setattr(sys, "unraisablehook", lambda _: None)
+    with new_place().connect() as db:
+        for number in itertools.count():
+            key = b"%d" % number
+            db.run(lambda txn, key=key: txn.put(key, b"old"))
+            interrupt = Interrupt(number, TimeLimit, within=os.path.join(PACKAGE, "server"))
+            with db.begin(pessimistic=True) as txn, contextlib.suppress(TimeLimit, pytikv.KeyExists), interrupt:
+                txn.insert(key, b"new")
+            db.run(lambda txn, key=key: txn.delete(key), attempts=1)
+            if not interrupt.has_come:
+                break
+
+
 @pytest.mark.parametrize("kind", [RuntimeError, OSError])
 @pytest.mark.own_server("it is about the embedded store")
 def test_a_store_on_disk_does_not_take_it_for_a_failure_of_the_disk(kind, tmp_path, monkeypatch):

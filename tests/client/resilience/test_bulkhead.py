@@ -65,8 +65,8 @@ def test_bulkhead_behaves_like_its_model(limit, max_queue, steps):
 
     async def one(who):
         try:
-            if not bulkhead.try_enter():
-                await bulkhead.enter(rt.now() + 1e6)
+            if not bulkhead.try_enter(who):
+                await bulkhead.enter(who, rt.now() + 1e6)
         except (QueueFull, rt.Cancelled):
             refused.add(who)
             raise
@@ -84,7 +84,7 @@ def test_bulkhead_behaves_like_its_model(limit, max_queue, steps):
             elif what == "leave" and model.inside:
                 who = model.inside[pick % len(model.inside)]
                 inside.remove(who)
-                bulkhead.leave()
+                bulkhead.leave(who)
                 model.leave(who)
             elif what == "cancel" and model.waiting:
                 who = model.waiting[pick % len(model.waiting)]
@@ -101,7 +101,7 @@ def test_bulkhead_behaves_like_its_model(limit, max_queue, steps):
         while model.inside:
             who = model.inside[0]
             inside.remove(who)
-            bulkhead.leave()
+            bulkhead.leave(who)
             model.leave(who)
             await rt.sleep(0.001)
         assert (bulkhead.in_flight, bulkhead.queued) == (0, 0)
@@ -135,11 +135,11 @@ def test_a_wait_ends_at_its_own_time_and_at_the_deadline():
 
     async def main():
         bulkhead = Bulkhead(rt, 1, max_queue=10, max_queue_s=0.5)
-        assert bulkhead.try_enter()
+        assert bulkhead.try_enter("running")
         for deadline_s, expected_s in ((10.0, 0.5), (0.2, 0.2)):
             began = rt.now()
             try:
-                await bulkhead.enter(began + deadline_s)
+                await bulkhead.enter("waiting", began + deadline_s)
             except QueueTimeout:
                 assert abs(rt.now() - began - expected_s) < 0.001
             else:
@@ -156,15 +156,15 @@ def test_patient_requests_wait_until_their_deadline():
 
     async def main():
         bulkhead = Bulkhead(rt, 1, max_queue=0, max_queue_s=0.01)
-        assert bulkhead.try_enter()
+        assert bulkhead.try_enter("running")
         began = rt.now()
         with pytest.raises(QueueFull):
-            await bulkhead.enter(began + 1.0)
+            await bulkhead.enter("waiting", began + 1.0)
         with pytest.raises(QueueTimeout):
-            await bulkhead.enter(began + 1.0, is_patient=True)
+            await bulkhead.enter("waiting", began + 1.0, is_patient=True)
         assert abs(rt.now() - began - 1.0) < 0.001
-        rt.call_at(rt.now() + 2.0, bulkhead.leave)
-        await bulkhead.enter(rt.now() + 5.0, is_patient=True)
+        rt.call_at(rt.now() + 2.0, lambda: bulkhead.leave("running"))
+        await bulkhead.enter("waiting", rt.now() + 5.0, is_patient=True)
         assert (bulkhead.in_flight, bulkhead.queued) == (1, 0)
 
     with world:
@@ -177,23 +177,23 @@ def test_a_slot_for_a_cancelled_waiter_is_passed_on():
 
     async def main():
         bulkhead = Bulkhead(rt, 1, max_queue=10, max_queue_s=10.0)
-        assert bulkhead.try_enter()
+        assert bulkhead.try_enter("running")
         got = []
 
         async def wait(name):
-            await bulkhead.enter(rt.now() + 10.0)
+            await bulkhead.enter(name, rt.now() + 10.0)
             got.append(name)
 
         first = rt.spawn(wait("first"), name="first")
         rt.spawn(wait("second"), name="second")
         await rt.sleep(0.01)
-        bulkhead.leave()
+        bulkhead.leave("running")
         # The waiter is cancelled before it notices that it got the slot.
         first.cancel()
         await rt.sleep(0.01)
         assert got in (["second"], ["first"])
         if got == ["first"]:
-            bulkhead.leave()
+            bulkhead.leave("first")
             await rt.sleep(0.01)
         assert bulkhead.in_flight == 1
         assert bulkhead.queued == 0
@@ -210,8 +210,9 @@ def test_threads_never_exceed_the_limit_or_lose_a_slot():
 
     async def once():
         nonlocal inside, most
-        if not bulkhead.try_enter():
-            await bulkhead.enter(rt.now() + 20.0)
+        holder = object()
+        if not bulkhead.try_enter(holder):
+            await bulkhead.enter(holder, rt.now() + 20.0)
         with lock:
             inside += 1
             most = max(most, inside)
@@ -219,7 +220,7 @@ def test_threads_never_exceed_the_limit_or_lose_a_slot():
         await rt.sleep(0)
         with lock:
             inside -= 1
-        bulkhead.leave()
+        bulkhead.leave(holder)
 
     def work():
         try:
@@ -240,5 +241,5 @@ def test_threads_never_exceed_the_limit_or_lose_a_slot():
     assert errors == []
     assert most <= 5
     assert (bulkhead.in_flight, bulkhead.queued, bulkhead.limit) == (0, 0, 3)
-    assert all(bulkhead.try_enter() for _ in range(3))
-    assert not bulkhead.try_enter()
+    assert all(bulkhead.try_enter(holder) for holder in range(3))
+    assert not bulkhead.try_enter("one more")

@@ -43,7 +43,7 @@ def state_after(guard, error=None, *, count=10, took_s=0.1, given_s=5.0, answer=
     """Let calls fail with `error` or succeed. Return the breaker's state."""
     for _ in range(count):
         try:
-            ticket = guard.admit(100.0)
+            ticket = guard.admit(object(), 100.0)
         except Refused:
             break
         if error is None:
@@ -110,9 +110,9 @@ def test_a_quarter_of_a_second_is_fair_before_the_first_response(guard):
 def test_the_shortest_time_is_forgotten_in_a_while(guard):
     for second in range(100, 130):
         took_s = 0.001 if second < 102 else 0.4
-        guard.done(guard.admit(float(second)), float(second), took_s)
+        guard.done(guard.admit(object(), float(second)), float(second), took_s)
     for _ in range(30):
-        guard.failed(guard.admit(130.0), 130.0, 0.1, 0.1, RpcError(Status.DEADLINE_EXCEEDED))
+        guard.failed(guard.admit(object(), 130.0), 130.0, 0.1, 0.1, RpcError(Status.DEADLINE_EXCEEDED))
     assert guard.snapshot().breaker == "closed"
 
 
@@ -125,11 +125,11 @@ def test_a_connect_cut_short_by_its_caller_does_not_count(guard):
 def test_a_cancelled_probe_frees_its_slot(guard):
     guard = Guard(Still(), "s:1", breaker=BreakerPolicy(min_calls=4, open_s=0.01, open_cap_s=0.01, probes=1))
     state_after(guard, RpcError(Status.UNAVAILABLE))
-    ticket = guard.admit(101.0)
+    ticket = guard.admit(object(), 101.0)
     with pytest.raises(Refused, match="testing the address"):
-        guard.admit(101.0)
+        guard.admit(object(), 101.0)
     guard.failed(ticket, 101.0, 0.01, 5.0, KeyboardInterrupt())
-    ticket = guard.admit(101.0)
+    ticket = guard.admit(object(), 101.0)
     guard.done(ticket, 101.0, 0.01)
     assert guard.snapshot().breaker == "closed"
 
@@ -137,7 +137,7 @@ def test_a_cancelled_probe_frees_its_slot(guard):
 def test_refused_carries_the_callers_error_and_can_be_pickled(guard):
     state_after(guard, RpcError(Status.UNAVAILABLE))
     with pytest.raises(Refused) as refused:
-        guard.admit(100.0)
+        guard.admit(object(), 100.0)
     assert refused.value.not_processed
     copy = pickle.loads(pickle.dumps(refused.value))
     assert isinstance(copy.error, CircuitOpen)
@@ -150,7 +150,7 @@ def test_changes_of_the_breaker_are_logged(guard, caplog):
     caplog.set_level(logging.INFO, logger="pytikv")
     state_after(guard, RpcError(Status.UNAVAILABLE))
     for _ in range(3):
-        guard.done(guard.admit(102.0), 102.0, 0.01)
+        guard.done(guard.admit(object(), 102.0), 102.0, 0.01)
     assert [record.getMessage() for record in caplog.records] == [
         "the circuit breaker of s:1 opened: 4 of 4 requests failed in 10 s",
         "the circuit breaker of s:1 closed",
@@ -160,8 +160,8 @@ def test_changes_of_the_breaker_are_logged(guard, caplog):
 def test_each_part_of_a_guard_is_optional():
     guard = Guard(Still(), "s:1")
     for _ in range(100):
-        guard.failed(guard.admit(1.0), 1.0, 1.0, 1.0, RpcError(Status.UNAVAILABLE))
-        guard.done(guard.admit(1.0), 1.0, 1.0, BUSY)
+        guard.failed(guard.admit(object(), 1.0), 1.0, 1.0, 1.0, RpcError(Status.UNAVAILABLE))
+        guard.done(guard.admit(object(), 1.0), 1.0, 1.0, BUSY)
     assert guard.snapshot().limit is None
     assert not guard.is_refusing(1.0)
 
@@ -169,7 +169,7 @@ def test_each_part_of_a_guard_is_optional():
 def test_the_limits_of_bulkhead_and_adaptive_limit_both_hold():
     guard = Guard(Still(), "s:1", bulkhead=BulkheadPolicy(max_in_flight=10), limit=LimitPolicy(initial=20, max=100))
     assert guard.snapshot().limit == 10
-    assert [guard.admit(1.0) for _ in range(11)] == [0] * 10 + [-1]
+    assert [guard.admit(object(), 1.0) for _ in range(11)] == [0] * 10 + [-1]
     assert guard.snapshot().in_flight == 10
 
 
@@ -180,7 +180,7 @@ def test_each_address_has_one_guard_and_all_share_the_budget():
     assert guards.budget is not None
     guards.budget.saved = 0.0
     for address in ("a:1", "b:1"):
-        guards.of(address).done(guards.of(address).admit(1.0), 1.0, 0.01)
+        guards.of(address).done(guards.of(address).admit(object(), 1.0), 1.0, 0.01)
     assert guards.budget.tokens == 1.0
     assert [state.address for state in guards.snapshot()] == ["a:1", "b:1"]
 
@@ -208,7 +208,7 @@ def test_after_a_silence_a_failure_counts_for_all_calls_that_wait(waiting, steps
     guard.waiting = None if waiting is None else lambda: waiting
     now = 1.0
     for took_s, is_good in steps:
-        ticket, now = guard.admit(now), now + took_s
+        ticket, now = guard.admit(object(), now), now + took_s
         if is_good:
             guard.done(ticket, now, took_s)
         else:

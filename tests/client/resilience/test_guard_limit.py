@@ -28,15 +28,17 @@ def guard_of(world: World, **breaker: float) -> Guard:
 def time_out(guard: Guard, world: World, calls: int, given_s: float) -> None:
     """Let calls time out after `given_s`."""
     for _ in range(calls):
-        ticket = guard.admit(world.now)
+        ticket = guard.admit("call", world.now)
         world.now += 0.02
+        guard.leave("call")
         guard.failed(ticket, world.now, given_s, given_s, TIMED_OUT)
 
 
 def answer(guard: Guard, world: World, calls: int, took_s: float) -> None:
     for _ in range(calls):
-        ticket = guard.admit(world.now)
+        ticket = guard.admit("call", world.now)
         world.now += 0.02
+        guard.leave("call")
         guard.done(ticket, world.now, took_s)
 
 

@@ -108,44 +108,53 @@ class MiddlewareChannel:
         """Send and record a request, within the limits."""
         now, guard = self._now, self._guard
         began = now()
-        ticket = 0
-        if guard is not None:
-            ticket = guard.admit(began)
-            if ticket < 0:
-                began, ticket = await self._queue(guard, slot, began, deadline)
+        ticket, holder = 0, None
         channel: ClientChannel | None = None
         try:
-            channel = await self._channel(self._way, deadline)
-            if slot:
-                data = await channel.batch(slot, request, deadline)
-            else:
-                data = await channel.unary(path, request, deadline=deadline, metadata=metadata, max_bytes=max_bytes)
-        except BaseException as error:
+            if guard is not None:
+                holder = object()
+                ticket = guard.admit(holder, began)
+                if ticket < 0:
+                    began, ticket = await self._queue(guard, holder, slot, began, deadline)
+            try:
+                channel = await self._channel(self._way, deadline)
+                if slot:
+                    data = await channel.batch(slot, request, deadline)
+                else:
+                    data = await channel.unary(path, request, deadline=deadline, metadata=metadata, max_bytes=max_bytes)
+            except BaseException as error:
+                ended = now()
+                if guard is not None:
+                    guard.leave(holder)
+                    if channel is not None and _is_only_broken(error, began - channel.opened_at, ended - began):
+                        guard.broke(ticket)
+                    else:
+                        guard.failed(ticket, ended, ended - began, deadline - began, error)
+                record = current_record()
+                if record is not None:
+                    # A scan limits the response to find out whether its page may grow. The store did nothing wrong.
+                    is_declined = max_bytes is not None and isinstance(error, MessageTooLarge)
+                    self._record(record, slot, path, began, ended, request, b"" if is_declined else error)
+                raise
             ended = now()
             if guard is not None:
-                if channel is not None and _is_only_broken(error, began - channel.opened_at, ended - began):
-                    guard.broke(ticket)
-                else:
-                    guard.failed(ticket, ended, ended - began, deadline - began, error)
-            record = current_record()
-            if record is not None:
-                # A scan limits the response to find out whether its page may grow. The store did nothing wrong.
-                is_declined = max_bytes is not None and isinstance(error, MessageTooLarge)
-                self._record(record, slot, path, began, ended, request, b"" if is_declined else error)
+                guard.leave(holder)
+                guard.done(ticket, ended, ended - began, data)
+        except BaseException:
+            # Ctrl-C may have come at any point since `admit`.
+            if guard is not None:
+                guard.leave(holder)
             raise
-        ended = now()
-        if guard is not None:
-            guard.done(ticket, ended, ended - began, data)
         record = current_record()
         if record is not None:
             self._record(record, slot, path, began, ended, request, data)
         return data
 
-    async def _queue(self, guard: Guard, slot: int, began: float, deadline: float) -> tuple[float, int]:
+    async def _queue(self, guard: Guard, holder: object, slot: int, began: float, deadline: float) -> tuple[float, int]:
         """Wait for a slot. Return the time and the ticket."""
         status = "ok"
         try:
-            ticket = await guard.queue(deadline, is_patient=slot in _ENDING)
+            ticket = await guard.queue(holder, deadline, is_patient=slot in _ENDING)
         except BaseException as error:
             status = _status_of(error)
             raise

@@ -44,6 +44,7 @@ class BackgroundLimits:
 
     async def run(self, region_id: int, store_id: int, backoffer: Backoffer, send: Callable[[], Awaitable[T]]) -> T:
         """Run `send` in a slot of its region and store. Raises the error of `backoffer` if its deadline comes first."""
+        # The id of this list stands for the request as the holder of its slots.
         held: list[_Key] = []
         # An interceptor may make calls of its own, which must not wait for the slot that it holds.
         token = current_limits.set(None)
@@ -58,13 +59,13 @@ class BackgroundLimits:
         finally:
             reset_variable(token)
             for key in reversed(held):
-                self._leave(key)
+                self._leave(key, held)
 
     def _try_enter(self, key: _Key, limit: int, held: list[_Key]) -> bool:
         slots = self._busy.get(key)
         if slots is None:
             slots = self._busy[key] = Bulkhead(self._rt, limit, max_queue=0, max_queue_s=0.0)
-        if not slots.try_enter():
+        if not slots.try_enter(id(held)):
             return False
         held.append(key)
         return True
@@ -73,13 +74,13 @@ class BackgroundLimits:
         if self._try_enter(key, limit, held):
             return
         try:
-            await self._busy[key].enter(backoffer.deadline, is_patient=True)
+            await self._busy[key].enter(id(held), backoffer.deadline, is_patient=True)
         except QueueTimeout:
             raise backoffer.exhausted(f"other background requests to {key[0]} {key[1]} are still running") from None
         held.append(key)
 
-    def _leave(self, key: _Key) -> None:
+    def _leave(self, key: _Key, held: list[_Key]) -> None:
         slots = self._busy[key]
-        slots.leave()
+        slots.leave(id(held))
         if not slots.in_flight:
             del self._busy[key]

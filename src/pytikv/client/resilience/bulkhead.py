@@ -5,12 +5,16 @@ deadline or for `max_queue_s`, and is then refused; if the queue is full, at onc
 that has waited longest. A waiter that times out or is cancelled leaves the queue, and passes on a slot that it has just
 got.
 
+A slot belongs to its *holder*, any object that stands for one request. So `leave` can be called again, or for a holder
+without a slot, and a request that a signal handler interrupts at any point loses no slot.
+
 `resize` changes the number of slots. New slots go to waiters first, and surplus slots are removed when they are
 released.
 
-Works across threads and event loops: waiters use `rt.shared.SharedFuture`, and the free slots are the items of a list,
-whose `append` and `pop` are atomic. Two checks ensure that nobody waits while a slot is free: a new waiter looks for a
-slot after joining the queue, and a release looks at the queue after returning its slot.
+Works across threads and event loops: waiters use `rt.shared.SharedFuture`, and the holders are the keys of a dict. A
+holder adds itself before it counts them, so two threads cannot both get the last slot. Two checks ensure that nobody
+waits while a slot is free: a new waiter looks for a slot after joining the queue, and a release looks at the queue
+after returning its slot.
 """
 
 from __future__ import annotations
@@ -36,7 +40,7 @@ class QueueTimeout(Exception):
 class Bulkhead:
     """The slots of one address."""
 
-    __slots__ = ("_lock", "_max_queue", "_max_queue_s", "_rt", "_surplus", "_waiters", "free", "limit", "take")
+    __slots__ = ("_holders", "_lock", "_max_queue", "_max_queue_s", "_rt", "_waiters", "limit")
 
     def __init__(self, rt: Runtime, limit: int, *, max_queue: int, max_queue_s: float) -> None:
         self.limit = limit
@@ -44,33 +48,32 @@ class Bulkhead:
         self._rt = rt
         self._max_queue = max_queue
         self._max_queue_s = max_queue_s
-        self.free = [None] * limit
-        """One item for each free slot."""
-        self.take = self.free.pop
-        """Takes a slot, or raises IndexError. A faster `try_enter`."""
-        self._surplus = 0  # slots that are removed when they are released
-        self._waiters: OrderedDict[SharedFuture[Exception | None], None] = OrderedDict()
+        self._holders: dict[object, None] = {}
+        self._waiters: OrderedDict[object, SharedFuture[Exception | None]] = OrderedDict()
         self._lock = mutex()
 
     @property
     def in_flight(self) -> int:
         """Number of running requests."""
-        return self.limit + self._surplus - len(self.free)
+        return len(self._holders)
 
     @property
     def queued(self) -> int:
         """Number of waiting requests."""
         return len(self._waiters)
 
-    def try_enter(self) -> bool:
-        """Take a slot if one is free."""
-        try:
-            self.take()
-        except IndexError:
+    def try_enter(self, holder: object) -> bool:
+        """Take a slot if one is free and nobody waits."""
+        if self._waiters:
             return False
-        return True
+        holders = self._holders
+        holders[holder] = None
+        if len(holders) <= self.limit:
+            return True
+        self.leave(holder)
+        return False
 
-    async def enter(self, deadline: float, *, is_patient: bool = False) -> None:
+    async def enter(self, holder: object, deadline: float, *, is_patient: bool = False) -> None:
         """Wait for a slot. Raises QueueFull, QueueTimeout, or the error given to `refuse_waiters`.
 
         With `is_patient`, only the deadline limits the wait, not the length of the queue or `max_queue_s`.
@@ -79,69 +82,52 @@ class Bulkhead:
         with self._lock:
             if len(self._waiters) >= self._max_queue and not is_patient:
                 raise QueueFull
-            self._waiters[turn] = None
-            if self.try_enter():
-                del self._waiters[turn]
-                return
+            self._waiters[holder] = turn
         until = deadline if is_patient else min(deadline, self._rt.now() + self._max_queue_s)
         try:
+            self._hand_over()
             refusal = await self._rt.wait(turn, until)
         except BaseException as error:
-            self._withdraw(turn)
+            self.leave(holder)
             if isinstance(error, TimeoutError) and not is_interrupt(error):
                 raise QueueTimeout from None
             raise
         if refusal is not None:
             raise refusal
 
-    def _withdraw(self, turn: SharedFuture[Exception | None]) -> None:
-        with self._lock:
-            if self._waiters.pop(turn, self) is not self:
-                return
-        # A waiter that has just got a slot must pass the slot on.
-        if turn.result() is None:
-            self.leave()
-
-    def leave(self) -> None:
-        """Release a slot."""
-        if self._waiters or self._surplus:
-            self._hand_over()
-            return
-        self.free.append(None)
+    def leave(self, holder: object) -> None:
+        """Release the slot of `holder`, or its place in the queue, if it has one."""
+        if self._waiters:
+            with self._lock:
+                self._waiters.pop(holder, None)
+        self._holders.pop(holder, None)
         # A request may have just joined the queue.
-        if self._waiters and self.try_enter():
+        if self._waiters:
             self._hand_over()
 
     def _hand_over(self) -> None:
-        """Give a released slot to the request that has waited longest."""
+        """Give the free slots to the requests that have waited longest."""
+        holders = self._holders
         with self._lock:
-            if self._surplus:
-                self._surplus -= 1
-                return
-            if not self._waiters:
-                self.free.append(None)
-                return
-            turn, _ = self._waiters.popitem(last=False)
-        turn.set_result(None)
+            while self._waiters:
+                holder, turn = next(iter(self._waiters.items()))
+                # After Ctrl-C in this loop, the first waiter may have its slot already.
+                holders[holder] = None
+                if len(holders) > self.limit and not turn.done():
+                    del holders[holder]
+                    return
+                turn.set_result(None)
+                del self._waiters[holder]
 
     def refuse_waiters(self, error: Exception) -> None:
         """Raise `error` in all waiting requests."""
         with self._lock:
-            waiters = list(self._waiters)
+            waiters = list(self._waiters.values())
             self._waiters.clear()
         for turn in waiters:
             turn.set_result(error)
 
     def resize(self, limit: int) -> None:
         """Change the number of slots."""
-        with self._lock:
-            more = limit - self.limit
-            self.limit = limit
-            spared = max(0, min(more, self._surplus))
-            self._surplus -= spared
-            more -= spared
-            while more < 0 and self.try_enter():
-                more += 1
-            self._surplus += max(0, -more)
-        for _ in range(more):
-            self.leave()
+        self.limit = limit
+        self._hand_over()

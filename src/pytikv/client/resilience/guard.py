@@ -136,19 +136,19 @@ class Guard:
 
     # --- before a request ---------------------------------------------------------------------------------------------
 
-    def admit(self, now: float) -> int:
-        """Return a ticket for a request, or -1 if the request must `queue`. Raises Refused."""
+    def admit(self, holder: object, now: float) -> int:
+        """Return a ticket for a request, or -1 if the request must `queue`. Raises Refused.
+
+        `holder` is an object that stands for the request. It must `leave` in the end, whatever has happened.
+        """
         breaker, bulkhead = self._breaker, self._bulkhead
         if breaker is not None and breaker.state != "closed":
-            return self._admit_probe(breaker, now)
-        if bulkhead is not None:
-            try:
-                bulkhead.take()
-            except IndexError:
-                return _QUEUE
+            return self._admit_probe(breaker, holder, now)
+        if bulkhead is not None and not bulkhead.try_enter(holder):
+            return _QUEUE
         return breaker.epoch if breaker is not None else 0
 
-    def _admit_probe(self, breaker: Breaker, now: float) -> int:
+    def _admit_probe(self, breaker: Breaker, holder: object, now: float) -> int:
         """Admit a request while the breaker is not closed. A probe does not wait for a slot."""
         with self._lock:
             before = breaker.state
@@ -156,12 +156,12 @@ class Guard:
             self._log(breaker, before)
             if ticket == REFUSED:
                 raise self._refuse_open(breaker, now)
-            if self._bulkhead is not None and not self._bulkhead.try_enter():
+            if self._bulkhead is not None and not self._bulkhead.try_enter(holder):
                 breaker.on_unknown(ticket)
                 raise self._refuse("queue_full", f"all {self._bulkhead.limit} concurrent requests are in use")
         return ticket
 
-    async def queue(self, deadline: float, *, is_patient: bool = False) -> int:
+    async def queue(self, holder: object, deadline: float, *, is_patient: bool = False) -> int:
         """Wait for a slot after `admit` returned -1, and return the ticket. Raises Refused.
 
         `is_patient`: wait up to the deadline even if the queue is full, for requests that complete other work, such as
@@ -169,9 +169,9 @@ class Guard:
         """
         bulkhead = self._bulkhead
         if bulkhead is None:
-            return self.admit(self._rt.now())
+            return self.admit(holder, self._rt.now())
         try:
-            await bulkhead.enter(deadline, is_patient=is_patient)
+            await bulkhead.enter(holder, deadline, is_patient=is_patient)
         except QueueFull:
             text = f"all {bulkhead.limit} concurrent requests are in use and the queue is full"
             raise self._refuse("queue_full", text) from None
@@ -181,8 +181,8 @@ class Guard:
         breaker = self._breaker
         if breaker is None or breaker.state == "closed":
             return breaker.epoch if breaker is not None else 0
-        bulkhead.leave()
-        return self._admit_probe(breaker, self._rt.now())
+        bulkhead.leave(holder)
+        return self._admit_probe(breaker, holder, self._rt.now())
 
     def _refuse(self, reason: str, text: str) -> Refused:
         self._rejected[reason] += 1
@@ -206,11 +206,14 @@ class Guard:
 
     # --- after a request ----------------------------------------------------------------------------------------------
 
+    def leave(self, holder: object) -> None:
+        """Release the slot of a request, before its result is noted. May be called again."""
+        if self._bulkhead is not None:
+            self._bulkhead.leave(holder)
+
     def done(self, ticket: int, now: float, took_s: float, answer: bytes = b"") -> None:
         """Note a response after `took_s`. `answer`: its bytes, if they may contain a region error."""
         bulkhead, breaker = self._bulkhead, self._breaker
-        if bulkhead is not None:
-            bulkhead.leave()
         if answer and answer[0] == _REGION_ERROR and _is_busy(answer):
             self._on_trouble(ticket, now)
             return
@@ -228,14 +231,12 @@ class Guard:
                 self._tell(breaker, now, lambda: breaker.on_success(ticket, now, took_s))
         limiter = self._limiter
         if limiter is not None and bulkhead is not None:
-            in_flight = bulkhead.limit - len(bulkhead.free) + 1
+            in_flight = min(bulkhead.limit, bulkhead.in_flight) + 1
             if limiter.on_sample(now, took_s, in_flight):
                 self._resize(bulkhead, limiter)
 
     def failed(self, ticket: int, now: float, took_s: float, given_s: float, error: BaseException) -> None:
         """Note a failure: `error` after `took_s` of the available `given_s`."""
-        if self._bulkhead is not None:
-            self._bulkhead.leave()
         breaker = self._breaker
         if isinstance(error, Exception):
             is_overload = self._is_overload(error, took_s, given_s)
@@ -266,8 +267,6 @@ class Guard:
 
     def broke(self, ticket: int) -> None:
         """Note that an old connection broke during a request."""
-        if self._bulkhead is not None:
-            self._bulkhead.leave()
         if self._breaker is not None:
             with self._lock:
                 self._breaker.on_unknown(ticket)
@@ -352,16 +351,23 @@ class Guard:
 
     async def run(self, send: Callable[[], Coroutine[Any, Any, T]], deadline: float) -> T:
         """Run `send` within the limits, for requests that do not use the middleware. Also raises Refused."""
-        began = self._rt.now()
-        ticket = self.admit(began)
-        if ticket == _QUEUE:
-            ticket = await self.queue(deadline)
-            began = self._rt.now()
+        began, holder = self._rt.now(), object()
         try:
-            answer = await send()
-        except BaseException as error:
-            now = self._rt.now()
-            self.failed(ticket, now, now - began, deadline - began, error)
+            ticket = self.admit(holder, began)
+            if ticket == _QUEUE:
+                ticket = await self.queue(holder, deadline)
+                began = self._rt.now()
+            try:
+                answer = await send()
+            except BaseException as error:
+                self.leave(holder)
+                now = self._rt.now()
+                self.failed(ticket, now, now - began, deadline - began, error)
+                raise
+            self.leave(holder)
+        except BaseException:
+            # Ctrl-C may have come at any point since `admit`.
+            self.leave(holder)
             raise
         now = self._rt.now()
         self.done(ticket, now, now - began)
