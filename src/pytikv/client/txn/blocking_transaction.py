@@ -165,7 +165,11 @@ class Transaction(Scans[AsyncTransaction]):
     def batch_get_for_update(
         self, keys: Iterable[bytes], *, wait: float | None = None, only_if_exists: bool = False
     ) -> dict[bytes, bytes]:
-        """Like `get_for_update` for many keys. Return the pairs of those that exist, in the order of `keys`."""
+        """Like `get_for_update` for many keys. Return the pairs of those that exist, in the order of `keys`.
+
+        With `only_if_exists`, each missing key costs a round trip until the transaction has its first lock. If
+        thousands of keys may be missing, lock another key first.
+        """
         return self._rt.run(self._core.batch_get_for_update(keys, wait=wait, only_if_exists=only_if_exists))
 
     def exists_for_update(self, key: bytes, *, wait: float | None = None) -> bool:

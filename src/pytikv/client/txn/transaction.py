@@ -437,7 +437,11 @@ class AsyncTransaction(AsyncScans):
     async def batch_get_for_update(
         self, keys: Iterable[bytes], *, wait: float | None = None, only_if_exists: bool = False
     ) -> dict[bytes, bytes]:
-        """Like `get_for_update` for many keys. Return the pairs of those that exist, in the order of `keys`."""
+        """Like `get_for_update` for many keys. Return the pairs of those that exist, in the order of `keys`.
+
+        With `only_if_exists`, each missing key costs a round trip until the transaction has its first lock. If
+        thousands of keys may be missing, lock another key first.
+        """
         wanted = check_keys(keys)
         wait_s = None if wait is None else check_seconds("wait", wait)
         with self._life:
