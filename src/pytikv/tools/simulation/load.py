@@ -27,6 +27,8 @@ REGIONS: Final = (b"a", b"j", b"q")
 _BORDERS: Final = REGIONS[1:]
 _KEYS_A_REGION: Final = 100
 _OK: Final = ""
+_CONNECTING: Final = 40
+"""How many clients connect at once. Each asks a store for its API version, which must not overload it before time 0."""
 _CLOSING_S: Final = 6.0  # longer than a pool waits for its running calls
 
 T = TypeVar("T")
@@ -138,12 +140,13 @@ class LoadRun:
 
     async def _main(self, script: Script | None) -> None:
         main = self.world.process("main")
-        self._running = len(self._names)
-        for name in self._names:
-            rt = self.world.process(name)
-            rt.spawn(self._connect(rt), name="connect")
-        while self._running:
-            await main.sleep(0.01)
+        for first in range(0, len(self._names), _CONNECTING):
+            wave = self._names[first : first + _CONNECTING]
+            self._running = len(wave)
+            for rt in map(self.world.process, wave):
+                rt.spawn(self._connect(rt), name="connect")
+            while self._running:
+                await main.sleep(0.01)
         self.began = self.world.now
         self._running = len(self.clients)
         for name in self._names:
