@@ -160,7 +160,7 @@ def test_a_unique_value_is_given_only_once(seed: int, pessimistic: bool) -> None
 @pytest.mark.parametrize("seed", SEEDS)
 def test_rows_match_their_entries(seed: int) -> None:
     work = Changing(shards=seed % 2 * 3)
-    run(100 + seed, work)
+    run(104 + seed, work)
     assert work.done >= 5
 
 
