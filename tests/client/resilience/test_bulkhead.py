@@ -243,3 +243,41 @@ def test_threads_never_exceed_the_limit_or_lose_a_slot():
     assert (bulkhead.in_flight, bulkhead.queued, bulkhead.limit) == (0, 0, 3)
     assert all(bulkhead.try_enter(holder) for holder in range(3))
     assert not bulkhead.try_enter("one more")
+
+
+@pytest.mark.parametrize("max_queue", [0, 1])
+def test_requests_that_meet_at_the_last_slot_are_not_refused_while_there_is_room(max_queue):
+    """Threads that try at the same moment may all fail `try_enter`, and come to `enter` while the slot is free."""
+    with World(1) as world:
+        rt = world.process("main")
+        bulkhead = Bulkhead(rt, 1, max_queue=max_queue, max_queue_s=10)
+
+        async def main():
+            await bulkhead.enter("first", rt.now() + 10)
+            with pytest.raises(QueueTimeout if max_queue else QueueFull):
+                await bulkhead.enter("second", rt.now() + 10)
+            assert (bulkhead.in_flight, bulkhead.queued) == (1, 0)
+
+        world.run(main())
+
+
+def test_a_waiter_whose_slot_is_just_being_released_leaves_room_in_the_queue():
+    with World(1) as world:
+        rt = world.process("main")
+        bulkhead = Bulkhead(rt, 1, max_queue=1, max_queue_s=10)
+
+        async def use(who):
+            await bulkhead.enter(who, rt.now() + 10)
+            bulkhead.leave(who)
+
+        async def come_during_the_release():
+            await rt.sleep(1)
+            # Another thread is in `leave`, and has not handed its slot over yet.
+            del bulkhead._holders["first"]
+            await use("third")
+
+        async def main():
+            assert bulkhead.try_enter("first")
+            await rt.gather(use("second"), come_during_the_release())
+
+        world.run(main())

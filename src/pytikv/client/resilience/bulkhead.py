@@ -79,13 +79,15 @@ class Bulkhead:
         With `is_patient`, only the deadline limits the wait, not the length of the queue or `max_queue_s`.
         """
         turn: SharedFuture[Exception | None] = SharedFuture()
-        with self._lock:
-            if len(self._waiters) >= self._max_queue and not is_patient:
-                raise QueueFull
-            self._waiters[holder] = turn
         until = deadline if is_patient else min(deadline, self._rt.now() + self._max_queue_s)
         try:
-            self._hand_over()
+            with self._lock:
+                self._waiters[holder] = turn
+                # A slot may be free by now, and those who get one do not count as waiting.
+                self._hand_over()
+                if len(self._waiters) > self._max_queue and not is_patient:
+                    del self._waiters[holder]
+                    raise QueueFull
             refusal = await self._rt.wait(turn, until)
         except BaseException as error:
             self.leave(holder)
