@@ -78,6 +78,7 @@ class Store:
             options = {"max_message_bytes": _MAX_RESPONSE_BYTES, **_without_haste(target)}
             self._first = stack.enter_context(RawClient.connect(target, **options))
         self._clients["raw" if isinstance(self._first, RawClient) else "txn"] = self._first
+        patiently(lambda: self._first._rt.run(self._first._core._backend.confirm_version()))
         config = self._first.config
         cf = "" if config.cf == "default" else config.cf
         self.origin = Origin(self._first.url, self._first.cluster_id, config.keyspace, config.api_version or 1, cf)

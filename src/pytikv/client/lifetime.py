@@ -56,6 +56,10 @@ class Backend(Protocol):
         """The id that PD gave the cluster."""
         ...
 
+    async def confirm_version(self) -> None:
+        """Wait until a store has confirmed `config.api_version`, if it was only assumed. Raises ConfigError."""
+        ...
+
     async def region_borders(self, start: bytes, end: bytes) -> list[bytes]:
         """Return the user keys inside a non-empty range at which regions begin, in order."""
         ...

@@ -243,6 +243,9 @@ class EmbeddedView:
         """The id that the store got when it was created."""
         return self._store.pd.cluster_id
 
+    async def confirm_version(self) -> None:
+        """Do nothing: the version is that of the store."""
+
     async def region_borders(self, start: bytes, end: bytes) -> list[bytes]:
         """Return no borders: there is only one region."""
         return []

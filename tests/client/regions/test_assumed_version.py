@@ -12,6 +12,7 @@ import urllib.parse
 import pytest
 
 import pytikv
+from pytikv.backup import backup
 from pytikv.client.raw.client import AsyncRawClient
 from pytikv.client.regions.store_config import StoreConfigs
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -20,6 +21,7 @@ from pytikv.testing.sim_network import Link
 from pytikv.tools.simulation.fleet import URL, Fleet, store_name
 from tests.support.every_call import CALLS, Clients, done, inside, run_now
 
+OUTAGE = (pytikv.ConnectionFailed, pytikv.DeadlineExceeded, pytikv.RegionUnavailable)
 ADVICE = r"no store responded while the client connected.*API v2.*connect again.*api_version=2"
 
 
@@ -43,6 +45,24 @@ def test_a_write_is_not_acknowledged_outside_the_keyspace(new_place):
         assert raised.value.outcome is pytikv.Outcome.NOT_APPLIED
         with pytest.raises(pytikv.ConfigError, match=ADVICE):
             db.snapshot().get(b"mail")
+
+
+@pytest.mark.parametrize("client", [pytikv.RawClient, pytikv.TransactionClient])
+@pytest.mark.parametrize(("mode", "options"), [("2", {}), ("1", {"api_version": 2})])
+def test_gc_neither_reports_nor_moves_a_safe_point_with_the_wrong_version(serving, mode, options, client):
+    with serving(mode) as server:
+        with no_store_responds():
+            wrong = client.connect(server.url, **options)
+        with wrong, pytest.raises(pytikv.ConfigError, match=f"the stores have API v{mode}"):
+            wrong.gc(0, timeout=30)
+        with pytikv.TransactionClient.connect(server.url) as db:
+            assert db.gc_state().txn_safe_point == 0
+
+
+def test_a_backup_does_not_take_the_assumed_version_for_that_of_the_stores(serving, tmp_path):
+    with serving("2") as server, no_store_responds(), pytest.raises(OUTAGE):
+        backup(f"{server.url}?timeout=0.5", tmp_path / "saved")
+    assert not (tmp_path / "saved").exists()
 
 
 async def watch(clients):
@@ -97,12 +117,37 @@ def test_a_client_with_the_right_version_works_once_the_stores_are_back(mode, op
             async with await AsyncTransactionClient._open(rt, URL, options) as db:
                 began = rt.now()
                 assert await db.region_ranges()
-                with pytest.raises((pytikv.ConnectionFailed, pytikv.DeadlineExceeded, pytikv.RegionUnavailable)):
+                with pytest.raises(OUTAGE):
                     await db.with_options(timeout=8).snapshot().get(b"k")
                 assert rt.now() - began < 8.1
                 await rt.gather(revive(), db.run(lambda txn: txn.put(b"k", b"v")))
                 assert await db.snapshot().get(b"k") == b"v"
                 assert db._backend._cluster.pool is db._backend._cluster.connections
+
+        world.run(main())
+
+
+@pytest.mark.parametrize("is_silent", [False, True], ids=["refusing", "silent"])
+def test_gc_waits_for_a_store_that_confirms_the_version(is_silent):
+    with World(1) as world:
+        fleet = Fleet(world, api_version="1")
+        fleet.start()
+        for number in fleet.numbers:
+            fleet.crash(number, silent=is_silent)
+        rt = world.process("main")
+
+        async def revive():
+            await rt.sleep(3)
+            fleet.heal()
+
+        async def main():
+            async with await AsyncRawClient._open(rt, URL, {}) as kv:
+                began = rt.now()
+                with pytest.raises(OUTAGE, match="no store has named its API version"):
+                    await kv.gc(timeout=8)
+                assert rt.now() - began < 8.1
+                _, report = await rt.gather(revive(), kv.gc())
+                assert "API v1" in report.blocker
 
         world.run(main())
 

@@ -47,6 +47,9 @@ class ObservedRaw:
     def cluster_id(self) -> int:
         return self.inner.cluster_id
 
+    async def confirm_version(self) -> None:
+        await self.inner.confirm_version()
+
     async def region_borders(self, start: bytes, end: bytes) -> list[bytes]:
         return await self.inner.region_borders(start, end)
 

@@ -2,7 +2,8 @@
 
 The stores do not refuse every request of the wrong version. With API v2, they take keys of API v1 that begin with `m`
 or `t` for TiDB's, and they check no split or watch. So such a client sends no request until a store has named its
-version.
+version. Code that acts on the version before its first request, such as garbage collection, calls `confirm_version` of
+its backend.
 
 Source: TiKV src/storage/mod.rs (check_api_version).
 """
@@ -36,7 +37,13 @@ class AssumedVersion:
 
     async def confirm(self, address: str, deadline: float) -> None:
         """Ask a store. Raises ConfigError if it has another version, and ConnectionFailed if it does not respond."""
-        found = await self.configs.version_at(address, deadline)
+        self._compare(await self.configs.version_at(address, deadline))
+
+    async def confirm_with_any(self, deadline: float) -> None:
+        """Like `confirm`, with the first store that responds."""
+        self._compare(await self.configs.ask_stores(deadline))
+
+    def _compare(self, found: Storage | None) -> None:
         if found is Storage.V2 and self.config.api_version is None:
             raise ConfigError(
                 "no store responded while the client connected, so it assumed API v1, but the stores have API v2: "

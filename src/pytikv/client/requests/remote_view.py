@@ -15,6 +15,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, Final, TypeVar
 
 from pytikv.calls.current import Ambient, current_ambient, end_of_call
+from pytikv.client.connections.backoff import TIKV_RPC
 from pytikv.client.connections.middleware import AnyChannel, AnyPool
 from pytikv.client.connections.rpcs import Rpc
 from pytikv.client.connections.slots import NoFreeConnection
@@ -85,6 +86,17 @@ class RemoteView:
     def cluster_id(self) -> int:
         """See `client.lifetime.Backend`."""
         return self._cluster.cluster_id
+
+    async def confirm_version(self) -> None:
+        """See `client.lifetime.Backend`."""
+        backoffer = self._call().backoffer
+        while (assumed := self._cluster.assumed) is not None:
+            # The stores may return at other addresses.
+            await self._cluster.stores.refresh_all(backoffer.deadline)
+            try:
+                return await assumed.confirm_with_any(backoffer.deadline)
+            except ConnectionFailed as error:
+                await backoffer.backoff(TIKV_RPC, error)
 
     async def region_borders(self, start: bytes, end: bytes) -> list[bytes]:
         """See `client.lifetime.Backend`."""

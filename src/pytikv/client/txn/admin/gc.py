@@ -77,7 +77,8 @@ async def collect_garbage(
 ) -> GcReport:
     """Run one garbage collection, within `timeout` seconds and the ambient deadline."""
     life_ms = int(check_seconds("life_time", life_time, high=_MAX_LIFE_S) * 1000)
-    with within(math.inf if timeout is None else check_seconds("timeout", timeout, high=math.inf)):
+    with _within(timeout):
+        await backend.confirm_version()
         return await _Collection(backend, concurrency, on_progress).run(life_ms)
 
 
@@ -88,7 +89,13 @@ async def collect_raw_garbage(
     if backend.config.api_version == 2:
         return await collect_garbage(backend, life_time, timeout=timeout, on_progress=on_progress)
     check_seconds("life_time", life_time, high=_MAX_LIFE_S)
+    with _within(timeout):
+        await backend.confirm_version()
     return GcReport(Timestamp(0), Timestamp(0), "API v1, in which raw data needs no garbage collection", 0, 0)
+
+
+def _within(timeout: float | None) -> contextlib.AbstractContextManager[object]:
+    return within(math.inf if timeout is None else check_seconds("timeout", timeout, high=math.inf))
 
 
 class _Collection:
