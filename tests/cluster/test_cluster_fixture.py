@@ -164,3 +164,15 @@ def test_a_transfer_is_ordered_again_until_the_store_leads(tikv_cluster, monkeyp
     monkeypatch.setattr(launcher, "pd", lose_the_first_order)
     tikv_cluster.transfer_leader(region_id, other)
     assert len(orders) > 1
+
+
+@pytest.mark.own_server("a fault that only our stores can simulate")
+def test_a_transfer_to_an_isolated_store_is_refused_at_once(tikv_cluster, monkeypatch):
+    region_id = tikv_cluster.launcher.region(None)["id"]
+    leader = tikv_cluster.leader()
+    other = next(store for store in tikv_cluster.stores if store.name != leader.name)
+    other.isolate()
+    with monkeypatch.context() as patch:
+        patch.setattr("pytikv.cluster.launcher.Launcher.wait", lambda _, missing: missing())
+        with pytest.raises(ClusterError, match=f"store {other.id} cannot lead region {region_id}"):
+            tikv_cluster.launcher.transfer_leaders([region_id], other.id)

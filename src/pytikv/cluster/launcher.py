@@ -324,13 +324,16 @@ class Launcher:
         """
         if self.leader(region) == store_id:
             return None
+        if store_id not in serving_voters(region, self.running_ids(), self._faults.cut_ids(self.ids)):
+            raise ClusterError(
+                f"store {store_id} cannot lead region {region['id']}: it is not one of the region's voters, or cannot "
+                "reach most of them"
+            )
         order = {"name": "transfer-leader", "region_id": region["id"], "to_store_id": store_id}
         try:
             self.pd("operators", "POST", order)
         except ClusterError as error:
             # PD refuses for a while if it has another order, the replica is behind, or its store has just returned.
-            if store_id not in serving_voters(region, self.running_ids(), self._faults.cut_ids(self.ids)):
-                raise
             return str(error)
         return f"region {region['id']} has another leader"
 
