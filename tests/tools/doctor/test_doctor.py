@@ -211,6 +211,7 @@ def test_stores_of_api_version_2() -> None:
         seen = Seen(server.url)
         assert seen.severity("versions") == "ok"
         assert "API v2" in seen.words("versions")
+        assert "assumed" not in seen.words("versions")
         assert seen.severity("latency") == "ok"
 
 
@@ -404,6 +405,7 @@ def test_an_unreachable_store() -> None:
     assert seen.code == 2
     assert "1 of 1 stores do not answer" in seen.words("endpoints")
     assert "connection refused" in seen.words("endpoints")
+    assert "API v1 (assumed" in seen.words("versions")
     assert seen.severity("latency") == "critical"
     assert seen.severity("clock") == "ok"
     assert seen.severity("process") in ("ok", "warning"), "a check must not use up the time of others"

@@ -61,6 +61,8 @@ class Versions(NamedTuple):
     keyspace: str
     unwatchable: tuple[str, ...] = ()
     """The stores that a watch can crash, each with the version to use instead."""
+    is_assumed: bool = False
+    """Whether no store has confirmed `api_version`."""
 
 
 class ClockSample(NamedTuple):

@@ -152,7 +152,8 @@ async def _certificate(site: Site, address: str, deadline: float) -> ev.Certific
 
 
 async def versions(site: Site, deadline: float) -> ev.Versions:
-    config = next((backend.config for backend in (site.raw, site.txn) if backend is not None), site.config)
+    config = next((backend.config for backend in (site.txn, site.raw) if backend is not None), site.config)
+    is_assumed = site.cluster is not None and site.cluster.assumed is not None
     pd, by_address = f"pytikv {__version__} (embedded)", {str(site.target): f"pytikv {__version__}"}
     unwatchable: tuple[str, ...] = ()
     if not site.is_embedded:
@@ -167,7 +168,8 @@ async def versions(site: Site, deadline: float) -> ev.Versions:
             pd = str((await _pd_page(site, "/pd/api/v1/version", deadline)).get("version", ""))
         except (OSError, ValueError, AttributeError):
             pd = ""
-    return ev.Versions(__version__, pd, by_address, config.api_version or 1, config.keyspace or "", unwatchable)
+    api_version, keyspace = config.api_version or 1, config.keyspace or ""
+    return ev.Versions(__version__, pd, by_address, api_version, keyspace, unwatchable, is_assumed)
 
 
 async def _pd_page(site: Site, path: str, deadline: float) -> Any:
@@ -230,7 +232,7 @@ async def _probe_region(site: Site, txn: TxnBackend, meta: Store, piece: Piece, 
                     server.append(detail.total_rpc_wall_time_ns / 1e9)
                     queued.append(detail.wait_wall_time_ns / 1e9)
     except (TikvError, RegionStale) as failure:
-        error = str(failure) or "its region moved during the check"
+        error = str(failure) or "no response came, or its region moved during the check"
     return ev.StoreLatency(meta.id, meta.address, tuple(totals), tuple(server), tuple(queued), error)
 
 

@@ -120,6 +120,7 @@ def versions(found: ev.Versions) -> list[Finding]:
     by_version = Counter(found.stores.values())
     shown = (
         f"client: pytikv {found.client}, API v{found.api_version}"
+        + (" (assumed, because no store responds)" if found.is_assumed else "")
         + (f", keyspace {found.keyspace}" if found.keyspace else ""),
         f"PD: {found.pd or 'unknown'}",
         "stores: " + (", ".join(f"{number} x {version or 'unknown'}" for version, number in by_version.items())),
