@@ -45,9 +45,10 @@ def test_a_group_gets_what_flows_in_and_no_more(clients: int) -> None:
     run = LoadRun(5, clients=clients, per_second=120, seconds=30, options=options("poor"))
     run.play(script)
     bearable = 20 / READ_RU
-    # PD lends at first and takes it back later, so the whole run counts. Seeds give 0.55 to 0.65 for one client.
-    assert 0.5 * bearable <= goodput(run.answers, 0, 30) <= 1.25 * bearable
-    assert set(errors_of(run.answers)) <= {"Overloaded", "DeadlineExceeded"}
+    # PD lends at first and takes it back later, so the whole run counts.
+    assert 0.75 * bearable <= goodput(run.answers, 0, 30) <= 1.25 * bearable
+    # A request that was admitted has time left for the store.
+    assert set(errors_of(run.answers)) == {"Overloaded"}
 
 
 def test_requests_continue_while_pd_is_unreachable() -> None:

@@ -2,8 +2,8 @@
 PD.
 
 Before a request is sent, its known cost is taken from the group's bucket. If there are too few tokens, the request
-waits, at most until its deadline and `_MAX_WAIT_S`, and then fails with Overloaded; nothing was sent. Further cost that
-only the response shows is taken afterwards without waiting, so later requests wait longer.
+waits, at most three quarters of its time and `_MAX_WAIT_S`, and then fails with Overloaded; nothing was sent. Further
+cost that only the response shows is taken afterwards without waiting, so later requests wait longer.
 
 Requests also tell their store the group's priority, and what the group consumed at other stores since the last request
 to this store (`penalty`).
@@ -47,6 +47,7 @@ __all__ = ["ResourceControl"]
 
 _SERVICE: Final = b"/resource_manager.ResourceManager/"
 _MAX_WAIT_S: Final = 30.0
+_WAITING_SHARE: Final = 0.75
 _PATIENCE_S: Final = 1.0
 _CLOCK_S: Final = 1.0
 _IDLE_S: Final = 20.0
@@ -117,11 +118,13 @@ class ResourceControl:
         """Take a request's cost, and wait if needed. Raises Overloaded."""
         rt = self._rt
         began = rt.now()
-        patience = min(began + _PATIENCE_S, rpc.deadline)
+        # A request that is sent at its deadline wastes its units, and makes a healthy store look silent.
+        latest = began + (rpc.deadline - began) * _WAITING_SHARE
+        patience = min(began + _PATIENCE_S, latest)
         while True:
             now = rt.now()
             with self._lock:
-                wait_s = group.bucket.reserve(now, cost.total, min(_MAX_WAIT_S, rpc.deadline - now))
+                wait_s = group.bucket.reserve(now, cost.total, min(_MAX_WAIT_S, latest - now))
                 if wait_s is not None:
                     group.consumed.add(cost)
                 granted = self._granted
