@@ -115,6 +115,8 @@ class ClientConnection:
         Raises ConnectFailed, which names the address, the cause and the remedy.
         """
         self._secure = self._headers.is_secure = tls is not None
+        # TiKV's SETTINGS may arrive before `rt.connect` returns, and the preface must precede their acknowledgement.
+        self.engine.start()
         try:
             transport = await self.rt.connect(host, port, self, deadline=deadline, tls=tls)
         except (OSError, EOFError) as error:
@@ -128,7 +130,6 @@ class ClientConnection:
         if self._error is not None:
             raise ConnectFailed(self._error.details, reason="protocol")
         self.usable = True
-        self.engine.start()
         self._write_out()
         if self.config.waits_for_settings and not self.engine.settings_seen:
             await self._wait_for_settings(deadline)
