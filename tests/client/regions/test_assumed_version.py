@@ -35,10 +35,11 @@ def no_store_responds():
         yield
 
 
-def test_a_write_is_not_acknowledged_outside_the_keyspace(new_place):
+def test_a_write_is_not_acknowledged_outside_the_keyspace(new_place, caplog):
     cluster = urllib.parse.urlsplit(new_place("served v2").url)._replace(path="")
     with no_store_responds():
         db = pytikv.TransactionClient.connect(cluster.geturl())
+    assert "the client assumes API v1, because no store has named its API version" in caplog.text
     with db:
         with pytest.raises(pytikv.ConfigError, match=ADVICE) as raised:
             db.run(lambda txn: txn.put(b"token", b"v"))

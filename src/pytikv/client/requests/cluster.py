@@ -7,11 +7,12 @@ the codec for keys. Both end within the client's `timeout`, and close everything
 from __future__ import annotations
 
 import dataclasses
+import logging
 import math
 import weakref
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from pytikv.calls.current import effective
 from pytikv.calls.interceptors import Interceptor
@@ -46,6 +47,8 @@ if TYPE_CHECKING:
     from pytikv.client.resource_control.controller import ResourceControl
 
 __all__ = ["Cluster", "PoolUser", "cluster_config", "connect_cluster", "open_cluster"]
+
+logger: Final = logging.getLogger("pytikv")
 
 
 class PoolUser(Protocol):
@@ -235,7 +238,8 @@ async def _api_version(cluster: Cluster, config: ClientConfig, deadline: float, 
     """Return the client's API version. If no store responds now, the first request checks it."""
     try:
         found = await cluster.store_configs.ask_stores(deadline)
-    except ConnectionFailed:
+    except ConnectionFailed as error:
+        logger.warning("the client assumes API v%d, because %s", config.api_version or 1, error)
         found = None
         cluster.assume(AssumedVersion(cluster.store_configs, config, is_raw, on_confirmed=lambda: cluster.assume(None)))
     return agreed_version(found, config, is_raw=is_raw)
