@@ -27,6 +27,7 @@ import pytikv
 from pytikv import AsyncRawClient, AsyncTransactionClient, Outcome, TikvError, backup, model
 from pytikv.client.batch_result import BatchResult
 from pytikv.client.connections import rpcs
+from pytikv.client.txn.key_batches import send_to_key
 from pytikv.client.txn.reads.visibility import Visibility
 from pytikv.codec import api
 from pytikv.model import Table, bulk
@@ -191,8 +192,7 @@ async def leave_locks(db: Any) -> None:
     for key in map(backend.codec.encode_key, KEYS[:2]):
         mutation = kvrpcpb.Mutation(op=kvrpcpb.Lock, key=key)
         request = kvrpcpb.PrewriteRequest(mutations=[mutation], primary_lock=key, start_version=start_ts, lock_ttl=1)
-        call = backend.call()
-        await backend.send(rpcs.KV_PREWRITE, await backend.find(key, call), request, call)
+        await send_to_key(backend, rpcs.KV_PREWRITE, key, request, backend.call())
 
 
 async def collect(db: Any) -> Any:

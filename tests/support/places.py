@@ -26,6 +26,7 @@ from pytikv.client.txn.reads.visibility import Visibility
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.testing.real_stores import RealStores
 from tests.support.serving import Serving
+from tests.support.waiting import until
 
 EMBEDDED = pytest.mark.own_server("the embedded store; another case of this test uses a server")
 _EMBEDDED_QUERIES = {"1": "?api_version=1", "1ttl": "?api_version=1&ttl=on", "2": ""}
@@ -67,6 +68,13 @@ class Place:
         """Split regions at transactional keys. The test's clients do not learn of it."""
         with self.connect() as other:
             other.split(keys)
+        # Real PD learns of a split a moment after the store has made it.
+        if self.is_real:
+            until(lambda: self._borders() >= set(keys), 60)
+
+    def _borders(self) -> set[bytes]:
+        with self.connect() as fresh:
+            return {part.start_key for part in fresh.region_ranges()}
 
 
 NewPlace = Callable[..., Place]
