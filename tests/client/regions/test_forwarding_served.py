@@ -9,8 +9,10 @@ import pytest
 
 import pytikv
 from pytikv.cluster import LocalCluster
+from pytikv.cluster.readiness import has_gap
 from tests.support.every_call import CALLS, Clients, done, inside, prepare, run_now
 from tests.support.recording_sink import recorder
+from tests.support.waiting import until
 
 __all__ = ["recorder"]
 
@@ -33,8 +35,16 @@ def cluster(real_binaries):
 def lead_all(cluster):
     """Make the first store the leader of all regions, and return it."""
     store = cluster.stores[0]
-    for region in cluster.launcher.regions()["regions"]:
-        cluster.transfer_leader(region["id"], store)
+
+    def leads_all():
+        regions = cluster.launcher.regions()["regions"]
+        others = [region for region in regions if region.get("leader", {}).get("store_id") != store.id]
+        for region in others:
+            cluster.transfer_leader(region["id"], store)
+        return not others and not has_gap(regions)
+
+    # PD may learn of a recent split only while the leaders move.
+    until(leads_all, 60)
     return store
 
 
@@ -63,9 +73,9 @@ async def use_every_call(cluster, twin, silently, recorder):
         assert store.address in {step.store for step in forwarded}
 
         cluster.heal()
-        until = time.monotonic() + 60
+        end = time.monotonic() + 60
         while await is_forwarded(kv, recorder):
-            assert time.monotonic() < until
+            assert time.monotonic() < end
 
 
 @pytest.mark.parametrize("silently", [False, True], ids=["refused", "dropped"])
@@ -93,9 +103,9 @@ async def write_twice_during_a_cut(cluster, twin, recorder):
         await done(kv.put(b"a", b"first"))
         await done(kv.put(b"a", b"second"))
         cluster.heal()
-        until = time.monotonic() + 60
+        end = time.monotonic() + 60
         while await is_forwarded(kv, recorder):
-            assert time.monotonic() < until
+            assert time.monotonic() < end
         assert await done(kv.get(b"a")) == b"second"
 
 
