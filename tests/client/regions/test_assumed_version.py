@@ -100,19 +100,26 @@ def test_no_call_sends_a_request_with_the_wrong_version(serving, mode, options, 
     assert not sent
 
 
+def with_all_stores_down(world, mode, is_silent):
+    """Return the client's runtime, and a coroutine function that brings the stores back after three seconds."""
+    fleet = Fleet(world, api_version=mode)
+    fleet.start()
+    for number in fleet.numbers:
+        fleet.crash(number, silent=is_silent)
+    rt = world.process("main")
+
+    async def revive():
+        await rt.sleep(3)
+        fleet.heal()
+
+    return rt, revive
+
+
 @pytest.mark.parametrize("is_silent", [False, True], ids=["refusing", "silent"])
 @pytest.mark.parametrize(("mode", "options"), [("1", {}), ("2", {"api_version": 2})])
 def test_a_client_with_the_right_version_works_once_the_stores_are_back(mode, options, is_silent):
     with World(1) as world:
-        fleet = Fleet(world, api_version=mode)
-        fleet.start()
-        for number in fleet.numbers:
-            fleet.crash(number, silent=is_silent)
-        rt = world.process("main")
-
-        async def revive():
-            await rt.sleep(3)
-            fleet.heal()
+        rt, revive = with_all_stores_down(world, mode, is_silent)
 
         async def main():
             async with await AsyncTransactionClient._open(rt, URL, options) as db:
@@ -131,15 +138,7 @@ def test_a_client_with_the_right_version_works_once_the_stores_are_back(mode, op
 @pytest.mark.parametrize("is_silent", [False, True], ids=["refusing", "silent"])
 def test_gc_waits_for_a_store_that_confirms_the_version(is_silent):
     with World(1) as world:
-        fleet = Fleet(world, api_version="1")
-        fleet.start()
-        for number in fleet.numbers:
-            fleet.crash(number, silent=is_silent)
-        rt = world.process("main")
-
-        async def revive():
-            await rt.sleep(3)
-            fleet.heal()
+        rt, revive = with_all_stores_down(world, "1", is_silent)
 
         async def main():
             async with await AsyncRawClient._open(rt, URL, {}) as kv:
