@@ -104,20 +104,21 @@ class Cluster:
         May be called from any thread and repeatedly.
         """
         with self._lock:
-            needs_middleware = is_observed or self._all_interceptors() != () or self.guards is not None
-            if needs_middleware is not isinstance(self.pool, MiddlewarePool):
-                self._replace_pool(needs_middleware)
+            if self._needs_middleware(is_observed) is not isinstance(self.pool, MiddlewarePool):
+                self._replace_pool(is_observed)
 
     def assume(self, assumed: AssumedVersion | None) -> None:
         """Begin or end checking the API version before each request. May be called from any thread."""
         with self._lock:
             self.assumed = assumed
-            self._replace_pool(needs_middleware=True)
-        self.observe(bool(telemetry.sinks()))
+            self._replace_pool(is_observed=bool(telemetry.sinks()))
 
-    def _replace_pool(self, needs_middleware: bool) -> None:
+    def _needs_middleware(self, is_observed: bool) -> bool:
+        return is_observed or self._all_interceptors() != () or self.guards is not None
+
+    def _replace_pool(self, is_observed: bool) -> None:
         plain = self.connections
-        self.pool = self._with_middleware(plain) if needs_middleware else plain
+        self.pool = self._with_middleware(plain) if self._needs_middleware(is_observed) else plain
         self.pd.use_pool(self.pool)
         for user in self._users:
             user.use_pool(self.pool)
