@@ -35,7 +35,7 @@ from pytikv.wire.errors import RpcError
 __all__ = ["Storage", "StoreConfigs", "agreed_version"]
 
 _QUICK_S: Final = 1.0
-"""After this time all stores have been asked. Each waits half as long for its turn as the one before."""
+"""All stores are asked within this time: the second after half of it, the third after three quarters, and so on."""
 _PATIENCE_S: Final = 5.0
 _QUESTION: Final = context_field(kvrpcpb.Context(api_version=kvrpcpb.V1TTL).SerializeToString())
 _ANSWER: Final = re.compile(r"storage: (V1ttl|V1|V2)\b")

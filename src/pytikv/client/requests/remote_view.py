@@ -39,7 +39,7 @@ T = TypeVar("T")
 _NOTHING: Final = Ambient()
 
 _FirstAttempt = tuple[CachedRegion, Asked, float]
-"""An attempt that has failed: its region, its peer with the result, and its seconds."""
+"""A failed attempt: the region, the peer and its result, and how many seconds the attempt took."""
 
 
 class RemoteView:
