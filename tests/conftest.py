@@ -108,9 +108,11 @@ def wire_guard() -> Iterator[WireGuard]:
 
 @pytest.fixture(autouse=True)
 def no_retry_hides_a_fault(request: pytest.FixtureRequest, wire_guard: WireGuard) -> Iterator[None]:
-    """Fail every test with a protocol error, or with a reconnect that no fault explains."""
+    """Fail every test with a protocol error, a request that would crash TiKV, or a reconnect that no fault explains."""
     yield
-    found = wire_guard.findings({mark.name for mark in request.node.iter_markers()})
+    marks = {mark.name for mark in request.node.iter_markers()}
+    tests_the_server = request.node.nodeid.startswith(("tests/server/", "tests/conformance/"))
+    found = wire_guard.findings(marks, tests_the_server=tests_the_server)
     if found:
         pytest.fail("; ".join(found[:5]) + " (see tests/support/wire_guard.py)", pytrace=False)
 

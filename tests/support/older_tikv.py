@@ -1,32 +1,38 @@
 """Profiles of older releases of TiKV and PD, and a pytest plugin that runs the clients' main tests under each.
 
 Under a profile, servers inside the test's process report the release's version and lack its missing calls. They do not
-see request fields that the release does not know, and do not send such response fields. A test fails if the client
-sends an unknown field that is not listed in `HARMLESS`, because a server ignores such a field without an error.
+see request fields that the release does not know, and do not send such response fields. `older_behaviour` has what else
+differs. A test fails if a store gets
+
+* a request that the real release does not survive,
+* a call or a value of an enum that the release does not know, or
+* an unknown field that is not listed in `HARMLESS`, because a store skips such a field without an error.
 
 `pytest --tikv 7.5 FILE` runs any tests under one profile.
 
-Sources: the release branches of kvproto; PD release-8.5 pkg/gc/safepoint.go and pkg/storage/endpoint/gc_safe_point.go.
+Source: kvproto at the commits that the release tags of TiKV name in Cargo.lock.
 """
 
 from __future__ import annotations
 
+import functools
 import inspect
-import posixpath
 import re
 from collections.abc import Callable, Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
 import pytest
 
-from pytikv.proto import etcdserverpb_pb2 as etcd
+from pytikv.client.regions.features import Feature
+from pytikv.cluster.binaries import version_of
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.proto import tikvpb_pb2 as tikvpb
+from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import Streaming, Unary
+from tests.support import older_behaviour
 
-# For each release: its version, and the calls and fields that it lacks in addition to the releases above it.
-_RELEASES = {
+# For each release: its version, and the calls, fields and enum values that it lacks besides those above it.
+RELEASES = {
     "8.5": (
         "8.5.7",
         """GetGCState GetAllKeyspacesGCStates AdvanceTxnSafePoint AdvanceGCSafePoint SetGCBarrier DeleteGCBarrier
@@ -42,20 +48,24 @@ _RELEASES = {
         Request.BufferBatchGet Request.GetHealthFeedback Request.BroadcastTxnStatus GetRequest.need_commit_ts
         BatchGetRequest.need_commit_ts TxnHeartBeatRequest.min_commit_ts Context.cluster_id Context.request_origin
         Deadlock.deadlock_key LockInfo.shared_lock_infos SplitRegionResponse.errors
-        BatchCommandsResponse.health_feedback TimeDetailV2.kv_grpc_process_time_ns TimeDetailV2.kv_grpc_wait_time_ns""",
+        BatchCommandsResponse.health_feedback TimeDetailV2.kv_grpc_process_time_ns TimeDetailV2.kv_grpc_wait_time_ns
+        Op.SharedLock Op.SharedPessimisticLock""",
     ),
     "6.5": (
         "6.5.12",
         """GetClusterInfo GetMinTS GetAllKeyspaces PrewriteRequest.for_update_ts_constraints Context.keyspace_id
         Context.buckets_version Context.busy_threshold_ms Context.resource_control_context Context.source_stmt
         ExecDetailsV2.time_detail_v2 LockInfo.duration_to_last_update_ms ServerIsBusy.estimated_wait_ms
-        ServerIsBusy.applied_index Error.mismatch_peer_id Error.is_witness Error.bucket_version_not_match""",
+        ServerIsBusy.applied_index Error.mismatch_peer_id Error.is_witness Error.bucket_version_not_match
+        EventFeedV2""",
     ),
     "6.1": (
         "6.1.7",
         """LoadKeyspace PessimisticLockRequest.lock_only_if_exists PessimisticLockRequest.wake_up_mode
-        WriteConflict.reason""",
+        WriteConflict.reason Context.request_source Context.txn_source CheckTxnStatusRequest.verify_is_primary
+        PessimisticAction.DO_CONSTRAINT_CHECK""",
     ),
+    "5.4": ("5.4.3", "Context.trace_context IsolationLevel.RCCheckTS"),
 }
 
 HARMLESS = {
@@ -64,11 +74,12 @@ HARMLESS = {
     *("Context.cluster_id", "Context.keyspace_id", "Context.keyspace_name", "Context.busy_threshold_ms"),
     *("Context.resource_control_context", "Context.trace_id", "Context.trace_control_flags"),
     *("ResolveLockRequest.is_async", "BatchCommandsRequest.client_send_time_ns"),
+    *("Context.request_source", "Context.txn_source", "CheckTxnStatusRequest.verify_is_primary"),
     # The client notices that the response lacks the timestamp.
     *("GetRequest.need_commit_ts", "BatchGetRequest.need_commit_ts"),
-    # The client releases the key at the end of the transaction.
-    "PessimisticLockRequest.lock_only_if_exists",
 }
+
+_SCATTER = b"/pdpb.PD/ScatterRegion"
 
 MAIN_RELEASES = ("6.5", "7.5", "8.5")
 MAIN_TESTS = {
@@ -88,55 +99,64 @@ MAIN_TESTS = {
 }
 """The tests that also run under `MAIN_RELEASES`. For each file: a fixture, its parameter, and a pattern of names."""
 
-_NEEDS = {
-    "8.5": "pipelined|commit_ts|commit_timestamps",
-    "9.0": "test_barriers_and_safe_points",
-}
-"""Patterns of the tests that need at least a release."""
-
 
 class Profile:
     """One release. After `install`, the servers that this process starts behave like it."""
 
     def __init__(self, release: str) -> None:
-        names = list(_RELEASES)
+        names = list(RELEASES)
         self.release = release
-        self.version = _RELEASES[release][0]
-        self.missing = {name for newer in names[: names.index(release) + 1] for name in _RELEASES[newer][1].split()}
-        self.ignored: set[str] = set()
-        """The unknown fields that clients have sent."""
-        self.pd = OldSafePoints()
+        self.version = RELEASES[release][0]
+        self._numbers = _numbers(release)
+        self.missing = {name for newer in names[: names.index(release) + 1] for name in RELEASES[newer][1].split()}
+        self.faults: set[str] = set()
+        """What clients have sent and must not send to this release."""
+        self.pd = older_behaviour.OldSafePoints()
 
     def install(self, monkeypatch: pytest.MonkeyPatch) -> None:
         from pytikv.server import serve, store_host
 
-        pd_routes, tikv_routes = serve.pd_routes, serve.tikv_routes
+        pd_routes, tikv_routes, feed_routes = serve.pd_routes, serve.tikv_routes, serve.feed_routes
 
         def of_pd(rt: Any, pd: Any, *more: Any) -> dict[bytes, Any]:
-            return self._known(pd_routes(rt, pd, *more)) | self.pd.routes(rt, pd)
-
-        def of_store(*arguments: Any) -> dict[bytes, Any]:
-            return {path: self._older(path, route) for path, route in self._known(tikv_routes(*arguments)).items()}
+            routes = {path: route for path, route in pd_routes(rt, pd, *more).items() if self._knows(path)}
+            if self._numbers < (8, 0):
+                routes[_SCATTER] = older_behaviour.scatter_route(routes[_SCATTER], pd)
+            return routes | self.pd.routes(rt, pd)
 
         monkeypatch.setattr(store_host, "VERSION", self.version)
         monkeypatch.setattr(serve, "pd_routes", of_pd)
-        monkeypatch.setattr(serve, "tikv_routes", of_store)
+        monkeypatch.setattr(serve, "tikv_routes", lambda *arguments: self._of_store(tikv_routes(*arguments)))
+        monkeypatch.setattr(serve, "feed_routes", lambda *arguments: self._of_store(feed_routes(*arguments)))
 
-    def _known(self, routes: dict[bytes, Any]) -> dict[bytes, Any]:
-        return {path: route for path, route in routes.items() if _method(path) not in self.missing}
+    def _knows(self, path: bytes) -> bool:
+        return _method(path) not in self.missing
+
+    def _of_store(self, routes: dict[bytes, Any]) -> dict[bytes, Any]:
+        return {
+            path: self._older(path, route) if self._knows(path) else self._unknown(path, route)
+            for path, route in routes.items()
+        }
+
+    def _unknown(self, path: bytes, route: Any) -> Any:
+        def refuse(*_: Any) -> Any:
+            self.faults.add(f"it lacks the call {_method(path)}")
+            raise RpcError(Status.UNIMPLEMENTED, "")
+
+        return type(route)(refuse)
 
     def _older(self, path: bytes, route: Any) -> Any:
-        """Return the route with the unknown fields removed in both directions."""
+        """Return the route with the requests and responses of the release."""
         name = _method(path).removeprefix("Kv").removeprefix("KV").replace("CompareAndSwap", "CAS")
         module = tikvpb if name == "BatchCommands" else kvrpcpb
         if not hasattr(module, f"{name}Request"):
             return route
 
         def request(data: bytes) -> bytes:
-            return self._without_unknown(getattr(module, f"{name}Request").FromString(data), self.ignored)
+            return self._older_request(getattr(module, f"{name}Request").FromString(data))
 
         def response(data: bytes) -> bytes:
-            return self._without_unknown(getattr(module, f"{name}Response").FromString(data), set())
+            return self._older_response(getattr(module, f"{name}Response").FromString(data))
 
         if isinstance(route, Streaming):
             return Streaming(
@@ -149,18 +169,44 @@ class Profile:
 
         return Unary(handle)
 
-    def _without_unknown(self, message: Any, removed: set[str]) -> bytes:
-        left = [message]
-        while left:
-            part = left.pop()
-            for field, value in part.ListFields():
-                name = f"{part.DESCRIPTOR.name}.{field.name}"
-                if name in self.missing:
-                    removed.add(name)
-                    part.ClearField(field.name)
-                elif field.message_type is not None:
-                    left += [value] if hasattr(value, "ListFields") else value
+    def _older_request(self, message: Any) -> bytes:
+        for part in _parts(message):
+            if crash := older_behaviour.crash_by(part, self._numbers):
+                self.faults.add(f"it crashes on {crash}")
+            self.faults |= {f"it skips the field {name}" for name in self._remove_unknown(part) - HARMLESS}
+            self.faults |= {f"it does not know the value {name}" for name in _enum_values(part) & self.missing}
         return message.SerializeToString()
+
+    def _older_response(self, message: Any) -> bytes:
+        for part in _parts(message):
+            self._remove_unknown(part)
+            older_behaviour.change_response(part, self._numbers)
+        return message.SerializeToString()
+
+    def _remove_unknown(self, part: Any) -> set[str]:
+        """Clear the fields that the release does not know, and return their names."""
+        unknown = {f"{part.DESCRIPTOR.name}.{field.name}" for field, _ in part.ListFields()} & self.missing
+        for name in unknown:
+            part.ClearField(name.partition(".")[2])
+        return unknown
+
+
+def _parts(message: Any) -> Iterator[Any]:
+    """Yield a message, and then the messages that are still in it."""
+    yield message
+    for field, value in message.ListFields():
+        if field.message_type is not None:
+            for inner in [value] if hasattr(value, "ListFields") else value:
+                yield from _parts(inner)
+
+
+def _enum_values(part: Any) -> set[str]:
+    found = set()
+    for field, value in part.ListFields():
+        if field.enum_type is not None:
+            numbers = [value] if isinstance(value, int) else value
+            found |= {f"{field.enum_type.name}.{field.enum_type.values_by_number[one].name}" for one in numbers}
+    return found
 
 
 def _method(path: bytes) -> str:
@@ -178,72 +224,16 @@ class _Filtered:
         return getattr(self._inner, name)
 
 
-class OldSafePoints:
-    """Garbage collection in PD before 9.0. `gc_worker` is an ordinary service, and only clients write to etcd."""
-
-    def __init__(self) -> None:
-        self.services = {"gc_worker": (0, float("inf"))}
-        """The safe point and the time of expiry, by name."""
-        self.etcd: dict[bytes, tuple[bytes, int]] = {}
-        """The values, each with the revision of its last change."""
-
-    def routes(self, rt: Any, pd: Any) -> dict[bytes, Any]:
-        def route(kind: Any, serve: Callable[[Any], Any]) -> Unary:
-            def handle(data: bytes, info: Any) -> bytes:
-                response = serve(kind.FromString(data))
-                response.header.cluster_id = pd.cluster_id
-                return response.SerializeToString()
-
-            return Unary(handle)
-
-        def update_gc(request: Any) -> Any:
-            pd.advance_txn_safe_point(max(request.safe_point, pd.gc_safe_point))
-            return pdpb.UpdateGCSafePointResponse(new_safe_point=pd.update_gc_safe_point(request.safe_point))
-
-        return {
-            b"/pdpb.PD/UpdateGCSafePoint": route(pdpb.UpdateGCSafePointRequest, update_gc),
-            b"/pdpb.PD/UpdateServiceGCSafePoint": route(
-                pdpb.UpdateServiceGCSafePointRequest, lambda request: self._update_service(request, rt.time())
-            ),
-            b"/etcdserverpb.KV/Range": route(etcd.RangeRequest, self._range),
-            b"/etcdserverpb.KV/Txn": route(etcd.TxnRequest, self._txn),
-        }
-
-    def _update_service(self, request: Any, now: float) -> Any:
-        # PD joins the name into a path, and finds only what is inside the folder of services.
-        folder, _, name = posixpath.normpath(f"service/{request.service_id.decode()}").partition("/")
-        if request.TTL <= 0:
-            self.services.pop(name, None)
-        elif folder == "service" and name and request.safe_point >= self._lowest(now)[0]:
-            self.services[name] = request.safe_point, now + request.TTL
-        safe_point, holder = self._lowest(now)
-        return pdpb.UpdateServiceGCSafePointResponse(service_id=holder.encode(), min_safe_point=safe_point)
-
-    def _lowest(self, now: float) -> tuple[int, str]:
-        return min((safe_point, name) for name, (safe_point, end) in self.services.items() if end >= now)
-
-    def _range(self, request: Any) -> Any:
-        end = request.range_end or request.key + b"\0"
-        found = [(key, *self.etcd[key]) for key in sorted(self.etcd) if request.key <= key < end]
-        return etcd.RangeResponse(kvs=[{"key": key, "value": value, "mod_revision": at} for key, value, at in found])
-
-    def _txn(self, request: Any) -> Any:
-        put, revision = request.success[0].request_put, request.compare[0].mod_revision
-        succeeded = revision == self.etcd.get(put.key, (b"", 0))[1]
-        if succeeded:
-            self.etcd[put.key] = put.value, revision + 1
-        return etcd.TxnResponse(succeeded=succeeded)
-
-
 # --- the plugin -------------------------------------------------------------------------------------------------------
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--tikv", choices=list(_RELEASES), help="run servers in the process as this release of TiKV")
+    parser.addoption("--tikv", choices=list(RELEASES), help="run servers in the process as this release of TiKV")
 
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "tikv(*releases): run under the profiles of these releases; None is the newest")
+    config.addinivalue_line("markers", "needs(feature): skipped on a TiKV that lacks this `Feature` or `Later`")
 
 
 def _main_tests_of(node: Any) -> tuple[str, Any, str] | None:
@@ -267,8 +257,6 @@ def pytest_collection_modifyitems(items: list[Any]) -> None:
         release = given.get("tikv_profile") or item.config.getoption("tikv")
         if release is None or item.get_closest_marker("tikv"):
             return True
-        if any(release < since and re.search(pattern, item.name) for since, pattern in _NEEDS.items()):
-            return False
         entry = _main_tests_of(item) if "tikv_profile" in given else None
         return entry is None or given.get(entry[0]) == entry[1]
 
@@ -286,5 +274,42 @@ def tikv_profile(request: pytest.FixtureRequest) -> Iterator[Profile | None]:
     with pytest.MonkeyPatch.context() as monkeypatch:
         profile.install(monkeypatch)
         yield profile
-    ignored = sorted(profile.ignored - HARMLESS)
-    assert not ignored, f"TiKV {release} ignores {ignored}, and the client may rely on them"
+    assert not profile.faults, f"requests that are not for TiKV {profile.version}: {sorted(profile.faults)}"
+
+
+class Later(NamedTuple):
+    """What came with a later release of TiKV or PD, and is no `Feature` because the client sends the same to all."""
+
+    since: str
+    title: str
+
+    def is_missing_in(self, version: str, git_hash: str) -> bool:
+        return _numbers(version) < _numbers(self.since)
+
+
+def _numbers(version: str) -> tuple[int, ...]:
+    return tuple(map(int, version.partition("-")[0].split(".")))
+
+
+def _has(node: Any, feature: Feature | Later) -> bool:
+    """Return whether the servers of a test have a feature."""
+    config = node.config
+    if (binaries := config.getoption("--pytikv-binaries")) is not None:
+        return not feature.is_missing_in(version_of(binaries), "a real build")
+    given = node.callspec.params if hasattr(node, "callspec") else {}
+    release = given.get("tikv_profile", config.getoption("tikv"))
+    return release is None or not feature.is_missing_in(RELEASES[release][0], "")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    for mark in item.iter_markers("needs"):
+        feature = mark.args[0]
+        if not _has(item, feature):
+            pytest.skip(f"needs TiKV {feature.since}: {feature.title}")
+
+
+@pytest.fixture
+def tikv_has(request: pytest.FixtureRequest) -> Callable[[Feature | Later], bool]:
+    """`tikv_has(feature)`, for a test of which only a part needs a feature. Otherwise use the mark `needs`."""
+    return functools.partial(_has, request.node)

@@ -127,6 +127,9 @@ class RoutedFake:
     async def send(self, rpc: Any, region: Any, request: Any, call: Call, context: Any = DEFAULT_CONTEXT) -> Any:
         return await self._serve(rpc.name, region, request, call, context)
 
+    def supports(self, feature: Any) -> bool:
+        return True
+
     async def send_to_all_stores(self, rpc: Any, request: Any, call: Call) -> list[tuple[str, Any]]:
         raise AssertionError("not needed")
 

@@ -251,8 +251,9 @@ class Node(RoutedFake):
             self.rt.call_soon(lambda: self.store.world.crash(self.name))
             await self.rt.sleep(3600)
 
-    async def scatter_region(self, region_id: int, deadline: float) -> None:
+    async def scatter_region(self, region_id: int, deadline: float) -> bool:
         self.steps.append(("scatter", region_id))
+        return True
 
     async def gc_state(self, deadline: float) -> GcState:
         return GcState(0, 0)

@@ -1,10 +1,12 @@
 """Finds faults on the wire that a retry would hide. `conftest.py` applies it to every test.
 
-A test fails after either of these:
+A test fails after any of these:
 
 * **A protocol error.** A server got invalid HTTP/2, gRPC or protobuf, or one of its handlers crashed. A server in
   another process shows this in its responses, and a `ServerProcess` also in its log. A test that sends such input on
   purpose has the mark `breaks_protocol`.
+* **A request that would crash a real TiKV.** Our server only refuses it, and the client may drop that error in the
+  background. The tests of the server and the recorded scenarios may send one; others need `breaks_protocol`.
 * **A reconnect that no fault explains.** A client lost a connection or a BatchCommands stream and opened another. A
   fault is a signal to a process, Ctrl-C, a server's shutdown, or an action of `FaultProxy` or of the simulated world.
   A test that ends connections in another way has the mark `breaks_connections`.
@@ -22,6 +24,8 @@ from typing import Any
 import pytest
 
 from pytikv.rt.caller import CallLoop
+from pytikv.server.storage.concurrency import InvalidMaxTsUpdate
+from pytikv.server.storage.errors import FatalRequest
 from pytikv.testing.proxy import FaultProxy
 from pytikv.testing.server import ServerProcess
 from pytikv.testing.sim import World
@@ -57,6 +61,7 @@ class WireGuard:
 
     def __init__(self) -> None:
         self._protocol_errors: list[str] = []
+        self._fatal_requests: list[str] = []
         self._reconnects: list[str] = []
         self._losses: dict[str, str] = {}
         """Why the last connection or stream to an address ended, if no fault explains it."""
@@ -83,6 +88,8 @@ class WireGuard:
         before(Input, "_stream_error", lambda _, __, ___, reason: self._protocol_errors.append(reason))
         before(ServerCall, "finish_with", lambda _, error: error and self._on_status(error.status, error.details))
         before(grpc, "status_from_trailers", self._on_trailers)
+        before(FatalRequest, "__init__", lambda _, what: self._fatal_requests.append(what))
+        before(InvalidMaxTsUpdate, "__init__", lambda _, ts, limit: self._fatal_requests.append(f"{ts} is too late"))
         before(ServerProcess, "start", lambda server: self._log_read.setdefault(server, 0))
         before(ServerProcess, "close", self._read_log)
         before(ClientConnection, "on_goaway", self._on_goaway)
@@ -93,11 +100,12 @@ class WireGuard:
         before(BatchStream, "__init__", lambda _, client, __: self._on_reopen(getattr(client, "address", "")))
         before(BatchStream, "fail_all", self._on_stream_end)
 
-    def findings(self, marks: set[str]) -> list[str]:
+    def findings(self, marks: set[str], *, tests_the_server: bool = False) -> list[str]:
         """Return what happened since the last call and is not excused by `marks`, and start again."""
         for server in list(self._log_read):
             self._read_log(server)
         errors, self._protocol_errors = self._protocol_errors, []
+        fatal_requests, self._fatal_requests = self._fatal_requests, []
         reconnects, self._reconnects = self._reconnects, []
         if marks & MARKS.keys():
             self.note_fault()
@@ -106,6 +114,8 @@ class WireGuard:
         if "breaks_protocol" in marks:
             return []
         found = [f"protocol error: {text}" for text in errors]
+        if not tests_the_server:
+            found += [f"a request that would crash a real TiKV: {text}" for text in fatal_requests]
         if "breaks_connections" not in marks:
             found += [f"reconnect without a fault: {text}" for text in reconnects]
         return list(dict.fromkeys(found))

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import re
 import shutil
+import subprocess
 from pathlib import Path
 
 from pytikv.cluster.errors import ClusterError
 from pytikv.cluster.members import Programs
 
-__all__ = ["find_binaries"]
+__all__ = ["find_binaries", "version_of"]
+
+_VERSION_S = 60.0
 
 _HOW_TO = (
     "install them with `tiup install pd tikv` and name ~/.tiup, or copy /pd-server and /tikv-server out of the images "
@@ -37,6 +41,21 @@ def find_binaries(folder: str | None = None) -> Programs:
     if found is None:
         raise ClusterError(f"pd-server and tikv-server were not found on PATH or in ~/.tiup; {_HOW_TO}")
     return found
+
+
+@functools.cache
+def version_of(folder: str) -> str:
+    """Return the version of the `tikv-server` that `find_binaries` finds, such as `8.5.7`, or "" if it names none.
+
+    Raises ClusterError if the program cannot be run.
+    """
+    command = [*find_binaries(folder).store, "--version"]
+    try:
+        output = subprocess.run(command, capture_output=True, text=True, timeout=_VERSION_S, check=False).stdout
+    except (OSError, subprocess.TimeoutExpired) as error:
+        raise ClusterError(f"could not run {command[0]}: {error}") from error
+    found = re.search(r"Release Version:\s*v?(\S+)", output)
+    return "" if found is None else found[1]
 
 
 def _in_folder(folder: Path) -> Programs | None:

@@ -282,6 +282,9 @@ class EmbeddedTxn(EmbeddedPd):
             await self._wait_durable(done.ticket, deadline)
         return done.response
 
+    def supports(self, feature: object) -> bool:
+        return True
+
     async def send_to_all_stores(self, rpc: Rpc, request: Message, call: Call) -> list[tuple[str, Any]]:
         try:
             return [(_REGION, await self.send(rpc, _REGION, request, call))]

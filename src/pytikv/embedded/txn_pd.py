@@ -116,8 +116,9 @@ class EmbeddedPd(EmbeddedView):
         count_writes()
         return response
 
-    async def scatter_region(self, region_id: int, deadline: float) -> None:
+    async def scatter_region(self, region_id: int, deadline: float) -> bool:
         """See `TxnBackend`. Does nothing."""
+        return True
 
     async def is_scattered(self, region_id: int, deadline: float) -> bool:
         return True

@@ -12,11 +12,12 @@ import dataclasses
 import time
 import urllib.parse
 from collections.abc import Generator
-from typing import Final
+from typing import Any, Final
 
 from pytikv.client.keyspaces import create_keyspace
+from pytikv.client.regions.features import Feature
 from pytikv.cluster import ClusterError, LocalCluster
-from pytikv.cluster.binaries import find_binaries
+from pytikv.cluster.binaries import find_binaries, version_of
 from pytikv.codec import memcomparable
 from pytikv.testing.wiping import wipe
 
@@ -36,7 +37,11 @@ _STORE_CONFIG: Final = {"cdc": {"min-ts-interval": "100ms"}, "causal-ts": {"allo
 
 def real_cluster(binaries: str, api_version: str, stores: int) -> LocalCluster:
     """Return a cluster with settings for tests. It is not started yet."""
-    return LocalCluster(stores, api_version, binaries, store_config=_STORE_CONFIG)
+    config: dict[str, Any] = dict(_STORE_CONFIG)
+    # With API v1, the next test gets the same store. Wiping it removes only the locks that the store lists.
+    if api_version != "2" and Feature.LISTED_PESSIMISTIC_LOCKS.is_missing_in(version_of(binaries), ""):
+        config["pessimistic-txn"] = {"in-memory": False}
+    return LocalCluster(stores, api_version, binaries, store_config=config)
 
 
 def wait_for_first_splits(cluster: LocalCluster) -> None:

@@ -126,16 +126,6 @@ def play(monkeypatch):
     return run
 
 
-@pytest.fixture
-def without_feed_v2(monkeypatch):
-    routes = serve.feed_routes
-
-    def old_routes(*arguments):
-        return {path: route for path, route in routes(*arguments).items() if not path.endswith(b"V2")}
-
-    monkeypatch.setattr(serve, "feed_routes", old_routes)
-
-
 def write(db, values, **options):
     """Commit a dictionary, in which None deletes. Return the commit timestamp."""
     with db.begin(**options) as txn:

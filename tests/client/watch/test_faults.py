@@ -22,11 +22,8 @@ both_orders = pytest.mark.parametrize("ordered", [True, False])
 
 
 @both_orders
-@pytest.mark.parametrize("is_old", [False, True])
-def test_nothing_is_missed_through_splits_errors_and_cut_streams(play, request, ordered, is_old):
-    if is_old:
-        request.getfixturevalue("without_feed_v2")
-
+@pytest.mark.tikv(None, "6.5")
+def test_nothing_is_missed_through_splits_errors_and_cut_streams(play, ordered):
     async def test(scene):
         faults = [
             lambda: scene.split(PREFIX + b"m"),
@@ -283,10 +280,9 @@ def test_a_watch_advances_and_tells_the_reason_while_no_remedy_reaches_the_lock(
 
 
 @both_orders
-@pytest.mark.parametrize("is_old", [False, True])
-def test_a_slow_reader_is_unsubscribed_and_catches_up_within_its_buffer(play, request, ordered, is_old):
-    if is_old:
-        request.getfixturevalue("without_feed_v2")
+@pytest.mark.tikv(None, "6.5")
+def test_a_slow_reader_is_unsubscribed_and_catches_up_within_its_buffer(play, ordered, tikv_profile):
+    is_old = tikv_profile is not None
 
     async def test(scene):
         scene.split(PREFIX + b"3")

@@ -65,6 +65,8 @@ CASES: list[tuple[Callable[[Any], list[Finding]], Any, Severity, str]] = [
     (judges.versions, ev.Versions("1", "v8.5.0", SAME, 1, ""), OK, "versions agree"),
     (judges.versions, ev.Versions("1", "v8.5.0", SAME | {"s:3": "8.1.0"}, 1, ""), WARNING, "different versions"),
     (judges.versions, ev.Versions("1", "v4.0.9", {"s:1": "4.0.9"}, 1, ""), WARNING, "old"),
+    (judges.versions, ev.Versions("1", "v6.1.7", {"s:1": "6.1.7"}, 1, ""), WARNING, "older than the tested"),
+    (judges.versions, ev.Versions("1", "v6.5.0", {"s:1": "6.5.0"}, 1, ""), OK, "versions agree"),
     (judges.versions, ev.Versions("1", "v9.0.0", SAME, 1, ""), INFO, "different major"),
     (judges.versions, ev.Versions("1", "v8.5.0", SAME, 1, "", ("s:1: 8.5.0",)), INFO, "a watch can crash"),
     (judges.clocks, (clock(40), clock(0, 5000)), OK, "agrees"),

@@ -26,7 +26,7 @@ from pytikv.client.pages import Page, PageSize, fewer
 from pytikv.client.raw.backend import Span, Ttl, Write
 from pytikv.client.raw.batches import DeleteBatch, GetBatch, PutBatch
 from pytikv.client.regions.cache import CachedRegion
-from pytikv.client.regions.features import CAS_DELETE
+from pytikv.client.regions.features import Feature
 from pytikv.client.regions.store_errors import check_pairs, check_text, check_written, key_refusal, raw_error
 from pytikv.client.requests.by_region import Batch, Batches, ItemT, Piece, over_range, run_bounded
 from pytikv.client.requests.cluster import Cluster, cluster_config, connect_cluster
@@ -153,11 +153,11 @@ class RemoteRaw(RemoteView):
             ttl=0 if callable(ttl) else ttl,
             delete=value is None,
         )
-        if value is None:
-            CAS_DELETE.require(self._cluster.stores)
-            if not self.config.cas_delete:
-                return await self._delete_carefully(key, request)
         call = self._call()
+        if value is None:
+            await Feature.CAS_DELETE.require(self._cluster.stores, call.backoffer.deadline)
+            if not self.config.cas_delete:
+                return await self._delete_carefully(key, request, call)
         if callable(ttl):
             call.prepare = partial(_ttl_field, ttl)
         return await self._swap(request, call)
@@ -168,12 +168,11 @@ class RemoteRaw(RemoteView):
         check_text(answer.error)
         return CompareAndSwap(answer.succeed, None if answer.previous_not_exist else answer.previous_value)
 
-    async def _delete_carefully(self, key: bytes, request: kvrpcpb.RawCASRequest) -> CompareAndSwap:
+    async def _delete_carefully(self, key: bytes, request: kvrpcpb.RawCASRequest, call: Call) -> CompareAndSwap:
         """Delete by compare-and-swap at a store that may not support this, and would execute a normal swap.
 
         The request contains the present value and TTL, so that such a swap changes nothing. Reading the key shows it.
         """
-        call = self._call()
         request.value = request.previous_value
         # The store may have no TTL, or its configuration may be unknown.
         with contextlib.suppress(UnsupportedByServer, ConfigError):

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from pytikv.client.connections.rpcs import Rpc
+    from pytikv.client.regions.features import Feature
     from pytikv.client.requests.by_region import Piece
     from pytikv.client.requests.call import Call
     from pytikv.client.watch.feed import Feed
@@ -201,6 +202,10 @@ class TxnBackend(Backend, Protocol):
         """Send a request without a `context` to a region and return the response message."""
         ...
 
+    def supports(self, feature: Feature) -> bool:
+        """Return whether all stores are known to have a feature. `send` refuses requests that need a missing one."""
+        ...
+
     async def send_to_all_stores(self, rpc: Rpc, request: Message, call: Call) -> list[tuple[str, Any]]:
         """Send a request to every store that is up; return (address, response message or TikvError) for each."""
         ...
@@ -223,8 +228,12 @@ class TxnBackend(Backend, Protocol):
     async def delete_gc_barrier(self, barrier_id: str, deadline: float) -> None:
         """Remove a barrier. The barrier need not exist."""
 
-    async def scatter_region(self, region_id: int, deadline: float) -> None:
-        """Ask PD to spread a region's peers over the stores."""
+    async def scatter_region(self, region_id: int, deadline: float) -> bool:
+        """Ask PD to spread a region's peers over the stores, which it does later. Return False if it declines.
+
+        Raises ServerError if PD does not know the region.
+        """
+        ...
 
     async def is_scattered(self, region_id: int, deadline: float) -> bool:
         """Return whether PD has finished scattering a region."""

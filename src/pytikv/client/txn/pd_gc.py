@@ -219,15 +219,13 @@ class PdGc:
 
     # --- scattering ---------------------------------------------------------------------------------------------------
 
-    async def scatter_region(self, region_id: int, deadline: float) -> None:
-        """Ask PD to spread a region's peers over the stores. PD does so later.
-
-        Raises ServerError if the region does not exist, for example after a merge.
-        """
+    async def scatter_region(self, region_id: int, deadline: float) -> bool:
+        """See `TxnBackend`."""
         # The request has both the new and the old field for the region.
         request = pdpb.ScatterRegionRequest(regions_id=[region_id], region_id=region_id)
         answer = await self._call("ScatterRegion", request, deadline)
         check_header(answer.header, "ScatterRegion")
+        return bool(answer.finished_percentage == 100)
 
     async def is_scattered(self, region_id: int, deadline: float) -> bool:
         """Return whether PD is done with scattering a region."""

@@ -24,8 +24,9 @@ from pytikv.calls.current import end_of_call
 from pytikv.client.connections import backoff, rpcs
 from pytikv.client.connections.rpc_errors import fatal_error, is_transient
 from pytikv.client.connections.rpcs import Rpc
-from pytikv.client.regions import features
+from pytikv.client.regions.features import Feature
 from pytikv.client.regions.replica_selector import is_tiflash
+from pytikv.client.regions.request_forms import FORMS, fit_to_stores
 from pytikv.client.regions.stores import CachedStore
 from pytikv.client.requests.by_region import Piece
 from pytikv.client.requests.call import Call
@@ -145,6 +146,8 @@ class RemoteTxn(RemoteView):
         *,
         need_commit_ts: bool = False,
     ) -> Any:
+        if context.isolation:
+            await self._require_isolation(call)
         body = encode_get(key, version, need_commit_ts)
         extra = NO_EXTRA if context is DEFAULT_CONTEXT else self._extra(context)
         read = rpcs.KV_GET.read if need_commit_ts else _read_get
@@ -162,6 +165,8 @@ class RemoteTxn(RemoteView):
         *,
         need_commit_ts: bool = False,
     ) -> Any:
+        if context.isolation:
+            await self._require_isolation(call)
         request = kvrpcpb.BatchGetRequest(keys=keys, version=version, need_commit_ts=need_commit_ts)
         body = request.SerializeToString()
         data = await self._sender.send(rpcs.KV_BATCH_GET, region, body, call, self._extra(context))
@@ -169,6 +174,8 @@ class RemoteTxn(RemoteView):
         return pairs or rpcs.KV_BATCH_GET.read(data)
 
     async def scan(self, region: Any, request: kvrpcpb.ScanRequest, call: Call, context: RequestContext) -> Any:
+        if context.isolation:
+            await self._require_isolation(call)
         extra = NO_EXTRA if context is DEFAULT_CONTEXT else self._extra(context)
         data = await self._sender.send(rpcs.KV_SCAN, region, request.SerializeToString(), call, extra)
         return decode_columns(data, request.end_key if request.reverse else request.start_key) or rpcs.KV_SCAN.read(
@@ -178,9 +185,9 @@ class RemoteTxn(RemoteView):
     async def send(
         self, rpc: Rpc, region: Any, request: Message, call: Call, context: RequestContext = DEFAULT_CONTEXT
     ) -> Any:
-        # Only these requests can use a feature that older stores lack.
-        if rpc is rpcs.KV_PESSIMISTIC_LOCK or rpc is rpcs.KV_FLUSH:
-            self._fit_to_stores(request)
+        forms = FORMS.get(rpc.name)
+        if forms is not None:
+            await fit_to_stores(request, forms, self._cluster.stores, call.backoffer.deadline)
         extra = NO_EXTRA if context is DEFAULT_CONTEXT else self._extra(context)
         return rpc.read(await self._sender.send(rpc, region, request.SerializeToString(), call, extra))
 
@@ -191,18 +198,13 @@ class RemoteTxn(RemoteView):
         extra = NO_EXTRA if context is DEFAULT_CONTEXT else self._extra(context)
         return await self._sender.post(rpc, region, request.SerializeToString(), call, extra, tell)
 
-    def _fit_to_stores(self, request: Any) -> None:
-        """Let a PessimisticLockRequest or FlushRequest do without a feature that a store lacks.
+    def supports(self, feature: Feature) -> bool:
+        return feature.missing_at(self._cluster.stores) is None
 
-        Raises UnsupportedByServer if the request needs the feature.
-        """
-        stores = self._cluster.stores
-        if isinstance(request, kvrpcpb.FlushRequest):
-            features.PIPELINED.require(stores)
-        elif any(mutation.op == kvrpcpb.SharedPessimisticLock for mutation in request.mutations):
-            features.SHARED_LOCKS.require(stores)
-        elif request.wake_up_mode == kvrpcpb.WakeUpModeForceLock and features.FORCE_LOCK.missing_at(stores):
-            request.wake_up_mode = kvrpcpb.WakeUpModeNormal
+    async def _require_isolation(self, call: Call | None) -> None:
+        """Check that the stores know RCCheckTS, the only isolation level besides SI that requests name."""
+        deadline = (call or self.call()).backoffer.deadline
+        await Feature.RC_CHECK_TS.require(self._cluster.stores, deadline)
 
     async def send_to_all_stores(self, rpc: Rpc, request: Message, call: Call) -> list[tuple[str, Any]]:
         stores = await self._cluster.stores.refresh_all(call.backoffer.deadline)

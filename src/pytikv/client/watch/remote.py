@@ -1,8 +1,7 @@
 """Regions and streams of a cluster, for one watch.
 
 Each stream has a connection of its own, so that a scan does not delay the client's other requests. The stream is an
-EventFeedV2. A store before TiKV 7.3 refuses that call and gets an EventFeed, which cannot end single subscriptions.
-TiKV 7.3 gets an EventFeed too, because its Deregister ignores the region and silently ends all with that request id.
+EventFeedV2. A store without `Feature.DEREGISTER` gets an EventFeed, which cannot end single subscriptions.
 
 Waking up for a small message costs several times more than the message, and takes that time from the client's other
 calls. An ordered watch waits for resolved timestamps anyway, so it lets a trickle of rows collect. The longer the
@@ -15,7 +14,6 @@ Source: TiKV components/cdc/src/service.rs.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final
 
 from google.protobuf.message import DecodeError
@@ -23,7 +21,7 @@ from google.protobuf.message import DecodeError
 from pytikv.client.connections.pool import ConnectionPool
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.pd.messages import peer_from, region_of
-from pytikv.client.regions import features
+from pytikv.client.regions.features import Feature, require_safe_watch
 from pytikv.client.requests.by_region import RegionMap
 from pytikv.client.requests.cluster import Cluster
 from pytikv.client.watch.stores import Place
@@ -42,7 +40,6 @@ _PROTOCOL_VERSION: Final = "7.5.0"
 """Stores choose the features of a stream by the version of TiCDC that the requests name."""
 _READ_OLD_VALUE: Final = b"\x40\x01"
 """The field `extra_op`, without which TiKV 5 sends no old values."""
-_LOCKS_BY_RANGE: Final = features.Feature("resolved timestamps for a part of a region", (8, 5, 0))
 _SHORTEST_REST_S: Final = 0.02
 _LONGEST_REST_S: Final = 0.1
 _TRICKLE_BYTES: Final = 32 << 10
@@ -62,14 +59,14 @@ class ClusterStores:
     async def check(self, deadline: float) -> None:
         stores = await self._cluster.stores.refresh_all(deadline)
         if not self._any_version:
-            features.require_safe_watch(stores)
+            require_safe_watch(stores)
 
     async def locate(self, key: bytes, end_key: bytes, deadline: float) -> Place:
         codec = self._codec
         region = await self._cluster.locator.locate(codec.region_key(key), deadline, codec.region_border(end_key))
         borders = self._border(region.start_key), self._border(region.end_key)
         store = region.leader.store
-        counts_all_locks = _LOCKS_BY_RANGE.is_missing_in(store.version, store.git_hash)
+        counts_all_locks = Feature.WATCHED_LOCKS_BY_RANGE.is_missing_in(store.version, store.git_hash)
         return Place(region.id, *region.epoch, store.id, *borders, region, counts_all_locks)
 
     def moved(self, place: Place, error: cdcpb.Error | None) -> None:
@@ -91,13 +88,13 @@ class ClusterStores:
         # A stream passes no interceptors.
         if (assumed := self._cluster.assumed) is not None:
             await assumed.confirm(store.address, deadline)
-        if store.version.removeprefix("v").startswith("7.3."):
+        if Feature.DEREGISTER.is_missing_in(store.version, store.git_hash):
             self._old.add(store_id)
         pool = self._cluster.connections
         channel = await pool.open_dedicated(store.address, deadline)
-        fall_back = None if store_id in self._old else lambda: self._old.add(store_id)
+        is_old = store_id in self._old
         try:
-            return _Link(pool, channel, self._cluster.cluster_id, fall_back, is_urgent=is_urgent)
+            return _Link(pool, channel, self._cluster.cluster_id, is_old=is_old, is_urgent=is_urgent)
         except RpcError as error:
             pool.close_dedicated(channel)
             raise ConnectionFailed(str(error)) from None
@@ -107,27 +104,26 @@ class ClusterStores:
 
 
 class _Link:
-    """A stream on its own connection. `fall_back` is called if the store lacks EventFeedV2; None opens an EventFeed."""
+    """A stream on its own connection. `is_old` opens an EventFeed instead of an EventFeedV2."""
 
     def __init__(
         self,
         pool: ConnectionPool,
         channel: ClientChannel,
         cluster_id: int,
-        fall_back: Callable[[], None] | None,
         *,
+        is_old: bool,
         is_urgent: bool,
     ) -> None:
         self._pool = pool
         self._channel = channel
-        self._fall_back = fall_back
         self._is_urgent = is_urgent
         self._burst_bytes = self._burst_messages = 0
         """The rows since the stream was last empty."""
         self._rest_s = _SHORTEST_REST_S
         header = cdcpb.Header(cluster_id=cluster_id, ticdc_version=_PROTOCOL_VERSION)
         self._header = cdcpb.ChangeDataRequest(header=header).SerializeToString()
-        if fall_back is None:
+        if is_old:
             self._header += _READ_OLD_VALUE
             self._stream = channel.stream(_FEED, deadline=None)
         else:
@@ -175,10 +171,8 @@ class _Link:
         if isinstance(error, MessageTooLarge):
             return AnswerTooLarge(f"{address}: {error.details}")
         if error.status == Status.UNIMPLEMENTED:
-            if self._fall_back is None:
-                return UnsupportedByServer(f"the store at {address} has no change-data service, which a watch needs")
-            self._fall_back()
-        elif error.status in (Status.PERMISSION_DENIED, Status.UNAUTHENTICATED):
+            return UnsupportedByServer(f"the store at {address} has no change-data service, which a watch needs")
+        if error.status in (Status.PERMISSION_DENIED, Status.UNAUTHENTICATED):
             return ConfigError(f"the store at {address} refuses the watch: {error.details}; check the option tls")
         return ConnectionFailed(f"the stream of changes from {address} ended: {error}")
 

@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
+from pytikv.client.regions.features import OLDEST_SUPPORTED, is_untested
 from pytikv.tools.doctor import evidence as ev
 from pytikv.tools.doctor.figures import (
     DAY_S,
@@ -28,7 +29,6 @@ from pytikv.tools.doctor.findings import Finding, Severity
 OK, INFO, WARNING, CRITICAL = Severity.OK, Severity.INFO, Severity.WARNING, Severity.CRITICAL
 
 _FIRST_GC_S: Final = 3600.0  # how long a new cluster may go without garbage collection
-_OLDEST_MAJOR: Final = 5
 _BUSY: Final = 0.25  # share of one CPU
 
 
@@ -116,7 +116,7 @@ _RENEW: Final = "renew it; pytikv clients and servers load the new files without
 
 
 def versions(found: ev.Versions) -> list[Finding]:
-    """All stores should have the same version, and the same major version as PD."""
+    """All stores should have the same supported version, and the same major version as PD."""
     by_version = Counter(found.stores.values())
     shown = (
         f"client: pytikv {found.client}, API v{found.api_version}"
@@ -130,10 +130,11 @@ def versions(found: ev.Versions) -> list[Finding]:
         odd = tuple(f"{address}: {version}" for address, version in sorted(found.stores.items()))
         advice = "normal during a rolling upgrade; otherwise upgrade the other stores"
         findings.append(Finding(WARNING, "stores run different versions", odd[:SHOWN], advice))
+    # The embedded store has pytikv's own version.
+    if any(is_untested(version) and "pytikv" not in version for version in by_version):
+        advice = f"pytikv supports TiKV {OLDEST_SUPPORTED} and later: upgrade"
+        findings.append(Finding(WARNING, "stores are older than the tested versions", shown, advice))
     majors = [_major(version) for version in by_version]
-    if any(major is not None and major < _OLDEST_MAJOR for major in majors):
-        advice = f"TiKV before {_OLDEST_MAJOR}.0 does not support all requests of this library: upgrade"
-        findings.append(Finding(WARNING, "stores are old", shown, advice))
     pd_major = _major(found.pd)
     if pd_major is not None and any(major is not None and major != pd_major for major in majors):
         findings.append(Finding(INFO, "PD and stores have different major versions", shown))

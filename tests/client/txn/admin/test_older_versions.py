@@ -10,11 +10,14 @@ from typing import Any
 import pytest
 
 import pytikv
-from pytikv.client.regions import features
+from pytikv.client.connections import rpcs
+from pytikv.client.regions.features import Feature
 from pytikv.client.txn.background import Background
+from pytikv.client.txn.key_batches import send_to_key
 from pytikv.client.txn.reads.visibility import Visibility
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import metapb_pb2 as metapb
+from pytikv.types import MAX_TIMESTAMP
 from tests.client.txn.admin.test_gc import Cluster, play  # noqa: F401  # `play` is a fixture
 from tests.support.older_tikv import MAIN_RELEASES, MAIN_TESTS
 from tests.support.serving import Serving
@@ -41,6 +44,13 @@ def locks_after_background_work(db: pytikv.TransactionClient) -> list[bytes]:
     return [lock.key for lock in db.list_locks()]
 
 
+async def release(backend: Any, start_ts: int, key: bytes) -> None:
+    """Remove a pessimistic lock behind the back of its transaction."""
+    wire = backend.codec.encode_key(key)
+    request = kvrpcpb.PessimisticRollbackRequest(start_version=start_ts, for_update_ts=MAX_TIMESTAMP, keys=[wire])
+    await send_to_key(backend, rpcs.KV_PESSIMISTIC_ROLLBACK, wire, request, backend.call())
+
+
 def test_the_main_tests_run_under_each_profile(pytestconfig: pytest.Config) -> None:
     """`MAIN_TESTS` names files, fixtures and tests by text, so a rename could end these runs unnoticed."""
     files = [f"tests/{name}" for name in MAIN_TESTS]
@@ -57,21 +67,22 @@ def test_the_main_tests_run_under_each_profile(pytestconfig: pytest.Config) -> N
 @pytest.mark.parametrize(
     ("feature", "version", "git_hash", "lacks"),
     [
-        (features.FORCE_LOCK, "7.0.0", "abc", True),
-        (features.FORCE_LOCK, "v7.1.0", "abc", False),
-        (features.PIPELINED, "7.6.0", "abc", True),
-        (features.PIPELINED, "10.0.0", "abc", False),
-        (features.SHARED_LOCKS, "8.5.5-20260101-abc", "abc", True),
-        (features.SHARED_LOCKS, "8.5.10", "abc", False),
-        (features.SHARED_LOCKS, "9.0.0-beta.2", "abc", True),
-        (features.SHARED_LOCKS, "9.0.0-beta.2", "", False),
-        (features.CAS_DELETE, "9.0.0-beta.1", "abc", True),
-        (features.CAS_DELETE, "9.0.0-beta.2", "abc", False),
-        (features.CAS_DELETE, "", "", False),
+        (Feature.FORCE_LOCK, "7.0.0", "abc", True),
+        (Feature.FORCE_LOCK, "v7.1.0", "abc", False),
+        (Feature.PIPELINED, "7.6.0", "abc", True),
+        (Feature.PIPELINED, "10.0.0", "abc", False),
+        (Feature.SHARED_LOCKS, "8.5.5-20260101-abc", "abc", True),
+        (Feature.SHARED_LOCKS, "8.5.10", "abc", False),
+        (Feature.SHARED_LOCKS, "9.0.0-beta.2", "abc", True),
+        (Feature.SHARED_LOCKS, "9.0.0-beta.2", "", False),
+        (Feature.CAS_DELETE, "9.0.0-beta.1", "abc", True),
+        (Feature.CAS_DELETE, "9.0.0-beta.2", "abc", False),
+        (Feature.REGION_ROLLBACK, "7.6.0-alpha", "abc", True),
+        (Feature.REGION_ROLLBACK, "8.0.0-alpha", "abc", False),
     ],
     ids=lambda value: getattr(value, "name", None),
 )
-def test_versions_that_lack_a_feature(feature: features.Feature, version: str, git_hash: str, lacks: bool) -> None:
+def test_versions_that_lack_a_feature(feature: Feature, version: str, git_hash: str, lacks: bool) -> None:
     assert feature.is_missing_in(version, git_hash) is lacks
 
 
@@ -81,7 +92,7 @@ def test_an_old_store_that_gets_no_requests_stops_counting(play: Any, change: st
         pd, idle = cluster.server.pd, metapb.Store(id=99, address="idle:20160", version="7.0.0")
         pd.put_store(idle)
         stores = (await cluster.connect())._backend._cluster.stores
-        assert features.FORCE_LOCK.missing_at(stores).id == 99
+        assert Feature.FORCE_LOCK.missing_at(stores).id == 99
         if change == "upgraded":
             idle.version = "8.5.7"
             pd.put_store(idle)
@@ -89,7 +100,7 @@ def test_an_old_store_that_gets_no_requests_stops_counting(play: Any, change: st
             pd.bury_stores([99])
         for _ in range(2):
             await cluster.here.sleep(20)
-            missing = features.FORCE_LOCK.missing_at(stores)
+            missing = Feature.FORCE_LOCK.missing_at(stores)
         assert missing is None
 
     play(scenario)
@@ -123,7 +134,7 @@ def test_newer_kinds_of_transactions_are_refused(db: pytikv.TransactionClient) -
     assert locks_after_background_work(db) == []
 
 
-@pytest.mark.tikv("6.1", *OLD, None)
+@pytest.mark.tikv("5.4", *OLD, None)
 @pytest.mark.parametrize("fair_locking", [False, True])
 def test_a_late_lock_request_hides_no_lost_lock(
     url: str, db: pytikv.TransactionClient, tikv_profile: Any, fair_locking: bool
@@ -140,7 +151,8 @@ def test_a_late_lock_request_hides_no_lost_lock(
         db.run(lambda other: other.put(b"n", b"10"))
         assert txn.get_for_update(b"n") == b"10"
         # The lock is lost, as with a change of the leader.
-        db.resolve_locks()
+        backend = db._core._backend
+        db._rt.run(release(backend, txn.start_ts, b"n"))
         db.run(lambda other: other.put(b"n", b"20"))
         rpc, proceed = sent[-1]
         late._rt.run(proceed(rpc))
@@ -152,7 +164,7 @@ def test_a_late_lock_request_hides_no_lost_lock(
     assert is_forced is (tikv_profile is None or tikv_profile.release >= "7.1")
 
 
-@pytest.mark.tikv("6.1", None)
+@pytest.mark.tikv("5.4", None)
 @pytest.mark.parametrize("end", ["commit", "rollback"])
 @pytest.mark.parametrize("written", [None, b"other", b"missing"])
 def test_only_if_exists_leaves_no_lock(db: pytikv.TransactionClient, end: str, written: bytes | None) -> None:

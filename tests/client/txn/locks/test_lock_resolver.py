@@ -180,25 +180,6 @@ def test_a_late_lock_on_the_primary_of_a_finished_transaction(world: Any, store:
     world.run(body())
 
 
-def test_a_store_that_rolls_back_nothing_without_keys(world: Any, store: Any) -> None:
-    """TiKV up to 7.5 behaves like this."""
-
-    async def body() -> None:
-        def fault(name: str, request: Any, place: Any) -> Any:
-            is_for_all = name == "KVPessimisticRollback" and not request.keys
-            return kvrpcpb.PessimisticRollbackResponse() if is_for_all else None
-
-        store.fault = fault
-        store.split(b"m")
-        old = store.now_ts(ago_ms=60_000)
-        locks = [store.lock(key, old, **PESSIMISTIC) for key in (b"a", b"b", b"z")]
-        resolver = store.resolver()
-        assert await resolver.resolve_for_write(locks, 0, store.call(), resolve_pessimistic_region=True) == 0
-        assert not store.locks
-
-    world.run(body())
-
-
 @pytest.mark.parametrize("region_wide", [True, False])
 def test_expired_pessimistic_locks_are_rolled_back_each(world: Any, store: Any, region_wide: bool) -> None:
     async def body() -> None:

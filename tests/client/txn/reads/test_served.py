@@ -16,6 +16,7 @@ import pytest
 
 import pytikv
 from pytikv.client.connections import rpcs
+from pytikv.client.regions.features import Feature
 from pytikv.client.requests.sender import RegionStale
 from pytikv.client.txn.background import Background
 from pytikv.client.txn.locks import resolver
@@ -24,6 +25,7 @@ from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.errors import InvalidArgument, KeyLocked, Outcome, ServerError, SnapshotTooOld, WriteConflict
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.types import MAX_TIMESTAMP, Timestamp
+from tests.support.older_tikv import Later
 from tests.support.places import NewPlace, Place
 
 MODES = ["1", "2"]
@@ -291,6 +293,7 @@ def test_rc(db: Db) -> None:
         db.client.snapshot(early, isolation="RCCheckTS").get(b"h")
 
 
+@pytest.mark.needs(Feature.COMMIT_TIMESTAMPS)
 def test_commit_timestamps(db: Db) -> None:
     first, second = db.put({b"k": b"1"}), db.put({b"k": b"2"})
     assert db.client.snapshot().get_with_commit_ts(b"k") == (b"2", second)
@@ -534,7 +537,7 @@ def test_for_gc(db: Db) -> None:
     assert db.client.snapshot().batch_get(KEYS) == {**OLD, b"p": b"new", b"z": b"new"}
 
 
-def test_barriers_and_safe_points(db: Db) -> None:
+def test_barriers_and_safe_points(db: Db, tikv_has: Any) -> None:
     backend, deadline = db.backend, db.backend.rt.now() + 10
     first, second, third = db.now(ago_ms=9000), db.now(ago_ms=8000), db.now(ago_ms=7000)
     db.run(backend.set_gc_barrier("backup", second, 60, deadline))
@@ -550,8 +553,7 @@ def test_barriers_and_safe_points(db: Db) -> None:
     assert db.run(backend.advance_txn_safe_point(third, deadline)).txn_safe_point == third
     assert db.run(backend.advance_txn_safe_point(first, deadline)).txn_safe_point == third
     assert db.run(backend.advance_gc_safe_point(second, deadline)).gc_safe_point == second
-    # PD refuses this only since 9.0.
-    if not db.place.is_real:
+    if tikv_has(Later("9.0.0", "a GC safe point that cannot pass that of transactions")):
         with pytest.raises(ServerError):
             db.run(backend.advance_gc_safe_point(third + 1, deadline))
     assert db.run(backend.gc_state(deadline)).gc_safe_point == second

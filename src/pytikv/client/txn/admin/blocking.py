@@ -67,7 +67,8 @@ class Administration(BlockingBase[CoreT]):
     ) -> list[LockInfo]:
         """Return up to `limit` locks on the keys of `[start, end)`, in the order of their keys.
 
-        `max_ts` selects those of transactions that began at this timestamp or before (None: all).
+        `max_ts` selects those of transactions that began at this timestamp or before (None: all). TiKV before 7.6
+        leaves out most pessimistic locks, and the call logs a warning there.
         """
         return self._rt.run(self._core.list_locks(start, end, max_ts=max_ts, limit=limit))
 
@@ -81,7 +82,8 @@ class Administration(BlockingBase[CoreT]):
     ) -> Progress:
         """Resolve all locks on the keys of `[start, end)` of transactions that began at `max_ts` or before (None: all).
 
-        Transactions that still run are rolled back. `items` of the result is the number of locks.
+        Transactions that still run are rolled back. `items` of the result is the number of locks. TiKV before 7.6
+        leaves out most pessimistic locks, as in `list_locks`.
         """
         return self._rt.run(self._core.resolve_locks(start, end, max_ts=max_ts, on_progress=on_progress))
 

@@ -90,13 +90,15 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
     ) -> list[LockInfo]:
         """Return up to `limit` locks on the keys of `[start, end)`, in the order of their keys.
 
-        `max_ts` selects those of transactions that began at this timestamp or before (None: all).
+        `max_ts` selects those of transactions that began at this timestamp or before (None: all). TiKV before 7.6
+        leaves out most pessimistic locks, and the call logs a warning there.
         """
         low, high = self._wire_range(start, end)
         if limit is not None:
             check_count("limit", limit)
-        from pytikv.client.txn.admin.locks import list_locks
+        from pytikv.client.txn.admin.locks import list_locks, warn_of_unlisted_locks
 
+        warn_of_unlisted_locks(self._backend)
         return await list_locks(self._backend, low, high, _check_ts(max_ts), limit)
 
     @recorded
@@ -110,11 +112,13 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
     ) -> Progress:
         """Resolve all locks on the keys of `[start, end)` of transactions that began at `max_ts` or before (None: all).
 
-        Transactions that still run are rolled back. `items` of the result is the number of locks.
+        Transactions that still run are rolled back. `items` of the result is the number of locks. TiKV before 7.6
+        leaves out most pessimistic locks, as in `list_locks`.
         """
         low, high = self._wire_range(start, end)
-        from pytikv.client.txn.admin.locks import resolve_locks
+        from pytikv.client.txn.admin.locks import resolve_locks, warn_of_unlisted_locks
 
+        warn_of_unlisted_locks(self._backend)
         return await resolve_locks(self._backend, low, high, _check_ts(max_ts), on_progress=on_progress)
 
     @recorded

@@ -7,17 +7,22 @@ process.
 The outcome of each transaction is looked up at its primary key, as readers do. But nothing waits: a transaction below
 `max_version` that is still running is rolled back. Garbage collection needs this.
 
+Before 7.6, TiKV leaves out the pessimistic locks that it keeps in memory. Garbage collection stays safe: such a lock
+has no value, so a writer that meets it later rolls it back, whatever became of the record at its primary key.
+
 Sources: client-go tikv/gc.go; TiKV src/storage/mod.rs (scan_lock), src/storage/mvcc/reader/reader.rs (its limit).
 """
 
 from __future__ import annotations
 
 import dataclasses
+import logging
 from collections.abc import Iterable
 from typing import Final
 
 from pytikv.client.connections import backoff
 from pytikv.client.connections.rpcs import KV_SCAN_LOCK
+from pytikv.client.regions.features import Feature
 from pytikv.client.requests.by_region import Piece
 from pytikv.client.requests.call import Call
 from pytikv.client.txn.admin.range_task import CONCURRENCY, OnProgress, Progress, RangeTask
@@ -30,6 +35,8 @@ from pytikv.rt.tracebacks import to_raise
 from pytikv.types import Timestamp
 
 PAGE: Final = 1024
+
+logger: Final = logging.getLogger("pytikv")
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -107,6 +114,17 @@ async def scan_page(
 def _count(locks: Iterable[kvrpcpb.LockInfo]) -> int:
     """Count locks as the limit of ScanLock does: a shared lock counts once for each holder."""
     return sum(len(lock.shared_lock_infos) or 1 for lock in locks)
+
+
+def warn_of_unlisted_locks(backend: TxnBackend) -> None:
+    """Log a warning if a user who asks for all locks may not get the pessimistic ones."""
+    feature = Feature.LISTED_PESSIMISTIC_LOCKS
+    if not backend.supports(feature):
+        logger.warning(
+            "pessimistic locks are left out, because TiKV before %s does not list those that it keeps in memory. "
+            "The next writer of a key removes its lock once it has expired",
+            feature.since,
+        )
 
 
 async def _until_now(backend: TxnBackend, max_version: int | None) -> int:

@@ -9,6 +9,7 @@ Source: client-go tikv/split_region.go.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Sequence
 from functools import partial
 from typing import Any, Final
@@ -25,6 +26,8 @@ from pytikv.errors import DeadlineExceeded, ServerError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
 KEYS_A_REQUEST: Final = 2048
+
+logger: Final = logging.getLogger("pytikv")
 
 
 async def split(backend: TxnBackend, keys: Sequence[bytes]) -> list[int]:
@@ -57,14 +60,24 @@ async def scatter(backend: TxnBackend, region_ids: Sequence[int]) -> None:
     deadline = backend.call().backoffer.deadline
     patient_until = backend.rt.now() + UNREPORTED_S
     refused: dict[int, ServerError] = {}
+    declined: list[int] = []
 
     async def ask(region_id: int) -> None:
         try:
-            await scatter_one(backend, region_id, deadline, patient_until)
+            if not await scatter_one(backend, region_id, deadline, patient_until):
+                declined.append(region_id)
         except ServerError as error:
             refused[region_id] = error
 
     await run_bounded(backend.rt, [partial(ask, region_id) for region_id in region_ids], CONCURRENCY)
+    if declined:
+        # This is no error, because it always happens in a cluster that has fewer stores than replicas.
+        logger.warning(
+            "PD leaves %d of %d regions where they are: it does not scatter a region that lacks replicas, has no "
+            "leader, is hot or is being moved",
+            len(declined),
+            len(region_ids),
+        )
     if refused:
         reasons = "; ".join(f"region {region_id}: {error}" for region_id, error in refused.items())
         raise ServerError(

@@ -19,6 +19,7 @@ from typing import Any, Final
 
 from pytikv.client.connections import rpcs
 from pytikv.client.connections.shared_loads import SharedLoads
+from pytikv.client.regions.features import Feature
 from pytikv.client.requests.by_region import run_bounded
 from pytikv.client.requests.call import Call
 from pytikv.client.txn.backend import TxnBackend
@@ -116,9 +117,10 @@ class LockRemoval:
     ) -> None:
         """Roll back pessimistic locks, each up to the for_update_ts that was seen.
 
-        With `region_wide`, the transaction's other pessimistic locks in these regions follow in the background. TiKV up
-        to 7.5 ignores that request, because it has no keys.
+        With `region_wide`, the transaction's other pessimistic locks in these regions follow in the background, if
+        the stores can find them. Otherwise each is rolled back when a writer meets it.
         """
+        region_wide = region_wide and self._backend.supports(Feature.REGION_ROLLBACK)
         for for_update_ts, keys in group.by_for_update_ts(status).items():
             send = partial(self._send_pessimistic_rollback, group.start_ts, for_update_ts)
             await for_each_batch(self._backend, keys, call, send)
