@@ -74,7 +74,9 @@ HARMLESS = {
     *("Context.cluster_id", "Context.keyspace_id", "Context.keyspace_name", "Context.busy_threshold_ms"),
     *("Context.resource_control_context", "Context.trace_id", "Context.trace_control_flags"),
     *("ResolveLockRequest.is_async", "BatchCommandsRequest.client_send_time_ns"),
-    *("Context.request_source", "Context.txn_source", "CheckTxnStatusRequest.verify_is_primary"),
+    *("Context.request_source", "Context.txn_source"),
+    # No request can replace this check. versions.md tells users to upgrade.
+    "CheckTxnStatusRequest.verify_is_primary",
     # The client notices that the response lacks the timestamp.
     *("GetRequest.need_commit_ts", "BatchGetRequest.need_commit_ts"),
 }

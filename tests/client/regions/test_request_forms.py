@@ -179,7 +179,7 @@ def test_the_docs_name_the_oldest_supported_version():
 
 def test_the_docs_list_the_versions_that_a_watch_can_crash():
     documented = " ".join(row[0] for row in table_after("## Versions that a watch can crash"))
-    ends = {".".join(map(str, end)) for span in features._CRASHED_BY_WATCH for end in span}
+    ends = {".".join(map(str, end)) for span in features._CRASHED_BY_WATCH for end in span if end}
     assert set(re.findall(r"\d+\.\d+\.\d+(?!-)", documented)) == ends
 
 

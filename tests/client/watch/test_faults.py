@@ -462,8 +462,20 @@ def test_a_version_that_a_watch_can_crash_is_refused_also_when_it_appears_later(
 
 
 def test_the_versions_that_a_watch_can_crash():
-    crashing = ["7.1.6", "v7.5.5", "8.3.0", "8.4.0", "8.5.0", "8.5.3", "9.0.0-alpha", "9.0.0-beta.1"]
-    safe = ["6.5.12", "7.1.5", "7.5.4", "7.5.6", "8.1.2", "8.2.0", "8.5.4", "8.5.7", "9.0.0-beta.2", "9.0.0", ""]
+    crashing = [
+        "",
+        "5.4.3",
+        "6.0.0",
+        "7.1.6",
+        "v7.5.5",
+        "8.3.0",
+        "8.4.0",
+        "8.5.0",
+        "8.5.3",
+        "9.0.0-alpha",
+        "9.0.0-beta.1",
+    ]
+    safe = ["6.5.12", "7.1.5", "7.5.4", "7.5.6", "8.1.2", "8.2.0", "8.5.4", "8.5.7", "9.0.0-beta.2", "9.0.0", "6.1.0"]
     assert [version for version in crashing + safe if safe_for_watch_instead(version, "8e964719")] == crashing
     assert safe_for_watch_instead("9.0.0-beta.2", "2029ff019ce689acc113f3bd886b08f861da0fbf")
     assert not safe_for_watch_instead("9.0.0-beta.2", "Unknown git hash")

@@ -34,6 +34,8 @@ __all__ = [
 OLDEST_SUPPORTED: Final = "6.5"
 """The oldest line of TiKV on which the tests have passed."""
 
+_Release = tuple[int, ...]
+
 _EARLY_PREVIEWS: Final = ("9.0.0-alpha", "9.0.0-beta.1")
 _ALL_PREVIEWS: Final = ("9.0.0-alpha", "9.0.0-beta")
 
@@ -106,13 +108,15 @@ def untested_versions(stores: StoreCache) -> list[str]:
     return sorted(version or "of unknown version" for version in versions if is_untested(version))
 
 
-_CRASHED_BY_WATCH: Final = {
+_CRASHED_BY_WATCH: Final[dict[tuple[_Release, _Release], str]] = {
+    ((), (6, 0, 0)): OLDEST_SUPPORTED,
     ((7, 1, 6), (7, 1, 6)): "7.5.6",
     ((7, 5, 5), (7, 5, 5)): "7.5.6",
     ((8, 3, 0), (8, 5, 3)): "8.5.4",
 }
 """The first and last release that a watch can crash, and what to use instead.
 
+Up to 6.0, the feed decodes each raw write to a watched region as a transaction's, even with API v2, and panics.
 7.1.6 and 7.5.5 panic when they filter rows by the watched range (tikv#18142). From 8.4.0 on, `push_lock` in
 components/cdc/src/delegate.rs asserts that a key has no other lock, which is false after some rollbacks (tikv#18498,
 tikv#19048). In 8.3.0, the same rollbacks make the count of a transaction's locks negative, which is asserted too. The
@@ -138,13 +142,13 @@ def require_safe_watch(stores: Iterable[CachedStore]) -> None:
         instead = safe_for_watch_instead(store.version, store.git_hash)
         if instead is not None and not is_tiflash(store.labels):
             raise UnsupportedByServer(
-                f"a watch can crash TiKV {store.version} at {store.address}, because of a bug in its change feed: "
-                f"use TiKV {instead} or later. If this build has the fix, pass any_version=True"
+                f"a watch can crash TiKV {store.version or 'of unknown version'} at {store.address}, because of a bug "
+                f"in its change feed: use TiKV {instead} or later. If this build has the fix, pass any_version=True"
             )
 
 
 @functools.lru_cache(64)
-def _release(version: str) -> tuple[int, ...]:
+def _release(version: str) -> _Release:
     """Return the three numbers of a version. An unknown version has none, so it sorts before all others."""
     found = re.match(r"v?(\d+)\.(\d+)\.(\d+)", version)
     return () if found is None else tuple(map(int, found.groups()))
