@@ -7,10 +7,12 @@ import contextlib
 
 import pytest
 
+from pytikv.client.regions.features import Feature
 from pytikv.cluster import LocalCluster
 from pytikv.testing.real_stores import wait_for_first_splits
 from tests.conformance.conformance_clusters import ShiftedRuntime, external
 from tests.conformance.conformance_runner import Runner, load
+from tests.support.older_tikv import Later
 
 pytestmark = pytest.mark.real_server
 
@@ -23,8 +25,21 @@ FIELDS_SINCE_9 = [
 ]
 """The scenarios were recorded on 9.0. Earlier versions lack these fields of responses."""
 RULES_SINCE_9 = {"pd-gc-order": "an older PD lets the GC safe point pass that of transactions"}
+REQUIRED = {"pipelined": Feature.PIPELINED, "cluster_id": Later("8.0.0", "a check of the cluster's id")}
+"""The features behind the words in a scenario's `requires`."""
+
+
+def needs_of(scenario):
+    """Return the marks for the later features that a scenario uses."""
+    features = [REQUIRED[word] for word in scenario["requires"] if word in REQUIRED]
+    listed = [str(step.get("response")) for step in scenario["steps"] if step.get("rpc") == "KvScanLock"]
+    if any("PessimisticLock" in locks for locks in listed):
+        features.append(Feature.LISTED_PESSIMISTIC_LOCKS)
+    return [pytest.mark.needs(feature) for feature in features]
+
+
 CASES = [
-    pytest.param(scenario, transport, id=f"{scenario['name']}-{transport}")
+    pytest.param(scenario, transport, id=f"{scenario['name']}-{transport}", marks=needs_of(scenario))
     for scenario in RECORDED
     for transport in (["unary"] if "pd" in scenario["requires"] else ["unary", "batch"])
 ]
