@@ -14,6 +14,7 @@ from collections import Counter, defaultdict
 import pytest
 
 import pytikv
+from pytikv.client.regions.features import Feature
 from pytikv.cluster import ClusterError, LocalCluster
 from pytikv.rt.aio import AioRuntime
 from pytikv.testing.isolation import TxnHistory, TxnStatus, check_bank, check_isolation
@@ -94,9 +95,9 @@ class Faults:
 class Run:
     """Clients that record their transactions, and two watches that record their changes."""
 
-    def __init__(self, url, rt):
+    def __init__(self, url, rt, pipelined_share):
         self._url, self._rt = url, rt
-        self.workload = TxnWorkload(keys=4, operations=1, pause_seconds=0.02, pipelined_share=0.15)
+        self.workload = TxnWorkload(keys=4, operations=1, pause_seconds=0.02, pipelined_share=pipelined_share)
         self.history = TxnHistory()
         self.changes = {True: [], False: []}
         self.is_over = False
@@ -160,11 +161,13 @@ def commits_in(versions):
     )
 
 
-def test_transactions_stay_isolated_and_a_watch_delivers_exactly_the_commits(real_binaries, record_property):
+def test_transactions_stay_isolated_and_a_watch_delivers_exactly_the_commits(real_binaries, record_property, tikv_has):
+    is_pipelined = tikv_has(Feature.PIPELINED)
+
     async def main():
         rt = AioRuntime()
         try:
-            run = Run(cluster.url, rt)
+            run = Run(cluster.url, rt, pipelined_share=0.15 if is_pipelined else 0.0)
             return run, await run.play(Faults(cluster, run.workload.names()))
         finally:
             await rt.close()
@@ -187,4 +190,5 @@ def test_transactions_stay_isolated_and_a_watch_delivers_exactly_the_commits(rea
     assert ordered == commits
     assert sorted(unordered) == commits
     kinds = {word for txn in run.history if txn.status is TxnStatus.COMMITTED for word in txn.note.split()}
-    assert kinds >= {"async_commit", "one_pc", "causal", "fair_locking", "pipelined", "snapshot"}
+    assert kinds >= {"async_commit", "one_pc", "causal", "fair_locking", "snapshot"}
+    assert ("pipelined" in kinds) is is_pipelined

@@ -15,6 +15,7 @@ from typing import Any
 
 import pytikv
 from pytikv.client.pages import Paging
+from pytikv.client.regions.features import Feature
 from pytikv.model import Table
 from pytikv.model.patterns import Adaptive, Counter, Lease, Sequence
 
@@ -109,6 +110,19 @@ def txn(name: str, *args: Any, locks: bool = False, **options: Any) -> tuple[str
 
 def rows(name: str, *args: Any, locks: bool = False, **options: Any) -> tuple[str, Use]:
     return f"Table.{name}", in_transaction(lambda txn: getattr(ITEMS, name)(txn, *args, **options), pessimistic=locks)
+
+
+def needing(feature: Feature, use: Use) -> Use:
+    """Return a use that a TiKV without the feature may refuse."""
+
+    async def use_or_be_refused(clients: Clients) -> None:
+        try:
+            await use(clients)
+        except pytikv.UnsupportedByServer:
+            if getattr(clients.db, "_core", clients.db)._backend.supports(feature):
+                raise
+
+    return use_or_be_refused
 
 
 def commit(**options: Any) -> Use:
@@ -250,7 +264,8 @@ CALLS: dict[str, Use] = dict(
             failing(pytikv.BatchError, raw("batch_put", {b"a": b"1", bytes(9000): b""})[1]),
         ),
         ("RawClient.batch_get too late", failing(pytikv.DeadlineExceeded, too_late)),
-        *(snapshot(name, b"a") for name in ("get", "get_with_commit_ts")),
+        snapshot("get", b"a"),
+        ("Snapshot.get_with_commit_ts", needing(Feature.COMMIT_TIMESTAMPS, snapshot("get_with_commit_ts", b"a")[1])),
         snapshot("batch_get", KEYS),
         snapshot("scan", limit=5),
         snapshot("scan_prefix", b"s", batch_size=LONG),
@@ -272,7 +287,10 @@ CALLS: dict[str, Use] = dict(
         ("Transaction.savepoint", savepoint),
         ("Transaction.commit TransactionClient.begin", commit()),
         ("Transaction.commit in two phases", commit(async_commit=False, one_pc=False)),
-        ("Transaction.commit pipelined", commit(pipelined=True, flush_keys=1, flush_bytes=1)),
+        (
+            "Transaction.commit pipelined",
+            needing(Feature.PIPELINED, commit(pipelined=True, flush_keys=1, flush_bytes=1)),
+        ),
         ("Transaction.commit refused", failing(pytikv.WriteConflict, conflict)),
         *(admin(name) for name in ("current_timestamp", "safe_timestamp", "gc_state", "list_locks", "region_ranges")),
         *(admin(name, b"v", b"w") for name in ("delete_range", "resolve_locks")),

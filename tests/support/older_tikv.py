@@ -303,10 +303,20 @@ def _has(node: Any, feature: Feature | Later) -> bool:
     return release is None or not feature.is_missing_in(RELEASES[release][0], "")
 
 
+def _is_pipelined_case(item: Any) -> bool:
+    """Return whether a case names the feature in its id or its options. Many tests have one for each kind."""
+    if not hasattr(item, "callspec") or item.get_closest_marker("tikv") is not None:
+        return False
+    options = [value for value in item.callspec.params.values() if isinstance(value, dict)]
+    return "pipelined" in item.callspec.id or any(one.get("pipelined") for one in options)
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    for mark in item.iter_markers("needs"):
-        feature = mark.args[0]
+    features = [mark.args[0] for mark in item.iter_markers("needs")]
+    if _is_pipelined_case(item):
+        features.append(Feature.PIPELINED)
+    for feature in features:
         if not _has(item, feature):
             pytest.skip(f"needs TiKV {feature.since}: {feature.title}")
 

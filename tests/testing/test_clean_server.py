@@ -7,13 +7,15 @@ import sys
 
 import pytest
 
+from pytikv.client.regions.features import Feature
 from pytikv.testing.wiping import wipe
 from tests.support.places import leave_locks
 
 __all__ = ["leave_locks"]
 
 
-@pytest.mark.parametrize("version", ["1", "2"])
+# On an older TiKV, only the clusters that the plugin wipes keep their pessimistic locks where a wipe finds them.
+@pytest.mark.parametrize("version", ["1", pytest.param("2", marks=pytest.mark.needs(Feature.LISTED_PESSIMISTIC_LOCKS))])
 def test_a_wipe_removes_locks_and_the_largest_keys(new_place, leave_locks, version):
     place = new_place(f"served v{version}")
     with place.connect() as db:

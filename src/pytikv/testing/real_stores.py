@@ -35,11 +35,11 @@ _FIRST_BORDERS: Final = {"", *(f"{mode}00000{number}00000000FB" for mode in ("72
 _STORE_CONFIG: Final = {"cdc": {"min-ts-interval": "100ms"}, "causal-ts": {"alloc-ahead-buffer": "100ms"}}
 
 
-def real_cluster(binaries: str, api_version: str, stores: int) -> LocalCluster:
-    """Return a cluster with settings for tests. It is not started yet."""
+def real_cluster(binaries: str, api_version: str, stores: int, *, is_wiped: bool = True) -> LocalCluster:
+    """Return a cluster with settings for tests. It is not started yet. `is_wiped`: it is emptied between tests."""
     config: dict[str, Any] = dict(_STORE_CONFIG)
-    # With API v1, the next test gets the same store. Wiping it removes only the locks that the store lists.
-    if api_version != "2" and Feature.LISTED_PESSIMISTIC_LOCKS.is_missing_in(version_of(binaries), ""):
+    # Wiping removes only the locks that the store lists.
+    if is_wiped and Feature.LISTED_PESSIMISTIC_LOCKS.is_missing_in(version_of(binaries), ""):
         config["pessimistic-txn"] = {"in-memory": False}
     return LocalCluster(stores, api_version, binaries, store_config=config)
 
@@ -131,7 +131,7 @@ class RealStores:
             if not found.users:
                 self._pool.remove(found)
                 found.discard()
-        cluster = real_cluster(self.binaries, api_version, stores)
+        cluster = real_cluster(self.binaries, api_version, stores, is_wiped=api_version != "2")
         cluster.start()
         self._pool.append(_Pooled(cluster, api_version, stores))
         wait_for_first_splits(cluster)

@@ -79,17 +79,14 @@ def test_the_store_survives_a_write_over_the_locks_of_a_dead_client(db, pessimis
 
 
 @pytest.mark.tikv("5.4", "6.5", "7.5")
-def test_every_call_works_or_is_refused(place, db):
-    refused = set()
+def test_every_call_sends_only_what_the_release_has(place, db, tikv_profile):
     with place.connect_raw() as kv:
         clients = every_call.Clients(kv, db)
         every_call.run_now(every_call.prepare(clients))
-        for name, call in every_call.CALLS.items():
-            try:
-                every_call.run_now(call(clients))
-            except pytikv.UnsupportedByServer:
-                refused.add(name)
-    assert refused == {"Snapshot.get_with_commit_ts", "Transaction.commit pipelined"}
+        for call in every_call.CALLS.values():
+            every_call.run_now(call(clients))
+    finish_background_work(db)
+    assert tikv_profile.faults == set()
 
 
 @pytest.mark.tikv("7.5")

@@ -3,8 +3,10 @@
 import pytest
 
 import pytikv
+from pytikv.client.regions.features import Feature
 
 
+@pytest.mark.needs(Feature.LISTED_PESSIMISTIC_LOCKS)
 def test_any_number_of_missing_keys_may_come_before_the_first_lock(db):
     keys = [b"%04d" % number for number in range(1500)]
     db.run(lambda txn: [txn.put(key, b"v") for key in (keys[1400], keys[1450])])

@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 import pytikv
 from pytikv.client.connections.rpcs import KV_COMMIT
 from pytikv.client.raw.client import AsyncRawClient
+from pytikv.client.regions.features import Feature
 from pytikv.client.txn.admin import locks
 from pytikv.client.txn.key_batches import send_to_key
 from pytikv.client.txn.reads.visibility import Visibility
@@ -210,6 +211,7 @@ def locks_seen_by_doctor(db: pytikv.TransactionClient) -> tuple[Any, ...]:
     return db._rt.run(doctor_data.locks(site, backend.rt.now() + 20)).locks
 
 
+@pytest.mark.needs(Feature.SHARED_LOCKS)
 def test_doctor_sees_each_holder_of_a_shared_lock(db: pytikv.TransactionClient) -> None:
     with db.begin(pessimistic=True) as first, db.begin(pessimistic=True) as second:
         for txn, own in (first, b"a"), (second, b"b"):

@@ -173,7 +173,8 @@ def read(snapshot: Any, way: str, keys: Sequence[bytes]) -> dict[bytes, bytes]:
     return dict(snapshot.scan(reverse=way == "reverse"))
 
 
-WAYS = ["get", "batch_get", "scan", "reverse", "with commit_ts"]
+WITH_COMMIT_TS = pytest.param("with commit_ts", marks=pytest.mark.needs(Feature.COMMIT_TIMESTAMPS))
+WAYS = ["get", "batch_get", "scan", "reverse", WITH_COMMIT_TS]
 KEYS = [b"a", b"h", b"m", b"p", b"z"]
 OLD = dict.fromkeys(KEYS, b"old")
 NEW = dict.fromkeys(KEYS, b"new")
@@ -367,9 +368,15 @@ def _infos(db: Db) -> list[Any]:
     return infos
 
 
+def _listed(name: str) -> Any:
+    """Return a case for a test that lists its locks."""
+    marks = [pytest.mark.needs(Feature.LISTED_PESSIMISTIC_LOCKS)] if name.startswith("pessimistic") else []
+    return pytest.param(CASES[name], id=name, marks=marks)
+
+
 @pytest.mark.long(after=15)
 @pytest.mark.parametrize("way", WAYS)
-@pytest.mark.parametrize("case", CASES.values(), ids=CASES.keys())
+@pytest.mark.parametrize("case", [_listed(name) for name in CASES])
 def test_readers_see_all_or_nothing(db: Db, case: Case, way: str) -> None:
     db.split(b"g", b"n")
     db.put_long_ago(OLD)

@@ -18,7 +18,6 @@ import pytest
 
 import pytikv
 from pytikv.client.connections.rpcs import KV_PESSIMISTIC_ROLLBACK
-from pytikv.client.regions.features import Feature
 from pytikv.client.txn.background import Background
 from pytikv.client.txn.key_batches import for_each_batch
 from pytikv.errors import (
@@ -49,10 +48,6 @@ KINDS: dict[str, dict[str, Any]] = {
     "fair": {"pessimistic": True, "fair_locking": True},
     "pipelined": {"pipelined": True, "flush_keys": 2, "flush_bytes": 1},
 }
-
-
-def needs_of(kind: str) -> list[pytest.MarkDecorator]:
-    return [pytest.mark.needs(Feature.PIPELINED)] if kind == "pipelined" else []
 
 
 class Place:
@@ -133,7 +128,7 @@ def write(client: Any, pairs: dict[bytes, bytes], **options: Any) -> Any:
 # --- what programs do -------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("kind", [pytest.param(kind, marks=needs_of(kind)) for kind in KINDS])
+@pytest.mark.parametrize("kind", list(KINDS))
 def test_a_day_in_the_life(place: Place, kind: str) -> None:
     place.split(b"c")
     db, options = place.client(), KINDS[kind]
