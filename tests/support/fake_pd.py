@@ -122,6 +122,8 @@ class FakeMember:
         self.port = 0
         self.hangs = False
         self.forwards = True
+        self.refusal = Status.UNAVAILABLE, "not leader"
+        """The response to a call that this member neither serves nor forwards."""
         self.fails: set[str] = set()
         self.connections: list[ServerConnection] = []
         self.listener: Any = None
@@ -188,7 +190,7 @@ class FakeMember:
             if method in self.fails:
                 raise RpcError(Status.UNAVAILABLE, "injected")
             if method != "GetMembers" and not self.reaches_leader(() if method == "LoadKeyspace" else info.metadata):
-                raise RpcError(Status.UNAVAILABLE, "not leader")
+                raise RpcError(*self.refusal)
             answer = getattr(self, "_" + method)(data)
             if not answer.header.cluster_id:
                 answer.header.cluster_id = cluster.answer_cluster_id or cluster.cluster_id
@@ -303,7 +305,7 @@ class _TsoHandler(StreamHandler):
         if self.member.hangs:
             return
         if not self.member.reaches_leader(self.stream.metadata):
-            raise RpcError(Status.UNAVAILABLE, "not leader")
+            raise RpcError(*self.member.refusal)
         answer = cluster.tso.answer(pdpb.TsoRequest.FromString(message), cluster.cluster_id)
         if isinstance(answer, RpcError):
             raise answer

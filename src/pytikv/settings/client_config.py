@@ -144,10 +144,10 @@ class ClientConfig:
     """Labels of the stores to prefer for replica reads, such as `{"zone": "z1"}`. In text `zone=z1,host=h2`."""
 
     retry_lost_writes: bool = field(default=True, metadata=kinds.kind(kinds.boolean, view="raw"))
-    """Whether a put or delete is sent again if its response was lost.
+    """Whether a put, a delete or the deletion of a range is sent again if its response was lost.
 
     The write may then take effect twice, and overwrite a value that another client wrote in between.
-    If False, such a call fails as UNDETERMINED."""
+    If False, such a call fails as UNDETERMINED. A write that went through a forwarder always fails so."""
 
     atomic: bool = field(default=False, metadata=kinds.kind(kinds.boolean, view="raw"))
     """Whether puts and deletes are ordered with compare_and_swap on the same keys. This is slower (TiKV's

@@ -7,6 +7,7 @@ import asyncio
 import pytest
 
 import pytikv
+from pytikv.client.connections.rpcs import _PD_WRITES
 from pytikv.client.pd import client as pd_client
 from pytikv.client.pd.members import Answer, Members, Way
 from pytikv.client.pd.stream import PdStream
@@ -14,6 +15,8 @@ from pytikv.client.pd_http import ask_pd
 from pytikv.cluster import LocalCluster
 from pytikv.errors import ConnectionFailed, DeadlineExceeded, ServerError
 from pytikv.proto import keyspacepb_pb2 as keyspacepb
+from pytikv.proto import pdpb_pb2 as pdpb
+from pytikv.wire.errors import RpcError, Status
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.breaks_connections
@@ -78,6 +81,59 @@ def test_requests_take_the_detour_and_return(fakes, with_pd, monkeypatch, silent
         assert stamps == sorted(set(stamps))
 
     with_pd(cluster.endpoints, main, forwarding=True, timeout_s=0.3)
+
+
+OUTDATED = 'forwarded host "http://old:2379" is not a client URL of the PD leader: pd is not leader of cluster'
+
+
+@pytest.mark.parametrize(
+    ("method", "refusal"),
+    [
+        ("Tso", (Status.INVALID_ARGUMENT, OUTDATED)),
+        ("GetAllStores", (Status.INVALID_ARGUMENT, OUTDATED)),
+        *(("GetAllStores", (status, "a refusal of a future PD")) for status in range(1, 17)),
+    ],
+)
+def test_any_failure_of_a_detour_leads_to_the_new_leader(fakes, with_pd, monkeypatch, method, refusal):
+    monkeypatch.setattr("pytikv.client.pd.status._FAIR_S", 0.0)
+    cluster = fakes.cluster(3)
+    for member in cluster.members:
+        member.refusal = refusal
+
+    async def main(pd, rt):
+        ask = pd.tso.get if method == "Tso" else pd.get_all_stores
+        cluster.members[0].stop()
+        await pd.get_all_stores(rt.now() + 20)
+        assert pd.detour
+        cluster.leader = 2
+        await ask(rt.now() + 20)
+        assert cluster.calls[-1] == (2, method)
+
+    with_pd(cluster.endpoints, main, forwarding=True)
+
+
+@pytest.mark.parametrize("method", _PD_WRITES)
+def test_a_change_of_a_barrier_that_a_frozen_follower_holds_is_not_repeated(fakes, with_pd, monkeypatch, method):
+    cluster, ways = fakes.cluster(3), []
+
+    async def lose_the_first(way, *_):
+        ways.append(way)
+        if len(ways) == 1:
+            raise RpcError(Status.DEADLINE_EXCEEDED, "no response")
+        return pdpb.GetAllStoresResponse()
+
+    async def main(pd, rt):
+        cluster.members[0].stop()
+        await pd.get_all_stores(rt.now() + 20)
+        monkeypatch.setattr(pd, "_ask", lose_the_first)
+        try:
+            await pd.call(f"/pdpb.PD/{method}", pdpb.GetAllStoresRequest(), None, rt.now() + 20)
+        except DeadlineExceeded as error:
+            return error.outcome
+
+    outcome = with_pd(cluster.endpoints, main, forwarding=True)
+    is_barrier = "Barrier" in method or "Service" in method
+    assert (outcome, len(ways)) == ((pytikv.Outcome.UNDETERMINED, 1) if is_barrier else (None, 2))
 
 
 def test_calls_that_pd_does_not_forward_fail_at_once_and_keep_the_detour(fakes, with_pd):

@@ -218,11 +218,8 @@ def test_a_write_whose_forwarder_dies_has_a_true_outcome(play, write, after_hops
             kv.compare_and_swap(b"a", b"1", b"2") if write == "swap" else kv.put(b"a", b"2")
         )
         stored = await kv.get(b"a")
-        if write == "put":
-            assert (result, stored) == (None, b"2")
-        else:
-            assert result.outcome is Outcome.UNDETERMINED
-            assert stored == (b"2" if after_hops > 1 else b"1")
+        assert result.outcome is Outcome.UNDETERMINED
+        assert stored == (b"2" if after_hops > 1 else b"1")
         assert forwarder_of(kv) != first
 
     play(script)

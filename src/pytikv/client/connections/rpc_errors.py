@@ -14,10 +14,20 @@ import re
 from typing import Final
 
 from pytikv.client.connections.rpcs import Rpc
-from pytikv.errors import ConfigError, InvalidArgument, Outcome, Overloaded, ServerError, TikvError, UnsupportedByServer
+from pytikv.errors import (
+    ConfigError,
+    ConnectionFailed,
+    DeadlineExceeded,
+    InvalidArgument,
+    Outcome,
+    Overloaded,
+    ServerError,
+    TikvError,
+    UnsupportedByServer,
+)
 from pytikv.wire.errors import MessageTooLarge, RpcError, Status
 
-__all__ = ["AnswerTooLarge", "fatal_error", "is_about_size", "is_from_stranger", "is_transient"]
+__all__ = ["AnswerTooLarge", "fatal_error", "is_about_size", "is_from_stranger", "is_transient", "lost_write"]
 
 
 class AnswerTooLarge(ConfigError):
@@ -57,6 +67,16 @@ def is_from_stranger(error: RpcError) -> bool:
 
 def _is_other_cluster(error: RpcError) -> bool:
     return error.status == Status.INVALID_ARGUMENT and "cluster" in error.details.lower()
+
+
+def lost_write(cause: str, *, is_timeout: bool, is_forwarded: bool = False) -> TikvError:
+    """Return the error for a write that got no response and must not be repeated."""
+    kind = DeadlineExceeded if is_timeout else ConnectionFailed
+    if is_forwarded:
+        # A repetition that succeeds would hide the copy that may still arrive, so the error is not retryable.
+        text = f"a forwarded write got no response, so it may have been applied, or may still be applied: {cause}"
+        return kind(text, outcome=Outcome.UNDETERMINED, retryable=False)
+    return kind(f"the answer was lost, so the write may have been applied: {cause}", outcome=Outcome.UNDETERMINED)
 
 
 def fatal_error(error: RpcError, rpc: Rpc, address: str) -> TikvError:

@@ -28,12 +28,12 @@ _NO_TIMESTAMP: Final = b"Fail to get ts"
 
 
 class Kind(enum.Enum):
-    """Whether a request may be repeated after a lost response."""
+    """What a second copy of a request can do, if it arrives late or after the first was executed."""
 
-    READ = "read"  # always; replicas may serve it
-    PUT = "put"  # if `retry_lost_writes` allows it: it may be applied twice, with the same result
-    SWAP = "swap"  # never: the second response would describe the effect of the first request
-    TXN = "txn"  # always: the store recognizes a transaction's request by its start_ts
+    READ = "read"  # nothing; replicas may serve it
+    PUT = "put"  # it has no version, so it undoes the writes that came in between
+    SWAP = "swap"  # the same, and its response would describe the effect of the first copy
+    TXN = "txn"  # nothing: the store recognizes it by its start_ts, or refuses its region epoch
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -57,6 +57,15 @@ class Rpc:
     def is_write(self) -> bool:
         """Whether the request changes data."""
         return self.kind is not Kind.READ
+
+    def may_repeat(self, *, retry_lost_writes: bool, is_forwarded: bool) -> bool:
+        """Return whether to send the request again after its response was lost.
+
+        `is_forwarded`: a forwarder may still hold the first copy, and nothing can call that copy back.
+        """
+        if self.kind is Kind.PUT:
+            return retry_lost_writes and not is_forwarded
+        return self.kind is not Kind.SWAP
 
     def is_refused(self, data: bytes) -> bool:
         """Return whether a non-empty response says that the request was not executed and can be repeated."""
@@ -100,7 +109,7 @@ KV_PREWRITE: Final = Rpc("KvPrewrite", Kind.TXN, 3, kvrpcpb.PrewriteResponse)
 KV_COMMIT: Final = Rpc("KvCommit", Kind.TXN, 4, kvrpcpb.CommitResponse)
 KV_BATCH_ROLLBACK: Final = Rpc("KvBatchRollback", Kind.TXN, 8, kvrpcpb.BatchRollbackResponse)
 KV_RESOLVE_LOCK: Final = Rpc("KvResolveLock", Kind.TXN, 10, kvrpcpb.ResolveLockResponse)
-KV_DELETE_RANGE: Final = Rpc("KvDeleteRange", Kind.TXN, 12, kvrpcpb.DeleteRangeResponse)
+KV_DELETE_RANGE: Final = Rpc("KvDeleteRange", Kind.PUT, 12, kvrpcpb.DeleteRangeResponse)
 KV_PESSIMISTIC_LOCK: Final = Rpc("KvPessimisticLock", Kind.TXN, 23, kvrpcpb.PessimisticLockResponse)
 KV_PESSIMISTIC_ROLLBACK: Final = Rpc("KVPessimisticRollback", Kind.TXN, 24, kvrpcpb.PessimisticRollbackResponse)
 KV_CHECK_TXN_STATUS: Final = Rpc("KvCheckTxnStatus", Kind.TXN, 25, kvrpcpb.CheckTxnStatusResponse)
@@ -108,18 +117,18 @@ KV_TXN_HEART_BEAT: Final = Rpc("KvTxnHeartBeat", Kind.TXN, 26, kvrpcpb.TxnHeartB
 KV_CHECK_SECONDARY_LOCKS: Final = Rpc("KvCheckSecondaryLocks", Kind.TXN, 33, kvrpcpb.CheckSecondaryLocksResponse)
 KV_FLUSH: Final = Rpc("KvFlush", Kind.TXN, 37, kvrpcpb.FlushResponse)
 SPLIT_REGION: Final = Rpc("SplitRegion", Kind.TXN, 0, kvrpcpb.SplitRegionResponse)
-UNSAFE_DESTROY_RANGE: Final = Rpc("UnsafeDestroyRange", Kind.TXN, 0, kvrpcpb.UnsafeDestroyRangeResponse)
+UNSAFE_DESTROY_RANGE: Final = Rpc("UnsafeDestroyRange", Kind.PUT, 0, kvrpcpb.UnsafeDestroyRangeResponse)
 
 _ALL: Final = tuple(value for value in globals().copy().values() if isinstance(value, Rpc))
+UNVERSIONED_PD_WRITES: Final = ("DeleteGCBarrier", "SetGCBarrier", "UpdateServiceGCSafePoint")
+"""The requests to PD whose late copy undoes a later request, like those of `Kind.PUT`."""
 _PD_WRITES: Final = (
+    *UNVERSIONED_PD_WRITES,
     "AdvanceGCSafePoint",
     "AdvanceTxnSafePoint",
-    "DeleteGCBarrier",
     "ScatterRegion",
-    "SetGCBarrier",
     "Txn",  # of PD's etcd
     "UpdateGCSafePoint",
-    "UpdateServiceGCSafePoint",
 )
 _WRITES: Final = frozenset((*(rpc.name for rpc in _ALL if rpc.is_write), *_PD_WRITES))
 

@@ -2,16 +2,16 @@
 
 A `PdClient` finds the leader among the endpoints and the members that they name, and sends unary requests to the
 leader. If a request fails, the client looks for the leader again. The first retry is immediate, because there often is
-a new leader already; later retries wait as `pdRPC` says, until the caller's deadline. All requests can be repeated
-safely. One request takes at most `timeout_s` and half of the caller's remaining time, so that there is time to find
-another leader.
+a new leader already; later retries wait as `pdRPC` says, until the caller's deadline. One request takes at most
+`timeout_s` and half of the caller's remaining time, so that there is time to find another leader.
 
 The first response fixes the cluster id. The id is sent with every request and compared with every response, and another
 id raises ConfigError. `connect` waits a quarter of a second for all endpoints, to notice those of different clusters.
 While there are requests, the list of members is refreshed once a minute in the background.
 
 With `forwarding`, requests go through a follower if the leader did not respond in the search (`members`). While they
-do, the leader is asked directly about once a second, and the first response ends the detour.
+do, the leader is asked directly about once a second, and the first response ends the detour. So does any failure of the
+detour. A change of a GC barrier that a follower may still hold is not repeated.
 
 Identical look-ups at the same time are sent once, for all tasks and threads. With `use_query_region`, look-ups of
 single regions share one stream (`region_queries`). If PD has no QueryRegion, unary look-ups are used from then on.
@@ -39,7 +39,8 @@ from pytikv.client.connections import backoff
 from pytikv.client.connections.backoff import Backoffer, BackoffKind, RetryRules
 from pytikv.client.connections.middleware import AnyPool
 from pytikv.client.connections.pool import ConnectionPool
-from pytikv.client.connections.rpcs import is_write_name
+from pytikv.client.connections.rpc_errors import lost_write
+from pytikv.client.connections.rpcs import UNVERSIONED_PD_WRITES, is_write_name
 from pytikv.client.connections.shared_loads import SharedLoads
 from pytikv.client.pd.discovery import Round, ask_members
 from pytikv.client.pd.keyspaces import LOAD_KEYSPACE, find_keyspace, usable_id
@@ -63,7 +64,7 @@ from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.interface import Runtime
 from pytikv.rt.tracebacks import to_keep
 from pytikv.types import Region, Store
-from pytikv.wire.errors import RpcError, Status
+from pytikv.wire.errors import ConnectionLost, RpcError, Status
 
 __all__ = ["PdClient"]
 
@@ -314,7 +315,7 @@ class PdClient:
                 answer = await self._ask(way, path, request.SerializeToString(), response, deadline)
                 if is_write_name(method) and header_error(answer.header) is None:
                     count_writes()
-                self._check(answer, method, leader)
+                self._check(answer, method, way)
                 return answer
             except Refused as error:
                 # If the request has failed before, there is no other leader to try.
@@ -322,18 +323,21 @@ class PdClient:
                     raise error.error from None
                 cause: object = to_keep(error)
             except RpcError as error:
+                cause = f"{leader}: {method}: {error}"
+                is_accused = accuses_leader(error, rt.now() - self._heard_at, is_detour=bool(way.metadata))
+                if way.metadata and is_accused:
+                    self._members.leader_failed(leader)
                 fatal = fatal_status(to_keep(error), method, leader)
-                if fatal is not None:
+                # The first refusal on a detour may be the follower's own, so the request gets another try.
+                if fatal is not None and (failures or not way.metadata):
                     raise fatal from error
                 kind = reason_to_wait(error)
                 if kind is not None:
-                    await backoffer.backoff(kind, f"{leader}: {method}: {error}")
+                    await backoffer.backoff(kind, cause)
                     continue
-                if is_write_name(method) and not error.not_processed:
-                    count_writes()
+                if fatal is None and is_write_name(method) and not error.not_processed:
+                    _on_lost_write(method, way, error)
                 silences += error.status == Status.DEADLINE_EXCEEDED
-                is_accused = accuses_leader(error, rt.now() - self._heard_at)
-                cause = f"{leader}: {method}: {error}"
             except (ConnectionFailed, Overloaded) as error:
                 cause = error
             except rt.Cancelled as error:
@@ -377,11 +381,13 @@ class PdClient:
         except DecodeError:
             raise ServerError(f"PD's answer to {path.rpartition('/')[2]} is not valid protobuf") from None
 
-    def _check(self, answer: _Response, method: str, leader: str) -> None:
-        self.check_cluster(leader, answer.header)
+    def _check(self, answer: _Response, method: str, way: Way) -> None:
+        self.check_cluster(way.address, answer.header)
         error = header_error(answer.header)
         if error is None or error.type in _LEFT_TO_METHODS:
             return
+        if way.metadata:
+            self._members.leader_failed(way.address)
         kind = reason_to_wait(error)
         if kind is not None:
             raise _NotNow(error.message or "the cluster is not bootstrapped", kind)
@@ -476,6 +482,15 @@ class PdClient:
 
 
 _LEFT_TO_METHODS: Final = frozenset({pdpb.REGION_NOT_FOUND, pdpb.ENTRY_NOT_FOUND, pdpb.STORE_TOMBSTONE})
+
+
+def _on_lost_write(method: str, way: Way, error: RpcError) -> None:
+    """Count a write that may have been applied. Raises if a follower may still hold it, and it could do harm later."""
+    count_writes()
+    is_timeout = error.status == Status.DEADLINE_EXCEEDED
+    has_response = not (is_timeout or isinstance(error, ConnectionLost))
+    if way.metadata and method in UNVERSIONED_PD_WRITES and not has_response:
+        raise lost_write(f"{way.address}: {method}: {error}", is_timeout=is_timeout, is_forwarded=True) from None
 
 
 class _NotNow(TikvError):

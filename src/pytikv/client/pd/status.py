@@ -5,7 +5,7 @@ PD requests can be repeated safely, so most failures are retried:
 * The leader cannot serve the request now (`reason_to_wait`): it limits its requests, the cluster is not bootstrapped,
   or, with PD in microservice mode, the timestamp service has no primary. The same leader is asked later.
 * The call ends (`fatal_status`): another cluster, no permission, or a method or object that PD does not have.
-* Otherwise another leader may succeed.
+* Otherwise another leader may succeed. That includes a follower's refusal to forward to a former leader.
 
 Source: pd pkg/errs/errno.go, server/grpc_service.go from 5.4 to 9.0.
 """
@@ -26,6 +26,7 @@ _MISMATCH: Final = "mismatch cluster id"
 _RATE_LIMIT: Final = "rate limit exceeded"  # in the header from 7.5 to 8.5; 9.0 uses RESOURCE_EXHAUSTED
 # Final refusals with the status UNKNOWN, which is otherwise retried: of old GC calls, and for missing objects.
 _REFUSED: Final = ("[pd:gc:", "invalid store id", "region not found", "errregionnotfound", "empty region")
+_OUTDATED_DETOUR: Final = "is not a client url of the pd leader"  # with INVALID_ARGUMENT, since August 2026
 _FAIR_S: Final = 1.0
 _FATAL: Final = frozenset({Status.INVALID_ARGUMENT, Status.OUT_OF_RANGE, Status.DATA_LOSS})
 
@@ -41,16 +42,17 @@ def reason_to_wait(error: RpcError | pdpb.Error) -> BackoffKind | None:
     return backoff.PD_NOT_READY if error.type == pdpb.NOT_BOOTSTRAPPED else None
 
 
-def accuses_leader(error: BaseException, silent_s: float) -> bool:
+def accuses_leader(error: BaseException, silent_s: float, *, is_detour: bool = False) -> bool:
     """Return whether to look for another leader. `silent_s`: the time since the present leader last responded.
 
-    A timeout or a cancellation says little about a leader that has just responded to another request.
+    A timeout or a cancellation says little about a leader that has just responded to another request. Any other
+    failure of a detour counts, because a follower may report an outdated leader with any status.
     """
     if not isinstance(error, RpcError):
         return isinstance(error, Exception) or silent_s >= _FAIR_S
     if error.status == Status.DEADLINE_EXCEEDED:
         return silent_s >= _FAIR_S
-    return error.status != Status.UNIMPLEMENTED and reason_to_wait(error) is None
+    return is_detour or (error.status != Status.UNIMPLEMENTED and reason_to_wait(error) is None)
 
 
 def fatal_status(error: RpcError, method: str, address: str) -> TikvError | None:
@@ -58,6 +60,8 @@ def fatal_status(error: RpcError, method: str, address: str) -> TikvError | None
     status, text = error.status, f"{method} at {address}: {error.details}"
     if _MISMATCH in error.details.lower():
         return ConfigError(f"{text}: the PD endpoints now belong to another cluster")
+    if _OUTDATED_DETOUR in error.details.lower():
+        return None
     if status == Status.UNIMPLEMENTED:
         return UnsupportedByServer(f"PD does not have {text}")
     if status in (Status.PERMISSION_DENIED, Status.UNAUTHENTICATED):

@@ -125,7 +125,7 @@ class PdStream:
             if opened is not None:
                 self._end(opened)
             is_failure = isinstance(error, (RpcError, ConnectionFailed, self._rt.Cancelled))
-            if is_failure and accuses_leader(error, self._rt.now() - self._heard_at):
+            if is_failure and accuses_leader(error, self._rt.now() - self._heard_at, is_detour=bool(way.metadata)):
                 self._source.leader_failed(way.address)
             raise
         self._heard_at = self._rt.now()

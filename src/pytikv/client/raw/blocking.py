@@ -76,7 +76,7 @@ class RawClient(BlockingBase[AsyncRawClient]):
         With API v2, the space of replaced and expired values is freed only by `gc`.
 
         Raises UnsupportedByServer if the store has no TTL. If the response is lost, the put is sent again, unless
-        `retry_lost_writes` is off. If the call still fails, the outcome is UNDETERMINED.
+        `retry_lost_writes` is off or the put was forwarded. If the call still fails, the outcome is UNDETERMINED.
         """
         self._rt.run(self._core.put(key, value, ttl))
 

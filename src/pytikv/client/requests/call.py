@@ -123,6 +123,8 @@ class Request:
     """Whether only the leader may serve the request."""
     waited_s: float = 0.0
     """How long the last failed attempt took."""
+    way: str = ""
+    """The way of the last attempt (`wire.ways`). The store may have another by now."""
     may_be_too_large: bool = False
     """Whether an attempt counts as lost because a message that was too large ended the shared stream."""
     selector: ReplicaSelector = dataclasses.field(init=False)

@@ -4,9 +4,9 @@ The sender keeps track of the outcome of writes:
 
 * A request that was not sent, or certainly not processed, is repeated.
 * A read is repeated after a lost response.
-* A write is repeated after a lost response if this is allowed (`Kind.PUT` and the option `retry_lost_writes`). From
-  then on the request has `is_retry_request`, and every error that ends the call is UNDETERMINED, even if later attempts
-  were refused, because the lost attempt may have been applied.
+* A write without a version (`Kind.PUT`) is repeated after a lost response if `retry_lost_writes` allows it, and it
+  went to its store directly. From then on the request has `is_retry_request`, and every error that ends the call is
+  UNDETERMINED, even if later attempts were refused, because the lost attempt may have been applied.
 * A transaction's request is repeated until it gets a response, because the store recognizes the request by its
   start_ts. The request has `is_retry_request` from then on. A response removes the doubt; without a response, the
   outcome is UNDETERMINED.
@@ -29,8 +29,9 @@ from pytikv.client.connections.rpc_errors import (
     is_about_size,
     is_from_stranger,
     is_transient,
+    lost_write,
 )
-from pytikv.client.connections.rpcs import KV_BATCH_GET, KV_SCAN, RAW_BATCH_GET, RAW_SCAN, Kind
+from pytikv.client.connections.rpcs import KV_BATCH_GET, KV_SCAN, RAW_BATCH_GET, RAW_SCAN
 from pytikv.client.pd.messages import region_of
 from pytikv.client.regions.cache import CachedRegion, RegionCache
 from pytikv.client.regions.errors import NO_TIMESTAMP, Action, Verdict, classify
@@ -38,13 +39,14 @@ from pytikv.client.regions.loader import RegionLoader
 from pytikv.client.regions.stores import CachedStore, StoreCache
 from pytikv.client.requests.call import Call, RegionStale, Request, RpcResult
 from pytikv.client.resilience.guard import Guards, Refused
-from pytikv.errors import CircuitOpen, ConnectionFailed, DeadlineExceeded, InvalidArgument, Outcome
+from pytikv.errors import CircuitOpen, ConnectionFailed, InvalidArgument
 from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.rt.interface import Runtime
 from pytikv.rt.tracebacks import to_raise
 from pytikv.settings.client_config import ClientConfig
 from pytikv.types import Peer
 from pytikv.wire.errors import ConnectFailed, ConnectionLost, RpcError, Status
+from pytikv.wire.ways import split_way
 
 __all__ = ["FailureHandler"]
 
@@ -217,16 +219,32 @@ class FailureHandler:
             raise RegionStale
         raise to_raise(refused.error)
 
-    def _on_lost_answer(self, request: Request, cause: str, *, is_timeout: bool = False) -> None:
-        """Note that a write may have been applied. Raises if the write must not be repeated."""
+    def _on_lost_answer(
+        self, request: Request, cause: str, *, is_timeout: bool = False, has_arrived: bool = False
+    ) -> None:
+        """Note that a write may have been applied. Raises if the write must not be repeated.
+
+        `has_arrived`: the store has responded, so no forwarder holds the write any more.
+        """
         rpc = request.rpc
         if not rpc.is_write:
             return
-        if rpc.kind is Kind.TXN or (rpc.kind is Kind.PUT and self._config.retry_lost_writes):
-            request.call.lost += 1
-            return
-        kind = DeadlineExceeded if is_timeout else ConnectionFailed
-        raise kind(f"the answer was lost, so the write may have been applied: {cause}", outcome=Outcome.UNDETERMINED)
+        _, forwarder = split_way(request.way)
+        is_forwarded = forwarder != "" and not has_arrived
+        if not rpc.may_repeat(retry_lost_writes=self._config.retry_lost_writes, is_forwarded=is_forwarded):
+            raise lost_write(cause, is_timeout=is_timeout, is_forwarded=is_forwarded)
+        request.call.lost += 1
+
+    def _discard_late_copies(self, request: Request) -> None:
+        """Reset the connections on which a write has timed out, because a repetition has succeeded.
+
+        The kernel would deliver the first copy when a cut link returns.
+        """
+        for store_id in request.call.late_stores:
+            way = self._stores.entry(store_id).way
+            # The repetition has followed its first copy on a shared connection, whose other requests must go on.
+            if way != request.way or self._rt.exclusive_connections:
+                self._pool.forget(way)
 
     def _may_retry_at_once(self, call: Call) -> bool:
         """Count a retry without a wait, and return whether the retry is allowed."""
@@ -246,7 +264,7 @@ class FailureHandler:
             if action is Action.RELOCATE:
                 # The region is invalidated first, because the next line may raise.
                 self._regions.invalidate(region, self._rt.now())
-            self._on_lost_answer(request, verdict.text)
+            self._on_lost_answer(request, verdict.text, has_arrived=True)
         if verdict.kind == "region_not_found" and call.backoffer.uses(backoff.REGION_MISS) and selector.has_other(peer):
             # PD was asked already and named this peer again, so the other replicas are asked for the leader.
             selector.on_not_leader(peer)

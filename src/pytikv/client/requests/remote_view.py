@@ -38,8 +38,8 @@ T = TypeVar("T")
 
 _NOTHING: Final = Ambient()
 
-_FirstAttempt = tuple[CachedRegion, Asked, float]
-"""A failed attempt: the region, the peer and its result, and how many seconds the attempt took."""
+_FirstAttempt = tuple[CachedRegion, Asked, float, str]
+"""A failed attempt: the region, the peer and its result, the seconds that the attempt took, and its way."""
 
 
 class RemoteView:
@@ -143,8 +143,9 @@ class RemoteView:
                 context, deadline = self._ambient_context(region, now, ambient, extra)
             if context:
                 result: RpcResult
+                way = route.store.way
                 try:
-                    channel = await self._channel(route.store.way, deadline)
+                    channel = await self._channel(way, deadline)
                     result = await channel.batch(rpc.slot, context + body, deadline)
                 except (RpcError, ConnectionFailed) as error:
                     result = to_keep(error)
@@ -158,7 +159,7 @@ class RemoteView:
                     raise
                 if (data := response_in(rpc, result)) is not None:
                     return read(data)
-                asked = region, (route.peer, result), self._now() - now
+                asked = region, (route.peer, result), self._now() - now, way
         return read(await self._send_with_care(rpc, key, body, self._call(now), extra, asked))
 
     def _ambient_context(self, region: CachedRegion, now: float, ambient: Ambient, extra: Extra) -> tuple[bytes, float]:
@@ -182,13 +183,13 @@ class RemoteView:
         asked: _FirstAttempt | None = None,
     ) -> bytes:
         """Like `_send`, with any replica and through all failures. `asked`: the first attempt, if there was one."""
-        region, first, waited_s = asked or (None, None, 0.0)
+        region, first, waited_s, way = asked or (None, None, 0.0, "")
         try:
             while True:
                 if region is None:
                     region = await self._map.find(key, call)
                 try:
-                    return await self._sender.send(rpc, region, body, call, extra, first, waited_s)
+                    return await self._sender.send(rpc, region, body, call, extra, first, waited_s, way)
                 except RegionStale:
                     region, first, waited_s = None, None, 0.0
         except TikvError as error:

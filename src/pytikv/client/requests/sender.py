@@ -55,6 +55,7 @@ _LOOK_EVERY_S: Final = 0.1
 _MOVED: Final = "no response, and PD names another leader"
 # Each request needs these. Looking up a member of an enum is slow.
 _READ: Final = Kind.READ
+_PUT: Final = Kind.PUT
 _TXN: Final = Kind.TXN
 
 
@@ -103,13 +104,14 @@ class RequestSender(FailureHandler):
         extra: Extra = NO_EXTRA,
         asked: Asked | None = None,
         waited_s: float = 0.0,
+        way: str = "",
     ) -> bytes:
         """Send a request without its context to `region`, and return the response's bytes without region errors.
 
-        `asked`: the leader that the caller has already asked, and the result, which took `waited_s`. Raises
-        RegionStale, or the TikvError that ends the call.
+        `asked`: the leader that the caller has already asked, and the result, which took `waited_s` on `way`.
+        Raises RegionStale, or the TikvError that ends the call.
         """
-        request = Request(rpc, region, body, call, extra, self._is_for_leader(rpc, extra), waited_s)
+        request = Request(rpc, region, body, call, extra, self._is_for_leader(rpc, extra), waited_s, way)
         leader = region.leader
         try:
             if asked is None and request.is_for_leader and self._rt.now() < leader.store.sound_until:
@@ -123,6 +125,8 @@ class RequestSender(FailureHandler):
             raise
         if rpc.kind is _TXN:
             call.explained = call.lost
+        elif call.late_stores and rpc.kind is _PUT:
+            self._discard_late_copies(request)
         return data
 
     async def post(self, rpc: Rpc, region: CachedRegion, body: bytes, call: Call, extra: Extra, tell: Tell) -> bool:
@@ -234,14 +238,15 @@ class RequestSender(FailureHandler):
         try:
             if call.prepare is not None:
                 data += await call.prepare(store.id, deadline)
+            way = request.way = store.way
             if is_dedicated:
-                return await self._ask_alone(request, store.way, data, deadline)
+                return await self._ask_alone(request, way, data, deadline)
             if rpc.slot and not call.needs_own_stream:
-                channel = await self._pool.channel(store.way, deadline)
+                channel = await self._pool.channel(way, deadline)
                 answer = await channel.batch(rpc.slot, data, deadline)
             else:
                 # TiKV forwards this RPC only within BatchCommands. A forwarder would run the unary call itself.
-                channel = await self._pool.channel(store.address if rpc is RAW_COPROCESSOR else store.way, deadline)
+                channel = await self._pool.channel(store.address if rpc is RAW_COPROCESSOR else way, deadline)
                 answer = await _unary(channel, request, data, deadline)
         except (RpcError, ConnectionFailed) as error:
             request.waited_s = self._rt.now() - now

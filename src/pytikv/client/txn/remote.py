@@ -22,7 +22,7 @@ from google.protobuf.message import Message
 
 from pytikv.calls.current import end_of_call
 from pytikv.client.connections import backoff, rpcs
-from pytikv.client.connections.rpc_errors import fatal_error, is_transient
+from pytikv.client.connections.rpc_errors import fatal_error, is_transient, lost_write
 from pytikv.client.connections.rpcs import Rpc
 from pytikv.client.regions import features
 from pytikv.client.regions.replica_selector import is_tiflash
@@ -51,7 +51,7 @@ from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
 from pytikv.types import Consistency, Timestamp
 from pytikv.wire.batch_commands import Tell
-from pytikv.wire.errors import RpcError
+from pytikv.wire.errors import RpcError, Status
 
 if TYPE_CHECKING:
     from pytikv.client.watch.stores import Stores
@@ -237,6 +237,9 @@ class RemoteTxn(RemoteView):
                 if not is_transient(error):
                     raise fatal_error(error, rpc, store.address) from None
                 if rpc.is_write and not error.not_processed:
+                    if not rpc.may_repeat(retry_lost_writes=self.config.retry_lost_writes, is_forwarded=False):
+                        is_timeout = error.status == Status.DEADLINE_EXCEEDED
+                        raise lost_write(f"{rpc.name} at {store.address}: {error}", is_timeout=is_timeout) from None
                     call.lost += 1
                 cause = error
             try:
