@@ -12,13 +12,16 @@ import pytest
 
 import pytikv
 from pytikv.client.lifetime import open_connections
+from pytikv.model.patterns import Sequence
 from pytikv.observe import telemetry
 from tests.support.every_call import CALLS, Clients, prepare, run_now
-from tests.support.forking import forked
+from tests.support.forking import either_fork, forked
 from tests.support.recording_sink import RecordingSink
 from tests.support.runtimes import Authority
 from tests.support.serving import Serving
 from tests.support.waiting import until
+
+__all__ = ["either_fork"]
 
 
 @pytest.fixture
@@ -66,6 +69,7 @@ def test_every_call_works_with_views_in_a_child(clients):
     assert views.kv.get(b"a") == views.db.snapshot().get(b"a") == b"1"
 
 
+@pytest.mark.parametrize("either_fork", ["told"], indirect=True)
 def test_the_child_closes_its_copies_of_the_sockets_before_any_use(kv):
     kv.put(b"k", b"v")
     sockets = sockets_of(kv)
@@ -371,3 +375,64 @@ def test_an_embedded_store_stays_with_the_parent(tmp_path, where):
         kv.put(b"k", b"parent")
         forked(child)
         assert kv.get(b"k") == b"parent"
+
+
+ASYNC_USES = {
+    "get": lambda kv, db, txn: kv.get(b"k"),
+    "put": lambda kv, db, txn: kv.put(b"k", b"child"),
+    "batch_get": lambda kv, db, txn: kv.batch_get([b"k"]),
+    "timestamp": lambda kv, db, txn: db.current_timestamp(),
+    "safe timestamp": lambda kv, db, txn: db.safe_timestamp(),
+    "reserved id": lambda kv, db, txn: IDS.next(db),
+    "commit": lambda kv, db, txn: txn.commit(),
+}
+IDS = Sequence("async forks")
+
+
+@pytest.mark.parametrize("where", ["embedded", "served v2"])
+def test_any_first_call_of_an_asyncio_client_is_refused_even_on_the_loop_of_the_parent(new_place, where):
+    async def prepare():
+        kv = await pytikv.AsyncRawClient.connect(place.url)
+        db = await pytikv.AsyncTransactionClient.connect(place.url)
+        await kv.put(b"k", b"parent")
+        await IDS.next(db)
+        await db.safe_timestamp()
+        txn = await db.begin()
+        await txn.put(b"k", b"parent")
+        return kv, db, txn
+
+    def child(use):
+        # The loop must not poll, because its sockets are the parent's.
+        asyncio._set_running_loop(runner.get_loop())
+        with pytest.raises(pytikv.ClientClosed, match="fork"):
+            use(kv, db, txn).send(None)
+
+    place = new_place(where)
+    with asyncio.Runner() as runner:
+        kv, db, txn = runner.run(prepare())
+        for use in ASYNC_USES.values():
+            forked(lambda use=use: child(use))
+        for end in (txn.commit, kv.close, db.close):
+            runner.run(end())
+
+
+def test_a_client_that_the_child_opens_first_is_its_own(served, kv):
+    def child():
+        with served.connect_raw() as own:
+            runtime = own._rt
+            assert kv.get(b"absent") is own.get(b"absent") is None
+            assert own._rt is runtime
+
+    forked(child)
+
+
+@pytest.mark.own_server("the embedded store")
+def test_a_store_on_disk_is_refused_if_the_parent_has_used_another(tmp_path):
+    def child():
+        with pytest.raises(pytikv.StorageError, match=r"forked.*spawn"):
+            pytikv.RawClient.connect(f"embedded://{tmp_path}/child")
+
+    with pytikv.RawClient.connect(f"embedded://{tmp_path}/parent") as kv:
+        kv.put(b"k", b"v")
+    forked(child)
+    pytikv.RawClient.connect(f"embedded://{tmp_path}/child").close()

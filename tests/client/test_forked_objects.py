@@ -15,8 +15,10 @@ from pytikv.model import Sweeper, Table
 from pytikv.model.catalog.leases import _Connection
 from pytikv.model.patterns import Adaptive, Lease, Sequence
 from tests.support.every_call import ITEMS, KEYS, LONG, MANY, Clients, Item, prepare, run_now
-from tests.support.forking import forked, start_child
+from tests.support.forking import either_fork, forked, start_child
 from tests.support.waiting import until
+
+__all__ = ["either_fork"]
 
 EXIT = (SystemExit, SystemExit(), None)
 """The arguments of `__exit__` when a worker ends with `sys.exit`."""
@@ -141,6 +143,8 @@ def test_snapshots_scans_and_attempts(clients):
 
 def test_batches(clients):
     def child():
+        # Until a fork is noticed, a batch buffers writes, and only refuses to send them.
+        assert clients.kv.get(b"batch") is None
         assert_refused(
             lambda: raw.put(b"batch", b"child"),
             lambda: raw.delete(b"batch"),
@@ -193,8 +197,8 @@ def test_a_lease(db):
     held, free = Lease("held", ttl_s=600), Lease("free", ttl_s=600)
 
     def child():
-        assert held.token == 0
         assert_refused(lambda: held.renew(db), lambda: held.release(db), lambda: db.run(held.guard))
+        assert held.token == 0
         assert (held.acquire(db), free.acquire(db)) == (False, True)
         held.release(db)
         free.renew(db)

@@ -112,3 +112,35 @@ def test_an_action_ends_with_its_owner():
     action = object()
     forks.in_child(Owner(), action)
     assert action not in forks._then.copy().values()
+
+
+@pytest.mark.parametrize("new_mark", [forks._new_mark, forks._ProcessId])
+def test_a_mark_is_lost_in_a_child_only(new_mark):
+    def child():
+        found = bool(mark[0])
+        mark[0] = True
+        return found, bool(mark[0]), forked(lambda: bool(mark[0]))
+
+    mark = new_mark()
+    mark[0] = True
+    assert forked(child) == (False, True, False)
+    assert mark[0]
+
+
+def test_the_actions_run_again_after_an_interrupt():
+    def interrupted_once(owner):
+        if not owner.has_run:
+            owner.has_run = True
+            raise KeyboardInterrupt
+
+    def child():
+        forks.in_child(owner, interrupted_once)
+        forks.is_same_process = [False]
+        with pytest.raises(KeyboardInterrupt):
+            forks.notice_fork()
+        assert not forks.is_same_process[0]
+        forks.notice_fork()
+        assert forks.is_same_process[0]
+
+    owner = Owner()
+    forked(child)

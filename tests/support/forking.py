@@ -11,15 +11,37 @@ import warnings
 from collections.abc import Callable
 from typing import Any, NoReturn
 
+import pytest
+
+from pytikv.rt import forks
+
 _PATIENCE_S = 50
+_notice_fork = forks.notice_fork
+_is_told = True
+
+
+@pytest.fixture(autouse=True, params=["told", "untold"])
+def either_fork(request, monkeypatch):
+    """Runs each test also with forks of which pytikv is not told, like those of a server that forks in C."""
+    monkeypatch.setitem(globals(), "_is_told", request.param == "told")
+    return request.param
+
+
+def _fork() -> int:
+    # A real fork in C could hang here, because the test's servers are threads that wait for the GIL.
+    forks.notice_fork = _notice_fork if _is_told else lambda: None
+    try:
+        # Python 3.12 and later warn of every fork of a process with threads.
+        with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+            return os.fork()
+    finally:
+        forks.notice_fork = _notice_fork
 
 
 def start_child(work: Callable[[], Any]) -> Callable[[], Any]:
     """Fork, and return a function that waits for the result of `work`. It fails if the child fails or hangs."""
     reading, writing = os.pipe()
-    # Python 3.12 and later warn of every fork of a process with threads.
-    with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
-        pid = os.fork()
+    pid = _fork()
     if pid == 0:
         _be_child(work, writing)
     os.close(writing)

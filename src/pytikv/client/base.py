@@ -19,6 +19,7 @@ from pytikv.client.lifetime import Backend, Closed, Connection
 from pytikv.client.openers import Opener
 from pytikv.errors import ConfigError, WrongType
 from pytikv.observe.telemetry import Telemetry
+from pytikv.rt.forks import notice_fork
 from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig, GatheredConfig, check_config, gather_config
 from pytikv.types import KeyRange
@@ -210,6 +211,7 @@ class AsyncBase(Generic[BackendT]):
     async def close(self) -> None:
         """Close the client and its connections. Running calls may finish, and new calls raise ClientClosed. A client
         from `with_options` closes only itself. May be called again."""
+        notice_fork()
         if self.is_owner and self._connection.inheritance is None:
             self._connection.rt.check_loop()
             await self._connection.close(self._finish)

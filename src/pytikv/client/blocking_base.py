@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING, Any, ClassVar, Generic, NoReturn, TypeVar
 
 from pytikv.calls.service_classes import Sla
 from pytikv.client.base import AsyncBase, ConnectTarget, not_picklable
-from pytikv.client.inherited import close_unused, disconnect
+from pytikv.client.inherited import close_unused, connect_again, disconnect
 from pytikv.client.lifetime import Forked
 from pytikv.client.pages import Pages, Pair
 from pytikv.errors import ClientClosed, WrongType
 from pytikv.rt.caller import CallerRuntime
-from pytikv.rt.forks import in_child
+from pytikv.rt.forks import in_child, is_same_process, notice_fork
 from pytikv.settings.client_config import ClientConfig
 from pytikv.types import KeyRange
 
@@ -48,7 +48,7 @@ def iterate(rt: CallerRuntime, pages: Pages, owner: object) -> Iterator[Pair]:
 class BlockingBase(Generic[CoreT]):
     """Made by `connect`; closed by `close` or `with`."""
 
-    __slots__ = ("__weakref__", "_core", "_last_core", "_rt")
+    __slots__ = ("__weakref__", "_is_inherited", "_last_core", "_last_rt")
 
     _CORE: ClassVar[type[AsyncBase[Any]]]
 
@@ -56,16 +56,31 @@ class BlockingBase(Generic[CoreT]):
         """For internal use: call `connect` instead."""
         if rt is None:
             raise WrongType(f"open a {type(self).__name__} with {type(self).__name__}.connect(url)")
-        self._core = core
-        self._rt = rt
         self._last_core = core
-        """Like `_core`, but reading it does not connect again after a fork."""
+        self._last_rt = rt
+        self._is_inherited = False
+        """Whether those two belong to the parent of a fork."""
         in_child(self, disconnect)
+
+    @property
+    def _core(self) -> CoreT:
+        """The asyncio twin. After a fork, reading this connects again."""
+        if self._is_inherited or not is_same_process[0]:
+            connect_again(self)
+        return self._last_core
+
+    @property
+    def _rt(self) -> CallerRuntime:
+        """The runtime. After a fork, reading this connects again."""
+        if self._is_inherited or not is_same_process[0]:
+            connect_again(self)
+        return self._last_rt
 
     def __reduce__(self) -> NoReturn:
         raise not_picklable(self)
 
     def __repr__(self) -> str:
+        notice_fork()
         text = repr(self._last_core).replace("Async", "", 1)
         return text.replace(" closed>", " inherited>") if isinstance(self._last_core._backend, Forked) else text
 

@@ -4,16 +4,11 @@ Nothing of the parent's connection is used again. It is closed in the child (`cl
 all that the parent's client has handed out raises ClientClosed. The child opens a *successor* with the same target and
 options, and the client and each of its views move there when they are used. In a grandchild, the successor gets a
 successor, so a client that was not used for a generation follows the chain to its end.
-
-Calls check nothing for this. In the child, a client loses its attributes `_core` and `_rt` and gets a subclass whose
-`__getattr__` restores them, and its own class too.
 """
 
 from __future__ import annotations
 
-import contextlib
 import copy
-import functools
 import threading
 from contextvars import Context
 from typing import Any, Final, Protocol
@@ -24,20 +19,20 @@ from pytikv.client.base import AsyncBase
 from pytikv.client.lifetime import CLOSED, Closed, Connection, Forked
 from pytikv.errors import ClientClosed, DeadlineExceeded
 from pytikv.rt.caller import CallerRuntime
+from pytikv.rt.forks import notice_fork
 from pytikv.settings.client_config import ClientConfig
 
-__all__ = ["close_unused", "disconnect"]
+__all__ = ["close_unused", "connect_again", "disconnect"]
 
-_LOST: Final = ("_core", "_rt")
 _REPORT_S: Final = 1.0
 
 
 class Client(Protocol):
     """The attributes of `BlockingBase`."""
 
-    _core: Any
+    _is_inherited: bool
     _last_core: Any
-    _rt: CallerRuntime
+    _last_rt: CallerRuntime
 
 
 def disconnect(client: Client) -> None:
@@ -46,15 +41,13 @@ def disconnect(client: Client) -> None:
     _attempts.clear()
     # Its connection may have been left to the parent already, or not yet.
     if type(client._last_core._backend) is not Closed:
-        for name in _LOST:
-            with contextlib.suppress(AttributeError):
-                delattr(client, name)
-        client.__class__ = _disconnected_class(_own_class(client))
+        client._is_inherited = True
 
 
 def close_unused(client: Client) -> bool:
     """Close a client that has no connection in this process. Return False if it has one, which must be closed."""
-    if not isinstance(client, _Disconnected):
+    notice_fork()
+    if not client._is_inherited:
         return False
     core = client._last_core
     latest = _latest(core._connection)
@@ -68,39 +61,17 @@ def close_unused(client: Client) -> bool:
     return True
 
 
-class _Disconnected:
-    """The first base of the class that a client has between a fork and its next use."""
-
-    __slots__ = ()
-
-    def __new__(cls, *arguments: Any) -> Any:
-        # `with_options` has read the class before it connected.
-        return cls.__bases__[1](*arguments)
-
-    def __getattr__(self: Any, name: str) -> Any:
-        if name in _LOST:
-            _connect_again(self)
-        return object.__getattribute__(self, name)
-
-
-@functools.cache
-def _disconnected_class(own: type) -> type[Any]:
-    return type(own.__name__, (_Disconnected, own), {"__slots__": (), "__module__": own.__module__})
-
-
-def _own_class(client: object) -> type:
-    kind = type(client)
-    return kind.__bases__[1] if issubclass(kind, _Disconnected) else kind
-
-
 def _latest(connection: Connection) -> Connection:
     while connection.successor is not None:
         connection = connection.successor
     return connection
 
 
-def _connect_again(client: Client) -> None:
-    """Give a client a connection of this process. Raises like `connect`; the next use then tries again."""
+def connect_again(client: Client) -> None:
+    """Give an inherited client a connection of this process. Raises like `connect`; the next use then tries again."""
+    notice_fork()
+    if not client._is_inherited:
+        return
     core = client._last_core
     if isinstance(core._backend, Forked):
         latest = _latest(core._connection)
@@ -189,7 +160,6 @@ def _move(client: Client, connection: Connection) -> None:
     core = type(old)(connection, view, is_owner=old.is_owner)
     assert isinstance(connection.rt, CallerRuntime)
     # The order matters if another thread uses the client or forks meanwhile.
-    client._rt = connection.rt
-    client._core = core
+    client._last_rt = connection.rt
     client._last_core = core
-    client.__class__ = _own_class(client)
+    client._is_inherited = False

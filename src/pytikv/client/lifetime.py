@@ -24,7 +24,7 @@ from pytikv.errors import ClientClosed
 from pytikv.observe import state, telemetry
 from pytikv.observe.state import ClusterStats
 from pytikv.observe.telemetry import Telemetry
-from pytikv.rt.forks import in_child
+from pytikv.rt import forks
 from pytikv.rt.interface import Runtime
 from pytikv.rt.locks import mutex
 from pytikv.rt.turns import Turns
@@ -145,11 +145,12 @@ class Connection:
         """The connection that has replaced this one after a fork."""
         self._close_runtime = close_runtime
         self._drop_runtime = drop_runtime
+        self._depth = forks.depth
         self._backend: Backend | None = backend
         self._views: weakref.WeakSet[View] = weakref.WeakSet()
         self._lock = mutex()
         _open.add(self)
-        in_child(self, Connection._leave_to_parent)
+        forks.in_child(self, Connection._leave_to_parent)
         self._slow_s = backend.config.slow_log
         self._hold_slow_log(self._slow_s is not None)
         self.observe()
@@ -248,9 +249,15 @@ class Connection:
 
     def __del__(self) -> None:
         # At interpreter exit `warnings` may be gone; the OS closes the sockets then.
-        if self.__dict__.get("_backend") is not None and warnings is not None:
-            warnings.warn("a pytikv client was not closed", ResourceWarning, source=self, stacklevel=2)
-            self.abandon(CLOSED)
+        if self.__dict__.get("_backend") is None or warnings is None:
+            return
+        forks.notice_fork()
+        if self._depth != forks.depth:
+            # The collector may have removed the action of this object before the fork was noticed.
+            self._leave_to_parent()
+            return
+        warnings.warn("a pytikv client was not closed", ResourceWarning, source=self, stacklevel=2)
+        self.abandon(CLOSED)
 
 
 _open: weakref.WeakSet[Connection] = weakref.WeakSet()

@@ -20,6 +20,7 @@ from pytikv.codec.api import KeyCodec
 from pytikv.codec.columns import Columns
 from pytikv.embedded.store import MAX_SCAN_BYTES, EmbeddedStore, EmbeddedView, Flushes, Opened, open_embedded
 from pytikv.errors import DeadlineExceeded, InvalidArgument, TikvError, UnsupportedByServer
+from pytikv.rt.forks import is_same_process
 from pytikv.rt.interface import Runtime
 from pytikv.rt.tracebacks import to_keep
 from pytikv.server.engine.interface import ScanTooLarge
@@ -66,16 +67,16 @@ class EmbeddedRaw(EmbeddedView):
         return EmbeddedRaw(self.rt, self._store, config, self.codec, self._flushes)
 
     async def get(self, key: bytes) -> bytes | None:
-        if current_ambient() is not None:
-            self._check_time()
+        if current_ambient() is not None or (self._is_async and not is_same_process[0]):
+            self._check_call()
         self._turn -= 1
         if self._turn < 0:
             await self._end_turn()
         return self._get(self._prefix + key, self._cf)
 
     async def put(self, key: bytes, value: bytes, ttl: int) -> None:
-        if current_ambient() is not None:
-            self._check_time()
+        if current_ambient() is not None or (self._is_async and not is_same_process[0]):
+            self._check_call()
         self._turn -= 1
         if self._turn < 0:
             await self._end_turn()

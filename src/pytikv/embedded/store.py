@@ -37,6 +37,7 @@ from pytikv.codec import api
 from pytikv.codec.api import KeyCodec
 from pytikv.errors import ClientClosed, ConfigError, DeadlineExceeded, Outcome, StorageError
 from pytikv.observe.state import ClusterStats
+from pytikv.rt.forks import FORKED, is_same_process, notice_fork
 from pytikv.rt.interface import Runtime
 from pytikv.rt.locks import mutex
 from pytikv.rt.shared import Combiner
@@ -228,6 +229,7 @@ class EmbeddedView:
         self._engine = store.engine
         self._flushes = flushes
         self._is_durable = config.sync and bool(store.engine.path)
+        self._is_async = not rt.exclusive_connections
         self._turn = math.inf if rt.exclusive_connections else TURN_KEYS
         self._busy = 0  # tasks that let others run
 
@@ -276,14 +278,23 @@ class EmbeddedView:
             self._store.close_feeds(self._flushes, waits=False)
             self._store.release()
 
-    def _check_time(self) -> None:
+    def _check_process(self) -> None:
+        """Raise ClientClosed after a fork that was not noticed yet. The blocking runtime does that by itself."""
+        if not is_same_process[0]:
+            notice_fork()
+            raise ClientClosed(FORKED)
+
+    def _check_call(self) -> None:
+        """Raise if the call has no time left, or the store belongs to the parent of a fork."""
+        if self._is_async:
+            self._check_process()
         now = self.rt.now()
         if now >= end_of_call(now, self.config):
             raise DeadlineExceeded("the time for the call was over before it began")
 
     async def _begin(self, keys: float = 1) -> None:
         """Check the time, and count the keys of a call that is about to begin."""
-        self._check_time()
+        self._check_call()
         self._turn -= keys
         if self._turn < 0:
             await self._end_turn()

@@ -113,6 +113,7 @@ class EmbeddedTxn(EmbeddedPd):
         self, start_ts: int, begun_s: float, writes: WriteBuffer, options: TxnOptions
     ) -> Timestamp | None:
         """See `DirectCommit`. Simple transactions only write, up to 64 MiB."""
+        self._check_process()
         now = self.rt.now()
         is_alive = now < end_of_call(now, self.config) and start_ts >= self._pd.gc_states.txn_safe_point
         if not is_alive or not may_be_direct(writes, options, now - begun_s):
@@ -186,6 +187,7 @@ class EmbeddedTxn(EmbeddedPd):
     # --- requests -----------------------------------------------------------------------------------------------------
 
     def call(self, deadline: float | None = None) -> Call:
+        self._check_process()
         if deadline is None:
             deadline = end_of_call(self.rt.now(), self.config)
         return Call(Backoffer(self.rt, deadline, self._rules))

@@ -57,6 +57,7 @@ class EmbeddedPd(EmbeddedView):
         self._take = store.pd.oracle.try_take_one
 
     async def timestamp(self, deadline: float) -> Timestamp:
+        self._check_process()
         self._turn -= _TXN_KEYS
         if self._turn < 0:
             await self._end_turn()

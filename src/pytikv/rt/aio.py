@@ -23,7 +23,7 @@ from typing import Any, Final, NoReturn, TypeVar, cast
 
 from pytikv.errors import ClientClosed, InvalidArgument
 from pytikv.rt.aio_sockets import AioListener, AioTransport, listen, open_connection
-from pytikv.rt.forks import FORKED, in_child
+from pytikv.rt.forks import FORKED, in_child, is_same_process, notice_fork
 from pytikv.rt.interface import Extend, Future, SharedFutureLike, StreamProtocol
 from pytikv.rt.tls import TlsContext
 
@@ -57,7 +57,8 @@ def _wrong_loop(own: asyncio.AbstractEventLoop) -> InvalidArgument:
 
 
 def _creator_of_futures(own: asyncio.AbstractEventLoop) -> Callable[[], asyncio.Future[Any]]:
-    """Return a function that creates futures of the loop `own`. That function raises InvalidArgument in another loop.
+    """Return a function that creates futures of the loop `own`. That function raises InvalidArgument in another loop,
+    and ClientClosed in another process.
 
     Every request creates its future first. Without the check, a request from another loop could be sent although its
     caller gets an error.
@@ -65,6 +66,9 @@ def _creator_of_futures(own: asyncio.AbstractEventLoop) -> Callable[[], asyncio.
     new_future = asyncio.Future
 
     def create_future() -> asyncio.Future[Any]:
+        if not is_same_process[0]:
+            notice_fork()
+            _refuse_after_fork()
         # The future looks up the running loop. To do that twice would cost a system call in Python 3.11.
         future: asyncio.Future[Any] = new_future()
         if future.get_loop() is not own:
@@ -141,6 +145,8 @@ class AioRuntime:
 
     @property
     def _loop(self) -> asyncio.AbstractEventLoop:
+        if not is_same_process[0]:
+            notice_fork()
         if self._own_loop is None:
             if self._is_forked:
                 _refuse_after_fork()

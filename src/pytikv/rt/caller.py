@@ -36,8 +36,9 @@ from typing import Any, Final, NoReturn, TypeVar, cast
 
 from pytikv._interrupts import is_interrupt
 from pytikv.errors import ClientClosed, InvalidArgument, TikvError
+from pytikv.rt import resting
 from pytikv.rt.connecting import open_connection
-from pytikv.rt.forks import FORKED, in_child
+from pytikv.rt.forks import FORKED, in_child, is_same_process, notice_fork
 from pytikv.rt.housekeeper import BackgroundTask, Housekeeper, HousekeeperLoop
 from pytikv.rt.interface import Extend, Future, SharedFutureLike, StreamProtocol
 from pytikv.rt.polling import CallScope, SocketLoop
@@ -226,6 +227,9 @@ class CallerRuntime:
         self._finalizer.atexit = False
         _runtimes.add(self)
         in_child(self, CallerRuntime._leave_to_parent)
+        self._rest = resting.Rest(self._housekeeper)
+        if resting.is_needed():
+            self.run = self._run_and_rest  # type: ignore[method-assign]  # other programs must not pay for a check
 
     def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Run `coroutine` in this thread and return its value or raise its error.
@@ -235,6 +239,8 @@ class CallerRuntime:
         """
         before = copy_context()
         try:
+            if not is_same_process[0]:
+                notice_fork()
             if not self.is_closed:
                 loop = self._thread.loop
                 if type(loop) is CallLoop:
@@ -253,8 +259,20 @@ class CallerRuntime:
                 _restore(before)
             raise
 
+    def _run_and_rest(self, coroutine: Coroutine[Any, Any, T]) -> T:
+        notice_fork()
+        with self._rest.interrupted():
+            return CallerRuntime.run(self, coroutine)
+
+    @property
+    def is_in_call(self) -> bool:
+        """Whether this thread is inside `run`, as a signal handler may be."""
+        loop = None if self.is_closed else self._thread.loop
+        return type(loop) is CallLoop and loop.running
+
     def leave(self, coroutine: Coroutine[Any, Any, None], error: BaseException | None) -> None:
         """Like `run`, for the end of a `with` block. ClientClosed does not replace the `error` that ends the block."""
+        notice_fork()
         if self.is_closed and error is not None:
             coroutine.close()
         else:
@@ -419,16 +437,16 @@ class CallerRuntime:
         Running calls in other threads go on and close their connections at their end. In a forked child, this does
         nothing.
         """
+        notice_fork()
         self.is_closed = True
         self._finalizer.detach()
-        if not self._housekeeper.is_forked:
+        with self._rest.interrupted():
             self._housekeeper.stop()
 
     def _leave_to_parent(self) -> None:
         """Refuse all further calls, in a forked child."""
         if not self.is_closed:
             self.is_closed, self._why_closed = True, FORKED
-        self._housekeeper.leave_to_parent()
         self._thread = _Forked()
         self._finalizer.detach()
 

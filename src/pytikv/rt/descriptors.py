@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import os
 
+from pytikv.rt.forks import in_every_child, notice_fork
+
 __all__ = ["close_own", "own"]
 
 _own: dict[int, None] = {}  # in the order in which a child closes them
@@ -15,6 +17,7 @@ _own: dict[int, None] = {}  # in the order in which a child closes them
 
 def own(descriptor: int) -> int:
     """Close `descriptor` in all children from now on, and return the descriptor."""
+    notice_fork()
     _own[descriptor] = None
     return descriptor
 
@@ -31,5 +34,4 @@ def _close_all() -> None:
         close_own(descriptor)
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_close_all)
+in_every_child(_close_all)

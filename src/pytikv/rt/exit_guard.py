@@ -8,11 +8,12 @@ exits, and a thread that starts another call then ends silently.
 from __future__ import annotations
 
 import atexit
-import os
 import threading
 import time
 from collections.abc import Callable
 from typing import Final, TypeVar
+
+from pytikv.rt.forks import in_every_child, notice_fork
 
 __all__ = ["guarded"]
 
@@ -36,13 +37,17 @@ def guarded(function: Callable[..., T], *args: object) -> T:
 
 def _at_exit() -> None:
     global _exiting
+    notice_fork()
     _exiting = threading.get_ident()
     deadline = time.monotonic() + _LONGEST_WAIT_S
     while _running and time.monotonic() < deadline:
         time.sleep(0.0005)
 
 
+def _forget_calls() -> None:
+    """The threads of the running calls do not exist in a forked child."""
+    _running.clear()
+
+
 atexit.register(_at_exit)
-if hasattr(os, "register_at_fork"):
-    # The threads of those calls do not exist in the child.
-    os.register_at_fork(after_in_child=_running.clear)
+in_every_child(_forget_calls)

@@ -26,6 +26,7 @@ from functools import partial
 from typing import Any, Final
 
 from pytikv.errors import ClientClosed
+from pytikv.rt.forks import in_child, notice_fork
 from pytikv.rt.locks import mutex
 from pytikv.rt.polling import CallScope, Pollable, SocketLoop, Waker
 from pytikv.rt.sockets import SocketTransport
@@ -167,8 +168,14 @@ class Housekeeper:
         self._stopping = False
         self.is_forked = False
         self._unstarted: set[BackgroundTask] = set()
+        in_child(self, Housekeeper._leave_to_parent)
 
     # --- called in any thread ---
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the thread has started, and was not told to end."""
+        return self._thread is not None and not self._stopping
 
     def spawn(self, coroutine: Coroutine[Any, Any, Any], name: str) -> BackgroundTask:
         """Run `coroutine` on the housekeeper's thread."""
@@ -212,6 +219,9 @@ class Housekeeper:
 
     def stop(self, join: bool = True) -> None:
         """Cancel the tasks, close all transports, end the thread (and wait for it). Idempotent."""
+        notice_fork()
+        if self.is_forked:
+            return
         with self._start_lock:
             first, self._stopping = not self._stopping, True
             thread = self._thread
@@ -224,7 +234,7 @@ class Housekeeper:
         if join and not sys.is_finalizing() and thread.is_alive() and thread is not threading.current_thread():
             thread.join()
 
-    def leave_to_parent(self) -> None:
+    def _leave_to_parent(self) -> None:
         """End in a forked child. The tasks stay as they are, because their clean-up is the parent's job."""
         self.is_forked = self._stopping = True
         self._drop_wakers()

@@ -13,7 +13,6 @@ dead address does not use up the deadline.
 
 from __future__ import annotations
 
-import os
 import socket
 import threading
 import time
@@ -21,6 +20,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, Final, TypeVar
 
 from pytikv._interrupts import pass_interrupt
+from pytikv.rt.forks import in_every_child
 from pytikv.rt.shared import SharedFuture
 
 __all__ = ["connect_to_name"]
@@ -110,6 +110,9 @@ def _ask(host: str, port: int, lookup: Lookup) -> None:
     lookup.set_result(found)
 
 
-if hasattr(os, "register_at_fork"):
-    # The threads of those look-ups do not exist in the child.
-    os.register_at_fork(after_in_child=_running.clear)
+def _forget_look_ups() -> None:
+    """The threads of the running look-ups do not exist in a forked child."""
+    _running.clear()
+
+
+in_every_child(_forget_look_ups)

@@ -46,6 +46,7 @@ from pytikv.errors import (
 )
 from pytikv.observe.telemetry import as_step
 from pytikv.proto import pdpb_pb2 as pdpb
+from pytikv.rt.forks import notice_fork
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import Combiner
 from pytikv.rt.tracebacks import to_keep
@@ -110,6 +111,7 @@ class TsoClient:
 
     async def low_resolution(self, max_age_s: float, deadline: float) -> Timestamp:
         """Return a timestamp that is at most `max_age_s` old, if possible from memory."""
+        notice_fork()
         timestamp, at = self._low
         if self._rt.now() - at <= max_age_s:
             return timestamp

@@ -16,6 +16,7 @@ from pytikv.client.blocking_base import BlockingBase, iterate
 from pytikv.client.pages import DEFAULT_BATCH_SIZE, Pair
 from pytikv.client.raw.batch_writer import RawBatchWriter
 from pytikv.client.raw.client import AsyncRawClient, PairsArgument
+from pytikv.errors import ClientClosed
 from pytikv.types import Checksum, CompareAndSwap, Keep, KeyRange
 
 if TYPE_CHECKING:
@@ -66,9 +67,14 @@ class RawClient(BlockingBase[AsyncRawClient]):
 
     def get(self, key: bytes) -> bytes | None:
         """Return the value of `key`, or None if it does not exist. An empty value is `b""`."""
-        # By hand: calling the backend directly saves a coroutine.
-        core = self._core
-        return self._rt.run(core._backend.get(key) if type(key) is bytes else core.get(key))
+        # By hand: this saves a coroutine, and leaves the test for a fork to the runtime.
+        if type(key) is bytes:
+            try:
+                return self._last_rt.run(self._last_core._backend.get(key))
+            except ClientClosed:
+                # The usual way connects again after a fork, or raises the error again.
+                pass
+        return self._rt.run(self._core.get(key))
 
     def put(self, key: bytes, value: bytes, ttl: int | None = None) -> None:
         """Write a pair that expires after `ttl` seconds (None or 0: never). This replaces an earlier expiry.

@@ -41,6 +41,7 @@ class DropGuard(Disarmed):
         # Ctrl-C may have come before `__init__`. At interpreter exit the modules may be gone.
         if not hasattr(self, "_pipeline") or sys is None or warnings is None:
             return
+        forks.notice_fork()
         # The transaction goes on in the parent process.
         if self._depth != forks.depth:
             return

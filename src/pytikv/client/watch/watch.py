@@ -17,7 +17,7 @@ from pytikv.client.watch.feed import Feed
 from pytikv.client.watch.inbox import Batch, changes_of
 from pytikv.client.watch.options import Plan
 from pytikv.errors import ClientClosed, DeadlineExceeded, InvalidArgument, WatchBroken, WrongType
-from pytikv.rt.forks import FORKED
+from pytikv.rt.forks import FORKED, notice_fork
 from pytikv.types import Timestamp
 
 __all__ = ["AsyncWatch", "Handled"]
@@ -146,6 +146,7 @@ class AsyncWatch(Generic[C]):
 
     def _stop(self) -> Feed | None:
         """End the loop without waiting. Return the feed, unless there is none or the client has closed it."""
+        notice_fork()
         self._is_closed = True
         if self._started is None or not self._connection.is_open:
             return None
@@ -159,6 +160,7 @@ class AsyncWatch(Generic[C]):
         return self._started
 
     def _check_client(self) -> None:
+        notice_fork()
         if not self._connection.is_open:
             raise ClientClosed("the watch's client was closed" if self._connection.inheritance is None else FORKED)
 
@@ -167,6 +169,7 @@ class AsyncWatch(Generic[C]):
             raise InvalidArgument("transactions() needs an ordered watch: remove ordered=False")
 
     def _has_ready(self) -> bool:
+        notice_fork()
         return bool(self._ready) and not self._is_closed and self._connection.is_open
 
     def _pop(self) -> C:

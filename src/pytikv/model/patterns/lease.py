@@ -30,7 +30,7 @@ from pytikv.errors import ClientClosed, InvalidArgument, TransactionError
 from pytikv.model.dispatch import in_client, in_transaction, refuse_client
 from pytikv.model.patterns.names import name_key
 from pytikv.model.storage.tuples import decode, encode
-from pytikv.rt.forks import in_child
+from pytikv.rt.forks import in_child, notice_fork
 from pytikv.types import Timestamp
 
 __all__ = ["Lease", "LeaseLost"]
@@ -114,6 +114,7 @@ class Lease:
             self.token, self._is_parents = 0, True
 
     def _check_process(self) -> None:
+        notice_fork()
         if self._is_parents:
             raise ClientClosed(f"lease {self.name!r} was acquired before a fork and belongs to the parent process")
 

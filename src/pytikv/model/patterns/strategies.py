@@ -42,7 +42,7 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.options import TxnOptions
 from pytikv.errors import WrongType
 from pytikv.model.patterns.estimate import Range
-from pytikv.rt.forks import in_child
+from pytikv.rt.forks import in_child, notice_fork
 from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
 from pytikv.rt.turns import Turn, Turns
@@ -139,6 +139,7 @@ class Adaptive:
             return await run_with_options(self._db, fn, args, self._attempts, work.options)
 
     def _work(self, keys: Sequence[bytes]) -> _Work:
+        notice_fork()
         return _Work(self._ranges, self._range_of(keys), self._turns, keys, self._attempts)
 
     def is_pessimistic(self, keys: Sequence[bytes] = ()) -> bool | None:

@@ -12,6 +12,7 @@ from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, StorageError
 from pytikv.model.storage.tuples import decode, encode
+from pytikv.rt.forks import notice_fork
 from pytikv.rt.interface import Runtime
 from pytikv.rt.locks import mutex
 
@@ -55,6 +56,9 @@ class IdBlocks:
         return IdBlocks, (self.name, self._key, self._first, self._size)
 
     def _block_of(self, backend: TxnBackend) -> _Block:
+        # In a forked child, the runtime of the parent's connection raises ClientClosed here.
+        notice_fork()
+        backend.rt.now()
         blocks = shared_service(backend, _Blocks, lambda _: _Blocks())
         with self._lock:
             return blocks.get(self) or blocks.setdefault(self, _Block(backend.rt))

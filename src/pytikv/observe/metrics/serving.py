@@ -13,10 +13,8 @@ stays the parent's.
 from __future__ import annotations
 
 import logging
-import os
 import socket
 import threading
-import weakref
 from collections.abc import Callable
 from socketserver import TCPServer, ThreadingMixIn
 from typing import Any, Final
@@ -29,6 +27,7 @@ from pytikv.codec.address import join_address
 from pytikv.errors import ConfigError, WrongType
 from pytikv.observe.metrics.buckets import IS_MULTIPROCESS
 from pytikv.observe.metrics.sink import install
+from pytikv.rt.forks import in_child, notice_fork
 
 _POLL_S: Final = 0.05
 _SILENCE_S: Final = 3.0
@@ -114,7 +113,7 @@ class MetricsServer:
             target=self._server.serve_forever, args=(_POLL_S,), name=f"pytikv metrics {self.port}", daemon=True
         )
         self._thread.start()
-        _open.add(self)
+        in_child(self, MetricsServer._forget)
 
     @property
     def url(self) -> str:
@@ -123,12 +122,12 @@ class MetricsServer:
 
     def close(self) -> None:
         """Stop the server and free the port. Finishes running requests first. Idempotent."""
+        notice_fork()
         thread, self._thread = self._thread, None
         if thread is not None:
             self._server.shutdown()
             thread.join()
             self._server.server_close()
-            _open.discard(self)
 
     def _forget(self) -> None:
         """Close a forked child's copy of the socket. The thread exists only in the parent."""
@@ -148,16 +147,3 @@ def serve(port: int = 0, host: str = "127.0.0.1", registry: CollectorRegistry | 
     Raises ConfigError if the server cannot listen there, WrongType if an argument has the wrong type.
     """
     return MetricsServer(port, host, registry)
-
-
-_open: weakref.WeakSet[MetricsServer] = weakref.WeakSet()
-
-
-def _after_fork_in_child() -> None:
-    for server in list(_open):
-        server._forget()
-    _open.clear()
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_after_fork_in_child)

@@ -10,7 +10,6 @@ child can simply create new metrics.
 
 from __future__ import annotations
 
-import os
 import threading
 import weakref
 from collections.abc import Callable, Iterable, Iterator
@@ -28,6 +27,7 @@ from pytikv.observe.metrics.gauges import SharedGauges, families_of_state
 from pytikv.observe.metrics.histogram import FULL, Cell, SharedCell
 from pytikv.observe.tables import METHOD_PREFIX
 from pytikv.observe.telemetry import CallRecord, Sink, Step, trace_id_of
+from pytikv.rt.forks import in_every_child, notice_fork
 
 _CONFLICTS: Final = frozenset(
     {"WriteConflict", "KeyExists", "Deadlock", "KeyLocked", "LockTimeout", "TransactionAborted", "AssertionFailed"}
@@ -48,6 +48,7 @@ class Metrics(Sink, Collector):
         if self._shared is not None:
             state.watch(self._on_close)
         self._reset()
+        notice_fork()
         _all.add(self)
 
     def _reset(self) -> None:
@@ -184,6 +185,7 @@ class Metrics(Sink, Collector):
 
     def collect(self) -> Iterator[Metric]:
         """Return all metrics with their current values, for a scrape."""
+        notice_fork()
         if self._shared is None:
             self._count_hits()
         for family in self._families.all():
@@ -301,5 +303,4 @@ def _after_fork_in_child() -> None:
             metrics._reset()
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_after_fork_in_child)
+in_every_child(_after_fork_in_child)

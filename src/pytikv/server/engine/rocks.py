@@ -17,7 +17,8 @@ The directory (mode 0700) contains RocksDB's files, `pytikv.lock` with the id of
 `pytikv.durable` (`durable_mark`). RocksDB's own LOCK protects against processes that do not know ours.
 
 A forked child must not use the engine, because two writers would destroy the log. Its RocksDB is never freed, because
-that would wait for background threads that do not exist in the child.
+that would wait for background threads that do not exist in the child. All stores of a process share these threads, and
+RocksDB never starts them again, so the child cannot open another store either.
 """
 
 from __future__ import annotations
@@ -25,8 +26,6 @@ from __future__ import annotations
 import contextlib
 import ctypes
 import gc
-import os
-import weakref
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from operator import itemgetter
@@ -36,6 +35,7 @@ from rocksdict import DbClosedError, Rdict, RdictIter, ReadOptions
 from rocksdict import WriteBatch as RocksBatch
 
 from pytikv.errors import Outcome, StorageError
+from pytikv.rt import forks
 from pytikv.rt.exit_guard import guarded
 from pytikv.rt.locks import mutex
 from pytikv.server.engine.durable_mark import DurableMark
@@ -47,7 +47,8 @@ from pytikv.server.engine.rocks_errors import is_foreign, mapped
 from pytikv.server.engine.rocks_open import open_rocks
 from pytikv.server.engine.rocks_views import View, ViewCursor, ViewSnapshot, walk
 
-_open_engines: weakref.WeakSet[RocksEngine] = weakref.WeakSet()
+_threads_depth: int | None = None
+"""The `forks.depth` of the process that first opened a store."""
 _DATA_CFS = ("default", "lock", "write")
 _FEW_BUFFERED = 1000
 _kind = itemgetter(0)
@@ -62,7 +63,7 @@ class RocksEngine:
         """Open or create the store at `path`. `sync=False`: open it even if durable writes are lost.
 
         Raises StorageError if the store is in use, damaged, not writable, not a directory, or written by a newer
-        RocksDB.
+        RocksDB, and in the child of a process that has opened any store.
         """
         self.path = path
         self._lock = mutex()
@@ -73,6 +74,7 @@ class RocksEngine:
         self._path_lock = PathLock(path)
         with contextlib.ExitStack() as opened:
             opened.callback(self._path_lock.release)
+            _claim_threads(path)
             try:
                 self._mark = DurableMark(path)
                 opened.callback(self._mark.close)
@@ -84,7 +86,7 @@ class RocksEngine:
             opened.pop_all()
         self._lock_keys = LockKeys()
         self._commit = GroupCommit(self._flush_wal, lambda: self._ticket)
-        _open_engines.add(self)
+        forks.in_child(self, RocksEngine._abandon)
 
     # --- reading ------------------------------------------------------------------------------------------------------
 
@@ -397,9 +399,13 @@ class RocksEngine:
         self._closed_text = "this process was forked, and the engine belongs to its parent"
 
 
-def _abandon_all() -> None:
-    for engine in list(_open_engines):
-        engine._abandon()
-
-
-os.register_at_fork(after_in_child=_abandon_all)
+def _claim_threads(path: str) -> None:
+    """Note that this process uses RocksDB's background threads. Raises StorageError if an ancestor has started them."""
+    global _threads_depth
+    if _threads_depth not in (None, forks.depth):
+        raise StorageError(
+            f"{path} cannot be opened, because this process was forked from one that had opened a store on disk, and "
+            "RocksDB's threads are missing here: start the process with multiprocessing's method spawn, open stores "
+            "only after the fork, or run `pytikv serve` and connect to its URL"
+        )
+    _threads_depth = forks.depth

@@ -27,6 +27,7 @@ from pytikv.client.txn.reads.visibility import Visibility
 from pytikv.errors import ClientClosed, ConnectionFailed, DeadlineExceeded, Overloaded, TikvError
 from pytikv.observe.telemetry import forget_record
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+from pytikv.rt.forks import notice_fork
 from pytikv.rt.interface import Task
 from pytikv.rt.locks import mutex
 from pytikv.types import MAX_TIMESTAMP, Timestamp
@@ -70,6 +71,7 @@ class SafeTimestamp:
 
     async def get(self, deadline: float) -> Timestamp:
         """Return the timestamp, if possible from memory. Raises ConnectionFailed, DeadlineExceeded."""
+        notice_fork()
         self._used_at = self._rt.now()
         if self._used_at - self._loaded_at > _FRESH_S:
             await self._loads.run("safe timestamp", lambda: self._load_patiently(deadline), deadline)
