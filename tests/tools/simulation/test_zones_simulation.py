@@ -6,6 +6,7 @@ from collections import Counter
 
 import pytest
 
+from pytikv.client.connections.rpcs import Rpc
 from pytikv.client.requests.failures import FailureHandler
 from pytikv.errors import ConnectionFailed
 from pytikv.tools.simulation.zones_simulation import run_zones_raw, run_zones_txn
@@ -30,7 +31,7 @@ def test_histories_are_correct_with_forwarded_and_diverted_requests(run, recorde
         faults |= outcome.faults.keys()
         steps.update(step.name if step.kind == "divert" else step.kind for _, step in recorder.steps)
         recorder.clear()
-    assert {"link dropped", "link refused", "slow store", "crash"} <= faults
+    assert {"link dropped", "link refused", "slow store", "forwarder frozen", "crash"} <= faults
     assert min(steps["forward"], steps["slow"], steps["unreachable"]) >= 10, steps
 
 
@@ -46,3 +47,10 @@ def test_a_lost_forwarded_write_that_is_reported_as_not_applied_is_found(monkeyp
     monkeypatch.setattr(FailureHandler, "_on_lost_answer", careless)
     outcomes = map(run_zones_raw, range(20))
     assert any(not outcome.ok for outcome in outcomes)
+
+
+@pytest.mark.long
+def test_a_forwarded_write_that_is_repeated_and_returns_later_is_found(monkeypatch):
+    careful = Rpc.may_repeat
+    monkeypatch.setattr(Rpc, "may_repeat", lambda rpc, **facts: careful(rpc, **facts | {"is_forwarded": False}))
+    assert any("has returned" in run_zones_raw(seed).describe() for seed in range(20))

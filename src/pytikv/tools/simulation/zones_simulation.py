@@ -1,20 +1,24 @@
 """Simulate a replicated cluster whose clients lose their links to stores, or find a store slow.
 
 These are the runs of `cluster_simulation` with other faults, and with clients that forward requests and divert reads.
-The faults last longer than there, so that clients notice them and change their ways. The checks are the same.
+The faults last longer than there, so that clients notice them and change their ways. The checks are the same,
+and one more raw client repeats lost writes: it must never see one of its earlier values return.
 """
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import random
 from collections.abc import Sequence
 from typing import Any, Final
 
+from pytikv.errors import Outcome, TikvError
 from pytikv.testing.sim import Link, SimRuntime
 from pytikv.tools.simulation.cluster_nemesis import ClusterNemesis
 from pytikv.tools.simulation.cluster_simulation import ClusterRawRun, ClusterTxnRun, milder
 from pytikv.tools.simulation.nemesis import Action
+from pytikv.tools.simulation.raft_judge import BrokenPromise
 from pytikv.tools.simulation.raw_simulation import RawOptions, RawOutcome
 from pytikv.tools.simulation.txn_simulation import TxnOutcome, TxnRunOptions, judge
 
@@ -28,6 +32,13 @@ _CHOICES: Final[dict[str, Sequence[Any]]] = {
 }
 _TIMES: Final = {"fault_every_seconds": 1.0, "fault_lasts_seconds": 3.0, "storm_seconds": 10.0, "pause_seconds": 0.1}
 _SLOW_S: Final = (0.05, 0.2)
+_SOLE_WRITER: Final = "sole writer"
+_SOLE_KEY: Final = b"a sole writer"
+_SOLE_ATTEMPT_S: Final = 0.3
+_SOLE_CALL_S: Final = 5.0
+_SOLE_PAUSE_S: Final = 0.05
+_FIND_WAY_S: Final = 1.0
+_FROZEN_S: Final = (1.5, 3.0)
 
 
 def _client_options(seed: int) -> dict[str, Any]:
@@ -38,11 +49,14 @@ def _client_options(seed: int) -> dict[str, Any]:
 class _ZonesNemesis(ClusterNemesis):
     """Mostly injects faults that only clients see. Crashes also hit forwarders, and leaders move meanwhile."""
 
+    _is_healed = False
+
     def actions(self) -> list[tuple[Action, int]]:
         return [
             (self._drop_link, 4),
             (self._refuse_link, 4),
             (self._slow_store, 4),
+            (self._freeze_forwarder, 4),
             (self._crash, 2),
             (self._cut_off_store, 1),
             (self._break_connections, 2),
@@ -54,6 +68,7 @@ class _ZonesNemesis(ClusterNemesis):
     def heal(self) -> None:
         for name in self._stores:
             self._delay_responses(name, 0.0)
+        self._is_healed = True
         super().heal()
 
     def _drop_link(self, here: SimRuntime) -> str:
@@ -68,6 +83,21 @@ class _ZonesNemesis(ClusterNemesis):
         self.world.network.refuse(sorted(self.run.names), [self.rng.choice(self._stores)])
         self.later(here, self.world.network.heal)
         return "link refused"
+
+    def _freeze_forwarder(self, here: SimRuntime) -> str:
+        """Leave the clients one store as their forwarder. Then pause it, and let the other links return."""
+        forwarder, *others = self.rng.sample(self._stores, len(self._stores))
+        frozen_s = self.rng.uniform(*_FROZEN_S)
+
+        def freeze() -> None:
+            self.world.network.heal()
+            if not self._is_healed and not self.world.process(forwarder).dead:
+                self.world.pause(forwarder)
+                here.call_at(here.now() + frozen_s, lambda: self.world.resume(forwarder))
+
+        self.world.network.refuse([*sorted(self.run.names), _SOLE_WRITER], others)
+        here.call_at(here.now() + _FIND_WAY_S, freeze)
+        return "forwarder frozen"
 
     def _slow_store(self, here: SimRuntime) -> str:
         name = self.rng.choice(self._stores)
@@ -87,6 +117,33 @@ class _ZonesRaw(ClusterRawRun):
 
     def client_options(self) -> dict[str, Any]:
         return super().client_options() | _client_options(self.seed)
+
+    async def prepare(self, here: SimRuntime) -> None:
+        await super().prepare(here)
+        rt = self.world.process(_SOLE_WRITER)
+        self.spawn(rt, self._write_alone(rt), name=_SOLE_WRITER)
+
+    async def _write_alone(self, rt: SimRuntime) -> None:
+        """Write and read a key that nobody else writes, so that a write may be applied twice but never late."""
+        owner = await self.open(rt)
+        client = owner.with_options(retry_lost_writes=True, rpc_timeout=_SOLE_ATTEMPT_S, timeout=_SOLE_CALL_S)
+        latest: bytes | None = None
+        undetermined: set[bytes] = set()
+        while self.running:
+            value = b"%f" % rt.now()
+            try:
+                await client.put(_SOLE_KEY, value)
+                latest = value
+            except TikvError as error:
+                if error.outcome is not Outcome.NOT_APPLIED:
+                    undetermined.add(value)
+            await rt.sleep(_SOLE_PAUSE_S)
+            with contextlib.suppress(TikvError):
+                found = await client.get(_SOLE_KEY)
+                if found != latest and found not in undetermined:
+                    raise BrokenPromise(f"the write of {found!r} has returned after that of {latest!r}")
+        with contextlib.suppress(TikvError):
+            await owner.close()
 
 
 class _ZonesTxn(ClusterTxnRun):
