@@ -238,3 +238,25 @@ def test_transactions_refuse_a_keyspace_with_another_clock() -> None:
         await kv.put(b"k", b"the store takes the timestamps of raw data")
 
     simulate(test)
+
+
+def test_an_rc_read_does_not_share_the_timestamp_of_a_read_that_began_before_the_commit(monkeypatch) -> None:
+    async def test(cluster: Cluster) -> None:
+        writer, reader = await cluster.connect(), await cluster.connect()
+        await write(writer, b"old")
+        snapshot, fetch = reader.snapshot(isolation="RC"), reader._backend.timestamp
+
+        async def arrives_late(deadline: float) -> int:
+            timestamp = await fetch(deadline)
+            await cluster.rt.sleep(2)
+            return timestamp
+
+        async def write_and_read() -> bytes | None:
+            await cluster.rt.sleep(0.5)
+            await write(writer, b"new")
+            return await snapshot.get(b"a")
+
+        monkeypatch.setattr(reader._backend, "timestamp", arrives_late)
+        assert await cluster.rt.gather(snapshot.get(b"a"), write_and_read()) == [b"old", b"new"]
+
+    simulate(test)
