@@ -15,10 +15,10 @@ CLIENT_TESTS := $(addprefix tests/,rt wire codec embedded settings/test_url.py m
                 $(wildcard tests/test_*.py) --ignore=tests/client/resilience
 
 .DEFAULT_GOAL := help
-.PHONY: help tools kube demo test test-long test-tikv newest lint type sim bench interop docs check generate proto lock clean
+.PHONY: help tools kube demo test test-long test-tikv newest pure-protobuf lint type sim bench interop docs check generate proto lock clean
 
 help: ## List the targets
-	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 12
+	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
 
 $(STAMP): locks/dev.txt pyproject.toml
 	@$(PYTHON) -c 'import sys; sys.exit(0 if sys.version_info >= (3, 11) else "pytikv needs Python 3.11 or newer, this is " + sys.version.split()[0] + "; try: make PYTHON=python3.11")'
@@ -69,6 +69,9 @@ newest: ## Run the clients' tests on the newest supported Python, from PATH or c
 	if [ -x "$$python" ]; then $(MAKE) test PYTHON="$$python" VENV=.cache/venv$(NEWEST) WORKERS=$(WORKERS) \
 	  ARGS="$(if $(strip $(ARGS)),$(ARGS),$(CLIENT_TESTS))"; \
 	else echo "not installed: python$(NEWEST); its tests are skipped"; fi
+
+pure-protobuf: ## Run the clients' tests with the protobuf that is written in Python, which free-threaded Python gets
+	PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION=python $(MAKE) test WORKERS=$(WORKERS) ARGS="$(if $(strip $(ARGS)),$(ARGS),tests/client)"
 
 lint: $(STAMP) ## Check style, import rules and generated files
 	$(BIN)/ruff check .

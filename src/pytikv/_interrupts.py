@@ -6,6 +6,10 @@ wide class, and does not raise the same exception again, first calls `pass_inter
 
 Python passes the interrupted frame to a handler. So the traceback of a handler's exception has a frame whose argument
 is the frame before it. Source: the documentation of Python's `signal.signal`.
+
+Another thread can send an exception too, with `PyThreadState_SetAsyncExc`, as Dramatiq's time limit does. It has no
+arguments, and no `raise` statement has raised it. If its class is one of Python's own, it cannot be told from the
+errors of built-in functions, and counts as one of these.
 """
 
 from __future__ import annotations
@@ -15,21 +19,41 @@ from functools import partial
 from types import FrameType, TracebackType
 from typing import Any, Final
 
-__all__ = ["ignore_timeout", "is_interrupt", "pass_interrupt"]
+__all__ = ["ignore_timeout", "is_interrupt", "may_be_sent", "pass_interrupt"]
 
 _OWN_MODULES: Final = "pytikv."
+_AT_START: Final = 0  # the argument of RESUME; the others are for the end of a yield or an await
 
 
 def is_interrupt(error: BaseException | None) -> bool:
-    """Return whether `error` is Ctrl-C or an exit, or was raised by a signal handler."""
+    """Return whether `error` is Ctrl-C or an exit, or came from a signal handler or another thread."""
     if isinstance(error, (KeyboardInterrupt, SystemExit)):
         return True
-    entry = None if error is None else error.__traceback__
-    while entry is not None and entry.tb_next is not None:
+    if error is None or (entry := error.__traceback__) is None:
+        return False
+    while entry.tb_next is not None:
         if _is_handler(entry.tb_next.tb_frame, entry.tb_frame):
             return True
         entry = entry.tb_next
-    return False
+    package = type(error).__module__.partition(".")[0]
+    return package != "pytikv" and package not in sys.stdlib_module_names and may_be_sent(error)
+
+
+def may_be_sent(error: BaseException) -> bool:
+    """Return whether another thread may have sent `error`, whatever its class."""
+    entry = error.__traceback__
+    if entry is None or error.args:
+        return False
+    while entry.tb_next is not None:
+        entry = entry.tb_next
+    # The import is here because only failures need it.
+    from opcode import opname
+
+    # Python raises a sent exception at the start of a function, after a call, or at the end of a loop's turn.
+    opcode, argument = entry.tb_frame.f_code.co_code[entry.tb_lasti :][:2]
+    if opname[opcode] == "RESUME":
+        return argument == _AT_START
+    return opname[opcode].startswith(("PRECALL", "CALL", "JUMP", "POP_JUMP"))
 
 
 def pass_interrupt() -> None:

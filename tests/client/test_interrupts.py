@@ -37,7 +37,12 @@ class TimeLimit(Exception):
     """Like the soft time limit of Celery."""
 
 
+class HardTimeLimit(BaseException):
+    """Like the time limit of Dramatiq, which another thread sends."""
+
+
 KINDS = [TimeLimit, TimeoutError, KeyboardInterrupt]
+SENT_KINDS = [HardTimeLimit, TimeLimit]
 
 
 class Busy(telemetry.Sink):
@@ -69,7 +74,7 @@ def settings():
     return {variable.name: value for variable, value in contextvars.copy_context().items() if value is not None}
 
 
-def problems_of(clients, use, kinds, first, step, monkeypatch):
+def problems_of(clients, use, kinds, first, step, monkeypatch, is_sent):
     """Interrupt `use` at every `step`th point. Return what went wrong, and where."""
     problems, in_destructors = set(), []
     # Python itself drops the exceptions of destructors.
@@ -79,7 +84,7 @@ def problems_of(clients, use, kinds, first, step, monkeypatch):
         kind, raised = kinds[count % len(kinds)], None
         in_destructors.clear()
         try:
-            with Interrupt(number, kind, within=PACKAGE) as interrupt:
+            with Interrupt(number, kind, within=PACKAGE, is_sent=is_sent) as interrupt:
                 run_now(use(clients))
         except BaseException as error:
             raised = type(error)
@@ -97,11 +102,11 @@ def problems_of(clients, use, kinds, first, step, monkeypatch):
     raise AssertionError("the call does not end")
 
 
-def check(clients, names, kinds, step, monkeypatch):
+def check(clients, names, kinds, step, monkeypatch, *, is_sent=False):
     problems = set()
     for first, name in enumerate(names):
         run_now(CALLS[name](clients))
-        problems |= problems_of(clients, CALLS[name], kinds, first % step, step, monkeypatch)
+        problems |= problems_of(clients, CALLS[name], kinds, first % step, step, monkeypatch, is_sent)
     if problems:
         pytest.fail("\n".join(sorted(problems)), pytrace=False)
 
@@ -197,6 +202,34 @@ def test_in_every_call(clients, monkeypatch):
     # The `with` statement of that deadline is the user's code, which no library can protect.
     names = [name for name in CALLS if not name.endswith("too late")]
     check(clients, names, KINDS, 97, monkeypatch)
+    check(clients, names, SENT_KINDS, 193, monkeypatch, is_sent=True)
+
+
+@pytest.mark.parametrize(
+    ("clients", "name"),
+    [
+        ("embedded", "RawClient.increment"),
+        ("served v2", "RawClient.get"),
+        pytest.param("served v2", "RawClient.increment", marks=pytest.mark.long),
+    ],
+    indirect=["clients"],
+)
+@pytest.mark.timeout(900)
+@pytest.mark.own_server("repeats each call hundreds of times, and the store plays no part")
+def test_an_exception_from_another_thread_at_every_point(clients, name, monkeypatch):
+    check(clients, [name], SENT_KINDS, 1, monkeypatch, is_sent=True)
+
+
+@pytest.mark.parametrize("kind", [RuntimeError, TimeoutError, HardTimeLimit])
+def test_no_exception_leaves_a_setting_in_the_thread(kind):
+    async def fail_inside():
+        pytikv.deadline(1).__enter__()
+        raise kind("from anywhere")
+
+    before = settings()
+    with contextlib.closing(caller.CallerRuntime()) as rt, pytest.raises(kind):
+        rt.run(fail_inside())
+    assert settings() == before
 
 
 # --- real signals -----------------------------------------------------------------------------------------------------
@@ -268,3 +301,38 @@ def test_a_timeout_error_while_a_call_waits_for_its_response(handler, new_place)
         received.set()
         assert type(caught.value) is TimeoutError
         assert kv.get(b"k") is None
+
+
+@pytest.mark.parametrize("exits", [True, False])
+@pytest.mark.parametrize("where", ["embedded", "served v2"])
+@pytest.mark.own_server("repeats the call dozens of times, and the store plays no part")
+def test_a_handler_closes_the_client_during_a_call(new_place, monkeypatch, where, exits):
+    monkeypatch.setattr("pytikv.client.blocking_base._HANDLER_WAIT_S", 0.01)
+
+    def handle():
+        kv.close()
+        if exits:
+            sys.exit()
+
+    def profile(frame, event, argument):
+        if event == "call" and PACKAGE in frame.f_code.co_filename and next(count) == number:
+            sys.setprofile(None)
+            handle()
+
+    place = new_place(where)
+    for number in itertools.count(0, 3):
+        count, raised = itertools.count(), None
+        with place.connect_raw() as kv:
+            kv.put(b"k", b"v")
+            try:
+                sys.setprofile(profile)
+                kv.put(b"k", b"v")
+            except (SystemExit, pytikv.ClientClosed, pytikv.StorageError, pytikv.ConnectionFailed) as error:
+                raised = type(error)
+            finally:
+                sys.setprofile(None)
+            if next(count) <= number:
+                break
+            assert raised is SystemExit or not exits
+            until(lambda kv=kv: "closed" in repr(kv))
+    assert number > 3

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import ctypes
 import itertools
 import sys
+import threading
 import traceback
 from types import FrameType
 from typing import Any
@@ -12,10 +14,14 @@ from typing import Any
 class Interrupt:
     """Raises an exception in this thread at the given call or end of a call, where Python runs signal handlers.
 
-    Only the code of files whose path contains `within` counts.
+    Only the code of files whose path contains `within` counts. With `is_sent`, the exception comes as from another
+    thread, and not from a signal handler.
     """
 
-    def __init__(self, number: int, kind: type[BaseException], within: str = "pytikv") -> None:
+    def __init__(
+        self, number: int, kind: type[BaseException], within: str = "pytikv", *, is_sent: bool = False
+    ) -> None:
+        self._is_sent = is_sent
         self._within = within
         self._left = number
         self._kind = kind
@@ -42,4 +48,10 @@ class Interrupt:
             self.has_come = True
             stack = itertools.islice(traceback.walk_stack(frame), 6)
             self.place = " < ".join(f"{each.f_code.co_qualname}:{line}" for each, line in stack)
-            raise self._kind
+            if not self._is_sent:
+                raise self._kind
+            # This argument would make the function look like a signal handler.
+            del frame
+            ctypes.pythonapi.PyThreadState_SetAsyncExc(
+                ctypes.c_ulong(threading.get_ident()), ctypes.py_object(self._kind)
+            )

@@ -94,7 +94,13 @@ class _Surrounding:
     def __enter__(self: _Block) -> _Block:
         if self._token is not None:
             raise InvalidArgument(f"this {type(self).__name__} is already in use: make a new one for each block")
-        self._token = _ambient.set(self._inside(_ambient.get() or _NOTHING))
+        outer = _ambient.get()
+        try:
+            self._token = _ambient.set(self._inside(outer or _NOTHING))
+        except BaseException:
+            # An interrupt may have come right after the change, and Python does not call `__exit__` then.
+            _ambient.set(outer)
+            raise
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -9,9 +9,11 @@ After a fork, `client.inherited` replaces the twin and the runtime.
 from __future__ import annotations
 
 import contextlib
+import threading
 from collections.abc import Iterator
+from contextvars import Context
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, ClassVar, Generic, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Generic, NoReturn, TypeVar
 
 from pytikv.calls.service_classes import Sla
 from pytikv.client.base import AsyncBase, ConnectTarget, not_picklable
@@ -35,6 +37,8 @@ __all__ = ["BlockingBase", "iterate"]
 CoreT = TypeVar("CoreT", bound=AsyncBase[Any])
 _Self = TypeVar("_Self", bound="BlockingBase[Any]")
 
+_HANDLER_WAIT_S: Final = 1.0
+
 
 def iterate(rt: CallerRuntime, pages: Pages, owner: object) -> Iterator[Pair]:
     """Iterate over the pairs of a scan. Each page is fetched in the calling thread when it is needed.
@@ -48,7 +52,7 @@ def iterate(rt: CallerRuntime, pages: Pages, owner: object) -> Iterator[Pair]:
 class BlockingBase(Generic[CoreT]):
     """Made by `connect`; closed by `close` or `with`."""
 
-    __slots__ = ("__weakref__", "_is_inherited", "_last_core", "_last_rt")
+    __slots__ = ("__weakref__", "_closer", "_is_inherited", "_last_core", "_last_rt")
 
     _CORE: ClassVar[type[AsyncBase[Any]]]
 
@@ -60,6 +64,7 @@ class BlockingBase(Generic[CoreT]):
         self._last_rt = rt
         self._is_inherited = False
         """Whether those two belong to the parent of a fork."""
+        self._closer: threading.Thread | None = None
         in_child(self, disconnect)
 
     @property
@@ -115,6 +120,23 @@ class BlockingBase(Generic[CoreT]):
         # By hand: the runtime can be closed only after its last call.
         if close_unused(self):
             return
+        if self._rt.is_in_call:
+            self._close_during_call()
+            return
+        if self._closer is not None:
+            self._closer.join()
+        self._close()
+
+    def _close_during_call(self) -> None:
+        """Close in another thread, because a signal handler has interrupted a call of this thread."""
+        if self._closer is None:
+            closer = threading.Thread(target=Context().run, args=[self._close], name="pytikv-close", daemon=False)
+            closer.start()
+            self._closer = closer
+        # The interrupted call may hold a lock that closing needs. Then the thread finishes after the handler.
+        self._closer.join(_HANDLER_WAIT_S)
+
+    def _close(self) -> None:
         # The client may be closed already.
         with contextlib.suppress(ClientClosed):
             self._rt.run(self._core.close())

@@ -113,7 +113,8 @@ def encode(commands: Iterable[tuple[int, bytes, int]], tail: bytes = b"") -> byt
     return b"".join(parts)
 
 
-def _read_varint(data: bytes, pos: int, end: int) -> tuple[int, int]:
+def read_varint(data: bytes, pos: int, end: int) -> tuple[int, int]:
+    """Return the number at `pos`, and the position after it. Raises EnvelopeError if it does not end before `end`."""
     if pos < end and data[pos] < 128:
         return data[pos], pos + 1
     if pos + 1 < end and data[pos + 1] < 128:
@@ -142,9 +143,9 @@ def number_of(ident: bytes) -> int:
 def _skip(data: bytes, pos: int, end: int, wire_type: int) -> int:
     """Return the position after the field's value."""
     if wire_type == 0:
-        return _read_varint(data, pos, end)[1]
+        return read_varint(data, pos, end)[1]
     if wire_type == 2:
-        size, pos = _read_varint(data, pos, end)
+        size, pos = read_varint(data, pos, end)
         pos += size
     elif wire_type == 1:
         pos += 8
@@ -168,9 +169,9 @@ def _decode_entry(data: bytes, pos: int, end: int) -> tuple[int, bytes]:
         if start + size == end and size <= _SHORT:
             return data[pos] >> 3, data[start:end]
     while pos < end:
-        tag, pos = _read_varint(data, pos, end)
+        tag, pos = read_varint(data, pos, end)
         if tag & 7 == 2:
-            size, pos = _read_varint(data, pos, end)
+            size, pos = read_varint(data, pos, end)
             if pos + size > end:
                 raise EnvelopeError("a command is truncated")
             slot, body = tag >> 3, data[pos : pos + size]
@@ -199,7 +200,7 @@ def _decode_single(data: bytes, start: int) -> Command | None:
             or stop + 2 + data[stop + 1] != len(data)
         ):
             return None
-        ident, end = _read_varint(data, stop + 2, len(data))
+        ident, end = read_varint(data, stop + 2, len(data))
     except (IndexError, EnvelopeError):
         return None
     return Command(tag >> 3, data[pos:stop], ident) if end == len(data) else None
@@ -237,9 +238,9 @@ def split(data: bytes, start: int = 0) -> tuple[list[int], list[bytes], list[byt
                 slots.append(inner >> 3)
                 bodies.append(data[begin:pos])
                 continue
-        tag, begin = (tag, pos + 1) if tag < 128 else _read_varint(data, pos, end)
+        tag, begin = (tag, pos + 1) if tag < 128 else read_varint(data, pos, end)
         if tag & 7 == 2:
-            size, begin = _read_varint(data, begin, end)
+            size, begin = read_varint(data, begin, end)
             pos = begin + size
         else:
             pos = _skip(data, begin, end, tag & 7)
@@ -280,10 +281,10 @@ def find_field(data: bytes, number: int, start: int = 0) -> bytes | None:
             if size < 128 or more < 128:
                 pos += 2 + size if size < 128 else 3 + (size & 127 | more << 7)
                 continue
-        tag, pos = _read_varint(data, pos, end)
+        tag, pos = read_varint(data, pos, end)
         stop = _skip(data, pos, end, tag & 7)
         if tag == wanted:
-            size, pos = _read_varint(data, pos, end)
+            size, pos = read_varint(data, pos, end)
             found = data[pos : pos + size]
         pos = stop
     if pos > end:

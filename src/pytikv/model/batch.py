@@ -15,6 +15,7 @@ from collections.abc import Coroutine, Mapping, Sequence
 from typing import Any, Final, overload
 
 from pytikv.client.batch_result import MAX_BYTES
+from pytikv.client.resilience.admission import gather_parts
 from pytikv.client.txn.access import backend_of
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -100,5 +101,5 @@ async def _multi_get(
         else recorded(table.schema, "multi_get", txn, table.rows.get_many, keys)
         for table, keys in wanted.items()
     ]
-    found: list[Any] = await rt.gather(*jobs)
+    found: list[Any] = await gather_parts(rt, *jobs)
     return dict(zip(wanted, found, strict=True))

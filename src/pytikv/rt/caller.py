@@ -12,8 +12,8 @@ Then the callbacks of `at_call_end` run, and the housekeeper takes over the conn
 * Ctrl-C: the coroutine and its children are cancelled and get a second to clean up, then KeyboardInterrupt is raised.
   A second Ctrl-C ends the wait. An interrupted `poll` keeps all connections. An interrupted direct receive may have
   lost bytes, so that transport is aborted. If Python code was interrupted, all transports of the call are aborted. The
-  thread's context variables are as before the call. The same applies to exceptions of signal handlers
-  (`pytikv._interrupts`). `gevent.Timeout` also cancels the call.
+  thread's context variables are as before the call. The same applies to exceptions of signal handlers and of other
+  threads (`pytikv._interrupts`). `gevent.Timeout` also cancels the call.
 * Fork: in the child every use raises ClientClosed, because sockets and housekeeper belong to the parent. That includes
   the calls of other greenlets, which go on in the child under gevent.
 * Threads: any number may call at the same time. Each has its own loop, and they share the idle transports.
@@ -34,7 +34,7 @@ from collections.abc import Callable, Coroutine
 from contextvars import Context, copy_context
 from typing import Any, Final, NoReturn, TypeVar, cast
 
-from pytikv._interrupts import is_interrupt
+from pytikv._interrupts import is_interrupt, may_be_sent
 from pytikv.errors import ClientClosed, InvalidArgument, TikvError
 from pytikv.rt import resting
 from pytikv.rt.connecting import open_connection
@@ -94,7 +94,12 @@ class CallLoop(SocketLoop):
             value = root.result()
             return value
         except BaseException as error:
-            if (root.begun and not root.finished) or error is self.interrupt or is_interrupt(error):
+            if (
+                (root.begun and not root.finished)
+                or error is self.interrupt
+                or is_interrupt(error)
+                or may_be_sent(error)
+            ):
                 self._interrupted(coroutine)
             raise
         finally:
@@ -255,8 +260,8 @@ class CallerRuntime:
                 raise
             raise error.with_traceback(None) from error.__cause__
         except BaseException:
-            if is_interrupt(sys.exception()):
-                _restore(before)
+            # The exception may have come from anywhere, and at any point.
+            _restore(before)
             raise
 
     def _run_and_rest(self, coroutine: Coroutine[Any, Any, T]) -> T:

@@ -54,7 +54,7 @@ class ClientChannel(ClientConnection):
             batch = self._open_batch()
         if len(batch.pending) >= self.config.max_in_flight:
             raise RpcError(Status.RESOURCE_EXHAUSTED, "too many commands in flight", not_processed=True)
-        self._used = now = self.rt.now()
+        self.used_at = now = self.rt.now()
         if deadline <= now:
             raise RpcError(Status.DEADLINE_EXCEEDED, "no time left to send the command", not_processed=True)
         if (
@@ -156,7 +156,7 @@ class ClientChannel(ClientConnection):
         self.rt.check_loop()
         self._check_usable()
         self.check_room()
-        self._used = now = self.rt.now()
+        self.used_at = now = self.rt.now()
         if deadline <= now:
             raise RpcError(Status.DEADLINE_EXCEEDED, "no time left to send the request", not_processed=True)
         most = self.config.max_message_bytes
@@ -210,7 +210,7 @@ class ClientChannel(ClientConnection):
         """
         self.rt.check_loop()
         self._check_usable()
-        self._used = now = self.rt.now()
+        self.used_at = now = self.rt.now()
         if deadline is not None and deadline <= now:
             raise RpcError(Status.DEADLINE_EXCEEDED, "no time left to begin the stream", not_processed=True)
         block = self._headers.encode(path, metadata, None if deadline is None else deadline - now)
@@ -248,7 +248,7 @@ class ClientChannel(ClientConnection):
         rt, transport = self.rt, self.transport
         if self._is_doubtful:
             look = self._keepalive.resume(rt.now())
-        elif deadline - self._used <= self.config.keepalive:
+        elif deadline - self.used_at <= self.config.keepalive:
             return await rt.wait(future, deadline, transport)
         else:
             look = self._keepalive.restart(rt.now())
@@ -265,7 +265,7 @@ class ClientChannel(ClientConnection):
         """Note on an exclusive runtime that a call got no response."""
         if not self._is_doubtful:
             self._is_doubtful = True
-            self._keepalive.restart(self._used)
+            self._keepalive.restart(self.used_at)
 
 
 def _is_timeout(error: BaseException) -> bool:

@@ -73,8 +73,8 @@ class ChannelConfig:
 class ClientConnection:
     """One client connection with its HTTP/2 engine and keepalive. `ClientChannel` adds the calls.
 
-    `address` appears in errors and as `:authority`. `idle_since`: when the channel was last active. `opened_at`: when
-    this object was created.
+    `address` appears in errors and as `:authority`. `idle_since`: when the channel was last active. `used_at`: when a
+    call last started. `opened_at`: when this object was created.
     """
 
     def __init__(self, rt: Runtime, *, address: str, config: ChannelConfig | None = None) -> None:
@@ -101,7 +101,7 @@ class ClientConnection:
         self._headers = RequestHeaders(address, self.config.user_agent)
         self._timer = LazyTimer(rt, self._tick)
         self._keepalive = Keepalive(self.config.keepalive, self.config.keepalive_timeout, rt.now())
-        self._used = self.opened_at = rt.now()
+        self.used_at = self.opened_at = rt.now()
         self._is_doubtful = False
         """On an exclusive runtime: whether the last call got no response and nothing has arrived since."""
         self.has_timed_out = False
@@ -169,7 +169,7 @@ class ClientConnection:
     @property
     def idle_since(self) -> float:
         """When a call last started or data last arrived, by `rt.now()`."""
-        return max(self._used, self._keepalive.heard)
+        return max(self.used_at, self._keepalive.heard)
 
     async def close(self) -> None:
         """Close the connection. Calls in flight fail. Idempotent."""

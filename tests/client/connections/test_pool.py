@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import threading
+import time
 from collections.abc import Callable, Coroutine, Iterator
 from typing import Any
 
@@ -554,3 +555,36 @@ def test_pd_is_never_pinged_more_often_than_pd_allows(fakes, run) -> None:
             await pool.close()
 
     run(main)
+
+
+@pytest.mark.breaks_connections
+@pytest.mark.parametrize("frozen_s", [50, 61])
+@pytest.mark.parametrize("has_stream", [False, True])
+def test_a_shared_connection_past_idle_timeout_is_not_used_although_no_timer_has_run(fakes, frozen_s, has_stream):
+    address = fakes.cluster().endpoints[0]
+
+    async def main() -> None:
+        rt = AioRuntime()
+        pool = ConnectionPool(rt)
+        old = await pool.channel(address, rt.now() + 20)
+        await ask(rt, old)
+        if has_stream:
+            old.stream(b"/pdpb.PD/Tso", deadline=None)
+        rt.now = lambda: time.monotonic() + frozen_s
+        channel = await pool.channel(address, rt.now() + 20)
+        assert (channel is old, pool.open_connections) == (frozen_s < 60, 1)
+        await ask(rt, channel)
+        pool.abandon()
+        await rt.close()
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("frozen_s", [50, 61])
+def test_a_leased_connection_past_idle_timeout_is_not_used_although_no_timer_has_run(fakes, blocking, frozen_s):
+    address = fakes.cluster().endpoints[0]
+    one = blocking()
+    one.pool._channels._tending = True
+    old = one.ping(address)
+    one.rt.now = lambda: time.monotonic() + frozen_s
+    assert (one.ping(address) is old, one.pool.open_connections) == (frozen_s < 60, 1)

@@ -131,7 +131,7 @@ class Connector:
         waiter = self.slots.take(state.name)
         spare = None if waiter is None else await self._queue(waiter, deadline)
         if spare is not None and self.attach(spare):
-            if spare.usable and spare.address == state.name and generation == state.generation:
+            if self.is_fresh(spare) and spare.address == state.name and generation == state.generation:
                 return spare
             self._abort(spare, "closed to allow another connection")
         try:
@@ -183,6 +183,18 @@ class Connector:
         if state.keepalive_s <= config.keepalive:
             return config
         return dataclasses.replace(config, keepalive=state.keepalive_s)
+
+    def is_fresh(self, channel: ClientChannel) -> bool:
+        """Return whether a channel is usable, and was not idle for so long that a gateway may have forgotten it.
+
+        Timers close idle connections too, but they are late in a process that was frozen.
+        """
+        limit_s, since = self._settings.idle_timeout_s, channel.used_at
+        if channel.in_flight:
+            # A running process pings a connection with calls, and drops it if nothing comes back.
+            limit_s = max(limit_s, channel.config.keepalive + channel.config.keepalive_timeout)
+            since = channel.idle_since
+        return channel.usable and self._rt.now() - since <= limit_s
 
     def attach(self, channel: ClientChannel) -> bool:
         """Attach a channel's transport to the current call.

@@ -10,7 +10,7 @@ deadlock.
 
 Meanwhile the runtime looks after idle connections: it responds to the store's keepalive PING (TiKV pings after 10 s of
 silence and waits 3 s). Before a lease the runtime reads what has arrived, and so notices a closed connection.
-Connections that were idle for `idle_timeout_s` are closed.
+Connections that were idle for `idle_timeout_s` are closed, by a timer or when a call finds them.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ class LeasedChannels:
 
     def __init__(self, rt: Runtime, settings: PoolSettings, tls: TlsContext | None) -> None:
         self._rt = rt
-        self._settings = settings
+        self._idle_timeout_s = settings.idle_timeout_s
         self.connector = Connector(rt, settings, tls, self._pop_idle)
         self._addresses = self.connector.addresses
         self._slots = self.connector.slots
@@ -90,12 +90,12 @@ class LeasedChannels:
         if self._slots.waiters and state in scope and self._slots.is_overdue():
             # Like every wait, this wait returns the call's unused channels.
             await self._rt.sleep(0)
-        channel: ClientChannel | None = scope.get(state) or self._lease_idle(state, scope)
+        channel: ClientChannel | None = scope.get(state) or self._lease_idle(state, scope, deadline)
         if channel is not None and channel.usable:
             return channel
         return await self._lease_new(state, scope, deadline)
 
-    def _lease_idle(self, state: Address, scope: dict[Any, Any]) -> ClientChannel | None:
+    def _lease_idle(self, state: Address, scope: dict[Any, Any], deadline: float) -> ClientChannel | None:
         while state.idle:
             try:
                 lease: Lease = state.idle.pop()
@@ -106,11 +106,13 @@ class LeasedChannels:
             if not self.connector.attach(channel):
                 state.idle.insert(0, lease)
                 return None
-            if channel.usable:
+            # The present is before the deadline, so the usual case needs no clock.
+            is_recent = deadline - channel.used_at < self._idle_timeout_s
+            if channel.usable and (is_recent or self.connector.is_fresh(channel)):
                 scope[state] = channel
                 self._rt.at_call_end(lease.end, lease.end_if_unused)
                 return channel
-            self.connector.discard(channel, "the connection was closed while idle")
+            self.connector.discard(channel, "the connection was closed while idle, or idle for too long")
         return None
 
     async def _lease_new(self, state: Address, scope: dict[Any, Any], deadline: float) -> ClientChannel:
@@ -174,7 +176,7 @@ class LeasedChannels:
 
     async def _tend(self) -> None:
         """Close connections that were idle for too long. Runs only while there are idle channels."""
-        timeout_s = self._settings.idle_timeout_s
+        timeout_s = self._idle_timeout_s
         try:
             while not self._slots.is_closed:
                 oldest = [lease.since for state in self.connector.states() for lease in state.idle[:1]]

@@ -9,7 +9,8 @@
       <- the current call's record: a step "rpc"
 
 Requests that end or prolong a transaction (commit, rollback, heartbeat) are not refused for lack of a slot. They wait
-until their deadline, because the locks that they would leave behind cost more.
+until their deadline, because the locks that they would leave behind cost more. So do the further parts of a call that
+was admitted (`resilience.admission`).
 
 A connection is requested only after the guard has admitted a request. So waiting requests hold no connections, and a
 failed connection counts against the address.
@@ -34,12 +35,15 @@ from pytikv.client.connections.pool import ConnectionPool
 from pytikv.client.connections.rpcs import (
     KV_BATCH_ROLLBACK,
     KV_COMMIT,
+    KV_FLUSH,
     KV_PESSIMISTIC_ROLLBACK,
+    KV_RESOLVE_LOCK,
     KV_TXN_HEART_BEAT,
     NAME_OF_SLOT,
     REGION_ERROR,
     is_write_name,
 )
+from pytikv.client.resilience.admission import Leftover, admitted_at
 from pytikv.client.resilience.guard import Guard, Guards
 from pytikv.errors import ConnectionFailed, Outcome, TikvError, WrongType
 from pytikv.observe.telemetry import CallRecord, current_record, status_of
@@ -53,6 +57,7 @@ _OLD_S: Final = 1.0
 _ENDING: Final = frozenset(
     rpc.slot for rpc in (KV_COMMIT, KV_BATCH_ROLLBACK, KV_PESSIMISTIC_ROLLBACK, KV_TXN_HEART_BEAT)
 )
+_LEFTOVERS: Final = _ENDING | {KV_FLUSH.slot, KV_RESOLVE_LOCK.slot}
 
 
 class Channels(Protocol):
@@ -112,10 +117,12 @@ class MiddlewareChannel:
         channel: ClientChannel | None = None
         try:
             if guard is not None:
-                holder = object()
+                holder = Leftover() if slot in _LEFTOVERS else object()
                 ticket = guard.admit(holder, began)
                 if ticket < 0:
                     began, ticket = await self._queue(guard, holder, slot, began, deadline)
+                if (addresses := admitted_at()) is not None:
+                    addresses.add(self.address)
             try:
                 channel = await self._channel(self._way, deadline)
                 if slot:
@@ -139,7 +146,7 @@ class MiddlewareChannel:
             ended = now()
             if guard is not None:
                 guard.leave(holder)
-                guard.done(ticket, ended, ended - began, data)
+                guard.done(ticket, ended, ended - began, data if slot or path.startswith(_STORE_SERVICE) else b"")
         except BaseException:
             # Ctrl-C may have come at any point since `admit`.
             if guard is not None:

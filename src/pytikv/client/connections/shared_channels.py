@@ -2,7 +2,7 @@
 
 The first connection to an address is opened for all waiting calls together. More are opened in the background when the
 present channels are busy (`busy_in_flight` calls each), up to `grpc_concurrency`. Connections that were idle for
-`idle_timeout_s` are closed.
+`idle_timeout_s` are closed, by a timer or when a call finds them.
 
 At `max_connections`, a call to another address needs an idle connection. If that call has waited a while, new calls are
 held back until the running calls have left a connection idle. A connection with a long-lived stream never becomes idle,
@@ -34,6 +34,7 @@ class SharedChannels:
     def __init__(self, rt: Runtime, settings: PoolSettings, tls: TlsContext | None) -> None:
         self._rt = rt
         self._settings = settings
+        self._idle_timeout_s = settings.idle_timeout_s
         self.connector = Connector(rt, settings, tls, self._pop_idle)
         self._addresses = self.connector.addresses
         self._slots = self.connector.slots
@@ -50,7 +51,9 @@ class SharedChannels:
         if channels:
             state.cursor = cursor = (state.cursor + 1) % len(channels)
             channel = channels[cursor]
-            if channel.usable and channel.in_flight < self._unchecked_below:
+            # The present is before the deadline, so the usual case needs no clock.
+            is_recent = deadline - channel.used_at < self._idle_timeout_s
+            if is_recent and channel.usable and channel.in_flight < self._unchecked_below:
                 return channel
         return await self._share(state, deadline)
 
@@ -58,6 +61,9 @@ class SharedChannels:
         """Return a usable channel, which opens one first if there is none."""
         if not self._unchecked_below:
             await self._make_way(state, deadline)
+        for channel in state.channels:
+            if channel.usable and not self.connector.is_fresh(channel):
+                channel.abort("closed because it was idle")
         while True:
             self._drop_unusable(state)
             if state.channels:
@@ -128,12 +134,12 @@ class SharedChannels:
 
     def _arm_timer(self) -> None:
         if self._timer is None and not self._slots.is_closed:
-            self._timer = self._rt.call_at(self._rt.now() + self._settings.idle_timeout_s / 2, self._on_timer)
+            self._timer = self._rt.call_at(self._rt.now() + self._idle_timeout_s / 2, self._on_timer)
 
     def _on_timer(self) -> None:
         """Close channels that were idle for too long. Runs only while there are channels."""
         self._timer = None
-        before = self._rt.now() - self._settings.idle_timeout_s
+        before = self._rt.now() - self._idle_timeout_s
         for state in self._addresses.values():
             for channel in [c for c in state.channels if not c.in_flight and c.idle_since <= before]:
                 state.channels = [c for c in state.channels if c is not channel]

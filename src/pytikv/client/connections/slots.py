@@ -28,7 +28,10 @@ _PATIENCE_S: Final = 0.05
 
 
 class NoFreeConnection(Overloaded):
-    """The deadline passed in the queue for a connection. Nothing was sent."""
+    """The deadline passed in the queue for a connection, or for a slot of a bulkhead. Nothing was sent.
+
+    A sender queues again while its call has time.
+    """
 
     code = Overloaded.code
 

@@ -29,6 +29,7 @@ from typing import Final
 from pytikv.client.arguments import check_count, check_key, check_ttl, check_value
 from pytikv.client.batch_result import BatchResult, unanswered, warn_of_errors
 from pytikv.client.raw.backend import RawBackend, Write
+from pytikv.client.resilience.admission import gather_parts
 from pytikv.errors import InvalidArgument, Outcome, TikvError
 from pytikv.rt.caller import CallerRuntime
 from pytikv.rt.interface import Runtime
@@ -131,7 +132,7 @@ class AsyncRawBatchWriter:
         deletes = [key for key, write in waiting.items() if write is None]
         if not puts:
             return await self._delete(deletes)
-        put, deleted = await self._rt.gather(self._put(puts), self._delete(deletes))
+        put, deleted = await gather_parts(self._rt, self._put(puts), self._delete(deletes))
         return {**put, **deleted}
 
     async def _put(self, writes: list[Write]) -> dict[bytes, TikvError]:

@@ -32,6 +32,7 @@ from pytikv.client.raw.backend import RawBackend, Ttl, open_backend
 from pytikv.client.raw.batch_writer import AsyncRawBatchWriter
 from pytikv.client.raw.expiries import ttl_to_keep
 from pytikv.client.raw.scan import raw_scan
+from pytikv.client.resilience.admission import gather_parts
 from pytikv.errors import BatchError, InvalidArgument, TikvError, WrongType
 from pytikv.observe.telemetry import Telemetry
 from pytikv.settings.client_config import view_options
@@ -347,7 +348,7 @@ class AsyncRawClient(AsyncBase[RawBackend]):
             self._scan(start, end, each_limit, reverse, keys_only, min(max(each_limit, 1), 1024))
             for start, end in _ranges(ranges)
         ]
-        return await self._connection.rt.gather(*map(drain, scans)) if scans else []
+        return await gather_parts(self._connection.rt, *map(drain, scans)) if scans else []
 
     async def delete_range(self, start: bytes | None, end: bytes | None) -> None:
         """Delete all keys of `[start, end)`. This is not atomic: after an error, some keys may be deleted.

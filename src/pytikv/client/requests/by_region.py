@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Protocol, Typ
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.connections.rpcs import Rpc
 from pytikv.client.requests.call import Call, RegionStale
+from pytikv.client.resilience.admission import gather_parts
 from pytikv.codec.api import KeyCodec
 from pytikv.errors import ConfigError, InvalidArgument, TikvError
 from pytikv.rt.interface import Runtime
@@ -141,7 +142,7 @@ async def run_bounded(rt: Runtime, jobs: Sequence[Job], limit: int) -> None:
         await jobs[0]()
         return
     if len(jobs) <= limit:
-        await rt.gather(*map(operator.call, jobs))
+        await gather_parts(rt, *map(operator.call, jobs))
         return
     waiting = iter(jobs)
 
@@ -149,7 +150,7 @@ async def run_bounded(rt: Runtime, jobs: Sequence[Job], limit: int) -> None:
         for job in waiting:
             await job()
 
-    await rt.gather(*(work() for _ in range(limit)))
+    await gather_parts(rt, *(work() for _ in range(limit)))
 
 
 def _no_parts(part: object, error: TikvError) -> tuple[()]:

@@ -62,6 +62,13 @@ class Bulkhead:
         """Number of waiting requests."""
         return len(self._waiters)
 
+    def has_only(self, kind: type) -> bool:
+        """Return whether all holders and waiters are of one class."""
+        if not all(type(holder) is kind for holder in list(self._holders)):
+            return False
+        with self._lock:
+            return all(type(waiter) is kind for waiter in self._waiters)
+
     def try_enter(self, holder: object) -> bool:
         """Take a slot if one is free and nobody waits."""
         if self._waiters:

@@ -39,12 +39,15 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from google.protobuf.message import DecodeError
 
+from pytikv.client.connections.slots import NoFreeConnection
+from pytikv.client.resilience.admission import Leftover, admitted_at
 from pytikv.client.resilience.breaker import REFUSED, Breaker, BreakerState
 from pytikv.client.resilience.bulkhead import Bulkhead, QueueFull, QueueTimeout
 from pytikv.client.resilience.limiter import Limiter
 from pytikv.client.resilience.retry_budget import RetryBudget
+from pytikv.codec.envelope import EnvelopeError, read_varint
 from pytikv.errors import CircuitOpen, ConnectionFailed, Overloaded
-from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.rt.interface import Runtime
 from pytikv.rt.locks import mutex
 from pytikv.settings.policies import BreakerPolicy, BulkheadPolicy, LimitPolicy, RetryBudgetPolicy
@@ -66,6 +69,7 @@ _FLOOR_KEPT_S: Final = 10.0
 _LOOK_UP_EVERY_S: Final = 1.0
 _LOOK_UPS_KEPT: Final = 65_536
 _QUEUE: Final = -1
+_SHORTEST_WAIT_S: Final = 0.01
 _DEFAULT_SLOW_S: Final = BreakerPolicy().slow_s
 
 
@@ -164,12 +168,21 @@ class Guard:
     async def queue(self, holder: object, deadline: float, *, is_patient: bool = False) -> int:
         """Wait for a slot after `admit` returned -1, and return the ticket. Raises Refused.
 
-        `is_patient`: wait up to the deadline even if the queue is full, for requests that complete other work, such as
-        a commit.
+        `is_patient`: the request completes other work, as a commit does. It is not refused, and nor are the parts of an
+        admitted call. Instead they get NoFreeConnection after half of their attempt's time, and begin another attempt.
         """
-        bulkhead = self._bulkhead
+        bulkhead, now = self._bulkhead, self._rt.now()
         if bulkhead is None:
-            return self.admit(holder, self._rt.now())
+            return self.admit(holder, now)
+        addresses = admitted_at()
+        if addresses is None:
+            addresses = set()
+        if bulkhead.has_only(Leftover):
+            addresses.add(self.address)
+        is_patient = is_patient or self.address in addresses
+        if is_patient and deadline - now > _SHORTEST_WAIT_S:
+            # A request that is sent just before its deadline would time out, and the store would get the blame.
+            deadline = (now + deadline) / 2
         try:
             await bulkhead.enter(holder, deadline, is_patient=is_patient)
         except QueueFull:
@@ -177,6 +190,9 @@ class Guard:
             raise self._refuse("queue_full", text) from None
         except QueueTimeout:
             text = f"all {bulkhead.limit} concurrent requests stayed in use for too long"
+            # Another part of the call may have been admitted during the wait.
+            if is_patient or self.address in addresses:
+                raise NoFreeConnection(f"{self.address}: {text}") from None
             raise self._refuse("queue_timeout", text) from None
         breaker = self._breaker
         if breaker is None or breaker.state == "closed":
@@ -212,7 +228,7 @@ class Guard:
             self._bulkhead.leave(holder)
 
     def done(self, ticket: int, now: float, took_s: float, answer: bytes = b"") -> None:
-        """Note a response after `took_s`. `answer`: its bytes, if they may contain a region error."""
+        """Note a response after `took_s`. `answer`: its bytes, if it is a store's."""
         bulkhead, breaker = self._bulkhead, self._breaker
         if answer and answer[0] == _REGION_ERROR and _is_busy(answer):
             self._on_trouble(ticket, now)
@@ -393,10 +409,11 @@ def _is_timeout(error: Exception) -> bool:
 
 
 def _is_busy(answer: bytes) -> bool:
-    """Return whether a response is ServerIsBusy. All responses have the region error in the same field."""
+    """Return whether a response is ServerIsBusy. Only its first field is read, because the others differ by RPC."""
     try:
-        error = kvrpcpb.RawGetResponse.FromString(answer).region_error
-    except DecodeError:
+        size, start = read_varint(answer, 1, len(answer))
+        error = errorpb.Error.FromString(answer[start : start + size])
+    except (DecodeError, EnvelopeError, UnicodeDecodeError):
         return False
     return error.HasField("server_is_busy")
 

@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from pytikv.client.pages import Pages, Paging
+from pytikv.client.resilience.admission import gather_parts
 from pytikv.client.txn.access import Reader, backend_of, scan_pages, writes_so_far
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.model.queries.plans import Plan
@@ -129,7 +130,7 @@ class StoredPages:
         self._only = ranges[0] if len(ranges) == 1 else None
         if self._only is None:
             if isinstance(txn, AsyncSnapshot):  # a transaction, unlike a snapshot, allows one reader at a time
-                await backend_of(txn).rt.gather(*(one.has_more() for one in ranges))
+                await gather_parts(backend_of(txn).rt, *(one.has_more() for one in ranges))
             self._heads = [_Head(one, self._reverse) for one in ranges if await one.has_more()]
             heapq.heapify(self._heads)
 

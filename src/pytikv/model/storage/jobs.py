@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, NamedTuple
 
 from pytikv.client.arguments import check_count
+from pytikv.client.resilience.admission import gather_parts
 from pytikv.client.txn.access import backend_of
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import InvalidArgument, WrongType
@@ -145,7 +146,7 @@ class Jobs:
         if self._pace.jobs == 1:
             await self._work(after_step)
             return
-        await self._rt.gather(*(self._work_or_fail(after_step) for _ in range(self._pace.jobs)))
+        await gather_parts(self._rt, *(self._work_or_fail(after_step) for _ in range(self._pace.jobs)))
         failure, self._failure = self._failure, None
         if failure is not None:
             try:

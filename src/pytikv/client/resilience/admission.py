@@ -1,0 +1,38 @@
+"""The rule for calls with parallel parts: a store admits a call once.
+
+When one part has had a slot at a store, the other parts wait for theirs until the call's deadline. Otherwise a large
+call would be refused behind its own parts. Each store decides for itself, so a call still fails fast at a store that
+others overload. A call that finds only what earlier calls have left to the background is admitted too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Coroutine
+from contextvars import ContextVar
+from typing import Any, Final, TypeVar
+
+from pytikv._context_vars import reset_variable
+from pytikv.rt.interface import Runtime
+
+__all__ = ["Leftover", "admitted_at", "gather_parts"]
+
+T = TypeVar("T")
+
+_addresses: Final[ContextVar[set[str] | None]] = ContextVar("pytikv_admitted_at", default=None)
+admitted_at: Final = _addresses.get
+"""Return the addresses that have admitted the present call. None if the call has no parallel parts."""
+
+
+class Leftover:
+    """The holder of a slot for a kind of request that may go on after its call has returned, such as a commit."""
+
+
+async def gather_parts(rt: Runtime, *parts: Coroutine[Any, Any, T]) -> list[T]:
+    """Like `rt.gather`, for the parts of one call."""
+    if _addresses.get() is not None:
+        return await rt.gather(*parts)
+    token = _addresses.set(set())
+    try:
+        return await rt.gather(*parts)
+    finally:
+        reset_variable(token)
