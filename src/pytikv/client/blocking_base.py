@@ -97,6 +97,22 @@ class BlockingBase(Generic[CoreT]):
     ) -> None:
         self.close()
 
+    def _close_during_call(self) -> None:
+        """Close in another thread, because a signal handler has interrupted a call of this thread."""
+        if self._closer is None:
+            closer = threading.Thread(target=Context().run, args=[self._close], name="pytikv-close", daemon=False)
+            closer.start()
+            self._closer = closer
+        # The interrupted call may hold a lock that closing needs. Then the thread finishes after the handler.
+        self._closer.join(_HANDLER_WAIT_S)
+
+    def _close(self) -> None:
+        # The client may be closed already.
+        with contextlib.suppress(ClientClosed):
+            self._rt.run(self._core.close())
+        if self._core.is_owner:
+            self._rt.close()
+
     @classmethod
     def connect(cls: type[_Self], target: ConnectTarget, **options: Unpack[ConnectOptions]) -> _Self:
         """Connect to `target`, a URL or a list of PD addresses. `options` are the fields of `ClientConfig`.
@@ -126,22 +142,6 @@ class BlockingBase(Generic[CoreT]):
         if self._closer is not None:
             self._closer.join()
         self._close()
-
-    def _close_during_call(self) -> None:
-        """Close in another thread, because a signal handler has interrupted a call of this thread."""
-        if self._closer is None:
-            closer = threading.Thread(target=Context().run, args=[self._close], name="pytikv-close", daemon=False)
-            closer.start()
-            self._closer = closer
-        # The interrupted call may hold a lock that closing needs. Then the thread finishes after the handler.
-        self._closer.join(_HANDLER_WAIT_S)
-
-    def _close(self) -> None:
-        # The client may be closed already.
-        with contextlib.suppress(ClientClosed):
-            self._rt.run(self._core.close())
-        if self._core.is_owner:
-            self._rt.close()
 
     def serve_metrics(self, port: int = 0, host: str = "127.0.0.1") -> MetricsServer:
         """Serve the metrics of all clients of this process to Prometheus, at `http://HOST:PORT/metrics`.

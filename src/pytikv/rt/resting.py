@@ -11,7 +11,8 @@ import contextlib
 import operator
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any, Final
 
 from pytikv.rt.housekeeper import Housekeeper
@@ -58,11 +59,11 @@ class Rest:
         arrival.acquire()
         gate.acquire()
         self._gate = gate
-        # No Python code may run between these two steps, because the thread could lose the GIL there.
-        steps = map(operator.call, (arrival.release, gate.acquire))
-        self._housekeeper.loop.post(lambda: _run_all(steps))
+        steps: list[Callable[[], object]] = [arrival.release, gate.acquire]
+        self._housekeeper.loop.post(partial(_call_all, steps))
         arrival.acquire(timeout=_PATIENCE_S)
 
 
-def _run_all(steps: Iterator[object]) -> None:
-    list(steps)
+def _call_all(steps: list[Callable[[], object]]) -> None:
+    # A loop in Python could lose the GIL between the steps, and would then wait for it.
+    list(map(operator.methodcaller("__call__"), steps))

@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections import deque
 from typing import Final
 
+from pytikv.client.resilience.admission import StillQueued
 from pytikv.errors import ClientClosed, Overloaded
 from pytikv.rt.interface import Runtime
 from pytikv.rt.locks import mutex
@@ -27,11 +28,8 @@ __all__ = ["NoFreeConnection", "Slots", "Waiter"]
 _PATIENCE_S: Final = 0.05
 
 
-class NoFreeConnection(Overloaded):
-    """The deadline passed in the queue for a connection, or for a slot of a bulkhead. Nothing was sent.
-
-    A sender queues again while its call has time.
-    """
+class NoFreeConnection(StillQueued):
+    """The deadline passed in the queue for a connection. Nothing was sent."""
 
     code = Overloaded.code
 

@@ -13,10 +13,12 @@ from typing import TYPE_CHECKING, TypeVar
 from pytikv.client.arguments import check_bytes, prefix_end
 from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.blocking_base import BlockingBase, iterate
+from pytikv.client.inherited import connect_again
 from pytikv.client.pages import DEFAULT_BATCH_SIZE, Pair
 from pytikv.client.raw.batch_writer import RawBatchWriter
 from pytikv.client.raw.client import AsyncRawClient, PairsArgument
 from pytikv.errors import ClientClosed
+from pytikv.rt.forks import is_same_process
 from pytikv.types import Checksum, CompareAndSwap, Keep, KeyRange
 
 if TYPE_CHECKING:
@@ -84,7 +86,10 @@ class RawClient(BlockingBase[AsyncRawClient]):
         Raises UnsupportedByServer if the store has no TTL. If the response is lost, the put is sent again, unless
         `retry_lost_writes` is off or the put was forwarded. If the call still fails, the outcome is UNDETERMINED.
         """
-        self._rt.run(self._core.put(key, value, ttl))
+        # By hand: one test for a fork is much cheaper than the two properties.
+        if self._is_inherited or not is_same_process[0]:
+            connect_again(self)
+        self._last_rt.run(self._last_core.put(key, value, ttl))
 
     def delete(self, key: bytes) -> None:
         """Delete `key`. The key need not exist. Lost responses are treated as in `put`."""

@@ -18,13 +18,13 @@ from pytikv.calls.current import Ambient, current_ambient, end_of_call
 from pytikv.client.connections.backoff import TIKV_RPC
 from pytikv.client.connections.middleware import AnyChannel, AnyPool
 from pytikv.client.connections.rpcs import Rpc
-from pytikv.client.connections.slots import NoFreeConnection
 from pytikv.client.regions.cache import CachedRegion
 from pytikv.client.requests.by_region import RegionMap
 from pytikv.client.requests.call import Asked, Call, RegionStale, RpcResult, response_in
 from pytikv.client.requests.cluster import Cluster
 from pytikv.client.requests.contexts import NO_EXTRA, ContextMaker, Extra, rpc_timeout_s
 from pytikv.client.requests.sender import RequestSender
+from pytikv.client.resilience.admission import StillQueued
 from pytikv.codec.api import KeyCodec
 from pytikv.errors import ConnectionFailed, TikvError
 from pytikv.observe.state import ClusterStats
@@ -149,7 +149,7 @@ class RemoteView:
                     result = await channel.batch(rpc.slot, context + body, deadline)
                 except (RpcError, ConnectionFailed) as error:
                     result = to_keep(error)
-                except NoFreeConnection:
+                except StillQueued:
                     call = self._call(now)
                     if self._now() >= call.backoffer.deadline:
                         raise

@@ -28,7 +28,6 @@ from pytikv.calls.current import current_context
 from pytikv.client.connections.backoff import Backoffer, RetryRules
 from pytikv.client.connections.middleware import AnyPool, MiddlewarePool
 from pytikv.client.connections.rpcs import RAW_COPROCESSOR, Kind, Rpc
-from pytikv.client.connections.slots import NoFreeConnection
 from pytikv.client.regions.cache import CachedRegion, RegionCache, Route
 from pytikv.client.regions.loader import RegionLoader
 from pytikv.client.regions.replica_selector import Choice, Health, ReplicaSelector, StoreView, is_tiflash
@@ -39,6 +38,7 @@ from pytikv.client.requests.call import Asked, Call, RegionStale, Request, RpcRe
 from pytikv.client.requests.contexts import NO_EXTRA, ContextMaker, Extra, ReadAs
 from pytikv.client.requests.failures import FailureHandler
 from pytikv.client.requests.read_times import ReadTimes
+from pytikv.client.resilience.admission import StillQueued
 from pytikv.client.resilience.guard import Guards
 from pytikv.client.resilience.hedging import Hedger, race
 from pytikv.errors import ConnectionFailed, TikvError
@@ -141,7 +141,7 @@ class RequestSender(FailureHandler):
         context = self._contexts.make(region.meta, leader, deadline - now, extra, call.context)
         try:
             channel = await self._pool.channel(leader.store.way, deadline)
-        except (ConnectionFailed, NoFreeConnection):
+        except (ConnectionFailed, StillQueued):
             return False
         return channel.post(rpc.slot, context + body, deadline, tell)
 
@@ -251,7 +251,7 @@ class RequestSender(FailureHandler):
         except (RpcError, ConnectionFailed) as error:
             request.waited_s = self._rt.now() - now
             return to_keep(error)
-        except NoFreeConnection:
+        except StillQueued:
             if is_queueing or self._rt.now() >= call.backoffer.deadline:
                 raise
             return await self._ask_when_free(request, route, read_as, is_dedicated)
@@ -317,11 +317,11 @@ class RequestSender(FailureHandler):
             return True
 
     async def _ask_when_free(self, request: Request, route: Route, read_as: ReadAs, is_dedicated: bool) -> RpcResult:
-        """Queue for a connection again and again, because `rpc_timeout` limits the store, not the client's queue."""
+        """Queue again and again, because `rpc_timeout` limits the store, not the client's queue."""
         while True:
             try:
                 return await self._ask_now(request, route, read_as, is_dedicated, is_queueing=True)
-            except NoFreeConnection:
+            except StillQueued:
                 if self._rt.now() >= request.call.backoffer.deadline:
                     raise
 

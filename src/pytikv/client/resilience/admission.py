@@ -12,15 +12,22 @@ from contextvars import ContextVar
 from typing import Any, Final, TypeVar
 
 from pytikv._context_vars import reset_variable
+from pytikv.errors import Overloaded
 from pytikv.rt.interface import Runtime
 
-__all__ = ["Leftover", "admitted_at", "gather_parts"]
+__all__ = ["Leftover", "StillQueued", "admitted_at", "gather_parts"]
 
 T = TypeVar("T")
 
 _addresses: Final[ContextVar[set[str] | None]] = ContextVar("pytikv_admitted_at", default=None)
 admitted_at: Final = _addresses.get
 """Return the addresses that have admitted the present call. None if the call has no parallel parts."""
+
+
+class StillQueued(Overloaded):
+    """An attempt has ended in a queue of the client. Nothing was sent, and its call queues again while it has time."""
+
+    code = Overloaded.code
 
 
 class Leftover:

@@ -39,8 +39,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from google.protobuf.message import DecodeError
 
-from pytikv.client.connections.slots import NoFreeConnection
-from pytikv.client.resilience.admission import Leftover, admitted_at
+from pytikv.client.resilience.admission import Leftover, StillQueued, admitted_at
 from pytikv.client.resilience.breaker import REFUSED, Breaker, BreakerState
 from pytikv.client.resilience.bulkhead import Bulkhead, QueueFull, QueueTimeout
 from pytikv.client.resilience.limiter import Limiter
@@ -169,7 +168,7 @@ class Guard:
         """Wait for a slot after `admit` returned -1, and return the ticket. Raises Refused.
 
         `is_patient`: the request completes other work, as a commit does. It is not refused, and nor are the parts of an
-        admitted call. Instead they get NoFreeConnection after half of their attempt's time, and begin another attempt.
+        admitted call. Instead they get StillQueued after half of their attempt's time, and begin another attempt.
         """
         bulkhead, now = self._bulkhead, self._rt.now()
         if bulkhead is None:
@@ -192,7 +191,7 @@ class Guard:
             text = f"all {bulkhead.limit} concurrent requests stayed in use for too long"
             # Another part of the call may have been admitted during the wait.
             if is_patient or self.address in addresses:
-                raise NoFreeConnection(f"{self.address}: {text}") from None
+                raise StillQueued(f"{self.address}: {text}") from None
             raise self._refuse("queue_timeout", text) from None
         breaker = self._breaker
         if breaker is None or breaker.state == "closed":
