@@ -96,8 +96,8 @@ def in_child(owner: T, action: Callable[[T], object], *, first: bool = False) ->
 
 
 def in_every_child(action: Callable[[], object]) -> None:
-    """Like `in_child`, for the state of a module. `action` is a function of that module."""
-    in_child(action, lambda function: function(), first=True)
+    """Like `in_child`, for the state of a module. `action` is kept for ever."""
+    in_child(action, lambda _: action(), first=True)
 
 
 def notice_fork() -> None:

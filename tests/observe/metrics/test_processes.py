@@ -83,10 +83,14 @@ def test_a_forked_child_closes_the_server_of_its_parent() -> None:
         from pytikv.observe import metrics
         server = metrics.serve()
         read, write = os.pipe()
+        begun, tell = os.pipe()
         pid = os.fork()
         if pid == 0:
+            os.close(write)
+            os.write(tell, b"x")
             os.read(read, 1)  # until the parent has closed its own
             os._exit(0)
+        os.read(begun, 1)
         server.close()
         again = metrics.serve(server.port)  # the child does not hold the port
         os.write(write, b"x")
