@@ -9,18 +9,20 @@ After a fork, `client.inherited` replaces the twin and the runtime.
 from __future__ import annotations
 
 import contextlib
+import threading
 from collections.abc import Iterator
+from contextvars import Context
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, ClassVar, Generic, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Generic, NoReturn, TypeVar
 
 from pytikv.calls.service_classes import Sla
 from pytikv.client.base import AsyncBase, ConnectTarget, not_picklable
-from pytikv.client.inherited import close_unused, disconnect
+from pytikv.client.inherited import close_unused, connect_again, disconnect
 from pytikv.client.lifetime import Forked
 from pytikv.client.pages import Pages, Pair
 from pytikv.errors import ClientClosed, WrongType
 from pytikv.rt.caller import CallerRuntime
-from pytikv.rt.forks import in_child
+from pytikv.rt.forks import in_child, is_same_process, notice_fork
 from pytikv.settings.client_config import ClientConfig
 from pytikv.types import KeyRange
 
@@ -35,6 +37,8 @@ __all__ = ["BlockingBase", "iterate"]
 CoreT = TypeVar("CoreT", bound=AsyncBase[Any])
 _Self = TypeVar("_Self", bound="BlockingBase[Any]")
 
+_HANDLER_WAIT_S: Final = 1.0
+
 
 def iterate(rt: CallerRuntime, pages: Pages, owner: object) -> Iterator[Pair]:
     """Iterate over the pairs of a scan. Each page is fetched in the calling thread when it is needed.
@@ -48,7 +52,7 @@ def iterate(rt: CallerRuntime, pages: Pages, owner: object) -> Iterator[Pair]:
 class BlockingBase(Generic[CoreT]):
     """Made by `connect`; closed by `close` or `with`."""
 
-    __slots__ = ("__weakref__", "_core", "_last_core", "_rt")
+    __slots__ = ("__weakref__", "_closer", "_is_inherited", "_last_core", "_last_rt")
 
     _CORE: ClassVar[type[AsyncBase[Any]]]
 
@@ -56,16 +60,32 @@ class BlockingBase(Generic[CoreT]):
         """For internal use: call `connect` instead."""
         if rt is None:
             raise WrongType(f"open a {type(self).__name__} with {type(self).__name__}.connect(url)")
-        self._core = core
-        self._rt = rt
         self._last_core = core
-        """Like `_core`, but reading it does not connect again after a fork."""
+        self._last_rt = rt
+        self._is_inherited = False
+        """Whether those two belong to the parent of a fork."""
+        self._closer: threading.Thread | None = None
         in_child(self, disconnect)
+
+    @property
+    def _core(self) -> CoreT:
+        """The asyncio twin. After a fork, reading this connects again."""
+        if self._is_inherited or not is_same_process[0]:
+            connect_again(self)
+        return self._last_core
+
+    @property
+    def _rt(self) -> CallerRuntime:
+        """The runtime. After a fork, reading this connects again."""
+        if self._is_inherited or not is_same_process[0]:
+            connect_again(self)
+        return self._last_rt
 
     def __reduce__(self) -> NoReturn:
         raise not_picklable(self)
 
     def __repr__(self) -> str:
+        notice_fork()
         text = repr(self._last_core).replace("Async", "", 1)
         return text.replace(" closed>", " inherited>") if isinstance(self._last_core._backend, Forked) else text
 
@@ -76,6 +96,22 @@ class BlockingBase(Generic[CoreT]):
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         self.close()
+
+    def _close_during_call(self) -> None:
+        """Close in another thread, because a signal handler has interrupted a call of this thread."""
+        if self._closer is None:
+            closer = threading.Thread(target=Context().run, args=[self._close], name="pytikv-close", daemon=False)
+            closer.start()
+            self._closer = closer
+        # The interrupted call may hold a lock that closing needs. Then the thread finishes after the handler.
+        self._closer.join(_HANDLER_WAIT_S)
+
+    def _close(self) -> None:
+        # The client may be closed already.
+        with contextlib.suppress(ClientClosed):
+            self._rt.run(self._core.close())
+        if self._core.is_owner:
+            self._rt.close()
 
     @classmethod
     def connect(cls: type[_Self], target: ConnectTarget, **options: Unpack[ConnectOptions]) -> _Self:
@@ -100,11 +136,12 @@ class BlockingBase(Generic[CoreT]):
         # By hand: the runtime can be closed only after its last call.
         if close_unused(self):
             return
-        # The client may be closed already.
-        with contextlib.suppress(ClientClosed):
-            self._rt.run(self._core.close())
-        if self._core.is_owner:
-            self._rt.close()
+        if self._rt.is_in_call:
+            self._close_during_call()
+            return
+        if self._closer is not None:
+            self._closer.join()
+        self._close()
 
     def serve_metrics(self, port: int = 0, host: str = "127.0.0.1") -> MetricsServer:
         """Serve the metrics of all clients of this process to Prometheus, at `http://HOST:PORT/metrics`.

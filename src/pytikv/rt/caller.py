@@ -12,8 +12,8 @@ Then the callbacks of `at_call_end` run, and the housekeeper takes over the conn
 * Ctrl-C: the coroutine and its children are cancelled and get a second to clean up, then KeyboardInterrupt is raised.
   A second Ctrl-C ends the wait. An interrupted `poll` keeps all connections. An interrupted direct receive may have
   lost bytes, so that transport is aborted. If Python code was interrupted, all transports of the call are aborted. The
-  thread's context variables are as before the call. The same applies to exceptions of signal handlers
-  (`pytikv._interrupts`). `gevent.Timeout` also cancels the call.
+  thread's context variables are as before the call. The same applies to exceptions of signal handlers and of other
+  threads (`pytikv._interrupts`). `gevent.Timeout` also cancels the call.
 * Fork: in the child every use raises ClientClosed, because sockets and housekeeper belong to the parent. That includes
   the calls of other greenlets, which go on in the child under gevent.
 * Threads: any number may call at the same time. Each has its own loop, and they share the idle transports.
@@ -34,10 +34,11 @@ from collections.abc import Callable, Coroutine
 from contextvars import Context, copy_context
 from typing import Any, Final, NoReturn, TypeVar, cast
 
-from pytikv._interrupts import is_interrupt
+from pytikv._interrupts import is_interrupt, may_be_sent
 from pytikv.errors import ClientClosed, InvalidArgument, TikvError
+from pytikv.rt import resting
 from pytikv.rt.connecting import open_connection
-from pytikv.rt.forks import FORKED, in_child
+from pytikv.rt.forks import FORKED, in_child, is_same_process, notice_fork
 from pytikv.rt.housekeeper import BackgroundTask, Housekeeper, HousekeeperLoop
 from pytikv.rt.interface import Extend, Future, SharedFutureLike, StreamProtocol
 from pytikv.rt.polling import CallScope, SocketLoop
@@ -93,7 +94,12 @@ class CallLoop(SocketLoop):
             value = root.result()
             return value
         except BaseException as error:
-            if (root.begun and not root.finished) or error is self.interrupt or is_interrupt(error):
+            if (
+                (root.begun and not root.finished)
+                or error is self.interrupt
+                or is_interrupt(error)
+                or may_be_sent(error)
+            ):
                 self._interrupted(coroutine)
             raise
         finally:
@@ -226,6 +232,9 @@ class CallerRuntime:
         self._finalizer.atexit = False
         _runtimes.add(self)
         in_child(self, CallerRuntime._leave_to_parent)
+        self._rest = resting.Rest(self._housekeeper)
+        if resting.is_needed():
+            self.run = self._run_and_rest  # type: ignore[method-assign]  # other programs must not pay for a check
 
     def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Run `coroutine` in this thread and return its value or raise its error.
@@ -235,6 +244,8 @@ class CallerRuntime:
         """
         before = copy_context()
         try:
+            if not is_same_process[0]:
+                notice_fork()
             if not self.is_closed:
                 loop = self._thread.loop
                 if type(loop) is CallLoop:
@@ -249,12 +260,24 @@ class CallerRuntime:
                 raise
             raise error.with_traceback(None) from error.__cause__
         except BaseException:
-            if is_interrupt(sys.exception()):
-                _restore(before)
+            # The exception may have come from anywhere, and at any point.
+            _restore(before)
             raise
+
+    def _run_and_rest(self, coroutine: Coroutine[Any, Any, T]) -> T:
+        notice_fork()
+        with self._rest.interrupted():
+            return CallerRuntime.run(self, coroutine)
+
+    @property
+    def is_in_call(self) -> bool:
+        """Whether this thread is inside `run`, as a signal handler may be."""
+        loop = None if self.is_closed else self._thread.loop
+        return type(loop) is CallLoop and loop.running
 
     def leave(self, coroutine: Coroutine[Any, Any, None], error: BaseException | None) -> None:
         """Like `run`, for the end of a `with` block. ClientClosed does not replace the `error` that ends the block."""
+        notice_fork()
         if self.is_closed and error is not None:
             coroutine.close()
         else:
@@ -419,16 +442,16 @@ class CallerRuntime:
         Running calls in other threads go on and close their connections at their end. In a forked child, this does
         nothing.
         """
+        notice_fork()
         self.is_closed = True
         self._finalizer.detach()
-        if not self._housekeeper.is_forked:
+        with self._rest.interrupted():
             self._housekeeper.stop()
 
     def _leave_to_parent(self) -> None:
         """Refuse all further calls, in a forked child."""
         if not self.is_closed:
             self.is_closed, self._why_closed = True, FORKED
-        self._housekeeper.leave_to_parent()
         self._thread = _Forked()
         self._finalizer.detach()
 

@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections import deque
 from typing import Final
 
+from pytikv.client.resilience.admission import StillQueued
 from pytikv.errors import ClientClosed, Overloaded
 from pytikv.rt.interface import Runtime
 from pytikv.rt.locks import mutex
@@ -27,7 +28,7 @@ __all__ = ["NoFreeConnection", "Slots", "Waiter"]
 _PATIENCE_S: Final = 0.05
 
 
-class NoFreeConnection(Overloaded):
+class NoFreeConnection(StillQueued):
     """The deadline passed in the queue for a connection. Nothing was sent."""
 
     code = Overloaded.code

@@ -13,9 +13,12 @@ from typing import TYPE_CHECKING, TypeVar
 from pytikv.client.arguments import check_bytes, prefix_end
 from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.blocking_base import BlockingBase, iterate
+from pytikv.client.inherited import connect_again
 from pytikv.client.pages import DEFAULT_BATCH_SIZE, Pair
 from pytikv.client.raw.batch_writer import RawBatchWriter
 from pytikv.client.raw.client import AsyncRawClient, PairsArgument
+from pytikv.errors import ClientClosed
+from pytikv.rt.forks import is_same_process
 from pytikv.types import Checksum, CompareAndSwap, Keep, KeyRange
 
 if TYPE_CHECKING:
@@ -66,9 +69,14 @@ class RawClient(BlockingBase[AsyncRawClient]):
 
     def get(self, key: bytes) -> bytes | None:
         """Return the value of `key`, or None if it does not exist. An empty value is `b""`."""
-        # By hand: calling the backend directly saves a coroutine.
-        core = self._core
-        return self._rt.run(core._backend.get(key) if type(key) is bytes else core.get(key))
+        # By hand: this saves a coroutine, and leaves the test for a fork to the runtime.
+        if type(key) is bytes:
+            try:
+                return self._last_rt.run(self._last_core._backend.get(key))
+            except ClientClosed:
+                # The usual way connects again after a fork, or raises the error again.
+                pass
+        return self._rt.run(self._core.get(key))
 
     def put(self, key: bytes, value: bytes, ttl: int | None = None) -> None:
         """Write a pair that expires after `ttl` seconds (None or 0: never). This replaces an earlier expiry.
@@ -76,9 +84,12 @@ class RawClient(BlockingBase[AsyncRawClient]):
         With API v2, the space of replaced and expired values is freed only by `gc`.
 
         Raises UnsupportedByServer if the store has no TTL. If the response is lost, the put is sent again, unless
-        `retry_lost_writes` is off. If the call still fails, the outcome is UNDETERMINED.
+        `retry_lost_writes` is off or the put was forwarded. If the call still fails, the outcome is UNDETERMINED.
         """
-        self._rt.run(self._core.put(key, value, ttl))
+        # By hand: one test for a fork is much cheaper than the two properties.
+        if self._is_inherited or not is_same_process[0]:
+            connect_again(self)
+        self._last_rt.run(self._last_core.put(key, value, ttl))
 
     def delete(self, key: bytes) -> None:
         """Delete `key`. The key need not exist. Lost responses are treated as in `put`."""

@@ -18,13 +18,13 @@ from pytikv.calls.current import Ambient, current_ambient, end_of_call
 from pytikv.client.connections.backoff import TIKV_RPC
 from pytikv.client.connections.middleware import AnyChannel, AnyPool
 from pytikv.client.connections.rpcs import Rpc
-from pytikv.client.connections.slots import NoFreeConnection
 from pytikv.client.regions.cache import CachedRegion
 from pytikv.client.requests.by_region import RegionMap
 from pytikv.client.requests.call import Asked, Call, RegionStale, RpcResult, response_in
 from pytikv.client.requests.cluster import Cluster
 from pytikv.client.requests.contexts import NO_EXTRA, ContextMaker, Extra, rpc_timeout_s
 from pytikv.client.requests.sender import RequestSender
+from pytikv.client.resilience.admission import StillQueued
 from pytikv.codec.api import KeyCodec
 from pytikv.errors import ConnectionFailed, TikvError
 from pytikv.observe.state import ClusterStats
@@ -38,8 +38,8 @@ T = TypeVar("T")
 
 _NOTHING: Final = Ambient()
 
-_FirstAttempt = tuple[CachedRegion, Asked, float]
-"""A failed attempt: the region, the peer and its result, and how many seconds the attempt took."""
+_FirstAttempt = tuple[CachedRegion, Asked, float, str]
+"""A failed attempt: the region, the peer and its result, the seconds that the attempt took, and its way."""
 
 
 class RemoteView:
@@ -143,12 +143,13 @@ class RemoteView:
                 context, deadline = self._ambient_context(region, now, ambient, extra)
             if context:
                 result: RpcResult
+                way = route.store.way
                 try:
-                    channel = await self._channel(route.store.way, deadline)
+                    channel = await self._channel(way, deadline)
                     result = await channel.batch(rpc.slot, context + body, deadline)
                 except (RpcError, ConnectionFailed) as error:
                     result = to_keep(error)
-                except NoFreeConnection:
+                except StillQueued:
                     call = self._call(now)
                     if self._now() >= call.backoffer.deadline:
                         raise
@@ -158,7 +159,7 @@ class RemoteView:
                     raise
                 if (data := response_in(rpc, result)) is not None:
                     return read(data)
-                asked = region, (route.peer, result), self._now() - now
+                asked = region, (route.peer, result), self._now() - now, way
         return read(await self._send_with_care(rpc, key, body, self._call(now), extra, asked))
 
     def _ambient_context(self, region: CachedRegion, now: float, ambient: Ambient, extra: Extra) -> tuple[bytes, float]:
@@ -182,13 +183,13 @@ class RemoteView:
         asked: _FirstAttempt | None = None,
     ) -> bytes:
         """Like `_send`, with any replica and through all failures. `asked`: the first attempt, if there was one."""
-        region, first, waited_s = asked or (None, None, 0.0)
+        region, first, waited_s, way = asked or (None, None, 0.0, "")
         try:
             while True:
                 if region is None:
                     region = await self._map.find(key, call)
                 try:
-                    return await self._sender.send(rpc, region, body, call, extra, first, waited_s)
+                    return await self._sender.send(rpc, region, body, call, extra, first, waited_s, way)
                 except RegionStale:
                     region, first, waited_s = None, None, 0.0
         except TikvError as error:
