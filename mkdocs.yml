@@ -106,6 +106,7 @@ nav:
       - A raw request: design/request-path.md
       - A transaction: design/transactions.md
       - A table's row: design/tables.md
+      - Backups: design/backup.md
       - A watch: design/watch.md
       - Runtimes: design/runtimes.md
       - Stores in trouble: design/resilience.md

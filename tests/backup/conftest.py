@@ -7,7 +7,9 @@ import itertools
 import pytest
 
 import pytikv
-from pytikv.backup import following, parts, reader, steps, writer
+from pytikv.backup.follow import following, steps
+from pytikv.backup.format import parts
+from pytikv.backup.store import writer
 
 
 @pytest.fixture(autouse=True)
@@ -19,7 +21,7 @@ def no_way_to_aws(monkeypatch):
 @pytest.fixture
 def small_parts(monkeypatch):
     monkeypatch.setattr(parts, "PART_BYTES", 600)
-    monkeypatch.setattr(reader, "BLOCK_PAIRS", 16)
+    monkeypatch.setattr(parts, "BLOCK_PAIRS", 16)
     monkeypatch.setattr(writer, "SAVE_EVERY_S", 0)
 
 

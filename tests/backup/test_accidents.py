@@ -62,12 +62,12 @@ def test_a_lost_cluster(data, place, db, tmp_path):
     old = data.filled(raw=0)
     with pytikv.TransactionClient.connect(old) as lost:
         users = fill(lost, declare("user"))
-        succeeds("backup", "shop/2026-12-25", "--url", old, "--kind", "txn")
+        succeeds("backup", "shop/nightly/2026-12-25", "--url", old, "--kind", "txn")
         known = Sequence("orders").next_many(lost, 500)
     with pytest.raises(KeyboardInterrupt):
-        restore("shop/2026-12-25", place.url, on_progress=data.stop_after(100))
+        restore("shop/nightly/2026-12-25", place.url, on_progress=data.stop_after(100))
     assert len(unfinished(place.url)) == 1
-    succeeds("restore", "shop/2026-12-25", "--start-over", "--prefix", "key_")
+    succeeds("restore", "shop/nightly/2026-12-25", "--start-over", "--prefix", "key_")
     succeeds("txn", "delete-prefix", "key_", "--yes")
     for words in commands("A lost cluster", {"s3://backups/": "", "tikv://new-pd:2379/shop": place.url}):
         succeeds(*words)

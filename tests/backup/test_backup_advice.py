@@ -11,7 +11,8 @@ import pyrage
 import pytest
 
 import pytikv
-from pytikv.backup import backup, list_backups, manifests, restore, verify
+from pytikv.backup import backup, list_backups, restore, verify
+from pytikv.backup.format import manifests
 from pytikv.backup.job import Amount, time_left
 from pytikv.client.txn.reads.visibility import Visibility
 from tests.backup.running import command, cron_job_commands, interrupted_backup
@@ -179,7 +180,7 @@ def test_pass_the_open_client_of_a_private_store(folder):
 
 def test_the_extras_that_messages_name_exist():
     extras = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
-    source = "".join(path.read_text() for path in (ROOT / "src/pytikv/backup").glob("*.py"))
+    source = "".join(path.read_text() for path in (ROOT / "src/pytikv/backup").rglob("*.py"))
     assert set(re.findall(r'pip install "pytikv\[(\w+)\]"', source)) == {"backup", "s3", "age"} <= set(extras)
 
 
@@ -202,9 +203,9 @@ def test_the_cron_job_works_as_written_and_fails_for_an_empty_store(shop, tmp_pa
     night("empty", shop.data.new(shop.query), 1)
     if not shop.query:
         shop.data.filled(shop.url, txn=0)
-    interrupted_backup(shop.url, tmp_path / "shop" / "evicted", kind="auto")
+    interrupted_backup(shop.url, tmp_path / "shop" / "nightly" / "evicted", kind="auto")
     night("second", shop.url, 0)
-    shop.check(tmp_path / "shop" / "second")
+    shop.check(tmp_path / "shop" / "nightly" / "second")
     assert list_backups(tmp_path)[-1].pairs == (82 if shop.query else 142)
 
 

@@ -20,15 +20,12 @@ from pytikv.backup import (
     VerifyFailed,
     backup,
     copy,
-    following,
-    log_writer,
-    mirror,
     restore,
-    steps,
     unfinished,
     verify,
 )
-from pytikv.backup.folders import Folder
+from pytikv.backup.folder.folders import Folder
+from pytikv.backup.follow import following, log_writer, mirror, steps
 from pytikv.client.txn.followers import NOTE_PREFIX
 from pytikv.client.watch import spill
 from tests.backup.following import at_once, restored, running
@@ -360,7 +357,7 @@ def either_target(either):
 @pytest.mark.long
 @pytest.mark.usefixtures("small_steps")
 def test_a_target_without_pipelined_transactions_gets_a_large_one_in_parts(data, monkeypatch, caplog):
-    async def refuse(txn, writes):
+    def refuse(txn, writes):
         raise pytikv.UnsupportedByServer("pipelined transactions need TiKV 8.0")
 
     monkeypatch.setattr(mirror, "flush_portion", refuse)

@@ -227,13 +227,13 @@ def test_an_export_of_a_table_holds_the_same_barrier(data, tmp_path, monkeypatch
 
 
 @pytest.mark.parametrize(
-    "step", ["markers.Markers.replace", "markers.Markers.remove", "reader.HeldBarrier.__exit__", "writer.Writer.write"]
+    "step", ["marking.Markers.change", "marking.Markers.remove", "reader.HeldBarrier.__exit__", "writer.Writer.write"]
 )
 def test_an_error_after_the_first_change_never_says_that_nothing_was_written(data, monkeypatch, step):
     def fail(*args):
         raise pytikv.InvalidArgument("refused")
 
-    monkeypatch.setattr(f"pytikv.backup.{step}", fail)
+    monkeypatch.setattr(f"pytikv.backup.store.{step}", fail)
     with pytest.raises(pytikv.InvalidArgument, match="is unfinished") as caught:
         copy(data.filled(), data.new())
     assert caught.value.outcome is pytikv.Outcome.UNDETERMINED

@@ -17,17 +17,17 @@ import pytikv
 from pytikv.backup import (
     BackupDamaged,
     BackupError,
+    Follow,
     VerifyFailed,
     backup,
-    following,
     list_backups,
-    log_writer,
     prune_backups,
     restore,
     unfinished,
     verify,
 )
-from pytikv.backup.claims import is_backup_file
+from pytikv.backup.folder.claims import is_backup_file
+from pytikv.backup.follow import following, log_writer
 from pytikv.model import Table
 from tests.backup.following import at_once, now, restored, running
 from tests.backup.running import command, contents
@@ -246,7 +246,7 @@ def test_an_encrypted_log_needs_only_the_public_key(data, folder):
     assert all(path.read_bytes().startswith(b"age-encryption") for path in segments(folder))
     assert restored(folder, min(states), identity=str(KEY)) == {b"round": b"secret 0"}
     assert restored(folder, "latest", identity=str(KEY)) == {b"round": b"secret again"}
-    segments(folder)[0].write_bytes(b"junk")
+    segments(folder)[0].write_bytes(segments(folder)[0].read_bytes()[::-1])
     with pytest.raises(VerifyFailed, match="SHA-256"):
         verify(folder)
 
@@ -283,7 +283,7 @@ def test_max_age_counts_the_log(data, folder, monkeypatch):
 
 def test_a_new_backup_takes_over_without_a_gap_and_the_old_one_is_pruned(data, tmp_path):
     source, old, new = data.filled(txn=5, raw=0), tmp_path / "week-1", tmp_path / "week-2"
-    with running(backup, source, old) as first, running(backup, source, new) as second:
+    with running(backup, source, old, Follow(hand_over=True)) as first, running(backup, source, new) as second:
         data.put(source, {b"key": b"value"})
         assert prune_backups(tmp_path, keep=1) == []
         first.stop()
@@ -306,7 +306,7 @@ def test_a_new_backup_takes_over_without_a_gap_and_the_old_one_is_pruned(data, t
 def test_an_abandoned_backup_beside_a_log_does_not_end_it(data, tmp_path, monkeypatch, how):
     monkeypatch.setattr(log_writer, "SUCCESSOR_WAIT_S", 0.1)
     source = data.filled(txn=5, raw=0)
-    with running(backup, source, tmp_path / "real") as follower:
+    with running(backup, source, tmp_path / "real", Follow(hand_over=True)) as follower:
         with running(backup, source, tmp_path / "trial") as trial:
             if how == "stopped":
                 trial.stop()
@@ -355,7 +355,7 @@ def test_only_a_sound_log_pushes_out_another(data, tmp_path):
         data.put(source, {b"key": b"value"})
         follower.stop()
     segments(tmp_path / "second")[0].unlink()
-    assert [info.folder for info in prune_backups(tmp_path, keep=1)] == [str(tmp_path / "plain")]
+    assert prune_backups(tmp_path, keep=1) == []
 
 
 def test_a_log_of_the_first_format_opens(tmp_path):

@@ -9,8 +9,9 @@ import time
 import pytest
 
 import pytikv
-from pytikv.backup import RangeChanged, TakenOver, backup, copy, markers, restore, unfinished
-from pytikv.backup.markers import Markers
+from pytikv.backup import RangeChanged, TakenOver, backup, copy, restore, unfinished
+from pytikv.backup.store import marking
+from pytikv.backup.store.marking import Markers
 
 pytestmark = pytest.mark.usefixtures("small_parts")
 
@@ -109,7 +110,7 @@ def test_a_run_that_wakes_up_after_its_successor_writes_nothing(data, run, kind)
 def test_raw_writes_end_with_their_lease_and_a_successor_outwaits_it(data, keyspaces, folder, monkeypatch):
     target, batch_put, took = keyspaces(), pytikv.RawClient.batch_put, []
     backup(data.filled(txn=0, raw=5), folder)
-    monkeypatch.setattr(markers, "RAW_LEASE_S", 1.5)
+    monkeypatch.setattr(marking, "RAW_LEASE_S", 1.5)
 
     def suspend(kv, pairs):
         monkeypatch.setattr(pytikv.RawClient, "batch_put", batch_put)

@@ -13,8 +13,9 @@ import uuid
 import pytest
 
 import pytikv
-from pytikv.backup import BackupError, backup, parts, restore, verify
-from pytikv.backup.folders import Folder
+from pytikv.backup import BackupError, backup, restore, verify
+from pytikv.backup.folder.folders import Folder
+from pytikv.backup.format import parts
 from tests.backup.running import contents, interrupted_backup
 
 pytestmark = pytest.mark.usefixtures("small_parts")

@@ -11,8 +11,10 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule, run_state_machine_as_test
 
 import pytikv
-from pytikv.backup import BackupError, backup, copy, occupancy, restore, unfinished
-from pytikv.backup.markers import MARKER_PREFIX, Markers
+from pytikv.backup import BackupError, backup, copy, restore, unfinished
+from pytikv.backup.markers import MARKER_PREFIX
+from pytikv.backup.store import occupancy
+from pytikv.backup.store.marking import Markers
 
 KEYS = [b"%s%d" % (group, n) for group in (b"a", b"b") for n in range(3)]
 WAIT_S = 60
@@ -185,10 +187,10 @@ TOO_SLOW = pytest.mark.own_server("takes minutes on real TiKV")
 
 @pytest.mark.parametrize("examples", [8, pytest.param(300, marks=[pytest.mark.long, TOO_SLOW])])
 def test_each_run_fails_or_its_result_equals_the_model(data, tmp_path, monkeypatch, examples):
-    monkeypatch.setattr("pytikv.backup.reader.BLOCK_PAIRS", 2)
+    monkeypatch.setattr("pytikv.backup.format.parts.BLOCK_PAIRS", 2)
     monkeypatch.setattr("pytikv.client.txn.range_deletes._MOST_PAIRS", 3)
     # The marker is saved with the first block only, so it is behind when a run is killed.
-    monkeypatch.setattr("pytikv.backup.writer.SAVE_EVERY_S", 1e3)
+    monkeypatch.setattr("pytikv.backup.store.writer.SAVE_EVERY_S", 1e3)
     before(monkeypatch, pytikv.TransactionClient, "run", Run.pause)
     before(monkeypatch, pytikv.Transaction, "lock_keys", Run.pause)
     before(monkeypatch, Markers, "guard", Run.pause)

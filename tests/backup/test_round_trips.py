@@ -16,8 +16,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 import pytikv
-from pytikv.backup import BackupError, VerifyFailed, backup, copy, job, reader, restore, unfinished, verify
+from pytikv.backup import BackupError, VerifyFailed, backup, copy, job, restore, unfinished, verify
+from pytikv.backup.format import parts
 from pytikv.backup.spans import Span, joined
+from pytikv.backup.store import reader
 from pytikv.model import Table
 from pytikv.model.patterns import Sequence
 from tests.support.paths import ROOT
@@ -72,7 +74,7 @@ def test_between_embedded_stores_and_keyspaces(data, keyspaces, move, way):
 
 @pytest.mark.process
 def test_a_restore_splits_a_large_region_before_it_writes(data, keyspaces, folder, monkeypatch):
-    monkeypatch.setattr("pytikv.backup.restoring.REGION_PAIRS", 50)
+    monkeypatch.setattr("pytikv.backup.plan.restore_plan.REGION_PAIRS", 50)
     backup(data.filled(raw=0), folder)
     with pytikv.TransactionClient.connect(keyspaces()) as db:
         seen = []
@@ -260,7 +262,7 @@ def test_large_values_are_read_and_written_few_at_a_time(data, move):
     sizes = [0]
     move(source, target, on_progress=lambda report: sizes.append(report.bytes))
     assert data.txn(target) == data.txn(source)
-    assert max(map(int.__sub__, sizes[1:], sizes)) < 7_000_000 + 2 * reader.BLOCK_BYTES
+    assert max(map(int.__sub__, sizes[1:], sizes)) < 7_000_000 + 2 * parts.BLOCK_BYTES
 
 
 def test_the_rate_is_kept_and_progress_tells_the_time_left(data, folder, monkeypatch):
@@ -314,7 +316,7 @@ def test_the_program_in_the_reference_reads_a_backup():
 def test_large_values_after_many_small_values_do_not_fill_the_memory(data, folder, monkeypatch, kind):
     monkeypatch.setattr("pytikv.embedded.store.MAX_SCAN_BYTES", 200_000)
     monkeypatch.setattr("pytikv.embedded.raw.MAX_SCAN_BYTES", 200_000)
-    monkeypatch.setattr(reader, "BLOCK_PAIRS", 1024)
+    monkeypatch.setattr(parts, "BLOCK_PAIRS", 1024)
     source = data.new()
     pairs = {b"a%03d" % n: b"" for n in range(127)} | {b"b%03d" % n: bytes(100_000) for n in range(100)}
     with pytikv.RawClient.connect(source) as kv:
@@ -331,7 +333,7 @@ def test_large_values_after_many_small_values_do_not_fill_the_memory(data, folde
 @pytest.mark.parametrize("kind", ["txn", "raw"])
 def test_values_that_do_not_fit_into_a_page_are_read_singly(data, keyspaces, monkeypatch, kind):
     monkeypatch.setattr(reader, "PAGE_BYTES", 1 << 16)
-    monkeypatch.setattr(reader, "BLOCK_BYTES", 1 << 15)
+    monkeypatch.setattr(parts, "BLOCK_BYTES", 1 << 15)
     source, target, refused = keyspaces(), data.new(), []
     pairs = {b"%04d" % n: bytes(70_000 if n in (0, 1900, 1901, 1905, 1999) else 1) for n in range(2000)}
 

@@ -84,10 +84,10 @@ def test_the_cron_job_runs_as_written(s3, data, keyspaces):
         for words in cron_job_commands(pod):
             done = s3.run(*words, PYTIKV_URL=source)
             assert done.returncode == 0, done.stderr
-    done = s3.run("backups", "s3://backups/shop", "--prune", "--keep", "1", "--yes")
-    assert "s3://backups/shop/monday\tdeleted" in done.stdout
+    done = s3.run("backups", "s3://backups/shop/nightly", "--prune", "--keep", "1", "--yes")
+    assert "s3://backups/shop/nightly/monday\tdeleted" in done.stdout
     assert "monday" not in s3.run("backups", "s3://backups").stdout
-    assert s3.run("verify", "s3://backups/shop/tuesday", "--against", source).returncode == 0
+    assert s3.run("verify", "s3://backups/shop/nightly/tuesday", "--against", source).returncode == 0
 
 
 @pytest.mark.long

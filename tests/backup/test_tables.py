@@ -182,6 +182,16 @@ def test_a_copy_with_text_keys_cannot_change_the_indexes_of_the_live_table(data,
     assert list(renamed.query(db.snapshot(), email=ROWS[1].email)) == [ROWS[1]]
 
 
+def test_dropping_an_index_of_a_copy_with_text_keys_leaves_the_live_table_alone(data, db, folder):
+    live = fill(db, declare(shape="text"), ROWS[:2])
+    backup(db, folder)
+    restore(folder, db, tables=["member"], rename={"member": "before"})
+    before = declare("before", "text", unique=[])
+    with pytest.raises(SchemaError, match="those of an index of table 'member'"):
+        before.drop_index(db, "email")
+    assert list(live.query(db.snapshot(), email=ROWS[1].email)) == [ROWS[1]]
+
+
 def test_a_build_that_was_half_done_begins_again_under_the_new_name(db, folder):
     fill(db, declare())
 
@@ -309,7 +319,7 @@ def test_a_lost_range_with_a_part_of_a_table_comes_from_an_older_backup(data, db
 
 @pytest.mark.parametrize("shape", ["prefix", "text"])
 def test_tables_that_lay_wholly_in_a_lost_part_are_named(data, folder, monkeypatch, shape):
-    monkeypatch.setattr("pytikv.backup.parts.PART_BYTES", 1 << 20)
+    monkeypatch.setattr("pytikv.backup.format.parts.PART_BYTES", 1 << 20)
     with pytikv.TransactionClient.connect(data.new()) as db:
         for name in ("member", "visit"):
             fill(db, declare(name, shape, unique=[]), ROWS[:1])

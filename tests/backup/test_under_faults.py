@@ -115,9 +115,12 @@ def test_the_sum_is_exact_despite_transfers_a_dead_leader_splits_and_gc(folder, 
 # The command with small parts. It reports each step, so that a test can kill it soon after any of them.
 COMMAND = """
 import os
-from pytikv.backup import job, parts, reader, writer
+from pytikv.backup import job
+from pytikv.backup.format import parts
+from pytikv.backup.store import reader
+from pytikv.backup.store import writer
 from pytikv.tools.cli import main
-parts.PART_BYTES, reader.BLOCK_PAIRS, writer.SAVE_EVERY_S = 600, 8, 0.005
+parts.PART_BYTES, parts.BLOCK_PAIRS, writer.SAVE_EVERY_S = 600, 8, 0.005
 advance = job.Job.advance
 job.Job.advance = lambda self, kind, pairs, size: (pairs and os.write(1, b"."), advance(self, kind, pairs, size))
 main()

@@ -18,7 +18,7 @@ spec:
           initContainers:
             - name: backup
               image: registry.example.com/orders-app:1
-              command: [pytikv, backup, "s3://backups/shop/$(POD)", --kind, auto, --rate, 20MB]
+              command: [pytikv, backup, "s3://backups/shop/nightly/$(POD)", --kind, auto, --rate, 20MB]
               env: &env
                 - {name: PYTIKV_URL, value: "k8s://shop/orders"}
                 - name: POD
@@ -28,11 +28,11 @@ spec:
                 - secretRef: {name: backup-s3}
             - name: verify
               image: registry.example.com/orders-app:1
-              command: [pytikv, verify, "s3://backups/shop/$(POD)"]
+              command: [pytikv, verify, "s3://backups/shop/nightly/$(POD)"]
               env: *env
               envFrom: *credentials
           containers:
             - name: prune
               image: registry.example.com/orders-app:1
-              command: [pytikv, backups, "s3://backups/shop", --max-age, 20h, --prune, --keep, "14", --yes]
+              command: [pytikv, backups, "s3://backups/shop/nightly", --max-age, 20h, --prune, --keep, "14", --yes]
               envFrom: *credentials

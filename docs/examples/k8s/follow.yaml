@@ -23,10 +23,10 @@ spec:
       containers:
         - name: follow
           image: registry.example.com/orders-app:1    # with pytikv[cli,k8s,s3,metrics]
-          command: [pytikv, backup, "$(FOLDER)", --follow, --kind, txn, --rate, 20MB, --metrics, "0.0.0.0:9464"]
+          command: [pytikv, backup, "$(FOLDER)", --follow, --hand-over, --kind, txn, --rate, 20MB, --metrics, "0.0.0.0:9464"]
           env:
             - {name: PYTIKV_URL, value: "k8s://shop/orders"}
-            - {name: FOLDER, value: "s3://backups/shop/2026-W52"}
+            - {name: FOLDER, value: "s3://backups/shop/logs/2026-W52"}
           envFrom:
             - secretRef: {name: backup-s3}
           startupProbe:                 # succeeds when the full backup is complete and the log has caught up

@@ -12,7 +12,11 @@ from __future__ import annotations
 from pytikv.errors import ConfigError
 
 try:
-    from pytikv.backup.copying import copy
+    from pytikv.backup.commands.copy import copy
+    from pytikv.backup.commands.listing import list_backups, prune_backups
+    from pytikv.backup.commands.restore import restore
+    from pytikv.backup.commands.save import backup
+    from pytikv.backup.commands.verify import verify
     from pytikv.backup.errors import (
         BackupDamaged,
         BackupError,
@@ -25,11 +29,9 @@ try:
     )
     from pytikv.backup.follow_options import Follow
     from pytikv.backup.job import Report
-    from pytikv.backup.listing import BackupInfo, list_backups, prune_backups
-    from pytikv.backup.markers import Unfinished, unfinished
-    from pytikv.backup.restoring import restore
-    from pytikv.backup.saving import backup
-    from pytikv.backup.verifying import verify
+    from pytikv.backup.listing import BackupInfo
+    from pytikv.backup.markers import Unfinished
+    from pytikv.backup.store.marking import unfinished
 except ModuleNotFoundError as error:
     if error.name not in ("fsspec", "msgspec", "zstandard"):
         raise

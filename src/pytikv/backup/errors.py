@@ -17,13 +17,14 @@ class BackupDamaged(BackupError):
 
 
 class PartsLost(BackupDamaged):
-    """A restore with `skip_damaged` has finished without some parts.
+    """A restore with `skip_damaged` has finished without some files.
 
     Attributes:
         lost: The ranges that were not restored, each with `kind`, `start` and `end`.
         tables: The names of the tables that have lost keys.
         problems: What is wrong with each file.
         pairs: The number of pairs that were restored.
+        unknown: What else the result may lack, because a manifest or a file of the log is damaged.
     """
 
     outcome = Outcome.UNDETERMINED
@@ -36,16 +37,18 @@ class PartsLost(BackupDamaged):
         tables: Sequence[str] = (),
         problems: Sequence[str] = (),
         pairs: int = 0,
+        unknown: Sequence[str] = (),
     ) -> None:
         super().__init__(message)
         self.lost = list(lost)
         self.tables = list(tables)
         self.problems = list(problems)
         self.pairs = pairs
+        self.unknown = list(unknown)
 
 
 class ChangesLost(BackupError):
-    """A follower cannot go on without a gap, because of garbage collection or a range delete. It must begin anew."""
+    """A follower cannot go on without a gap, for example after garbage collection. It must begin anew."""
 
 
 class Paused(BackupError):

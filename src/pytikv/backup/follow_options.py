@@ -19,6 +19,8 @@ class Follow:
             256 times as much.
         api_v1: Allow a source with API v1, where a raw put into a watched region can crash TiKV.
         any_version: Allow the versions of TiKV that a watch can crash, for builds that have the fix.
+        hand_over: For `backup`: if a newer log in a folder beside this one is running at the stop, end this log for
+            good, so that it no longer holds back garbage collection.
     """
 
     hold_gc: float = 86_400.0
@@ -27,6 +29,7 @@ class Follow:
     any_version: bool = False
     is_stopped: bool = dataclasses.field(default=False, init=False)
     is_paused: bool = dataclasses.field(default=False, init=False)
+    hand_over: bool = False
 
     def __post_init__(self) -> None:
         if check_seconds("hold_gc", self.hold_gc, high=MAX_BARRIER_TTL_S) < 1:
@@ -34,6 +37,7 @@ class Follow:
         check_count("buffer_bytes", self.buffer_bytes, low=MIN_BUFFER_BYTES)
         check_flag("api_v1", self.api_v1)
         check_flag("any_version", self.any_version)
+        check_flag("hand_over", self.hand_over)
 
     def stop(self) -> None:
         """Let the call return when it has all commits up to now. Any thread or signal handler may call this."""

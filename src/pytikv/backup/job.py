@@ -12,7 +12,7 @@ from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
 from typing import Final, NamedTuple, TypeVar
 
 from pytikv._pickles import loads_older_pickles
-from pytikv.backup.parts import Part
+from pytikv.backup.format.parts import Part
 from pytikv.backup.spans import Kind, Span
 from pytikv.client.arguments import check_count
 from pytikv.errors import InvalidArgument, WrongType
@@ -20,7 +20,6 @@ from pytikv.types import Timestamp
 
 T = TypeVar("T")
 
-JOBS: Final = 4
 STEP_EVERY_S: Final = 1.0
 
 _ESTIMATE_FROM: Final = 0.01

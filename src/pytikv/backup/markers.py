@@ -1,47 +1,70 @@
-"""The mark that a restore or a copy keeps in its target until the run is finished.
+"""The mark that a restore or a copy keeps in its target until the run is finished, and its states. No I/O.
 
-A marker is one pair under a reserved prefix. The marker says where the data comes from and which spans are written. The
-pair is transactional, except in a store that has only raw data.
-
-The marker also names the one run that may write. Each transaction of a run reads the marker and locks a *lane*, a key
-without a value. A run that takes over changes the marker and then locks all lanes, so no transaction of the earlier run
-can commit afterwards. There are many lanes, because jobs that locked the marker itself would conflict with each other.
+A marker says where the data comes from, which spans are written, and which run may write. `store/marking.py` stores it.
 """
 
 from __future__ import annotations
 
+import enum
 import hashlib
-import queue
-from collections.abc import Callable, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from pytikv.backup.errors import BackupError, TakenOver
-from pytikv.backup.spans import KINDS, Kind, Span
-from pytikv.backup.stores import Store, check_kind, is_missing, open_store, patiently
-from pytikv.calls.current import deadline
+from pytikv.backup.spans import KINDS, Span
 from pytikv.client.arguments import prefix_end
-from pytikv.client.base import ConnectTarget
-from pytikv.client.txn.blocking import Transaction
-from pytikv.client.txn.option_types import TransactionOptions
-from pytikv.client.txn.restores import RECORD_PREFIX, RESERVED_PREFIX, encode_record, last_restore
-from pytikv.client.watch.changes import RESTORE_SOURCE
-from pytikv.errors import Outcome, TikvError, format_key
-from pytikv.settings.url import parse_target
-
-T = TypeVar("T")
+from pytikv.client.txn.restores import RESERVED_PREFIX
 
 MARKER_PREFIX: Final = RESERVED_PREFIX
 RESERVED: Final = [Span(kind, MARKER_PREFIX, prefix_end(MARKER_PREFIX)) for kind in KINDS]
-RAW_LEASE_S: Final = 10.0
-"""Raw writes cannot depend on the marker. A run sends them for at most so long after it has read the marker."""
+_MAX_PREFIXES: Final = 100
+"""Each step of a follower writes the marker, so it must stay small."""
 
-_LANES: Final = 64
-_MAX_ENTRY_BYTES: Final = 1 << 25
-_MAX_TXN_BYTES: Final = 1 << 40
-"""Blocks and steps have their own limits."""
+
+class State(enum.Enum):
+    """Where a run stands."""
+
+    ABSENT = "there is no marker"
+    DELETING = "the run deletes what is in its way, so no other run can continue it"
+    WRITING = "the run writes its spans, or was killed while it did"
+    STOPPED = "the run has failed, and none of its writes is still on its way"
+    FOLLOWING = "the spans are written, and a follower applies the later commits"
+
+
+class Event(enum.Enum):
+    """What a run does to a marker."""
+
+    CLAIM = enum.auto()
+    CLEAR = enum.auto()
+    TAKE_OVER = enum.auto()
+    DISCARD = enum.auto()
+    STOP = enum.auto()
+    FOLLOW = enum.auto()
+    FINISH = enum.auto()
+    WITHDRAW = enum.auto()
+
+
+TRANSITIONS: Final = {
+    (State.ABSENT, Event.CLAIM): State.WRITING,
+    (State.ABSENT, Event.CLEAR): State.DELETING,
+    (State.DELETING, Event.CLAIM): State.WRITING,
+    (State.DELETING, Event.DISCARD): State.DELETING,
+    (State.DELETING, Event.WITHDRAW): State.ABSENT,
+    (State.WRITING, Event.TAKE_OVER): State.WRITING,
+    (State.WRITING, Event.DISCARD): State.DELETING,
+    (State.WRITING, Event.STOP): State.STOPPED,
+    (State.WRITING, Event.FOLLOW): State.FOLLOWING,
+    (State.WRITING, Event.FINISH): State.ABSENT,
+    (State.WRITING, Event.WITHDRAW): State.ABSENT,
+    (State.STOPPED, Event.TAKE_OVER): State.WRITING,
+    (State.STOPPED, Event.DISCARD): State.DELETING,
+    (State.FOLLOWING, Event.TAKE_OVER): State.FOLLOWING,
+    (State.FOLLOWING, Event.DISCARD): State.DELETING,
+    (State.FOLLOWING, Event.FINISH): State.ABSENT,
+}
+"""Every change of a marker, apart from the progress that a run saves within a state."""
 
 
 class Unfinished(msgspec.Struct, frozen=True):
@@ -75,6 +98,9 @@ class Unfinished(msgspec.Struct, frozen=True):
     is_stopped: bool = False
     follows: bool = False
     position: int | None = None
+    # Only a copy that follows stores these.
+    last_commit: int | UnsetType = UNSET
+    table_prefixes: list[bytes] | UnsetType = UNSET
 
     def __str__(self) -> str:
         what = [f"table {name!r}" for name in self.tables] or map(str, self.spans)
@@ -83,11 +109,11 @@ class Unfinished(msgspec.Struct, frozen=True):
     @property
     def advice(self) -> str:
         """How to get rid of the marker."""
-        if self.identity and self.follows:
+        if state_of(self) is State.DELETING:
+            return f"it was stopped while it deleted keys, so run that {self.operation} again with --start-over"
+        if self.follows:
             return "run that copy with --follow unless it still runs, and finish it with Ctrl-C or SIGTERM"
-        if self.identity:
-            return f"run that {self.operation} again to finish it"
-        return f"it was stopped while it deleted keys, so run that {self.operation} again with --start-over"
+        return f"run that {self.operation} again to finish it"
 
     @property
     def key(self) -> bytes:
@@ -95,173 +121,40 @@ class Unfinished(msgspec.Struct, frozen=True):
         return MARKER_PREFIX + hashlib.sha256(msgspec.json.encode(self.spans)).hexdigest()[:16].encode()
 
 
-class Markers:
-    """The markers of a store that concern `spans`. Methods that take a marker raise TakenOver unless its run has it."""
-
-    def __init__(self, store: Store, spans: Sequence[Span]) -> None:
-        self._store = store
-        self._spans = spans
-        self._kind: Kind = "txn" if store.holds_both else spans[0].kind
-        self._lanes: queue.SimpleQueue[int] = queue.SimpleQueue()
-        for lane in range(_LANES):
-            self._lanes.put(lane)
-
-    def find(self, ts: int | None = None) -> list[Unfinished]:
-        """Return the markers whose spans overlap ours, as of `ts` (None: now)."""
-        view = self._store.view(self._kind, ts)
-        found = [self._decode(*pair) for pair in patiently(lambda: list(view.scan_prefix(MARKER_PREFIX)))]
-        return [each for each in found if any(span.overlaps(ours) for span in each.spans for ours in self._spans)]
-
-    def _decode(self, key: bytes, value: bytes) -> Unfinished:
-        try:
-            return msgspec.json.decode(value, type=Unfinished)
-        except ValueError as error:
-            raise BackupError(
-                f"the reserved key {format_key(key)} in {self._store} is no marker ({error}): delete that key"
-            ) from None
-
-    def _require(self, present: bytes | None, *allowed: Unfinished | None) -> None:
-        run = None if present is None else self._decode(MARKER_PREFIX, present).run
-        if run not in [marker and marker.run for marker in allowed]:
-            raise TakenOver(f"another restore or copy has taken over this range of {self._store}")
-
-    def check(self, marker: Unfinished) -> None:
-        """Raise TakenOver unless the marker's run has it now."""
-        self._require(patiently(lambda: self._store.view(self._kind).get(marker.key)), marker)
-
-    def last_restore(self) -> int:
-        """Return the timestamp of the newest record that concerns our spans, or 0."""
-        ranges = [(span.start, span.end) for span in self._spans if span.kind == "txn"]
-        if not ranges:
-            return 0
-        snapshot = patiently(self._store.txn.snapshot)
-        return patiently(lambda: snapshot._rt.run(last_restore(snapshot._core, ranges)))
-
-    def replace(self, old: Unfinished | None, new: Unfinished) -> None:
-        """Write a marker in place of `old`. If that belongs to another run, none of its transactions commits later."""
-
-        def swap(txn: Transaction) -> None:
-            # After a lost response, the next attempt finds the new marker.
-            self._require(txn.get(new.key), old, new)
-            txn.put(new.key, value)
-
-        def swap_raw() -> None:
-            present = self._store.raw.get(new.key)
-            self._require(present, old, new)
-            while (found := self._store.raw.compare_and_swap(new.key, present, value).previous) != present:
-                self._require(present := found, old, new)
-
-        value = msgspec.json.encode(new)
-        if self._kind == "raw":
-            return patiently(swap_raw)
-        patiently(lambda: self._store.txn.run(swap))
-        if old is not None and old.run != new.run:
-            lanes = [_lane_key(old, lane) for lane in range(_LANES)]
-            patiently(lambda: self._store.txn.run(lambda txn: txn.lock_keys(lanes)))
-
-    def take(self, old: Unfinished, run: str) -> Unfinished:
-        """Give a transactional marker to `run`, and return it with what the earlier run has written up to then."""
-
-        def swap(txn: Transaction) -> Unfinished:
-            self._require(present := txn.get(old.key), old, replace(old, run=run))
-            new = replace(self._decode(old.key, present or b""), run=run)
-            txn.put(new.key, msgspec.json.encode(new))
-            return new
-
-        return patiently(lambda: self._store.txn.run(swap))
-
-    def put(self, txn: Transaction, marker: Unfinished) -> None:
-        """Write a marker in a transaction, which then commits only while the marker is ours."""
-        self._require(txn.get(marker.key), marker)
-        txn.put(marker.key, msgspec.json.encode(marker))
-
-    def transact(self, marker: Unfinished, work: Callable[[Transaction], T]) -> T:
-        """Call `work` in a transaction that commits only while the marker is ours. `work` may be repeated."""
-
-        def fenced(txn: Transaction) -> T:
-            self._require(txn.get(marker.key), marker)
-            result = work(txn)
-            txn.lock_keys([_lane_key(marker, lane)])
-            return result
-
-        lane = self._lanes.get()
-        try:
-            return patiently(lambda: self._store.txn.run(fenced, **write_options()))
-        finally:
-            self._lanes.put(lane)
-
-    def guard(self, marker: Unfinished, write: Callable[[], T]) -> T:
-        """Call `write`, which changes raw keys, within `RAW_LEASE_S` after a check of the marker. May repeat it."""
-
-        def attempt() -> T:
-            with deadline(RAW_LEASE_S):
-                self.check(marker)
-                return write()
-
-        return patiently(attempt)
-
-    def record(self, marker: Unfinished) -> None:
-        """Leave the record that the marker's transactional spans are being written."""
-        if self._kind == "txn":
-            self.transact(marker, lambda txn: _put_record(txn, marker))
-
-    def remove(self, marker: Unfinished, *, has_written: bool = True) -> None:
-        """Delete a marker, and leave the record that its spans were written until now."""
-        allowed: list[Unfinished | None] = [marker]
-
-        def delete(txn: Transaction) -> None:
-            self._require(txn.get(marker.key), *allowed)
-            txn.delete(marker.key)
-            if has_written:
-                _put_record(txn, marker)
-
-        def attempt() -> None:
-            try:
-                if self._kind == "txn":
-                    return self._store.txn.run(delete)
-                with deadline(RAW_LEASE_S):
-                    self._require(self._store.raw.get(marker.key), *allowed)
-                    self._store.raw.delete(marker.key)
-            except TikvError as error:
-                # After a lost response, the next attempt may find no marker.
-                if error.outcome is Outcome.UNDETERMINED:
-                    allowed.append(None)
-                raise
-
-        patiently(attempt)
+def state_of(marker: Unfinished | None) -> State:
+    """Return the state that the stored fields stand for."""
+    if marker is None:
+        return State.ABSENT
+    if not marker.identity:
+        return State.DELETING
+    if marker.position is not None:
+        return State.FOLLOWING
+    if marker.is_stopped:
+        return State.STOPPED
+    return State.WRITING
 
 
-def write_options() -> TransactionOptions:
-    """Return the options of the transactions that write the pairs of a run."""
-    return {"max_entry_bytes": _MAX_ENTRY_BYTES, "max_txn_bytes": _MAX_TXN_BYTES, "txn_source": RESTORE_SOURCE}
+def next_state(marker: Unfinished | None, event: Event) -> State:
+    """Look up a transition. One that the table lacks is a bug."""
+    state = state_of(marker)
+    if (state, event) not in TRANSITIONS:
+        raise AssertionError(f"a marker in the state {state.name} has no transition for {event.name}")
+    return TRANSITIONS[state, event]
 
 
-def _lane_key(marker: Unfinished, lane: int) -> bytes:
-    return marker.key + b"/%02d" % lane
+def in_state(marker: Unfinished, state: State) -> Unfinished:
+    """Return a marker with the stored fields that stand for a state."""
+    if state is State.DELETING:
+        # No release continues from a marker without an identity.
+        return replace(marker, identity="", done=[], is_stopped=False, position=None)
+    if state is State.FOLLOWING:
+        return replace(marker, position=marker.position or marker.ts, is_stopped=False)
+    return replace(marker, is_stopped=state is State.STOPPED)
 
 
-def _put_record(txn: Transaction, marker: Unfinished) -> None:
-    if ranges := [(span.start, span.end) for span in marker.spans if span.kind == "txn"]:
-        key = RECORD_PREFIX + marker.key.removeprefix(MARKER_PREFIX)
-        txn.put(key, encode_record(marker.operation, ranges, txn.start_ts))
-
-
-def unfinished(store: ConnectTarget, *, kind: Kind | None = None) -> list[Unfinished]:
-    """Return the restores and copies into a store that have not finished. A service can check this when it starts.
-
-    Args:
-        store: A URL or an open client. An embedded store that does not exist yet has none, and is not created.
-        kind: Only those that write "txn" or "raw" data.
-    """
-    check_kind(kind)
-    if isinstance(store, str) and (parse_target(store).is_private or is_missing(store)):
-        return []
-    with open_store(store, must_exist=True) as opened:
-        if opened.holds_both:
-            return Markers(opened, [Span(each, b"", b"") for each in opened.kinds_to_read(kind)]).find()
-        if kind is None and isinstance(store, str):
-            # With API v1, a marker has the kind of its data. A store with TTL has no transactions.
-            kinds: Sequence[Kind] = ["raw"] if opened.has_ttl() else KINDS
-        else:
-            kinds = opened.kinds_to_read(kind)
-        return [marker for each in kinds for marker in Markers(opened, [Span(each, b"", b"")]).find()]
+def with_prefixes(marker: Unfinished, prefixes: set[bytes]) -> Unfinished:
+    """Return a marker that also knows these prefixes of tables, if it knows all earlier ones and has room."""
+    if marker.table_prefixes is UNSET or prefixes.issubset(marker.table_prefixes):
+        return marker
+    known = sorted(prefixes.union(marker.table_prefixes))
+    return replace(marker, table_prefixes=known if len(known) <= _MAX_PREFIXES else UNSET)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from itertools import pairwise
 from typing import Final, Literal
 
 import msgspec
@@ -75,3 +76,21 @@ def chosen_range(prefix: bytes | None, start: bytes | None, end: bytes | None) -
     if high and low >= high:
         raise InvalidArgument(f"the start {format_key(low)} is not below the end {format_key(high)}")
     return KeyRange(low, high)
+
+
+def check_kind(kind: Kind | None) -> None:
+    """Raise InvalidArgument unless `kind` is None or the name of a kind."""
+    if kind is not None and kind not in KINDS:
+        raise InvalidArgument(f"kind must be 'txn' or 'raw', not {kind!r}")
+
+
+def pieces(spans: Sequence[Span]) -> list[Span]:
+    """Cut spans at each other's bounds. Each piece lies wholly inside or wholly outside each of them."""
+    found = []
+    for kind in KINDS:
+        own = [span for span in spans if span.kind == kind]
+        starts = sorted({span.start for span in own} | {span.end for span in own if span.end})
+        for start, end in pairwise([*starts, b""]):
+            if any(span.contains(start) for span in own):
+                found.append(Span(kind, start, end))
+    return found

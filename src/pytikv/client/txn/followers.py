@@ -1,4 +1,4 @@
-"""The notes that followers keep in their source. `docs/reference/followers.md` describes their format.
+"""The notes that followers keep in their source. `docs/reference/backup.md` describes their format.
 
 A follower (`backup --follow`, `copy --follow`) gets no change for a range delete. So a range delete first removes the
 notes of the followers of its range, and a follower passes changes on only while its note exists.
@@ -28,7 +28,7 @@ class Note(NamedTuple):
     """Says that `[start, end)` is followed from the timestamp `since`.
 
     `run` names the process that may do so. `series` is the same for the logs that can replace each other, and `name`
-    tells their folders apart.
+    tells their folders apart. The follower has passed on no commit after `reached`.
     """
 
     start: bytes
@@ -37,6 +37,7 @@ class Note(NamedTuple):
     run: str = ""
     series: str = ""
     name: str = ""
+    reached: int = 0
 
     def encode(self) -> bytes:
         """Return the value of the note's key."""
@@ -51,7 +52,9 @@ def decode_note(key: bytes, value: bytes) -> Note:
     try:
         fields = json.loads(value)["follower"]
         start, end = base64.b64decode(fields["start"]), base64.b64decode(fields["end"])
-        return Note(start, end, int(fields["since"]), fields["run"], fields["series"], fields["name"])
+        # The notes of earlier releases do not say what they have reached.
+        reached = int(fields.get("reached", 0))
+        return Note(start, end, int(fields["since"]), fields["run"], fields["series"], fields["name"], reached)
     except (ValueError, TypeError, KeyError):
         raise StorageError(f"the reserved key {format_key(key)} is no note of a follower: delete it") from None
 

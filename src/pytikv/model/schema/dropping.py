@@ -13,7 +13,7 @@ A table is created by its first use, so a program that goes on using it creates 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Any
 
 from pytikv.client.txn.access import backend_of
@@ -29,7 +29,7 @@ from pytikv.model.storage.text_layout import overlap
 from pytikv.model.storage.tuples import prefix_range
 from pytikv.model.storage.walk import Found, OnProgress, repeatable, walk
 
-__all__ = ["drop_table"]
+__all__ = ["drop_table", "shared_entries"]
 
 
 async def drop_table(db: AsyncTransactionClient, rows: Rows[Any], on_progress: OnProgress | None = None) -> int | None:
@@ -38,6 +38,17 @@ async def drop_table(db: AsyncTransactionClient, rows: Rows[Any], on_progress: O
     Raises SchemaError if a program uses the table meanwhile. The sequence of its ids stays, since others may share it.
     """
     return await _Drop(db, rows).run(on_progress)
+
+
+async def shared_entries(db: AsyncTransactionClient, place: Place, indexes: Collection[str]) -> tuple[str, str] | None:
+    """Return one of `indexes` whose text keys lie among those of an index of another table, and that table's name."""
+    head = place.prefix + TEXT_CATALOGS
+    async for key, value in (await db.snapshot()).scan(*prefix_range(head)):
+        others = CatalogRow.decode(value).indexes if key != place.catalog_key and is_catalog(value) else {}
+        for index in indexes:
+            if not marked_version(index) and any(overlap(index, other) for other in others):
+                return index, key.removeprefix(head).decode()
+    return None
 
 
 def _live_indexes(row: CatalogRow) -> dict[str, str]:
@@ -85,16 +96,14 @@ class _Drop:
         """Raise SchemaError if the entries of a table with text keys lie among those of another table."""
         if not self._place.is_text:
             return
-        catalog, head = (await self._footprint()).catalog, self._place.prefix + TEXT_CATALOGS
+        catalog = (await self._footprint()).catalog
         own = self._declared if catalog is None else CatalogRow.decode(catalog).indexes
-        async for key, value in (await self._db.snapshot()).scan(*prefix_range(head)):
-            others = CatalogRow.decode(value).indexes if key != self._catalog_key and is_catalog(value) else {}
-            for index in own:
-                if not marked_version(index) and any(overlap(index, other) for other in others):
-                    raise SchemaError(
-                        f"table {self._place.name!r} was not dropped: text keys cannot distinguish its index {index!r} "
-                        f"from one of table {key.removeprefix(head).decode()!r}. truncate deletes its rows"
-                    )
+        if (shared := await shared_entries(self._db, self._place, own)) is not None:
+            index, other = shared
+            raise SchemaError(
+                f"table {self._place.name!r} was not dropped: text keys cannot distinguish its index {index!r} "
+                f"from one of table {other!r}. truncate deletes its rows"
+            )
 
     async def _delete_rows(self, txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
         for key, _ in found:

@@ -30,6 +30,8 @@ from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.writes import read_to_write
 from pytikv.model.schema.builds import Build
 from pytikv.model.schema.checks import CheckReport, Problem
+from pytikv.model.schema.dropping import shared_entries
+from pytikv.model.schema.footprint import Place
 from pytikv.model.schema.job_records import note_position, revise
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.walk import BATCH, Found, OnProgress, Pace, Progress, Walk, repeatable, walk
@@ -229,6 +231,13 @@ class Maintenance(Generic[R]):
             )
         check_count("batch", batch, low=1, high=10_240)
         entries = self._layout.index_range(name)
+        place = Place(table, self._rows.schema.prefix, self._rows.schema.is_text)
+        # Text keys of entries do not name their table. A restored copy, for one, has the original's index names.
+        if place.is_text and (shared := await shared_entries(db, place, [name])) is not None:
+            raise SchemaError(
+                f"index {name!r} of table {table!r} was not dropped: its text keys are those of an index of table "
+                f"{shared[1]!r}, which would lose its entries"
+            )
 
         async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
             if name in (await self._catalog.read(txn)).live():

@@ -84,6 +84,10 @@ class Store(ABC):
     def load(self, pairs: Iterable[tuple[bytes, bytes]]) -> Steps[None]:
         """Write many records."""
 
+    @abstractmethod
+    def clear(self, prefix: bytes) -> Steps[None]:
+        """Delete all records whose key begins with `prefix`."""
+
     def read(self, key: bytes) -> Steps[Codes]:
         if (yield self.snapshot().get(key)) is None:
             raise Missing
@@ -97,10 +101,6 @@ class Store(ABC):
     def read_all(self, start: bytes, end: bytes) -> Steps[list[tuple[bytes, bytes]]]:
         found: list[tuple[bytes, bytes]] = yield self.collect(self.snapshot().scan(start, end))
         return found
-
-    def clear(self, prefix: bytes) -> Steps[None]:
-        """Delete all records whose key begins with `prefix`."""
-        yield self._client.delete_range(prefix, prefix_end(prefix))
 
 
 class RawStore(Store):
@@ -132,6 +132,9 @@ class RawStore(Store):
     def load(self, pairs: Iterable[tuple[bytes, bytes]]) -> Steps[None]:
         for batch in _batches(pairs):
             yield self._client.batch_put(batch)
+
+    def clear(self, prefix: bytes) -> Steps[None]:
+        yield self._client.delete_range(prefix, prefix_end(prefix))
 
 
 class TxnStore(Store):
@@ -179,6 +182,17 @@ class TxnStore(Store):
     def load(self, pairs: Iterable[tuple[bytes, bytes]]) -> Steps[None]:
         for batch in _batches(pairs):
             yield from self.change({}, batch)
+
+    def clear(self, prefix: bytes) -> Steps[None]:
+        # A range delete would end the log and the copy of everyone who follows the keyspace.
+        def delete(txn: Any) -> Steps[None]:
+            yield txn.batch_delete(keys)
+
+        start, end = prefix, prefix_end(prefix)
+        while found := (yield self.collect(self.snapshot().scan(start, end, limit=_LOAD_KEYS, keys_only=True))):
+            keys = [key for key, _ in found]
+            yield from self.transact(delete)
+            start = keys[-1] + b"\0"
 
 
 def _batches(pairs: Iterable[tuple[bytes, bytes]]) -> Iterator[dict[bytes, bytes]]:

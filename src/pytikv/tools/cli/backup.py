@@ -21,6 +21,7 @@ from pytikv.tools.cli.backup_runs import (
     log_moment,
     moment,
     running,
+    scope_of,
     summarize,
 )
 from pytikv.tools.cli.failures import FAILED
@@ -28,7 +29,9 @@ from pytikv.tools.cli.following import (
     AnyVersionOption,
     ApiV1Option,
     BufferOption,
+    FollowFlags,
     FollowOption,
+    HandOverOption,
     HoldGcOption,
     MetricsOption,
     following,
@@ -68,22 +71,29 @@ def backup(
     api_v1: ApiV1Option = False,
     any_version: AnyVersionOption = False,
     metrics: MetricsOption = None,
+    hand_over: HandOverOption = False,
 ) -> None:
     """Save a keyspace while programs use it: transactional data at one timestamp, raw data with its expiry times.
 
     The same command continues an interrupted backup. With --follow, it then writes all commits into a log, for
     `restore --to`. Ctrl-C or SIGTERM catches up to that moment, and the same command continues the log.
     """
-    import pytikv.backup
+    from pytikv.backup.commands.save import run_backup
+    from pytikv.backup.plan.requests import BackupRequest
 
-    past = None if at is None else moment("--at", at)
-    with (
-        following(follow, hold_gc, buffer_bytes, api_v1, any_version, metrics) as how,
-        running("backup", prefix, start, end, kind, rate, jobs, as_json=as_json) as options,
-    ):
-        report = pytikv.backup.backup(
-            url, destination, start_over=start_over, at=past, encrypt_to=encrypt_to, follow=how, **options
+    with following(FollowFlags(follow, hold_gc, buffer_bytes, api_v1, any_version, metrics, hand_over)) as how:
+        request = BackupRequest(
+            store=url,
+            destination=destination,
+            scope=scope_of(prefix, start, end, None if kind == "auto" else kind, rate, jobs),
+            guesses_kind=kind == "auto",
+            start_over=start_over,
+            at=None if at is None else moment("--at", at),
+            encrypt_to=encrypt_to,
+            follow=how,
         )
+        with running("backup", as_json=as_json) as on_progress:
+            report = run_backup(request, on_progress)
     summarize("saved", report, as_json=as_json)
 
 
@@ -110,14 +120,22 @@ def verify(
     With the URL of a store in place of the folder, it compares the copy --against with that store, even while the
     copy follows.
     """
-    import pytikv.backup
+    from pytikv.backup import VerifyFailed
+    from pytikv.backup.commands.verify import run_verify
+    from pytikv.backup.plan.requests import VerifyRequest
 
+    request = VerifyRequest(
+        source=source,
+        against=against,
+        scope=scope_of(prefix, start, end, kind, rate, jobs),
+        same_ts=same_ts,
+        identity=identity,
+        to=log_moment(to),
+    )
     try:
-        with running("verify", prefix, start, end, kind, rate, jobs, as_json=as_json) as options:
-            report = pytikv.backup.verify(
-                source, against, same_ts=same_ts, identity=identity, to=log_moment(to), **options
-            )
-    except pytikv.backup.VerifyFailed as error:
+        with running("verify", as_json=as_json) as on_progress:
+            report = run_verify(request, on_progress)
+    except VerifyFailed as error:
         if as_json:
             output.print_json({"problem_count": error.count, "problems": error.problems})
         else:
@@ -131,10 +149,10 @@ def verify(
 def register(app: typer.Typer) -> None:
     examples: dict[Callable[..., None], list[str]] = {
         backup: [
-            "pytikv backup s3://backups/shop/2026-12-25 --rate 20MB",
+            "pytikv backup s3://backups/shop/nightly/2026-12-25 --rate 20MB",
             "pytikv backup /mnt/nightly --kind txn",
             "pytikv backup before-the-delete --at 5m",
-            "pytikv backup s3://backups/shop/week-52 --follow",
+            "pytikv backup s3://backups/shop/logs/week-52 --follow",
         ],
         verify: [
             "pytikv verify /mnt/nightly",

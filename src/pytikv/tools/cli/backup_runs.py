@@ -7,6 +7,7 @@ import dataclasses
 import datetime
 import json
 import logging
+import os
 import re
 import sys
 import time
@@ -17,15 +18,18 @@ import typer
 
 from pytikv.errors import Outcome, TikvError
 from pytikv.tools.cli import output
-from pytikv.tools.cli.failures import USAGE, Failure
+from pytikv.tools.cli.failures import USAGE, WANTS_JSON, Failure
 from pytikv.transfer.escape import unescape
 
 if TYPE_CHECKING:
     from pytikv.backup import Report
+    from pytikv.backup.plan.requests import Scope
+    from pytikv.backup.spans import Kind
 
 _LOG_EVERY_S: Final = 10.0
 _UNITS_S: Final = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 _DURATION: Final = re.compile(r"([0-9]{1,9}(?:\.[0-9]+)?)([smhd])")
+_LISTED_TIME: Final = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2} [0-9]{2}:[0-9]{2}:[0-9]{2}")
 _RATE: Final = re.compile(r"(\d+(?:\.\d+)?) ?(?:([kmg])(i?))?b?(?:/s)?", re.IGNORECASE)
 
 SourceArgument = Annotated[str, typer.Argument(help="Folder of the backup: a path or a URL.", show_default=False)]
@@ -52,22 +56,41 @@ StartOverOption = Annotated[
 ]
 
 
+def scope_of(
+    prefix: str | None, start: str | None, end: str | None, kind: Kind | None, rate: str | None, jobs: int
+) -> Scope:
+    """Read the options that all four commands share."""
+    from pytikv.backup.plan.requests import Scope
+
+    limit = None if rate is None else _rate(rate)
+    return Scope(prefix=_key(prefix), start=_key(start), end=_key(end), kind=kind, rate=limit, jobs=jobs)
+
+
+def _key(text: str | None) -> bytes | None:
+    return None if text is None else unescape(text)
+
+
 @contextlib.contextmanager
-def running(
-    name: str,
-    prefix: str | None,
-    start: str | None,
-    end: str | None,
-    kind: str | None,
-    rate: str | None,
-    jobs: int,
-    *,
-    as_json: bool,
-) -> Iterator[dict[str, Any]]:
-    """Show progress during the block, which gets the arguments that all four functions share."""
-    keys = {"prefix": prefix, "start": start, "end": end}
-    options: dict[str, Any] = {option: unescape(text) for option, text in keys.items() if text is not None}
-    options |= {"kind": kind, "jobs": jobs, "rate": None if rate is None else _rate(rate)}
+def unless_unread() -> Iterator[None]:
+    """Let the block's output get lost if its reader is gone.
+
+    Ctrl-C on `pytikv copy --follow | tee` ends `tee` first. The copy must still finish, and its exit code must say so.
+    """
+    try:
+        yield
+    except BrokenPipeError:
+        for stream in (sys.stdout, sys.stderr):
+            try:
+                stream.flush()
+            except BrokenPipeError:
+                # Python would try again at the exit, and change the exit code.
+                with open(os.devnull, "wb") as nowhere:
+                    os.dup2(nowhere.fileno(), stream.fileno())
+
+
+@contextlib.contextmanager
+def running(name: str, *, as_json: bool) -> Iterator[Callable[[Report], None]]:
+    """Show warnings during the block, and the progress that it reports to the function that it gets."""
     with _showing_warnings(as_json=as_json), output.progress(known=False, logs=False) as bar:
         task = bar.add_task(name, total=None, detail="")
 
@@ -75,7 +98,7 @@ def running(
             bar.update(task, detail=_progress(report))
 
         try:
-            yield options | {"on_progress": _logger(name, as_json=as_json) if bar.disable else draw}
+            yield _logger(name, as_json=as_json) if bar.disable else draw
         except TikvError as error:
             # Unlike other writes with an unknown outcome, these are safe to repeat.
             if error.outcome is Outcome.UNDETERMINED and (notes := getattr(error, "__notes__", None)):
@@ -90,7 +113,8 @@ def _showing_warnings(*, as_json: bool) -> Iterator[None]:
     class Printer(logging.Handler):
         def emit(self, record: logging.LogRecord) -> None:
             text = record.getMessage()
-            output.note(json.dumps({"warning": text}) if as_json else f"warning: {text}")
+            with unless_unread():
+                output.note(json.dumps({"warning": text}) if as_json else f"warning: {text}")
 
     logger, printer = logging.getLogger("pytikv.backup"), Printer(logging.WARNING)
     logger.addHandler(printer)
@@ -124,7 +148,16 @@ def moment(option: str, text: str) -> int | datetime.datetime:
 
 def log_moment(text: str | None) -> int | datetime.datetime | Literal["latest"] | None:
     """Read the value of --to."""
-    return None if text is None else "latest" if text == "latest" else moment("--to", text)
+    if text is None:
+        return None
+    if text == "latest":
+        return "latest"
+    if _LISTED_TIME.fullmatch(text):
+        # A time without a zone is refused in any other form. This one may be a local time too, so say how it is read.
+        warning = f"--to {text} is read as UTC, as `pytikv backups` prints it"
+        output.note(json.dumps({"warning": warning}) if WANTS_JSON.get() else f"warning: {warning}")
+        text += " UTC"
+    return moment("--to", text)
 
 
 def _rate(text: str) -> float:
@@ -143,8 +176,9 @@ def _logger(name: str, *, as_json: bool) -> Callable[[Report], None]:
         nonlocal due, follows
         if time.monotonic() >= due or follows != (report.lag is not None):
             due, follows = time.monotonic() + _LOG_EVERY_S, report.lag is not None
-            output.note(json.dumps({"progress": _record(report)}) if as_json else f"{name}: {_progress(report)}")
-            sys.stderr.flush()
+            with unless_unread():
+                output.note(json.dumps({"progress": _record(report)}) if as_json else f"{name}: {_progress(report)}")
+                sys.stderr.flush()
 
     return log
 
@@ -174,9 +208,14 @@ def _record(report: Report) -> dict[str, Any]:
 
 
 def summarize(verb: str, report: Report, *, as_json: bool) -> None:
-    if as_json:
-        output.print_json(_record(report))
-        return
+    with unless_unread():
+        if as_json:
+            output.print_json(_record(report))
+        else:
+            _print_summary(verb, report)
+
+
+def _print_summary(verb: str, report: Report) -> None:
     pairs = f"{report.txn_pairs:,} transactional and {report.raw_pairs:,} raw pairs"
     # The time of a follower says nothing about its speed.
     speed = f" in {report.seconds:.1f} s, {size_text(report.rate)}/s" if report.lag is None else ""

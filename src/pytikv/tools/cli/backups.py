@@ -118,7 +118,7 @@ def _check_age(found: list[BackupInfo], limit: datetime.timedelta, option: str, 
 
 def register(app: typer.Typer) -> None:
     examples = [
-        "pytikv backups s3://backups/shop --max-age 26h",
+        "pytikv backups s3://backups/shop/nightly --max-age 26h",
         "pytikv backups /mnt/backups --prune --keep 7 --dry-run",
     ]
     add_command(app, backups, *examples, panel="Backup")

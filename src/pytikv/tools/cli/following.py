@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import os
 import signal
 import time
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Annotated, Any, Final
+from typing import TYPE_CHECKING, Annotated, Final, NamedTuple
 
 import typer
 
@@ -48,6 +49,14 @@ AnyVersionOption = Annotated[
     bool,
     typer.Option("--any-version", help="Allow the versions of TiKV that a watch can crash.", rich_help_panel=_PANEL),
 ]
+HandOverOption = Annotated[
+    bool,
+    typer.Option(
+        "--hand-over",
+        help="At the stop, end the log for good if a newer one runs in a folder beside it.",
+        rich_help_panel=_PANEL,
+    ),
+]
 MetricsOption = Annotated[
     str | None,
     typer.Option(
@@ -58,26 +67,43 @@ MetricsOption = Annotated[
 ]
 
 
+class FollowFlags(NamedTuple):
+    """The options of a follower, as they were given."""
+
+    follow: bool
+    hold_gc: str | None
+    buffer_bytes: int | None
+    api_v1: bool
+    any_version: bool
+    metrics: str | None
+    hand_over: bool = False
+
+
 @contextlib.contextmanager
-def following(
-    follow: bool, hold_gc: str | None, buffer_bytes: int | None, api_v1: bool, any_version: bool, metrics: str | None
-) -> Iterator[Follow | bool]:
-    """Give the block the argument `follow`. Meanwhile, serve the metrics and turn a signal into `Follow.stop`."""
+def following(flags: FollowFlags) -> Iterator[Follow | None]:
+    """Give the block the request's `follow`. Meanwhile, serve the metrics and turn a signal into `Follow.stop`."""
+    if not flags.follow:
+        for name, given in flags._asdict().items():
+            if given:
+                raise Failure(f"--{name.replace('_', '-')} needs --follow", code=USAGE)
+        yield None
+        return
+    options = _options(flags)
+    with contextlib.nullcontext() if flags.metrics is None else _serve(flags.metrics), _stopping_at_signals(options):
+        yield options
+
+
+def _options(flags: FollowFlags) -> Follow:
     from pytikv.backup import Follow
 
-    if not follow:
-        if hold_gc or buffer_bytes or api_v1 or any_version or metrics:
-            raise Failure("--hold-gc, --buffer-bytes, --api-v1, --any-version and --metrics need --follow", code=USAGE)
-        yield False
-        return
-    given: dict[str, Any] = {"buffer_bytes": buffer_bytes} if buffer_bytes else {}
-    if hold_gc is not None:
-        if (hold := duration(hold_gc)) is None:
-            raise Failure(f"--hold-gc must be a duration such as 90m, 24h or 3d, not {hold_gc!r}", code=USAGE)
-        given["hold_gc"] = hold.total_seconds()
-    options = Follow(api_v1=api_v1, any_version=any_version, **given)
-    with contextlib.nullcontext() if metrics is None else _serve(metrics), _stopping_at_signals(options):
-        yield options
+    options = Follow(api_v1=flags.api_v1, any_version=flags.any_version, hand_over=flags.hand_over)
+    if flags.buffer_bytes:
+        options = dataclasses.replace(options, buffer_bytes=flags.buffer_bytes)
+    if flags.hold_gc is None:
+        return options
+    if (hold := duration(flags.hold_gc)) is None:
+        raise Failure(f"--hold-gc must be a duration such as 90m, 24h or 3d, not {flags.hold_gc!r}", code=USAGE)
+    return dataclasses.replace(options, hold_gc=hold.total_seconds())
 
 
 def _serve(address: str) -> contextlib.AbstractContextManager[object]:

@@ -21,6 +21,7 @@ from pytikv.tools.cli.backup_runs import (
     ToOption,
     log_moment,
     running,
+    scope_of,
     summarize,
 )
 from pytikv.tools.cli.confirmation import YesOption, confirm_deletion, keys_text
@@ -29,6 +30,7 @@ from pytikv.tools.cli.following import (
     AnyVersionOption,
     ApiV1Option,
     BufferOption,
+    FollowFlags,
     FollowOption,
     HoldGcOption,
     MetricsOption,
@@ -38,7 +40,7 @@ from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, add_com
 from pytikv.transfer.escape import escape
 
 if TYPE_CHECKING:
-    from pytikv.backup import PartsLost, Report
+    from pytikv.backup import PartsLost
 
 ReplaceOption = Annotated[
     bool, typer.Option("--replace", help="First delete the data that is in the way. Asks before it begins.")
@@ -57,7 +59,7 @@ def restore(
     replace: ReplaceOption = False,
     yes: YesOption = False,
     skip_damaged: Annotated[
-        bool, typer.Option("--skip-damaged", help="Restore the sound parts, name what is lost, and exit with code 1.")
+        bool, typer.Option("--skip-damaged", help="Restore the sound files, name what is lost, and exit with code 1.")
     ] = False,
     allow_partial: Annotated[
         bool, typer.Option("--allow-partial", help="Restore a range although it has only a part of a table.")
@@ -78,43 +80,60 @@ def restore(
 
     The same command continues an interrupted restore. With --table, --prefix is the prefix of the table.
     """
-    import pytikv.backup
+    from pytikv.backup import PartsLost
+    from pytikv.backup.commands.restore import run_restore
+    from pytikv.backup.plan.requests import RestoreRequest
 
-    rename, moment = None, log_moment(to)
-    if new_name is not None:
-        if tables is None or len(tables) != 1:
-            raise Failure("--as needs exactly one --table", code=USAGE)
-        rename = {tables[0]: new_name}
+    request = RestoreRequest(
+        source=source,
+        store=url,
+        scope=scope_of(prefix, start, end, kind, rate, jobs),
+        start_over=start_over,
+        tables=tables or None,
+        rename=_renaming(tables, new_name),
+        replace=replace,
+        skip_damaged=skip_damaged,
+        identity=identity,
+        allow_partial=allow_partial,
+        to=log_moment(to),
+    )
     if replace and not yes:
-        names = [f"table {name}" for name in ([new_name] if new_name is not None else tables or [])]
+        names = [f"table {name}" for name in request.names.values()]
         confirm_deletion(" and ".join(names) or f"{keys_text(prefix, start, end)} in the backup's range", url)
-    result: Report | PartsLost
-    with running("restore", prefix, start, end, kind, rate, jobs, as_json=as_json) as options:
-        options |= {"tables": tables or None, "rename": rename, "replace": replace, "skip_damaged": skip_damaged}
-        options |= {"start_over": start_over, "identity": identity, "allow_partial": allow_partial, "to": moment}
-        try:
-            result = pytikv.backup.restore(source, url, **options)
-        except pytikv.backup.PartsLost as error:
-            result = error
-    if isinstance(result, pytikv.backup.PartsLost):
-        _show_losses(result, as_json=as_json)
-        raise typer.Exit(FAILED)
-    summarize("restored", result, as_json=as_json)
+    try:
+        with running("restore", as_json=as_json) as on_progress:
+            report = run_restore(request, on_progress)
+    except PartsLost as error:
+        _show_losses(error, as_json=as_json)
+        raise typer.Exit(FAILED) from None
+    summarize("restored", report, as_json=as_json)
+
+
+def _renaming(tables: list[str] | None, new_name: str | None) -> dict[str, str] | None:
+    if new_name is None:
+        return None
+    if tables is None or len(tables) != 1:
+        raise Failure("--as needs exactly one --table", code=USAGE)
+    return {tables[0]: new_name}
 
 
 def _show_losses(error: PartsLost, *, as_json: bool) -> None:
     if as_json:
         lost = [{"kind": span.kind, "start": escape(span.start), "end": escape(span.end)} for span in error.lost]
-        output.print_json({"pairs": error.pairs, "lost": lost, "tables": error.tables, "problems": error.problems})
+        record = {"pairs": error.pairs, "lost": lost, "tables": error.tables, "problems": error.problems}
+        output.print_json(record | {"unknown": error.unknown})
         return
     output.line(f"restored {output.amount(error.pairs, 'pair')}")
     output.line("\n".join([*error.problems, *(f"lost: {span}" for span in error.lost)]))
+    for doubt in error.unknown:
+        output.line(f"unknown: {doubt}")
     for name in error.tables:
         output.line(
             f"table {name} has lost keys: restore it from another backup with --table {name} --replace, or keep what "
             "is left with `pytikv table check --repair`"
         )
-    output.note(f"error: the restore has finished without {output.amount(len(error.problems), 'damaged part')}")
+    what = "damaged file" if error.unknown else "damaged part"
+    output.note(f"error: the restore has finished without {output.amount(len(error.problems), what)}")
 
 
 def copy(
@@ -145,16 +164,23 @@ def copy(
     The stores may differ in kind and API version. The same command continues an interrupted copy, at its timestamp.
     With --follow, it then applies all commits. Ctrl-C or SIGTERM catches up to that moment, and finishes the copy.
     """
-    import pytikv.backup
+    from pytikv.backup.commands.copy import run_copy
+    from pytikv.backup.plan.requests import CopyRequest
 
     if replace and not yes:
         confirm_deletion(keys_text(prefix, start, end), to_url)
-    with (
-        following(follow, hold_gc, buffer_bytes, api_v1, any_version, metrics) as how,
-        running("copy", prefix, start, end, kind, rate, jobs, as_json=as_json) as options,
-    ):
-        options |= {"replace": replace, "allow_old": allow_old, "follow": how}
-        report = pytikv.backup.copy(from_url, to_url, start_over=start_over, **options)
+    with following(FollowFlags(follow, hold_gc, buffer_bytes, api_v1, any_version, metrics)) as how:
+        request = CopyRequest(
+            source=from_url,
+            target=to_url,
+            scope=scope_of(prefix, start, end, kind, rate, jobs),
+            start_over=start_over,
+            replace=replace,
+            allow_old=allow_old,
+            follow=how,
+        )
+        with running("copy", as_json=as_json) as on_progress:
+            report = run_copy(request, on_progress)
     summarize("copied", report, as_json=as_json)
 
 
@@ -164,7 +190,7 @@ def register(app: typer.Typer) -> None:
             "pytikv restore /mnt/nightly --url embedded:///var/lib/drill",
             "pytikv restore /mnt/nightly --table user --as user_before",
             "pytikv restore /mnt/nightly --table user --replace",
-            "pytikv restore s3://backups/shop/week-52 --to 2026-12-25T14:30:00Z",
+            "pytikv restore s3://backups/shop/logs/week-52 --to 2026-12-25T14:30:00Z",
         ],
         copy: [
             "pytikv copy embedded:///var/lib/app tikv://pd1:2379/shop",

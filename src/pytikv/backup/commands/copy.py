@@ -1,0 +1,136 @@
+"""`copy`: from a store into an empty range of another store."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import logging
+import time
+from typing import Final
+
+from pytikv.backup.errors import BackupError, ChangesLost
+from pytikv.backup.follow.following import Follower
+from pytikv.backup.follow.mirror import Mirror
+from pytikv.backup.follow_options import Follow, follow_options
+from pytikv.backup.job import Job, OnProgress, Report
+from pytikv.backup.markers import State, Unfinished, state_of
+from pytikv.backup.plan.copy_plan import plan_copy
+from pytikv.backup.plan.entry import Entry
+from pytikv.backup.plan.requests import JOBS, CopyRequest, Scope
+from pytikv.backup.plan.table_search import refuse_cut_tables
+from pytikv.backup.spans import Kind, Span
+from pytikv.backup.store.clocks import wait_for_clock
+from pytikv.backup.store.marking import Markers
+from pytikv.backup.store.occupancy import first_data, observe_target
+from pytikv.backup.store.reader import Reader, copying
+from pytikv.backup.store.stores import Store, open_store
+from pytikv.backup.store.writer import Writer
+from pytikv.client.base import ConnectTarget
+from pytikv.errors import Outcome, TikvError
+from pytikv.types import Timestamp
+
+logger: Final = logging.getLogger("pytikv.backup")
+
+
+def copy(
+    source: ConnectTarget,
+    target: ConnectTarget,
+    *,
+    prefix: bytes | None = None,
+    start: bytes | None = None,
+    end: bytes | None = None,
+    kind: Kind | None = None,
+    rate: float | None = None,
+    jobs: int = JOBS,
+    start_over: bool = False,
+    on_progress: OnProgress | None = None,
+    replace: bool = False,
+    allow_old: bool = False,
+    follow: bool | Follow = False,
+) -> Report:
+    """Copy a keyspace into another keyspace, like `backup` and `restore` without files.
+
+    `source` and `target` are URLs or open clients. The other arguments are those of `backup` and `restore`, and so are
+    the errors. The same call continues an interrupted copy, at the same timestamp. If that is more than an hour ago, it
+    needs `allow_old`, because the writes since then stay behind.
+
+    Later writes are copied only with `follow`. The call then applies whole transactions in order, so that the target is
+    always a past state of the source. It returns after `Follow.stop`, when the target is ready for use. Raises
+    ChangesLost if it cannot go on without a gap, and RangeChanged if it finds writes of others in the target.
+    """
+    request = CopyRequest(
+        source=source,
+        target=target,
+        scope=Scope(prefix=prefix, start=start, end=end, kind=kind, rate=rate, jobs=jobs),
+        start_over=start_over,
+        replace=replace,
+        allow_old=allow_old,
+        follow=follow_options(follow),
+    )
+    return run_copy(request, on_progress)
+
+
+def run_copy(request: CopyRequest, on_progress: OnProgress | None) -> Report:
+    """Like `copy`."""
+    scope = request.scope
+    job = Job(scope.jobs, scope.rate, on_progress)
+    with contextlib.ExitStack() as stack:
+        origin = stack.enter_context(open_store(request.source, must_exist=True))
+        follower = None if request.follow is None else Follower(origin, scope, request.follow, job)
+        spans = [follower.span] if follower else [Span(each, *scope.keys) for each in origin.kinds_to_read(scope.kind)]
+        refuse_cut_tables(origin.scan, spans, "copy a wider range, or restore a backup with --table {name}")
+        store = stack.enter_context(open_store(request.target, must_exist=False))
+        spans = store.spans_to_write(spans, lambda span: first_data(origin, [span]) is not None)
+        entry, warning = plan_copy(request, origin.origin, spans, observe_target(store, spans), time.time())
+        if warning:
+            logger.warning("%s", warning)
+        marker = entry.marker
+        if state_of(marker) is State.FOLLOWING:
+            job.report.continued = True
+        else:
+            marker = _copy_snapshot(origin, store, entry, follower, job)
+        if follower is not None:
+            _follow(origin, store, marker, follower, job)
+    return job.finish()
+
+
+def _copy_snapshot(origin: Store, store: Store, entry: Entry, follower: Follower | None, job: Job) -> Unfinished:
+    """Write the source's data at one timestamp, and return the marker."""
+    writer, spans = Writer(store, entry, job), entry.marker.spans
+    tasks = [span for region in origin.regions(spans) for span in entry.left(region)]
+    raw = [span for span in tasks if span.kind == "raw"]
+    if raw and origin.has_ttl():
+        writer.refuse_expiry(block for span in raw for block in Reader(origin, raw, None, job).read(span))
+    # The marker goes last, because only the end of `copying` shows that garbage collection has removed nothing.
+    with writer, copying(origin, spans, "copy", writer.marker.ts, job) as reader:
+        name, ts = _follower_id(store, writer.marker), reader.ts or 0
+        if follower and not follower.note.register(name, ts, is_new=not entry.continues):
+            raise ChangesLost(f"a range delete has removed keys of {origin} since the copy began: {Mirror.remedy}")
+        writer.refuse_changes((span, reader.read(span)) for span in tasks)
+        writer.begin(reader.ts, tasks)
+        job.run(lambda span: writer.write(span, reader.read(span)), tasks)
+        if follower:
+            follower.note.hold(ts)
+    return writer.marker
+
+
+def _follower_id(store: Store, marker: Unfinished) -> str:
+    """Return the same for all copies into one range, so that one that starts over leaves nothing in the source."""
+    return hashlib.sha256(store.origin.identity.encode() + marker.key).hexdigest()[:32]
+
+
+def _follow(origin: Store, store: Store, marker: Unfinished, follower: Follower, job: Job) -> None:
+    job.report.ts = Timestamp(marker.ts or 0)
+    job.report.txn_pairs, job.report.bytes = marker.txn_pairs, marker.payload
+    with contextlib.closing(Mirror(store, marker)) as mirror:
+        try:
+            follower.follow(mirror, _follower_id(store, marker), job.report.ts)
+            for other in Markers(origin, marker.spans).find(mirror.position):
+                raise BackupError(f"{origin} holds {other}: {other.advice}. Then run this copy again")
+            wait_for_clock(store, Timestamp(mirror.position))
+            mirror.finish(origin, job)
+        except TikvError as error:
+            if error.outcome is Outcome.UNDETERMINED:
+                error.add_note(f"{mirror} is unfinished; run it again to continue")
+            raise
+    follower.note.release()

@@ -1,0 +1,198 @@
+"""`list_backups` and `prune_backups`: the backups below a folder, and the deletion of those that have expired."""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import math
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Any, Final, NamedTuple
+
+from pytikv.backup.errors import BackupDamaged, BackupError
+from pytikv.backup.folder.claims import VOLUME_FILES, is_backup_file
+from pytikv.backup.folder.documents import read_manifest, read_outline, read_plan, size_problem
+from pytikv.backup.folder.folders import Entry, Folder
+from pytikv.backup.folder.log_reader import Log
+from pytikv.backup.format import manifests
+from pytikv.backup.format.logs import has_log
+from pytikv.backup.format.manifests import MANIFEST, PLAN, Label, Outline, Plan
+from pytikv.backup.listing import BackupInfo, State
+from pytikv.backup.plan import retention
+from pytikv.backup.plan.requests import Location
+from pytikv.client.arguments import check_count
+from pytikv.types import Timestamp
+
+DEPTH: Final = 3
+
+_NEVER: Final = datetime.datetime.min.replace(tzinfo=datetime.UTC)
+
+
+class _Found(NamedTuple):
+    info: BackupInfo
+    folder: Folder
+    entries: dict[str, Entry]
+    label: Label | None = None
+    finished: str = ""
+    is_followed: bool = False
+    """Whether the last follower has not said that it stops."""
+
+
+def list_backups(root: Location, *, storage_options: Mapping[str, Any] | None = None) -> list[BackupInfo]:
+    """Return the backups in `root` and up to three levels below it, oldest first. Links are not followed.
+
+    Raises:
+        BackupError: `root` cannot be listed. A root that does not exist has no backups.
+    """
+    return [each.info for each in _search(root, storage_options)]
+
+
+def prune_backups(
+    root: Location,
+    *,
+    keep: int,
+    dry_run: bool = False,
+    confirm: Callable[[list[BackupInfo]], bool] | None = None,
+    storage_options: Mapping[str, Any] | None = None,
+) -> list[BackupInfo]:
+    """Delete the backups that are older than the newest `keep` complete ones of their series, and return them.
+
+    A series is the backups in one parent folder with the same store, keyspace, column family, kinds and range.
+    Unreadable backups, unfinished ones that have changed in the last seven days, and files of other programs stay.
+    A backup with a log stays until `keep` newer ones have a sound log, and while its follower may be running.
+    Repeating the call finishes an interrupted deletion.
+
+    Args:
+        root: The folder to search, as for `list_backups`.
+        keep: Number of complete backups to keep in each series, at least 1.
+        dry_run: Only return what would be deleted.
+        confirm: Function that gets the backups before they are deleted. Unless it returns true, none is.
+        storage_options: Arguments for fsspec's file system, such as credentials.
+
+    Raises:
+        BackupError: A folder cannot be listed, or a file cannot be deleted.
+    """
+    check_count("keep", keep)
+    found = _search(root, storage_options)
+    expired = _expired(found, keep)
+    infos = [each.info for each in expired]
+    if dry_run or not expired:
+        return infos
+    if confirm is not None and not confirm(infos):
+        return []
+    # The question may have taken long, and an unfinished backup may have gone on meanwhile.
+    return [each.info for each in expired if _delete(each)]
+
+
+def _search(root: Location, options: Mapping[str, Any] | None) -> list[_Found]:
+    folder = Folder(root, options)
+    folder.check_name()
+    return sorted(_walk(folder, folder.entries(), DEPTH), key=_age_order)
+
+
+def _age_order(found: _Found) -> tuple[datetime.datetime, int, str, str]:
+    return found.info.time or _NEVER, found.info.ts or 0, found.finished, found.info.folder
+
+
+def _walk(folder: Folder, entries: dict[str, Entry], depth: int) -> Iterator[_Found]:
+    if PLAN in entries or (MANIFEST in entries and _is_a_manifest(folder, entries)):
+        yield _examine(folder, entries)
+    for name, entry in entries.items():
+        if depth and entry.is_folder and name and name not in VOLUME_FILES:
+            child = folder.child(name)
+            try:
+                inside = child.entries()
+            except BackupError as error:
+                yield _Found(BackupInfo(child.name, "unreadable", problem=str(error)), child, {})
+            else:
+                yield from _walk(child, inside, depth - 1)
+
+
+def _is_a_manifest(folder: Folder, names: Iterable[str]) -> bool:
+    """Many programs write a `manifest.json`. Ours has parts beside it, unless their deletion was interrupted."""
+    if any(name != MANIFEST and is_backup_file(name) for name in names):
+        return True
+    try:
+        read_manifest(folder)
+    except BackupError:
+        return False
+    return True
+
+
+def _examine(folder: Folder, entries: dict[str, Entry]) -> _Found:
+    sizes = {name: entry.size for name, entry in entries.items() if is_backup_file(name) and not entry.is_folder}
+    info = BackupInfo(folder.name, "unfinished", stored_bytes=sum(sizes.values()))
+    try:
+        if MANIFEST not in entries:
+            plan = read_plan(folder)
+            label = manifests.label(plan, []) if isinstance(plan, Plan) else plan
+            return _Found(_labelled(info, label), folder, entries, label)
+        outline = read_outline(folder)
+        info = _judged(_labelled(info, outline.label), outline, folder, sizes)
+        found = _Found(info, folder, entries, outline.label, outline.finished)
+        return _with_log(found, outline.label, sizes) if has_log(sizes) else found
+    except (BackupError, ValueError) as error:
+        return _Found(dataclasses.replace(info, state="unreadable", problem=str(error)), folder, entries)
+
+
+def _with_log(found: _Found, label: Label, sizes: Mapping[str, int]) -> _Found:
+    info = found.info
+    try:
+        log = Log(found.folder, sizes, label.id, label.ts or 0)
+    except BackupDamaged as error:
+        return found._replace(info=_with_end(info, label.ts or 0, str(error)), is_followed=True)
+    # A service's first backup may be empty, and have all data in its log.
+    if info.state == "empty" and log.head.runs:
+        info = dataclasses.replace(info, state="complete")
+    info = dataclasses.replace(_with_end(info, log.end, log.problem), ended=log.head.ended or None)
+    return found._replace(info=info, is_followed=not log.head.is_stopped)
+
+
+def _with_end(info: BackupInfo, end: int, problem: str | None) -> BackupInfo:
+    if problem is not None:
+        info = dataclasses.replace(info, state="damaged", problem=info.problem or problem)
+    return dataclasses.replace(info, until=Timestamp(end).datetime, until_ts=Timestamp(end))
+
+
+def _labelled(info: BackupInfo, label: Label) -> BackupInfo:
+    ts = None if label.ts is None else Timestamp(label.ts)
+    moment = ts.datetime if ts else datetime.datetime.fromisoformat(label.started).astimezone(datetime.UTC)
+    return dataclasses.replace(
+        info,
+        time=moment,
+        ts=ts,
+        origin=label.origin.url,
+        keyspace=label.origin.keyspace or None,
+        kinds=tuple(label.kinds),
+        partial=bool(label.bounds),
+        encrypted=bool(label.recipients),
+    )
+
+
+def _judged(info: BackupInfo, outline: Outline, folder: Folder, sizes: Mapping[str, int]) -> BackupInfo:
+    problem = next(filter(None, (size_problem(folder, sizes, file) for file in outline.files)), None)
+    pairs = sum(file.pairs for file in outline.files)
+    state: State = "damaged" if problem else "complete" if pairs else "empty"
+    return dataclasses.replace(info, state=state, pairs=pairs, problem=problem)
+
+
+def _expired(found: list[_Found], keep: int) -> list[_Found]:
+    known = [each for each in found if each.label is not None]
+    facts = [retention.Candidate(one.info, one.label, one.is_followed, _changed(one)) for one in known if one.label]
+    return [known[at] for at in retention.expired(facts, keep, time.time())]
+
+
+def _changed(found: _Found) -> float:
+    return max((math.inf if entry.changed is None else entry.changed for entry in found.entries.values()), default=0)
+
+
+def _delete(found: _Found) -> bool:
+    """Delete the files of a backup, unless they have changed since they were listed."""
+    if found.folder.entries() != found.entries:
+        return False
+    names = [name for name, entry in found.entries.items() if is_backup_file(name) and not entry.is_folder]
+    # What describes the backup goes last, so that the next run finds the rest of an interrupted deletion.
+    for name in sorted(names, key=lambda name: (name == MANIFEST, name == PLAN, name.endswith(".json"))):
+        found.folder.remove(name)
+    found.folder.remove_if_empty()
+    return True

@@ -1,0 +1,249 @@
+"""`restore`: from a folder into an empty range of a store. It observes, lets `plan/` decide, and then writes."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final, Literal
+
+from pytikv.backup.errors import BackupDamaged, BackupError, PartsLost
+from pytikv.backup.folder.archives import Archive
+from pytikv.backup.folder.folders import Folder
+from pytikv.backup.folder.sources import Source
+from pytikv.backup.job import Job, OnProgress, Report
+from pytikv.backup.moments import Moment
+from pytikv.backup.plan import restore_plan
+from pytikv.backup.plan.moment_plan import Choice, LogFacts, choose_moment, looks_for_begun
+from pytikv.backup.plan.requests import JOBS, Location, RestoreRequest, Scope
+from pytikv.backup.plan.restore_plan import BackupFacts, RestorePlan, Selection
+from pytikv.backup.plan.routes import Route, Task
+from pytikv.backup.plan.table_search import refuse_cut_tables, tables_in
+from pytikv.backup.plan.tables import find_table, names_in
+from pytikv.backup.spans import Kind, joined
+from pytikv.backup.store.marking import unfinished
+from pytikv.backup.store.occupancy import observe_target
+from pytikv.backup.store.stores import Store, open_store
+from pytikv.backup.store.tables import raise_sequences, write_catalogs
+from pytikv.backup.store.writer import FOR_DAMAGE, LARGE_AT_ONCE, Writer
+from pytikv.client.base import ConnectTarget
+
+_FOR_CUT_TABLE: Final = (
+    "restore it with --table {name}, or add --allow-partial and then run `pytikv table check --repair`"
+)
+_FOR_SEGMENT: Final = "add --skip-damaged to restore the later changes without those of this file"
+
+logger: Final = logging.getLogger("pytikv.backup")
+
+
+def restore(
+    source: Location,
+    store: ConnectTarget,
+    *,
+    prefix: bytes | None = None,
+    start: bytes | None = None,
+    end: bytes | None = None,
+    kind: Kind | None = None,
+    rate: float | None = None,
+    jobs: int = JOBS,
+    start_over: bool = False,
+    storage_options: Mapping[str, Any] | None = None,
+    on_progress: OnProgress | None = None,
+    tables: Sequence[str] | None = None,
+    rename: Mapping[str, str] | None = None,
+    replace: bool = False,
+    skip_damaged: bool = False,
+    identity: Location | None = None,
+    allow_partial: bool = False,
+    to: Moment | Literal["latest"] | None = None,
+) -> Report:
+    """Write a backup into a store that has no data in the backup's range. No program may use that range meanwhile.
+
+    A restore is not atomic. The function `unfinished` reports an incomplete restore, and repeating the call continues
+    that restore.
+
+    Args:
+        source: The folder of the backup: a path, or a URL of fsspec.
+        store: A URL or an open client of any class.
+        prefix: Restore only the keys with this prefix. With `tables`: their prefix, if the name alone is ambiguous.
+        start: First key, instead of `prefix`.
+        end: End of the range (exclusive).
+        kind: Restore only "txn" or "raw". A store with API v1 holds only one kind.
+        rate: Limit in bytes of keys and values per second.
+        jobs: Number of parts that are written at once, 1 to 64. Fewer if the values have megabytes.
+        start_over: First delete all data in the ranges of unfinished restores and copies that are in the way.
+        storage_options: Arguments for fsspec's file system, such as credentials.
+        on_progress: Function that is called with the latest report, from any thread but never twice at once.
+        tables: Restore only these tables, with their indexes and descriptions. Programs may go on using the rest of
+            the store. Sequences move forward if they are behind the backup's, and never back.
+        rename: New names for some of `tables`. A table with text keys gets no indexes under a new name.
+        replace: First delete the data in the range, or in the tables. The backup is checked before that.
+        skip_damaged: Restore what the sound files hold, and raise PartsLost at the end if anything is or may be lost.
+        identity: For an encrypted backup: the path of an age identity file, or the secret key itself.
+        allow_partial: Restore a range although it has only a part of a table. That table then needs a repair.
+        to: Restore this moment of the backup's log: a timestamp, a datetime with a zone, or "latest" for its end.
+
+    Raises:
+        BackupDamaged: A file is missing or damaged. Nothing of a damaged part is written.
+        RangeChanged: Another program has written into the range. The restore overwrites none of that.
+        TakenOver: Another run has continued or discarded this one.
+        BackupError: The range has data, the store cannot hold the backup's data, its clock is behind the backup, or
+            the log does not cover `to`.
+    """
+    request = RestoreRequest(
+        source=source,
+        store=store,
+        scope=Scope(prefix=prefix, start=start, end=end, kind=kind, rate=rate, jobs=jobs),
+        start_over=start_over,
+        storage_options=storage_options,
+        tables=tables,
+        rename=rename,
+        replace=replace,
+        skip_damaged=skip_damaged,
+        identity=identity,
+        allow_partial=allow_partial,
+        to=to,
+    )
+    return run_restore(request, on_progress)
+
+
+def run_restore(request: RestoreRequest, on_progress: OnProgress | None) -> Report:
+    """Like `restore`."""
+    job = Job(request.scope.jobs, request.scope.rate, on_progress)
+    folder = Folder(request.source, request.storage_options)
+    with _advising_on_damage(request):
+        archive = Archive(folder, request.identity, job, skip_damaged=request.skip_damaged)
+    with contextlib.closing(archive):
+        archive.refuse_gaps()
+        source = Source(archive)
+        backup = _observe_backup(request, source)
+        selection = _select(request, backup, source)
+        with open_store(request.store, must_exist=False) as store:
+            selection = _fit(selection, store, archive)
+            target = observe_target(store, selection.spans, [move.restored for move in selection.moves])
+            plan = restore_plan.plan_restore(request, backup, selection, target)
+            writer = Writer(store, plan.entry, job)
+            with _advising_on_damage(request):
+                _check(plan, source, writer, job)
+            with writer:
+                _write(plan, source, writer, job)
+        return _result(plan, source, job)
+
+
+@contextlib.contextmanager
+def _advising_on_damage(request: RestoreRequest, advice: str = FOR_DAMAGE) -> Iterator[None]:
+    try:
+        yield
+    except BackupDamaged as error:
+        remedy = "" if request.skip_damaged else f": {advice}"
+        raise BackupDamaged(f"{error}. Nothing was written{remedy}") from None
+
+
+# --- before the store is changed --------------------------------------------------------------------------------------
+
+
+def _observe_backup(request: RestoreRequest, source: Source) -> BackupFacts:
+    archive = source.archive
+    log = _observe_log(request, archive)
+    moment = _go_to_moment(request, archive, log)
+    with _advising_on_damage(request):
+        prefix = request.scope.prefix
+        tables = [find_table(source.scan_sound, archive.catalogs, name, prefix) for name in sorted(request.names)]
+    damage = {part: problem for part in archive.parts if (problem := archive.damage(part))}
+    return BackupFacts(str(archive.folder), archive.manifest, log, moment, damage, tables)
+
+
+def _observe_log(request: RestoreRequest, archive: Archive) -> LogFacts | None:
+    if request.to is not None:
+        with _advising_on_damage(request):
+            return archive.log_facts()
+    # The full backup does not need its log.
+    with contextlib.suppress(BackupError):
+        return archive.log_facts()
+    return None
+
+
+def _go_to_moment(request: RestoreRequest, archive: Archive, log: LogFacts | None) -> Choice:
+    markers = unfinished(request.store, kind="txn") if looks_for_begun(request) else []
+    with _advising_on_damage(request, _FOR_SEGMENT):
+        moment = choose_moment(request, str(archive.folder), log, markers)
+        if moment.warning:
+            logger.warning("%s", moment.warning)
+        if moment.ts is not None:
+            archive.move_to(moment.ts)
+    if log is not None and moment.unknown:
+        archive.problems.append(log.doubt)
+        archive.unknown.append(moment.unknown)
+    return moment
+
+
+def _select(request: RestoreRequest, backup: BackupFacts, source: Source) -> Selection:
+    with _advising_on_damage(request):
+        selection = restore_plan.select(request, backup)
+        if restore_plan.may_cut_tables(request, backup.manifest.plan, selection):
+            refuse_cut_tables(source.scan, selection.spans, _FOR_CUT_TABLE)
+    return selection
+
+
+def _fit(selection: Selection, store: Store, archive: Archive) -> Selection:
+    """Keep the routes that go into this store. One with API v1 takes only one kind. Raises BackupError."""
+    if selection.moves:
+        store.spans_to_write(selection.spans[:1], bool)
+        return selection
+    return Selection([Route(span) for span in store.spans_to_write(selection.spans, archive.has_data)])
+
+
+def _check(plan: RestorePlan, source: Source, writer: Writer, job: Job) -> None:
+    """Do the checks that need the contents of parts."""
+
+    def check(task: Task) -> None:
+        source.check(task)
+        step.advance(task.span.kind, task.part.pairs, 0)
+
+    writer.refuse_expiry(block for task in plan.tasks if task.part.expiring for block in source.read(task))
+    writer.refuse_changes((task.span, source.read(task)) for task in plan.tasks)
+    if plan.has_large_values:
+        job.jobs = min(job.jobs, LARGE_AT_ONCE)
+    step = job.step("reading the backup")
+    step.run(check, plan.checks)
+
+
+# --- carrying the plan out --------------------------------------------------------------------------------------------
+
+
+def _write(plan: RestorePlan, source: Source, writer: Writer, job: Job) -> None:
+    has_log = source.archive.overlay is not None
+    if has_log:
+        writer.again += f" --to {plan.ts}"
+    source.archive.describe(job.report)
+    writer.begin(plan.ts, plan.borders)
+    for warning in plan.warnings:
+        logger.warning("%s", warning)
+    raise_sequences(writer, plan.moves, source.scan_sound)
+    # The parts do not tell how much a log adds.
+    if not has_log:
+        job.expect((task.part, task.source) for task in plan.tasks)
+    job.run(lambda task: writer.write(task.span, source.read(task)), restore_plan.spread(plan.tasks, job.jobs))
+    for key, value in write_catalogs(writer, plan.moves):
+        job.report.add("txn", 1, len(key) + len(value))
+
+
+def _result(plan: RestorePlan, source: Source, job: Job) -> Report:
+    """Return the report. Raises PartsLost."""
+    report, archive = job.finish(), source.archive
+    if not source.lost and not archive.unknown:
+        return report
+    lost = joined({task.span for task in source.lost})
+    if plan.moves:
+        tables = names_in(plan.moves, [task.source for task in source.lost])
+    else:
+        tables = tables_in(source.scan, lost, archive.catalogs)
+    problems = [*sorted(set(source.lost.values())), *dict.fromkeys(archive.problems)]
+    if lost:
+        more = f" and {len(lost) - 1:,} more ranges" if len(lost) > 1 else ""
+        among = f", with keys of table {' and '.join(map(repr, tables))}" if tables else ""
+        lack = f"not {lost[0]}{more}{among}"
+    else:
+        lack = archive.unknown[0]
+    message = f"restored {report.pairs:,} pairs, but {lack}: {problems[0]}"
+    raise PartsLost(message, lost=lost, tables=tables, problems=problems, pairs=report.pairs, unknown=archive.unknown)

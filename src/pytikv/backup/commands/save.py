@@ -1,0 +1,277 @@
+"""`backup`: from a store into a folder.
+
+The plan is written first and fixes the timestamp and the regions. Each region becomes a chain of parts, and the
+manifest is written last.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import datetime
+import hashlib
+import logging
+import uuid
+from collections.abc import Iterable, Mapping
+from typing import Any, Final, Literal
+
+from msgspec.structs import replace
+
+from pytikv._version import __version__
+from pytikv.backup.errors import BackupError
+from pytikv.backup.folder.chains import Chains
+from pytikv.backup.folder.claims import Claim
+from pytikv.backup.folder.documents import read_outline
+from pytikv.backup.folder.encryption import Recipients
+from pytikv.backup.folder.folders import Folder
+from pytikv.backup.follow.following import Follower
+from pytikv.backup.follow.log_writer import LogWriter
+from pytikv.backup.follow_options import Follow, follow_options
+from pytikv.backup.format import logs, manifests
+from pytikv.backup.format.manifests import MANIFEST, PLAN, Manifest, Plan
+from pytikv.backup.format.parts import Part
+from pytikv.backup.job import Job, OnProgress, Report
+from pytikv.backup.moments import Moment, to_timestamp
+from pytikv.backup.plan.backup_plan import log_start, plan_to_continue
+from pytikv.backup.plan.requests import JOBS, BackupRequest, Location, Scope
+from pytikv.backup.plan.table_search import refuse_cut_tables
+from pytikv.backup.spans import Kind, Span
+from pytikv.backup.store import clocks
+from pytikv.backup.store.reader import copying
+from pytikv.backup.store.stores import Store, open_store
+from pytikv.client.base import ConnectTarget
+from pytikv.errors import InvalidArgument, SnapshotTooOld
+from pytikv.types import KeyRange, Timestamp
+
+logger: Final = logging.getLogger("pytikv.backup")
+
+
+def backup(
+    store: ConnectTarget,
+    destination: Location,
+    *,
+    prefix: bytes | None = None,
+    start: bytes | None = None,
+    end: bytes | None = None,
+    kind: Kind | Literal["auto"] | None = None,
+    rate: float | None = None,
+    jobs: int = JOBS,
+    start_over: bool = False,
+    storage_options: Mapping[str, Any] | None = None,
+    on_progress: OnProgress | None = None,
+    at: Moment | None = None,
+    encrypt_to: str | Iterable[str] | None = None,
+    follow: bool | Follow = False,
+) -> Report:
+    """Save a keyspace while programs use it: transactional data at one timestamp, raw data with its expiry times.
+
+    The same call continues an interrupted backup, at the same timestamp. An encrypted backup begins again instead.
+    A backup without any data logs a warning.
+
+    Args:
+        store: A URL or an open client of any class.
+        destination: A new or empty folder: a path, or a URL of fsspec such as `s3://bucket/name`.
+        prefix: Save only the keys with this prefix.
+        start: First key, instead of `prefix`.
+        end: End of the range (exclusive).
+        kind: "txn" or "raw". None: both. API v1 cannot tell them apart, so a URL needs the kind there, and an open
+            client stands for its own kind. "auto" is None, except that it takes "txn" there if transactions have
+            written to the store, and otherwise "raw".
+        rate: Limit in bytes of keys and values per second.
+        jobs: Number of regions that are read at once, 1 to 64.
+        start_over: Discard an unfinished backup in the folder instead of continuing that backup.
+        storage_options: Arguments for fsspec's file system, such as credentials.
+        on_progress: Function that is called with the latest report, from any thread but never twice at once.
+        at: Save this past moment: a timestamp, or a datetime with a zone. Raw data has no past, and is left out.
+        encrypt_to: Public keys of age or SSH, each of whose identities decrypts the backup. Needs the extra `age`.
+        follow: After the full backup, keep writing the commits into the folder's log, for `restore(to=...)`. The call
+            returns after `Follow.stop`, and the same call continues the log. Raw data is refused without `kind="txn"`.
+
+    Raises:
+        BackupError: The folder holds something else or cannot be written, another backup has taken it over, or the
+            store is only half restored.
+        ChangesLost: The log cannot go on without a gap. Begin a new backup.
+        SnapshotTooOld: Garbage collection has passed the backup's timestamp. Start over, or choose a later `at`.
+    """
+    named = None if kind == "auto" else kind
+    request = BackupRequest(
+        store=store,
+        destination=destination,
+        scope=Scope(prefix=prefix, start=start, end=end, kind=named, rate=rate, jobs=jobs),
+        guesses_kind=kind == "auto",
+        start_over=start_over,
+        storage_options=storage_options,
+        at=at,
+        encrypt_to=encrypt_to,
+        follow=follow_options(follow),
+    )
+    return run_backup(request, on_progress)
+
+
+def run_backup(request: BackupRequest, on_progress: OnProgress | None) -> Report:
+    """Like `backup`."""
+    scope = request.scope
+    job = Job(scope.jobs, scope.rate, on_progress)
+    ts = None if request.at is None else to_timestamp(request.at)
+    recipients = None if request.encrypt_to is None else Recipients(request.encrypt_to)
+    folder = Folder(request.destination, request.storage_options)
+    folder.check_name()
+    with open_store(request.store, must_exist=True) as source:
+        if request.guesses_kind:
+            scope = dataclasses.replace(scope, kind=source.apparent_kind())
+        follower = None if request.follow is None else Follower(source, scope, request.follow, job)
+        sizes = {} if follower is None else folder.files()
+        job.report.continued = MANIFEST in sizes and PLAN in sizes
+        if not job.report.continued:
+            spans = _spans(source, scope.keys, "txn" if follower else scope.kind, ts)
+            _warn_of_cut_tables(source, spans)
+            parts = _Run(folder, source, spans, recipients, job, follower).save(ts, start_over=request.start_over)
+            job.report.parts, job.report.stored_bytes = len(parts), sum(part.size for part in parts)
+            _warn_if_empty(folder, source, spans, job)
+            sizes = sizes if follower is None else folder.files()
+        if follower is not None:
+            _follow(folder, sizes, source, follower, recipients, job)
+    return job.finish()
+
+
+def _follow(
+    folder: Folder, sizes: Mapping[str, int], source: Store, follower: Follower, recipients: Recipients | None, job: Job
+) -> None:
+    """Write the log of the complete backup in `folder`."""
+    outline = read_outline(folder)
+    label = outline.label
+    start = log_start(str(folder), label, source.origin, follower.span, recipients.texts if recipients else [])
+    if not logs.has_log(sizes) and not follower.note.register(label.id, start, is_new=False):
+        raise BackupError(
+            f"{folder} holds a backup that was made without --follow, or a range delete came after it: use a new folder"
+        )
+    report = job.report
+    report.ts, report.parts = Timestamp(start), len(outline.files)
+    report.txn_pairs, report.bytes = sum(f.pairs for f in outline.files), sum(f.payload for f in outline.files)
+    report.stored_bytes = sum(file.size for file in outline.files)
+    log = LogWriter(folder, sizes, label.id, start, recipients.encrypt if recipients else None)
+    parent, name = folder.split()
+    series = hashlib.sha256(f"{parent} {label.bounds}".encode()).hexdigest()[:32]
+    follower.follow(log, label.id, start, series, name)
+    if follower.options.hand_over:
+        _hand_over(log, follower)
+
+
+def _hand_over(log: LogWriter, follower: Follower) -> None:
+    successor = next(filter(log.is_replaced_by, follower.note.successors()), None)
+    if successor is not None:
+        log.save("a newer backup beside it has taken over")
+        follower.note.release()
+        logger.warning("%s has ended for good, because the newer backup %r beside it has taken over", log, successor)
+
+
+def _warn_if_empty(folder: Folder, source: Store, spans: list[Span], job: Job) -> None:
+    if not job.report.pairs:
+        logger.warning(
+            "THE BACKUP IN %s IS EMPTY: %s had no data among %s. Check the URL, the keyspace and the range",
+            folder,
+            source,
+            " and ".join(map(str, spans)),
+        )
+
+
+def _spans(source: Store, keys: KeyRange, kind: Kind | None, at: Timestamp | None) -> list[Span]:
+    if at is None:
+        return [Span(each, *keys) for each in source.kinds_to_read(kind)]
+    if kind == "raw":
+        raise InvalidArgument("raw data has no past moments: save either raw data as it is now, or transactional data")
+    spans = [Span(each, *keys) for each in source.kinds_to_read(kind or "txn")]
+    clocks.require_past(source, at)
+    if kind is None and source.holds_both and source.first_key(Span("raw", *keys)) is not None:
+        logger.warning("the raw data of %s is left out, because it has no past moments", source)
+    return spans
+
+
+def _warn_of_cut_tables(source: Store, spans: list[Span]) -> None:
+    try:
+        refuse_cut_tables(
+            source.scan, spans, "save a wider range, or rebuild them after a restore with `pytikv table check --repair`"
+        )
+    except BackupError as error:
+        # A backup of the rows alone is better than none.
+        logger.warning("%s", error)
+
+
+def _now(precision: str) -> str:
+    return datetime.datetime.now(datetime.UTC).isoformat(timespec=precision)
+
+
+class _Run:
+    """One run of a backup. Raises BackupError if the folder cannot take it."""
+
+    def __init__(
+        self,
+        folder: Folder,
+        source: Store,
+        spans: list[Span],
+        recipients: Recipients | None,
+        job: Job,
+        follower: Follower | None,
+    ) -> None:
+        self._follower = follower
+        self._folder = folder
+        self._source = source
+        self._spans = spans
+        self._recipients = recipients
+        self._job = job
+        self._claim = Claim(folder)
+
+    def save(self, at: Timestamp | None, *, start_over: bool) -> list[Part]:
+        """Complete the backup, and return its parts."""
+        plan = self._to_continue(at) if self._claim.is_used and not start_over else None
+        self._job.report.continued = plan is not None
+        encrypt = self._recipients.encrypt if self._recipients else None
+        try:
+            with copying(self._source, self._spans, "backup", plan.ts if plan else at, self._job) as reader:
+                if plan is None:
+                    plan = self._begin(reader.ts)
+                else:
+                    self._resume(plan)
+                parts = Chains(self._folder, plan, reader.read, self._job, encrypt).complete(self._claim.parts)
+                if self._follower is not None:
+                    self._follower.note.hold(plan.ts or 0)
+        except SnapshotTooOld as error:
+            if at is None:
+                raise
+            raise clocks.collected(self._source, at, has_begun=self._claim.is_used or plan is not None) from error
+        self._claim.finish(self._encode(Manifest(plan, parts, _now("microseconds"))), parts)
+        return parts
+
+    def _to_continue(self, at: Timestamp | None) -> Plan | None:
+        """Return the plan of the unfinished backup, or None if it must begin again. Raises BackupError."""
+        earlier, is_encrypted = self._claim.earlier_plan(), self._recipients is not None
+        origin, folder = self._source.origin, str(self._folder)
+        plan = plan_to_continue(folder, earlier, origin, self._spans, at, is_encrypted=is_encrypted)
+        if plan is None:
+            logger.warning("the encrypted backup in %s was interrupted, and begins again", folder)
+        return plan
+
+    def _begin(self, ts: int | None) -> Plan:
+        origin, regions = self._source.origin, self._source.regions(self._spans)
+        plan = Plan(uuid.uuid4().hex, __version__, _now("seconds"), origin, ts and int(ts), self._spans, regions)
+        if self._follower is not None:
+            if self._claim.is_used:
+                with contextlib.suppress(BackupError):
+                    self._follower.note.release(self._claim.earlier_plan().id)
+            self._follower.note.register(plan.id, ts or 0, is_new=True)
+        self._claim.begin(manifests.label(plan, self._recipients.texts) if self._recipients else plan)
+        return plan
+
+    def _resume(self, plan: Plan) -> None:
+        if self._follower is not None and not self._follower.note.register(plan.id, plan.ts or 0, is_new=False):
+            raise BackupError(
+                f"the unfinished backup in {self._folder} began without --follow, or a range delete has come since: "
+                "discard it with --start-over"
+            )
+        self._claim.resume(plan)
+
+    def _encode(self, manifest: Manifest) -> bytes:
+        if self._recipients is None:
+            return manifests.encode(manifest)
+        sealed = self._recipients.encrypt(manifests.encode(manifest))
+        return manifests.encode(replace(manifests.outline(manifest, self._recipients.texts), sealed=sealed))

@@ -1,0 +1,215 @@
+"""`verify`: checks every file of a backup, and compares its pairs with those of a store."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import logging
+import threading
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Final, Literal, cast
+
+from pytikv.backup.errors import BackupDamaged, VerifyFailed
+from pytikv.backup.folder.archives import Archive
+from pytikv.backup.folder.documents import find_manifest
+from pytikv.backup.folder.folders import Folder, names_store
+from pytikv.backup.folder.log_reader import Log, OnSegment
+from pytikv.backup.format.logs import has_log
+from pytikv.backup.format.manifests import File, Outline
+from pytikv.backup.format.parts import BLOCK_PAIRS, Block
+from pytikv.backup.job import Job, OnProgress, Report
+from pytikv.backup.moments import Moment
+from pytikv.backup.plan.moment_plan import moment_in
+from pytikv.backup.plan.requests import JOBS, Location, Scope, VerifyRequest
+from pytikv.backup.plan.restore_plan import selected
+from pytikv.backup.spans import KIND_NAMES, Kind, Span
+from pytikv.backup.store.comparing import both_sides, differences
+from pytikv.backup.store.marking import Markers
+from pytikv.backup.store.reader import Reader, reading
+from pytikv.backup.store.stores import open_store
+from pytikv.client.base import ConnectTarget
+from pytikv.errors import InvalidArgument, format_key
+from pytikv.types import EVERYTHING, KeyRange, Timestamp
+
+MAX_PROBLEMS: Final = 100
+
+logger: Final = logging.getLogger("pytikv.backup")
+
+
+def verify(
+    source: Location | ConnectTarget,
+    against: ConnectTarget | None = None,
+    *,
+    same_ts: bool = False,
+    prefix: bytes | None = None,
+    start: bytes | None = None,
+    end: bytes | None = None,
+    kind: Kind | None = None,
+    rate: float | None = None,
+    jobs: int = JOBS,
+    storage_options: Mapping[str, Any] | None = None,
+    on_progress: OnProgress | None = None,
+    identity: Location | None = None,
+    to: Moment | Literal["latest"] | None = None,
+) -> Report:
+    """Read a whole backup with its log, and check its hashes, counts and ranges. Return only if all is well.
+
+    The arguments from `prefix` on are those of `restore`.
+
+    Args:
+        source: The folder of the backup: a path, or a URL of fsspec. Or a store, to compare its copy `against` with it.
+            While the copy follows, the source is read at the copy's position.
+        against: A URL or an open client. Its present keys, values and expiry times must equal the backup's.
+        same_ts: Compare transactional data as of the backup's timestamp, or of `to`. `against` must be the store that
+            was saved.
+        identity: The file with the secret key of an encrypted backup. Without it, only the hashes of the whole backup
+            can be checked, and the report has `hashes_only`.
+
+    Raises:
+        VerifyFailed: Parts are missing or damaged, or the store differs. `problems` names the files and keys.
+        BackupError: The folder holds no complete backup, or its manifest cannot be read.
+    """
+    request = VerifyRequest(
+        source=source,
+        against=against,
+        scope=Scope(prefix=prefix, start=start, end=end, kind=kind, rate=rate, jobs=jobs),
+        same_ts=same_ts,
+        storage_options=storage_options,
+        identity=identity,
+        to=to,
+    )
+    return run_verify(request, on_progress)
+
+
+def run_verify(request: VerifyRequest, on_progress: OnProgress | None) -> Report:
+    """Like `verify`."""
+    scope = request.scope
+    job = Job(scope.jobs, scope.rate, on_progress)
+    if request.against is not None and names_store(request.source):
+        if request.same_ts or request.to is not None:
+            raise InvalidArgument("two stores are compared at the moment that the copy has, so give no other")
+        return _compare_stores(cast("ConnectTarget", request.source), request.against, scope.keys, scope.kind, job)
+    folder = Folder(cast("Location", request.source), request.storage_options)
+    check = _Check(str(folder), job)
+    needs_contents = any(given is not None for given in (request.identity, request.against, request.to, scope.kind))
+    if not needs_contents and scope.keys == EVERYTHING:
+        sizes = folder.files()
+        if isinstance(found := find_manifest(folder, sizes), Outline):
+            return _verify_hashes(folder, sizes, found, check, job)
+    with contextlib.closing(Archive(folder, request.identity, job)) as archive:
+        _verify_contents(request, archive, check, job)
+    return check.conclude()
+
+
+def _verify_contents(request: VerifyRequest, archive: Archive, check: _Check, job: Job) -> None:
+    check.note(archive.manifest.gaps())
+    if request.to is None:
+        check.examine_log(lambda: archive.log, archive.count_changes)
+    else:
+        moment = moment_in(request.to, str(archive.folder), archive.log_facts())
+        if moment.warning:
+            logger.warning("%s", moment.warning)
+        archive.move_to(moment.ts or 0)
+    archive.describe(job.report)
+    spans = selected(str(archive.folder), archive.plan, request.scope)
+    with contextlib.ExitStack() as stack:
+        if request.against is not None:
+            store = stack.enter_context(open_store(request.against, must_exist=True))
+            if request.same_ts and store.origin.identity != archive.plan.origin.identity:
+                raise InvalidArgument(f"the backup's timestamp belongs to {archive.plan.origin.url}, not to {store}")
+            held = store.spans_to_write(spans, archive.has_data)
+            reader = stack.enter_context(reading(store, held, "verify", archive.ts if request.same_ts else None, job))
+            check.readers = {span.kind: reader for span in held}
+            check.note(f"the store holds {marker}" for marker in Markers(store, held).find(reader.ts))
+        _examine_parts(archive, spans, check, job)
+
+
+def _examine_parts(archive: Archive, spans: list[Span], check: _Check, job: Job) -> None:
+    tasks = [
+        (part, inside)
+        for part in archive.parts
+        for span in spans
+        if span.kind == part.span.kind and (inside := part.span.within(span.start, span.end))
+    ]
+    if archive.overlay is None:
+        job.expect(tasks)
+    job.run(lambda task: check.examine(task[1], archive.read(*task)), tasks)
+
+
+def _verify_hashes(folder: Folder, sizes: Mapping[str, int], outline: Outline, check: _Check, job: Job) -> Report:
+    report, label = job.report, outline.label
+    report.ts = None if label.ts is None else Timestamp(label.ts)
+    report.parts, report.stored_bytes = len(outline.files), sum(file.size for file in outline.files)
+    report.hashes_only = True
+    check.examine_log(lambda: Log(folder, sizes, label.id, label.ts or 0) if has_log(sizes) else None, lambda *_: 0)
+    job.run(lambda file: check.examine_hash(folder, file), outline.files)
+    return check.conclude()
+
+
+def _compare_stores(source: ConnectTarget, copy: ConnectTarget, keys: KeyRange, kind: Kind | None, job: Job) -> Report:
+    with open_store(source, must_exist=True) as origin, open_store(copy, must_exist=True) as store:
+        check = _Check(f"the copy in {store}", job, ("source", "copy"))
+        with both_sides(origin, store, keys, kind, job) as sides:
+            check.readers = {span.kind: sides.copy for span in sides.spans}
+            job.run(lambda span: check.examine(span, sides.source.read(span)), origin.regions(sides.spans))
+    return check.conclude()
+
+
+class _Check:
+    """Collects the problems of all tasks. `sides` names what is read, and what it is compared with."""
+
+    def __init__(self, subject: str, job: Job, sides: tuple[str, str] = ("backup", "store")) -> None:
+        self.readers: dict[Kind, Reader] = {}
+        self._subject = subject
+        self._sides = sides
+        self._job = job
+        self._lock = threading.Lock()
+        self._problems: list[str] = []
+        self._count = 0
+
+    def note(self, problems: Iterable[str]) -> None:
+        for problem in problems:
+            with self._lock:
+                self._count += 1
+                if len(self._problems) < MAX_PROBLEMS:
+                    self._problems.append(problem)
+
+    def examine_log(self, open_log: Callable[[], Log | None], count: OnSegment) -> None:
+        try:
+            if (log := open_log()) is None:
+                return
+        except BackupDamaged as error:
+            return self.note([str(error)])
+        found = log.read(None, count, self._job)
+        self.note(found.problems)
+        self._job.report.position, self._job.report.changes = Timestamp(log.head.position), found.changes
+
+    def examine_hash(self, folder: Folder, file: File) -> None:
+        try:
+            if hashlib.sha256(folder.read(file.file, file.size)).hexdigest() != file.sha256:
+                raise BackupDamaged(f"{folder.path(file.file)} is damaged: its SHA-256 is wrong")
+        except BackupDamaged as error:
+            self.note([str(error)])
+        self._job.advance("txn" if file.file.startswith("txn") else "raw", file.pairs, file.payload)
+
+    def examine(self, span: Span, blocks: Iterable[Block]) -> None:
+        start = span.start
+        try:
+            for block in blocks:
+                if reader := self.readers.get(span.kind):
+                    found = reader.read(Span(span.kind, start, block.end), min(len(block.keys) + 1, BLOCK_PAIRS + 1))
+                    self.note(
+                        f"{KIND_NAMES[span.kind]} key {format_key(key)} {how}"
+                        for key, how in differences(block, found, *self._sides)
+                    )
+                start = block.end
+                self._job.advance(span.kind, len(block.keys), block.size)
+        except BackupDamaged as error:
+            self.note([str(error)])
+
+    def conclude(self) -> Report:
+        if self._count:
+            more = f", and {self._count - 1:,} more" if self._count > 1 else ""
+            message = f"verifying {self._subject} failed: {self._problems[0]}{more}"
+            raise VerifyFailed(message, problems=self._problems, count=self._count)
+        return self._job.finish()

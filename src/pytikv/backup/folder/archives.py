@@ -1,0 +1,201 @@
+"""A complete backup, opened to be read."""
+
+from __future__ import annotations
+
+import functools
+import logging
+from collections.abc import Iterator
+from typing import Final
+
+from msgspec.structs import replace
+
+from pytikv.backup.errors import BackupDamaged, BackupError
+from pytikv.backup.folder.documents import find_manifest, size_problem
+from pytikv.backup.folder.encryption import Identity
+from pytikv.backup.folder.folders import Folder
+from pytikv.backup.folder.log_reader import Log, Reading
+from pytikv.backup.folder.overlays import Overlay
+from pytikv.backup.folder.salvage import salvage
+from pytikv.backup.format import logs, manifests
+from pytikv.backup.format.logs import Extent
+from pytikv.backup.format.manifests import MANIFEST, Manifest, NewerFormat, Outline
+from pytikv.backup.format.parts import Block, Cipher, Part, unpack
+from pytikv.backup.job import Job, Report
+from pytikv.backup.markers import MARKER_PREFIX
+from pytikv.backup.moments import show
+from pytikv.backup.plan.moment_plan import LogFacts
+from pytikv.backup.plan.requests import Location
+from pytikv.backup.spans import Span
+from pytikv.types import Timestamp
+
+logger: Final = logging.getLogger("pytikv.backup")
+
+
+class Archive:
+    """The manifest of a folder, and its parts. `identity` is needed if they are encrypted.
+
+    Raises BackupError if the folder holds no complete backup, or if the identity does not open it. After
+    `move_to`, the pairs are those of a later moment, and the archive must be closed.
+
+    With `skip_damaged`, it does without a damaged manifest, head or segment. `problems` then names the files, and
+    `unknown` says what the result may lack.
+    """
+
+    def __init__(self, folder: Folder, identity: Location | None, job: Job, *, skip_damaged: bool = False) -> None:
+        secret = None if identity is None else Identity(identity)
+        self.folder = folder
+        self.skip_damaged = skip_damaged
+        self.problems: list[str] = []
+        self.unknown: list[str] = []
+        self._job = job
+        self._sizes = folder.files()
+        self._lost: dict[Part, str] = {}
+        self._decrypt: Cipher | None = None
+        try:
+            self.manifest = self._read_manifest(secret)
+        except (BackupDamaged, NewerFormat) as error:
+            if not skip_damaged:
+                raise
+            self.manifest = self._salvage(error, secret)
+        self.plan = self.manifest.plan
+        self.parts = self.manifest.parts
+        self.catalogs = [key for part in self.parts for key in part.catalogs]
+        self.ts: int | None = self.plan.ts
+        """The timestamp of the transactional pairs."""
+        self.overlay: Overlay | None = None
+
+    def close(self) -> None:
+        """Delete the temporary file."""
+        if self.overlay is not None:
+            self.overlay.close()
+
+    def describe(self, report: Report) -> None:
+        """Put the facts of the backup into a report."""
+        report.ts = None if self.ts is None else Timestamp(self.ts)
+        report.parts, report.stored_bytes = len(self.parts), sum(part.size for part in self.parts)
+
+    # --- the log ------------------------------------------------------------------------------------------------------
+
+    @functools.cached_property
+    def log(self) -> Log | None:
+        """The log, if there is one. Raises BackupDamaged."""
+        if not logs.has_log(self._sizes):
+            return None
+        return Log(self.folder, self._sizes, self.plan.id, self.plan.ts or 0, may_guess=self.skip_damaged)
+
+    def log_facts(self) -> LogFacts | None:
+        """Return what the choice of a moment depends on. Raises BackupDamaged."""
+        if (log := self.log) is None:
+            return None
+        return LogFacts(self.plan.id, log.start, log.end, log.head.position, log.problem, log.head.ended, log.doubt)
+
+    def count_changes(self, segment: Extent, data: bytes) -> int:
+        """Check a segment, as `OnSegment`."""
+        return len(logs.unpack(self.plan.id, segment, data, self._decrypt))
+
+    def move_to(self, ts: int) -> None:
+        """Read the log up to a moment that it covers. Raises BackupDamaged."""
+        assert self.log is not None
+        self.overlay = overlay = Overlay()
+
+        def add(segment: Extent, data: bytes) -> int:
+            return overlay.add(logs.unpack(self.plan.id, segment, data, self._decrypt), ts)
+
+        self._judge(self.log.read(ts, add, self._job), ts)
+        self.ts, self.catalogs = ts, overlay.catalogs(self.catalogs)
+
+    def _judge(self, reading: Reading, ts: int) -> None:
+        self._job.report.changes = reading.changes
+        for after, until, problem in reading.losses:
+            if not self.skip_damaged:
+                raise BackupDamaged(f"{problem}: put a sound copy in its place, or go only --to {after}")
+            self.problems.append(problem)
+            self.unknown.append(
+                f"commits after {show(after)} and up to {show(min(until, ts))} may be missing, so some keys may have "
+                f"older values than others; --to {reading.losses[0].after} is exact"
+            )
+
+    # --- the manifest -------------------------------------------------------------------------------------------------
+
+    def _read_manifest(self, secret: Identity | None) -> Manifest:
+        found = find_manifest(self.folder, self._sizes)
+        if not isinstance(found, Outline):
+            return found
+        self._decrypt = secret.decrypt if secret else None
+        return self._unseal(found, secret)
+
+    def _salvage(self, error: BackupError, secret: Identity | None) -> Manifest:
+        if any(name.endswith(".age") for name in self._sizes):
+            if secret is None:
+                raise BackupError(f"{error}, and the parts are encrypted: give the file with the key as --identity")
+            self._decrypt = secret.decrypt
+        try:
+            manifest, self._lost, self.unknown = salvage(self.folder, self._sizes, self._decrypt, self._job)
+        except BackupDamaged as further:
+            raise BackupDamaged(f"{error}, and {further}") from None
+        logger.warning("%s; the list of parts was rebuilt from the parts themselves", error)
+        if self.unknown:
+            self.problems.append(str(error))
+        return manifest
+
+    def _unseal(self, outline: Outline, secret: Identity | None) -> Manifest:
+        recipients, where = outline.label.recipients, self.folder.path(MANIFEST)
+        advice = (
+            f"the backup in {self.folder} is encrypted to {' and '.join(recipients)}: "
+            "give the file with the matching secret key as --identity"
+        )
+        if secret is None:
+            raise BackupError(advice)
+        try:
+            plain = secret.decrypt(outline.sealed)
+        except ValueError:
+            raise BackupError(f"the identity does not fit; {advice}") from None
+        manifest = manifests.decode_manifest(plain, where)
+        if isinstance(manifest, Outline) or manifests.outline(manifest, recipients) != replace(outline, sealed=b""):
+            raise BackupDamaged(f"{where} is damaged: its readable half does not match its encrypted half")
+        return manifest
+
+    # --- the parts ----------------------------------------------------------------------------------------------------
+
+    def refuse_gaps(self) -> None:
+        """Raise BackupDamaged unless the parts of the manifest cover its range exactly once."""
+        for gap in self.manifest.gaps():
+            raise BackupDamaged(f"{self.folder.path(MANIFEST)} is damaged: {gap}")
+
+    def damage(self, part: Part) -> str | None:
+        """Return what is wrong with a part, as far as that shows without reading it."""
+        return self._lost.get(part) or size_problem(self.folder, self._sizes, part)
+
+    def has_data(self, span: Span) -> bool:
+        """Return whether there are pairs in `span`. A damaged part counts as having some."""
+        parts = [part for part in self.parts if part.pairs and part.span.overlaps(span)]
+        try:
+            # Only the first and the last part can reach beyond the span.
+            return len(parts) > 2 or any(block.keys for part in parts for block in self.read(part, span))
+        except BackupDamaged:
+            return True
+
+    def read(self, part: Part, span: Span) -> Iterator[Block]:
+        """Check a whole part, then iterate over its blocks, cut to `span`. Raises BackupDamaged."""
+        saved = self.read_saved(part, span)
+        return saved if self.overlay is None else self.overlay.blocks(span, saved)
+
+    def read_saved(self, part: Part, span: Span) -> Iterator[Block]:
+        """Like `read`, without the changes of the log."""
+        if part in self._lost:
+            raise BackupDamaged(self._lost[part])
+        try:
+            found, blocks = unpack(
+                part.file, self.folder.read(part.file, part.size), self.plan.id, MARKER_PREFIX, self._decrypt
+            )
+            # Manifests of earlier releases list no catalogs.
+            if replace(found, catalogs=part.catalogs) != part:
+                raise ValueError("it is not what the manifest describes")
+        except (ValueError, RecursionError) as error:
+            raise BackupDamaged(f"{self.folder.path(part.file)} is damaged: {error}") from None
+        for block in blocks:
+            if not block.end or block.end > span.start:
+                block = block.within(span)
+                yield block
+                if block.end == span.end:
+                    return

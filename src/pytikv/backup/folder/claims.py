@@ -1,0 +1,128 @@
+"""Gives a folder to one backup run at a time, so that a run that reports success can be restored.
+
+The plan file says whose folder it is. A new run creates it exclusively, and a run that starts over replaces it. Then
+the run looks for a manifest, and only if there is none does it delete the parts of earlier runs. A run that finishes
+creates the manifest exclusively, and then looks at the plan. So of two runs that overlap, at least one sees the other
+and fails, even on a server that ignores the request to be exclusive.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable, Sequence
+
+from pytikv.backup.errors import BackupDamaged, BackupError
+from pytikv.backup.folder.documents import read_outline
+from pytikv.backup.folder.folders import Folder
+from pytikv.backup.folder.local_files import TEMPORARY
+from pytikv.backup.format import manifests
+from pytikv.backup.format.logs import is_log_file
+from pytikv.backup.format.manifests import MANIFEST, MAX_MANIFEST_BYTES, PLAN, Label, Plan
+from pytikv.backup.format.parts import PART_NAME, Part
+
+VOLUME_FILES = frozenset({"lost+found"})
+
+
+def is_backup_file(name: str) -> bool:
+    """Return whether a backup writes files with this name."""
+    if temporary := TEMPORARY.fullmatch(name):
+        name = temporary[1]
+    return name in (PLAN, MANIFEST) or PART_NAME.match(name) is not None or is_log_file(name)
+
+
+class Claim:
+    """One run's use of a folder. Raises BackupError unless the folder is new, empty or holds an unfinished backup.
+
+    Nothing is changed before `begin` or `resume`.
+    """
+
+    def __init__(self, folder: Folder) -> None:
+        self._folder = folder
+        self._plan = b""
+        self._id = ""
+        names = set(folder.files()) - VOLUME_FILES
+        if MANIFEST in names and PLAN in names:
+            raise self._complete()
+        self._temporary = {name for name in names if TEMPORARY.fullmatch(name) and is_backup_file(name)}
+        names -= self._temporary
+        if foreign := sorted(name for name in names if PLAN not in names or not is_backup_file(name)):
+            raise BackupError(f"{folder} holds other files, such as {foreign[0]!r}: use a new or empty folder")
+        self.is_used = PLAN in names
+        self.parts = names - {PLAN}
+
+    def earlier_plan(self) -> Plan | Label:
+        """Return the plan of the unfinished backup. An encrypted backup has only a label."""
+        try:
+            self._plan = self._folder.read(PLAN, MAX_MANIFEST_BYTES)
+            return manifests.decode_plan(self._plan, self._folder.path(PLAN))
+        except BackupDamaged as error:
+            raise BackupDamaged(f"{error}; discard the unfinished backup with --start-over") from None
+
+    def resume(self, plan: Plan) -> None:
+        """Continue with the plan that `earlier_plan` has returned."""
+        self._id = plan.id
+        self._remove(self._temporary)
+
+    def begin(self, plan: Plan | Label) -> None:
+        """Write a new plan, and delete what earlier runs have left."""
+        self._plan, self._id = manifests.encode(plan), plan.id
+        self._folder.create()
+        if self.is_used:
+            self._folder.write(PLAN, self._plan)
+        elif not self._folder.write_new(PLAN, self._plan):
+            raise self._taken()
+        if MANIFEST in self._folder.files():
+            raise self._complete()
+        self._remove([*self._temporary, *self.parts])
+        self.parts = set()
+
+    def finish(self, manifest: bytes, parts: Sequence[Part]) -> None:
+        """Write the manifest. Return only if a restore would find it, and all of `parts`."""
+        if refusal := self._examine(parts, None):
+            raise refusal
+        if not self._folder.write_new(MANIFEST, manifest):
+            raise self._complete()
+        if refusal := self._examine(parts, manifest):
+            with contextlib.suppress(BackupError):
+                if self._holds(MANIFEST, manifest):
+                    self._folder.remove(MANIFEST)
+            raise refusal
+
+    def _examine(self, parts: Sequence[Part], manifest: bytes | None) -> BackupError | None:
+        """Return the reason why this run cannot succeed, if there is one."""
+        sizes = self._folder.files()
+        if PLAN in sizes and not self._holds(PLAN, self._plan):
+            self._withdraw(parts, has_manifest=MANIFEST in sizes)
+            return self._taken()
+        expected = {PLAN: len(self._plan)} | {part.file: part.size for part in parts}
+        if manifest is not None:
+            expected[MANIFEST] = len(manifest)
+            if MANIFEST in sizes and not self._holds(MANIFEST, manifest):
+                return self._complete()
+        for name, size in expected.items():
+            if sizes.get(name) != size:
+                advice = "run the backup again" if PLAN in sizes else "use a new folder"
+                return BackupError(f"{self._folder.path(name)} was written, but is now missing or changed: {advice}")
+        return None
+
+    def _withdraw(self, parts: Sequence[Part], *, has_manifest: bool) -> None:
+        """Take this run's parts out of another run's folder, unless a complete backup needs them."""
+        with contextlib.suppress(BackupError):
+            if not has_manifest or read_outline(self._folder).label.id != self._id:
+                self._remove(part.file for part in parts)
+
+    def _holds(self, name: str, data: bytes) -> bool:
+        try:
+            return self._folder.read(name, len(data)) == data
+        except BackupDamaged:
+            return False
+
+    def _remove(self, names: Iterable[str]) -> None:
+        for name in names:
+            self._folder.remove(name)
+
+    def _complete(self) -> BackupError:
+        return BackupError(f"{self._folder} already holds a complete backup: use a new folder")
+
+    def _taken(self) -> BackupError:
+        return BackupError(f"another backup has taken over {self._folder}: use a new folder")

@@ -1,0 +1,47 @@
+"""Reads the plan and the manifest of a folder."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from pytikv.backup.errors import BackupError
+from pytikv.backup.folder.folders import Folder
+from pytikv.backup.format import manifests
+from pytikv.backup.format.logs import has_log
+from pytikv.backup.format.manifests import MANIFEST, MAX_MANIFEST_BYTES, PLAN, File, Label, Manifest, Outline, Plan
+from pytikv.backup.format.parts import Part
+
+
+def read_plan(folder: Folder) -> Plan | Label:
+    """Read the plan. Raises BackupDamaged, and BackupError for a newer format."""
+    return manifests.decode_plan(folder.read(PLAN, MAX_MANIFEST_BYTES), folder.path(PLAN))
+
+
+def read_manifest(folder: Folder) -> Manifest | Outline:
+    """Read the manifest. Raises like `read_plan`."""
+    return manifests.decode_manifest(folder.read(MANIFEST, MAX_MANIFEST_BYTES), folder.path(MANIFEST))
+
+
+def read_outline(folder: Folder) -> Outline:
+    """Read what the manifest says without any key. Raises like `read_plan`."""
+    return manifests.outline(read_manifest(folder))
+
+
+def find_manifest(folder: Folder, sizes: Mapping[str, int]) -> Manifest | Outline:
+    """Read the manifest of a folder that has the files `sizes`. Raises BackupError if there is none."""
+    # A log begins only after the manifest is written, so then the manifest is lost.
+    if MANIFEST in sizes or has_log(sizes):
+        return read_manifest(folder)
+    if PLAN in sizes:
+        raise BackupError(f"the backup in {folder} is unfinished: it has no {MANIFEST}")
+    folder.check_name()
+    raise BackupError(f"there is no backup in {folder}")
+
+
+def size_problem(folder: Folder, sizes: Mapping[str, int], part: Part | File) -> str | None:
+    """Return what the listing `sizes` shows to be wrong with a part, if anything."""
+    size = sizes.get(part.file)
+    if size == part.size:
+        return None
+    state = "missing" if size is None else f"damaged: it has {size:,} bytes instead of {part.size:,}"
+    return f"{folder.path(part.file)} is {state}"

@@ -1,0 +1,241 @@
+"""The folder of a backup: a local directory, or any URL that fsspec knows.
+
+Every failure becomes a BackupError whose text has no secret from the URL.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import datetime
+import errno
+import os
+import re
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import fsspec  # type: ignore[import-untyped]  # it has no annotations
+from fsspec.implementations.local import LocalFileSystem  # type: ignore[import-untyped]  # no annotations
+
+from pytikv._interrupts import pass_interrupt
+from pytikv.backup.errors import BackupDamaged, BackupError
+from pytikv.backup.folder import local_files
+from pytikv.backup.folder.locations import path_mistake, url_mistake, without_secrets
+from pytikv.backup.plan.requests import Location
+from pytikv.errors import ConfigError, InvalidArgument, WrongType
+
+_LOST_SLASH = re.compile(r"[a-z][a-z0-9]+:/(?!/)")
+_UNREADABLE = frozenset(getattr(errno, name, errno.EIO) for name in ("EIO", "EREMOTEIO", "EBADMSG", "EUCLEAN"))
+"""What disks, file systems with checksums and object stores report for contents that they have lost."""
+_STORE_SCHEMES = ("tikv://", "embedded://", "k8s://")
+
+
+def names_store(given: object) -> bool:
+    """Return whether an argument is the URL or the client of a store, and so no folder."""
+    return given.lower().startswith(_STORE_SCHEMES) if isinstance(given, str) else hasattr(given, "cluster_id")
+
+
+class Entry(NamedTuple):
+    """A file or a folder in a listing. `changed` is a Unix time, or None if the file system does not tell."""
+
+    size: int
+    is_folder: bool
+    changed: float | None
+
+
+class Folder:
+    """Reads and writes whole files by their names. Threads may share a folder."""
+
+    def __init__(self, location: Location, options: Mapping[str, Any] | None = None) -> None:
+        """`options` go to the file system's class. Raises InvalidArgument, ConfigError, BackupError."""
+        if not isinstance(location, (str, os.PathLike)):
+            raise WrongType(f"the folder of a backup must be a path or a URL, not {type(location).__name__}")
+        text = os.fspath(location)
+        is_url = "://" in text
+        self.name, self._secrets = without_secrets(text) if is_url else (text, [])
+        if not text or names_store(text):
+            raise InvalidArgument(f"the folder of a backup is a path or a URL like s3://BUCKET/NAME, not {self.name!r}")
+        # `Path("s3://bucket")` is "s3:/bucket". A backup would succeed, in a local folder that nobody keeps.
+        if lost := _LOST_SLASH.match(text):
+            raise InvalidArgument(
+                f"a URL needs two slashes, as in {lost[0]}/...; in Python, pass it as a str, not as a Path"
+            )
+        self._fs: Any
+        if is_url:
+            self._fs, self._root = self._connect(text, options)
+            self._mistake = url_mistake(text, is_object_store=self._fs.async_impl)
+        else:
+            self._fs, self._root = LocalFileSystem(), os.path.abspath(os.path.expanduser(text))
+            self._mistake = path_mistake(text, fsspec.available_protocols())
+        self._is_local = isinstance(self._fs, LocalFileSystem)
+
+    def __str__(self) -> str:
+        return self.name
+
+    def _connect(self, url: str, options: Mapping[str, Any] | None) -> tuple[Any, str]:
+        try:
+            fs, root = fsspec.core.url_to_fs(url, **(options or {}))
+        except Exception as error:
+            pass_interrupt()
+            if isinstance(error, ImportError) and url.startswith("s3"):
+                raise ConfigError('backups on S3 need s3fs: run pip install "pytikv[s3]"') from None
+            raise BackupError(f"cannot open {self}: {self._reason(error)}") from None
+        return fs, root.rstrip("/")
+
+    def check_name(self) -> None:
+        """Raise InvalidArgument if the name looks like a mistake. A backup that has such a name still opens."""
+        if self._mistake is not None:
+            raise InvalidArgument(self._mistake)
+
+    def path(self, name: str) -> str:
+        """Return a file's name for messages."""
+        return f"{self.name.rstrip('/')}/{name}"
+
+    def split(self) -> tuple[str, str]:
+        """Return the path of the folder that holds this one, without the protocol, and this folder's name in it."""
+        parent, _, name = self._root.rpartition("/")
+        return parent, name
+
+    def sibling(self, name: str) -> Folder:
+        """Return a folder beside this folder."""
+        return self._at(self.path(f"../{name}"), f"{self.split()[0]}/{name}")
+
+    def child(self, name: str) -> Folder:
+        """Return a folder in this folder."""
+        return self._at(self.path(name), f"{self._root}/{name}")
+
+    def _at(self, name: str, root: str) -> Folder:
+        other = copy.copy(self)
+        vars(other).update(name=name, _root=root)
+        return other
+
+    def entries(self) -> dict[str, Entry]:
+        """Return what the folder holds, by name. A folder that does not exist is empty."""
+        with self._reporting("list", self.name):
+            # fsspec shares file systems within a process, and their listings may be old.
+            self._fs.invalidate_cache()
+            try:
+                listed = self._fs.ls(self._root, detail=True)
+            except FileNotFoundError:
+                return {}
+            finally:
+                # s3fs would keep the listing, and search all of it for each file that is read.
+                self._fs.invalidate_cache()
+            found = {info["name"].rstrip("/"): info for info in listed}
+            # Object stores may list the folder itself, as an empty object.
+            itself = found.pop(self._root, None)
+            if itself is not None and itself["type"] == "file" and not itself["name"].endswith("/"):
+                raise NotADirectoryError("it is a file, not a folder")
+            return {path.rpartition("/")[2]: _entry(info) for path, info in found.items()}
+
+    def files(self) -> dict[str, int]:
+        """Return the size of each entry by its name."""
+        return {name: entry.size for name, entry in self.entries().items()}
+
+    def read(self, name: str, limit: int) -> bytes:
+        """Return a file. Raises BackupDamaged if it is missing, has more than `limit` bytes, or gives I/O errors."""
+        with self._reporting("read", self.path(name)):
+            try:
+                return self._get(name, limit)
+            except OSError as error:
+                if error.errno not in _UNREADABLE:
+                    raise
+            # An error that passes is no damage, and neither is one that hits the whole folder.
+            self.entries()
+            try:
+                return self._get(name, limit)
+            except OSError as error:
+                if error.errno not in _UNREADABLE:
+                    raise
+                raise BackupDamaged(f"{self.path(name)} is damaged: it cannot be read: {self._reason(error)}") from None
+
+    def _get(self, name: str, limit: int) -> bytes:
+        path = f"{self._root}/{name}"
+        try:
+            info = self._fs.info(path)
+            if info["type"] != "file" or info.get("islink"):
+                raise BackupDamaged(f"{self.path(name)} is not a regular file")
+            if info["size"] > limit:
+                raise BackupDamaged(f"{self.path(name)} is damaged: it has more than {limit:,} bytes")
+            return bytes(self._fs.cat_file(path, start=0, end=info["size"])) if info["size"] else b""
+        except FileNotFoundError:
+            raise BackupDamaged(f"{self.path(name)} is missing") from None
+
+    def create(self) -> None:
+        """Create the folder if necessary. A new local folder is private to its owner."""
+        with self._reporting("create", self.name):
+            if self._is_local:
+                local_files.create_private(Path(self._root))
+            # Object stores, whose file systems are asynchronous, have no folders. They would create the bucket.
+            elif not self._fs.async_impl:
+                self._fs.makedirs(self._root, exist_ok=True)
+
+    def write(self, name: str, data: bytes) -> None:
+        """Write a file. A local one appears at once and is on disk when this returns."""
+        with self._reporting("write", self.path(name)):
+            self._put(name, data, exclusive=False)
+
+    def write_new(self, name: str, data: bytes) -> bool:
+        """Write a file unless it exists. Return whether the file now holds `data`, which no other writer may have."""
+        try:
+            with self._reporting("write", self.path(name)):
+                self._put(name, data, exclusive=True)
+        except BackupError:
+            # Servers differ in the error for a file that exists, and a repeated request finds its own file.
+            with contextlib.suppress(BackupError):
+                if (size := self.files().get(name)) is not None:
+                    return size == len(data) and self.read(name, size) == data
+            raise
+        return True
+
+    def _put(self, name: str, data: bytes, *, exclusive: bool) -> None:
+        path = f"{self._root}/{name}"
+        if self._is_local:
+            return local_files.write(Path(path), data, exclusive=exclusive)
+        if exclusive:
+            try:
+                self._fs.pipe_file(path, data, mode="create")
+                return None
+            except OSError as error:
+                # Some servers with S3's API have no conditional writes.
+                if error.errno != errno.ENOSYS or name in self.files():
+                    raise
+        self._fs.pipe_file(path, data)
+        return None
+
+    def remove(self, name: str) -> None:
+        """Delete a file, if it exists."""
+        with self._reporting("delete", self.path(name)), contextlib.suppress(FileNotFoundError):
+            self._fs.rm_file(f"{self._root}/{name}")
+
+    def remove_if_empty(self) -> None:
+        """Delete the folder itself, unless it holds something."""
+        if not self._fs.async_impl:
+            with contextlib.suppress(OSError):
+                self._fs.rmdir(self._root)
+
+    @contextlib.contextmanager
+    def _reporting(self, verb: str, what: str) -> Iterator[None]:
+        try:
+            yield
+        except BackupError:
+            raise
+        except Exception as error:
+            pass_interrupt()
+            # File systems raise their libraries' errors, which may quote the URL. So the cause is not kept.
+            raise BackupError(f"cannot {verb} {what}: {self._reason(error)}") from None
+
+    def _reason(self, error: Exception) -> str:
+        text = (error.strerror if isinstance(error, OSError) else None) or str(error) or type(error).__name__
+        for secret in self._secrets:
+            text = text.replace(secret, "***")
+        return text
+
+
+def _entry(info: Mapping[str, Any]) -> Entry:
+    changed = info.get("mtime") or info.get("LastModified")
+    if isinstance(changed, datetime.datetime):
+        changed = changed.timestamp()
+    is_folder = info["type"] == "directory" and not info.get("islink")
+    return Entry(info.get("size") or 0, is_folder, changed if isinstance(changed, (int, float)) else None)

@@ -1,0 +1,221 @@
+"""Reads the log in a folder, while a follower may be writing and merging it."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Final, NamedTuple
+
+from pytikv.backup.errors import BackupDamaged
+from pytikv.backup.folder.folders import Folder
+from pytikv.backup.format import logs, manifests
+from pytikv.backup.format.logs import HEAD_NAME, Extent, Head
+from pytikv.backup.format.manifests import NewerFormat
+from pytikv.backup.format.parts import MAX_PART_BYTES
+from pytikv.backup.job import Job
+from pytikv.backup.plan import log_layout
+from pytikv.backup.plan.log_layout import Gap
+
+_ATTEMPTS: Final = 3
+
+OnSegment = Callable[[Extent, bytes], int]
+"""Takes a segment whose hash is right, and returns the number of its changes. Raises ValueError if it is damaged."""
+
+
+class Loss(NamedTuple):
+    """Commits in `(after, until]` may be lost, because of `problem`."""
+
+    after: int
+    until: int
+    problem: str
+
+
+class Reading(NamedTuple):
+    """What reading a log has shown. `problems` also has the damaged files whose segments were found elsewhere."""
+
+    changes: int
+    losses: list[Loss]
+    problems: list[str]
+
+
+class Log:
+    """The log of the backup `backup_id`, in a folder that has the files `sizes`. Raises BackupDamaged for its head.
+
+    With `may_guess`, the names of the files stand in for a damaged head, and `doubt` says what is wrong with it.
+    """
+
+    def __init__(
+        self, folder: Folder, sizes: Mapping[str, int], backup_id: str, start: int, *, may_guess: bool = False
+    ) -> None:
+        self.folder = folder
+        self.start = start
+        self.doubt = ""
+        self._id = backup_id
+        self._arrange(sizes)
+        try:
+            self.head = self._read_head(sizes)
+        except (BackupDamaged, NewerFormat) as error:
+            # A wrong byte in the number of the format looks like a newer format.
+            if not may_guess:
+                raise
+            self.doubt = str(error)
+            self.head = log_layout.guess_head(backup_id, start, [*self.extents, *self._misfits])
+        self.layout = log_layout.layout(self.head, start, self.extents)
+        # The head may be newer than the listing, and a listing may miss both a new bundle and its deleted segments.
+        for _ in range(_ATTEMPTS - 1):
+            if not self.layout.gaps or not self._look_again():
+                break
+
+    def _arrange(self, sizes: Mapping[str, int]) -> None:
+        found = [extent for name, size in sizes.items() if (extent := logs.extent_of(name, size))]
+        self._sizes = sizes
+        self._misfits = {one: f"is damaged: {problem}" for one in found if (problem := logs.size_problem(one))}
+        self.extents = [extent for extent in found if extent not in self._misfits]
+
+    def _look_again(self) -> bool:
+        """List the folder, and return whether it has changed."""
+        before = self._sizes
+        self._arrange(self.folder.files())
+        self.layout = log_layout.layout(self.head, self.start, self.extents)
+        return self._sizes != before
+
+    def _read_head(self, names: Iterable[str]) -> Head:
+        for _ in range(_ATTEMPTS - 1):
+            try:
+                return self._furthest_head(names)
+            except BackupDamaged:
+                # A new run deletes the heads of earlier runs.
+                names = self.folder.files()
+        return self._furthest_head(names)
+
+    def _furthest_head(self, names: Iterable[str]) -> Head:
+        heads = []
+        for name in filter(HEAD_NAME.match, names):
+            where = self.folder.path(name)
+            heads.append(manifests.decode_head(Head, self.folder.read(name, MAX_PART_BYTES), where))
+            if heads[-1].backup != self._id:
+                raise BackupDamaged(f"{where} is damaged: it belongs to another backup")
+        if not heads:
+            raise BackupDamaged(f"{self.folder.path('log-*.json')} is missing, which lists the segments of the log")
+        return max(heads, key=lambda head: (head.position, bool(head.ended), head.is_stopped))
+
+    @property
+    def end(self) -> int:
+        """The last moment that is covered, as far as the listing shows."""
+        return self.layout.gaps[0].after if self.layout.gaps else self.head.position
+
+    @property
+    def problem(self) -> str | None:
+        """What the listing shows to be missing or damaged, if anything."""
+        return self._loss(self.layout.gaps[0], {}).problem if self.layout.gaps else None
+
+    def _loss(self, gap: Gap, damaged: Mapping[Extent, str], inner: Sequence[Extent] = ()) -> Loss:
+        """Describe a gap. `inner` has segments inside bundles, which may tell more exactly where it ends."""
+        later = [one.position for one in (*self.extents, *inner) if one.run == gap.run and one.first > gap.last]
+        until = min([gap.until, *later])
+        known = {file: f"{self.folder.path(file.file)} {how}" for file, how in self._misfits.items()} | dict(damaged)
+        for file, problem in known.items():
+            if file.run == gap.run and file.first <= gap.first <= file.last:
+                return Loss(gap.after, until, problem)
+        name = self.folder.path(f"log-{gap.run}-{gap.first:09}")
+        return Loss(gap.after, until, f"{name}-*, a segment of the log, is missing")
+
+    def read(self, ts: int | None, on_segment: OnSegment, job: Job) -> Reading:
+        """Pass on the sound segments that the moment `ts` needs (None: all), in any order and from any thread.
+
+        A file that fails may have been merged meanwhile. So after any failure, other files get their turn.
+        """
+        progress = _Progress(self.folder, on_segment, job.step("reading the log"))
+        while True:
+            untried = [extent for extent in self.extents if extent not in progress.tried]
+            files, gaps = log_layout.layout(self.head, self.start, [*progress.sound, *untried])
+            # The order of guessed runs is not certain, so none of their files is left out.
+            if ts is not None and not self.doubt:
+                files = list(log_layout.needed_for(ts, self.start, files))
+            if not (wanted := [file for file in files if file.file]):
+                break
+            if not progress.read(wanted):
+                self._look_twice()
+        damaged = {file: problem for file, problem in progress.failed.items() if file.file in self._sizes}
+        losses = [self._loss(gap, damaged, progress.after_damage) for gap in gaps if ts is None or gap.after < ts]
+        problems = dict.fromkeys([*(loss.problem for loss in losses), *damaged.values()])
+        return Reading(progress.changes, losses, list(problems))
+
+    def _look_twice(self) -> None:
+        self._look_again()
+        if self.layout.gaps:
+            self._look_again()
+
+
+class _Progress:
+    """The files that one reading has tried, and the segments that it has found sound."""
+
+    def __init__(self, folder: Folder, on_segment: OnSegment, step: Job) -> None:
+        self.tried: set[Extent] = set()
+        self.failed: dict[Extent, str] = {}
+        self.sound: list[Extent] = []
+        self.after_damage: list[Extent] = []
+        self._folder = folder
+        self._on_segment = on_segment
+        self._step = step
+        self._lock = threading.Lock()
+        self._new: list[Extent] = []
+
+    @property
+    def changes(self) -> int:
+        return self._step.report.pairs
+
+    def read(self, files: list[Extent]) -> bool:
+        """Read files, and return whether all were sound."""
+        self._step.run(self._read_file, files)
+        self.tried.update(files)
+        self.sound, self._new = log_layout.coalesced([*self.sound, *self._new]), []
+        return not any(file in self.failed for file in files)
+
+    def _read_file(self, file: Extent) -> None:
+        try:
+            data = self._folder.read(file.file, MAX_PART_BYTES)
+        except BackupDamaged as error:
+            self.failed[file] = str(error)
+            return
+        segments: list[logs.Packed] = []
+        try:
+            segments = logs.segments_in(file, data)
+            logs.check_hash(file.file, data)
+        except (ValueError, RecursionError) as error:
+            # Each segment has its own hash, so the others in a damaged bundle are still good.
+            self._fail(file, error)
+        sound = log_layout.coalesced(self._read_segments(file, segments))
+        with self._lock:
+            self._new += sound
+
+    def _read_segments(self, file: Extent, segments: list[logs.Packed]) -> list[Extent]:
+        sound: list[Extent] = []
+        changes = 0
+        for name, data in segments:
+            try:
+                logs.check_hash(name, data)
+                extent = self._member(file, name)
+                if not any(_holds(known, extent) for known in self.sound):
+                    changes += self._on_segment(extent, data)
+            except (ValueError, RecursionError) as error:
+                self._fail(file, error)
+                continue
+            if extent.first > (sound[-1].last + 1 if sound else file.first):
+                self.after_damage.append(extent)
+            sound.append(extent)
+        self._step.advance("txn", changes, 0)
+        return sound
+
+    def _member(self, file: Extent, name: str) -> Extent:
+        extent = logs.extent_of(name, 0)
+        if extent is None or not _holds(file, extent):
+            raise ValueError("it holds a segment from another place in the log")
+        return extent
+
+    def _fail(self, file: Extent, error: Exception) -> None:
+        self.failed.setdefault(file, f"{self._folder.path(file.file)} is damaged: {error}")
+
+
+def _holds(outer: Extent, inner: Extent) -> bool:
+    return outer.run == inner.run and outer.first <= inner.first and inner.last <= outer.last

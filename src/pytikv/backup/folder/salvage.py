@@ -1,0 +1,110 @@
+"""Rebuilds a damaged manifest from the parts, each of which names its backup and its range."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from pytikv.backup.errors import BackupDamaged
+from pytikv.backup.folder.documents import read_plan
+from pytikv.backup.folder.folders import Folder
+from pytikv.backup.format import manifests, parts
+from pytikv.backup.format.manifests import PLAN, Label, Manifest, Origin, Plan
+from pytikv.backup.format.parts import MAX_PART_BYTES, PART_NAME, Cipher, Part
+from pytikv.backup.job import Job
+from pytikv.backup.markers import MARKER_PREFIX
+from pytikv.backup.spans import KINDS, Span
+
+
+class Salvaged(NamedTuple):
+    """A manifest in which the parts `lost` stand for the ranges without a sound file. `unknown` has its doubts."""
+
+    manifest: Manifest
+    lost: dict[Part, str]
+    unknown: list[str]
+
+
+def salvage(folder: Folder, sizes: Mapping[str, int], decrypt: Cipher | None, job: Job) -> Salvaged:
+    """Read all parts of a folder. Raises BackupDamaged if none is sound, and BackupError for a newer format."""
+    try:
+        plan: Plan | Label | None = read_plan(folder)
+    except BackupDamaged:
+        plan = None
+    found = _Parts(folder, decrypt, job)
+    found.read([name for name in sorted(sizes) if PART_NAME.match(name)])
+    if not found.sound:
+        raise BackupDamaged("; ".join([f"{folder} has no sound part either", *found.problems[:1]]))
+    backup_id = plan.id if plan else Counter(found.sound.values()).most_common(1)[0][0]
+    own = sorted((part for part, owner in found.sound.items() if owner == backup_id), key=lambda part: part.span)
+    whole, unknown = _complete_plan(plan, backup_id, own, folder)
+    listed, lost = _cover(whole.spans, own, sorted(found.problems))
+    return Salvaged(Manifest(whole, listed), lost, unknown)
+
+
+class _Parts:
+    """The sound parts of a folder, each with the id of its backup, and what is wrong with the others."""
+
+    def __init__(self, folder: Folder, decrypt: Cipher | None, job: Job) -> None:
+        self.sound: dict[Part, str] = {}
+        self.problems: list[str] = []
+        self._folder = folder
+        self._decrypt = decrypt
+        self._step = job.step("reading the backup")
+
+    def read(self, names: Sequence[str]) -> None:
+        self._step.run(self._examine, names)
+
+    def _examine(self, name: str) -> None:
+        try:
+            data = self._folder.read(name, MAX_PART_BYTES)
+            owner = parts.backup_id_of(data, self._decrypt)
+            part, _ = parts.unpack(name, data, owner, MARKER_PREFIX, self._decrypt)
+        except BackupDamaged as error:
+            self.problems.append(str(error))
+        except (ValueError, RecursionError) as error:
+            self.problems.append(f"{self._folder.path(name)} is damaged: {error}")
+        else:
+            self.sound[part] = owner
+            self._step.advance(part.span.kind, part.pairs, 0)
+
+
+def _complete_plan(
+    known: Plan | Label | None, backup_id: str, own: Sequence[Part], folder: Folder
+) -> tuple[Plan, list[str]]:
+    """Return a plan, with the range of the parts if the file does not state one, and what is not certain about it."""
+    if isinstance(known, Plan):
+        return known, []
+    # The kinds of a backup have the same range.
+    start = min((part.span.start for part in own), default=b"")
+    ends = [part.span.end for part in own]
+    end = max(ends) if ends and all(ends) else b""
+    if known is None:
+        spans = [Span(kind, start, end) for kind in KINDS if any(part.span.kind == kind for part in own)]
+        doubt = f"{folder.path(PLAN)} is lost too, so the backup's moment is unknown, and whether it had further ranges"
+        return Plan(backup_id, "", "", Origin("", 0, None, 0), None, spans, spans), [doubt]
+    if not known.bounds:
+        start = end = b""
+    spans = [Span(kind, start, end) for kind in known.kinds]
+    plan = Plan(known.id, known.pytikv, known.started, known.origin, known.ts, spans, spans)
+    if manifests.bounds_of(spans[0], known.origin) == known.bounds:
+        return plan, []
+    return plan, [f"the backup had a wider range than {spans[0]}, but its bounds are unknown"]
+
+
+def _cover(spans: Sequence[Span], own: Sequence[Part], problems: Sequence[str]) -> tuple[list[Part], dict[Part, str]]:
+    """Return parts that cover `spans` exactly once, and those of them that only stand for a gap."""
+    listed: list[Part] = []
+    lost: dict[Part, str] = {}
+    for span in spans:
+        chosen: list[Part] = []
+        for part in own:
+            # A run that was continued may have left two parts that begin at the same key.
+            is_inside = span.kind == part.span.kind and span.within(part.span.start, part.span.end) == part.span
+            if is_inside and not (chosen and chosen[-1].span.overlaps(part.span)):
+                chosen.append(part)
+        for gap in span.without(part.span for part in chosen):
+            chosen.append(Part("", gap, 0, "", 1, 0, 0))
+            lost[chosen[-1]] = "; ".join([f"no sound part holds {gap}", *problems[:3]])
+        listed += sorted(chosen, key=lambda part: part.span)
+    return listed, lost

@@ -1,0 +1,1 @@
+"""The follower, and its two targets: a log and a copy."""

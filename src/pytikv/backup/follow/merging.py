@@ -1,0 +1,135 @@
+"""Merges the small files of a log into bundles, a little at a time, between the steps of its follower."""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Generator, Iterator, Sequence
+from itertools import groupby
+from typing import Final
+
+from pytikv.backup.errors import BackupDamaged, BackupError
+from pytikv.backup.folder.folders import Folder
+from pytikv.backup.folder.log_reader import Log
+from pytikv.backup.format import logs
+from pytikv.backup.format.logs import Extent, Packed, Write
+from pytikv.backup.format.parts import MAX_PART_BYTES, Cipher
+from pytikv.backup.plan import log_layout
+
+_REMEMBERED_BYTES: Final = 64 << 10
+"""Larger segments stay as they are inside a bundle. Beside their size, their own compression and key cost little."""
+
+logger: Final = logging.getLogger("pytikv.backup")
+
+
+class Merger:
+    """Works through the merges that one listing calls for. Its failures are warnings, because they lose nothing."""
+
+    def __init__(self, folder: Folder, backup_id: str, encrypt: Cipher | None) -> None:
+        self._folder = folder
+        self._id = backup_id
+        self._encrypt = encrypt
+        self._remembered: dict[str, list[Write]] = {}
+        self._damaged: set[Extent] = set()
+        self._requests: Iterator[None] | None = None
+        self._may_delete = True
+        self._has_warned = False
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether work is left."""
+        return self._requests is not None
+
+    def remember(self, file: str, changes: list[Write], size: int) -> None:
+        """Keep the changes of a new segment. Small ones can then become one segment, even if they are encrypted."""
+        if size <= _REMEMBERED_BYTES:
+            self._remembered[file] = changes
+        if len(self._remembered) > 3 * log_layout.FANOUT:
+            del self._remembered[next(iter(self._remembered))]
+
+    def begin(self, log: Log, open_run: str) -> None:
+        """Take on the files of a log. Its head must have the present format, so that earlier releases refuse it."""
+        self._may_delete = True
+        self._requests = self._merge_all(log, open_run)
+
+    def work(self, seconds: float) -> None:
+        """Make at least one request, and go on for about so long."""
+        end = time.monotonic() + seconds
+        try:
+            for _ in self._requests or ():
+                if time.monotonic() >= end:
+                    return
+        except BackupError as error:
+            logger.warning("merging the log has failed, and will be tried again: %s", error)
+        self._requests = None
+
+    def _merge_all(self, log: Log, open_run: str) -> Iterator[None]:
+        """Do the work, and yield after each request."""
+        # These were left by a follower that was killed between writing a bundle and deleting its files.
+        for file, outranked in log_layout.leftovers(log.extents):
+            yield from self._retire(outranked, file)
+        files = list(log.layout.files)
+        while groups := log_layout.merges([file for file in files if file not in self._damaged], open_run):
+            for group in groups:
+                bundle = yield from self._merge(group)
+                if bundle is not None:
+                    files.append(bundle)
+            files = log_layout.layout(log.head, log.start, files).files
+
+    def _merge(self, group: Sequence[Extent]) -> Generator[None, None, Extent | None]:
+        """Write a bundle in place of some files, and return it. None: one of them is damaged."""
+        segments: list[Packed] = []
+        for is_remembered, some in groupby(group, lambda file: file.file in self._remembered):
+            if is_remembered:
+                segments.append(self._repack(list(some)))
+                continue
+            for file in some:
+                if (data := self._read(file)) is None:
+                    return None
+                segments += logs.segments_in(file, data)
+                yield
+        extent = logs.joined(group)
+        name, data = logs.bundle(extent, segments)
+        self._folder.write(name, data)
+        yield
+        bundle = extent._replace(file=name, size=len(data))
+        yield from self._retire(group, bundle)
+        return bundle
+
+    def _repack(self, files: Sequence[Extent]) -> Packed:
+        changes = [change for file in files for change in self._remembered.pop(file.file)]
+        return logs.pack(self._id, logs.joined(files), changes, self._encrypt)
+
+    def _retire(self, files: Sequence[Extent], successor: Extent) -> Iterator[None]:
+        """Delete files, if the one that outranks them is sound."""
+        if not self._may_delete or successor in self._damaged or self._read(successor) is None:
+            return
+        for file in files:
+            try:
+                self._folder.remove(file.file)
+            except BackupError as error:
+                self._keep_files(error)
+                return
+            yield
+
+    def _keep_files(self, error: BackupError) -> None:
+        # A follower need not have the right to delete.
+        self._may_delete = False
+        if not self._has_warned:
+            self._has_warned = True
+            logger.warning("%s. Unless merged segments are deleted, listing the log takes longer each day", error)
+
+    def _read(self, file: Extent) -> bytes | None:
+        """Return the contents of a file, or None if it is damaged. Such a file is left as it is."""
+        try:
+            data = self._folder.read(file.file, MAX_PART_BYTES)
+            logs.check_hash(file.file, data)
+        except BackupDamaged as error:
+            problem = str(error)
+        except ValueError as error:
+            problem = f"{self._folder.path(file.file)} is damaged: {error}"
+        else:
+            return data
+        self._damaged.add(file)
+        logger.warning("%s; `pytikv verify` tells whether the log is still whole", problem)
+        return None

@@ -1,0 +1,1 @@
+"""The stored formats, as bytes and values. No I/O."""

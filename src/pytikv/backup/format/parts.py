@@ -1,0 +1,252 @@
+"""Parts: the files that hold the pairs of a backup. `docs/reference/backup.md` describes their format.
+
+A part holds *blocks*. A block is what one request reads and one transaction writes.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import operator
+import re
+from bisect import bisect_left
+from collections.abc import Callable, Iterator
+from typing import Annotated, Final
+
+import msgspec
+import zstandard
+from msgspec import Meta
+
+from pytikv.backup.errors import BackupError
+from pytikv.backup.spans import Span
+from pytikv.errors import format_key
+
+BLOCK_BYTES: Final = 1 << 20
+BLOCK_PAIRS: Final = 1024
+PART_BYTES: Final = 4 << 20
+"""A part ends with the block that brings the part to this size, before compression."""
+MAX_PART_BYTES: Final = 64 << 20
+"""Readers refuse a larger part, compressed or not. The last block may hold a value of 32 MiB."""
+MAX_PAIR_BYTES: Final = 32 << 20
+MAX_BLOCK_PAIRS: Final = 1 << 16
+PART_NAME: Final = re.compile(r"(txn|raw)-[0-9]{6,12}-[0-9]{6,12}-[0-9a-f]{16}\.zst(\.age)?\Z")
+
+CATALOG_START: Final = b'{"indexes"'
+_MAX_CATALOGS: Final = 100
+_LEVEL: Final = 1
+_COLUMN: Final = Meta(max_length=MAX_BLOCK_PAIRS)
+Count = Annotated[int, Meta(ge=0)]
+PartName = Annotated[str, Meta(pattern="^" + PART_NAME.pattern)]
+PartSize = Annotated[int, Meta(ge=0, le=MAX_PART_BYTES)]
+Cipher = Callable[[bytes], bytes]
+
+
+class Block(msgspec.Struct, array_like=True):
+    """All pairs from the end of the previous block up to `end`, in key order.
+
+    `expires` has the Unix time at which each key expires (0: never). `expires` is empty if no key expires.
+    """
+
+    end: bytes
+    keys: Annotated[list[bytes], _COLUMN]
+    values: Annotated[list[bytes], _COLUMN]
+    expires: Annotated[list[Count], _COLUMN]
+
+    @property
+    def size(self) -> int:
+        """The bytes of keys and values."""
+        return sum(map(len, self.keys)) + sum(map(len, self.values))
+
+    @property
+    def expiring(self) -> int:
+        """The number of pairs that expire."""
+        return sum(map(bool, self.expires))
+
+    def catalogs(self) -> list[bytes]:
+        """Return the keys whose values begin like the catalog row of a table."""
+        return [key for key, value in zip(self.keys, self.values, strict=True) if value.startswith(CATALOG_START)]
+
+    def within(self, span: Span) -> Block:
+        """Return the pairs in `span`. The result does not end after `span`."""
+        low = bisect_left(self.keys, span.start)
+        high = bisect_left(self.keys, span.end) if span.end else len(self.keys)
+        end = min(self.end or span.end, span.end or self.end)
+        return Block(end, self.keys[low:high], self.values[low:high], self.expires[low:high])
+
+    def select(self, wanted: list[int]) -> Block:
+        """Return the pairs at the positions `wanted`."""
+        expires = [self.expires[at] for at in wanted] if self.expires else []
+        return Block(self.end, [self.keys[at] for at in wanted], [self.values[at] for at in wanted], expires)
+
+
+class Part(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A part as the manifest describes it. `size` and `sha256` are those of the file, `payload` counts the pairs.
+
+    `catalogs` has the keys of the first catalog rows, so that their tables can be named even if the file is lost.
+    """
+
+    file: PartName
+    span: Span
+    size: PartSize
+    sha256: str
+    pairs: Count
+    payload: Count
+    expiring: Count
+    catalogs: tuple[bytes, ...] = ()
+
+
+class _Head(msgspec.Struct):
+    backup: str
+    span: Span
+
+
+class PartBuilder:
+    """Collects the blocks of one part."""
+
+    def __init__(self, backup_id: str, span: Span) -> None:
+        """`span` begins where the part does."""
+        self._backup_id = backup_id
+        self._span = span
+        self._records: list[bytes] = []
+        self._pairs = self._payload = self._expiring = 0
+        self._size = 0
+        self._catalogs: list[bytes] = []
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the part should end."""
+        return self._size >= PART_BYTES
+
+    def add(self, block: Block) -> None:
+        """Append the next block. Raises BackupError for a pair that no restore could write."""
+        size = block.size
+        if size > MAX_PAIR_BYTES:
+            key = format_key(block.keys[-1])
+            raise BackupError(f"the pair of {key} has more than {MAX_PAIR_BYTES >> 20} MiB, which no backup can hold")
+        record = msgspec.msgpack.encode(block)
+        self._records += (len(record).to_bytes(4), record)
+        self._size += len(record)
+        self._span = Span(self._span.kind, self._span.start, block.end)
+        self._pairs += len(block.keys)
+        self._payload += size
+        self._expiring += block.expiring
+        # Searching the record first spares most blocks the look at each value.
+        if CATALOG_START in record:
+            self._catalogs += block.catalogs()
+
+    def finish(self, stem: str, encrypt: Cipher | None = None) -> tuple[Part, bytes]:
+        """Return the description and the contents of the file, whose name begins with `stem`."""
+        head = msgspec.msgpack.encode(_Head(self._backup_id, self._span))
+        data = compress([len(head).to_bytes(4), head, *self._records])
+        self._records.clear()
+        if encrypt is not None:
+            data = encrypt(data)
+        sha256 = hashlib.sha256(data).hexdigest()
+        name = _name(stem, sha256, is_encrypted=encrypt is not None)
+        counts = (self._pairs, self._payload, self._expiring)
+        return Part(name, self._span, len(data), sha256, *counts, _listed(self._span, self._catalogs)), data
+
+
+def _listed(span: Span, catalogs: list[bytes]) -> tuple[bytes, ...]:
+    return tuple(catalogs[:_MAX_CATALOGS]) if span.kind == "txn" else ()
+
+
+def compress(pieces: list[bytes]) -> bytes:
+    """Return one zstd frame that states its size."""
+    # Piece by piece, because joining them would take another copy of large values.
+    out = io.BytesIO()
+    packer = zstandard.ZstdCompressor(level=_LEVEL)
+    with packer.stream_writer(out, size=sum(map(len, pieces)), closefd=False) as stream:
+        for piece in pieces:
+            stream.write(piece)
+    return out.getvalue()
+
+
+def backup_id_of(data: bytes, decrypt: Cipher | None) -> str:
+    """Return the id of the backup that a part says it belongs to. Raises ValueError with the reason."""
+    plain = decompress(data if decrypt is None else decrypt(data))
+    return msgspec.msgpack.decode(next(_records(plain), b""), type=_Head).backup
+
+
+def _name(stem: str, sha256: str, *, is_encrypted: bool) -> str:
+    # With the hash in the name, two runs that write to one folder never replace each other's parts.
+    return f"{stem}-{sha256[:16]}.zst{'.age' if is_encrypted else ''}"
+
+
+def stem_of(name: str) -> str:
+    """Return the name of a part without its hash."""
+    return name.rpartition("-")[0]
+
+
+def unpack(
+    name: str, data: bytes, backup_id: str, reserved: bytes, decrypt: Cipher | None = None
+) -> tuple[Part, Iterator[Block]]:
+    """Check a whole file. Return its description and its blocks. Raises ValueError with the reason.
+
+    No key may begin with `reserved`.
+    """
+    sha256 = hashlib.sha256(data).hexdigest()
+    if name != _name(stem_of(name), sha256, is_encrypted=decrypt is not None):
+        raise ValueError("its SHA-256 is wrong")
+    plain = decompress(data if decrypt is None else decrypt(data))
+    records = _records(plain)
+    head = msgspec.msgpack.decode(next(records, b""), type=_Head)
+    if head.backup != backup_id:
+        raise ValueError("it belongs to another backup")
+    pairs = payload = expiring = 0
+    catalogs: list[bytes] = []
+    has_catalogs = CATALOG_START in plain
+    rest: Span | None = head.span
+    for block in _blocks(plain):
+        rest = _follow(rest, block)
+        at = bisect_left(block.keys, reserved)
+        if at < len(block.keys) and block.keys[at].startswith(reserved):
+            raise ValueError(f"it holds the reserved key {format_key(block.keys[at])}")
+        pairs += len(block.keys)
+        payload += block.size
+        expiring += block.expiring
+        catalogs += block.catalogs() if has_catalogs else []
+    if rest is not None:
+        raise ValueError("its blocks do not cover its range")
+    part = Part(name, head.span, len(data), sha256, pairs, payload, expiring, _listed(head.span, catalogs))
+    return part, _blocks(plain)
+
+
+def decompress(data: bytes) -> bytes:
+    """Undo `compress`. Raises ValueError with the reason."""
+    try:
+        # The decompressor allocates the size that the frame states, and fails if there is more.
+        if not 0 <= zstandard.frame_content_size(data) <= MAX_PART_BYTES:
+            raise ValueError(f"it does not state a size of at most {MAX_PART_BYTES >> 20} MiB")
+        return zstandard.ZstdDecompressor().decompress(data, allow_extra_data=False)
+    except zstandard.ZstdError as error:
+        raise ValueError(f"it cannot be decompressed: {error}") from None
+
+
+def _records(plain: bytes) -> Iterator[memoryview]:
+    rest = memoryview(plain)
+    while rest:
+        end = 4 + int.from_bytes(rest[:4])
+        if end > len(rest):
+            raise ValueError("its last record is cut off")
+        yield rest[4:end]
+        rest = rest[end:]
+
+
+def _blocks(plain: bytes) -> Iterator[Block]:
+    records = _records(plain)
+    next(records)
+    return (msgspec.msgpack.decode(record, type=Block) for record in records)
+
+
+def _follow(rest: Span | None, block: Block) -> Span | None:
+    """Check that `block` is the beginning of `rest`, and return the remainder."""
+    keys = block.keys
+    if len(block.values) != len(keys) or len(block.expires) not in (0, len(keys)):
+        raise ValueError("the columns of a block differ in length")
+    if rest is None or not (block.end == rest.end or (block.end > rest.start and rest.contains(block.end))):
+        raise ValueError("a block lies outside its range")
+    own = Span(rest.kind, rest.start, block.end)
+    if keys and not (own.contains(keys[0]) and own.contains(keys[-1]) and all(map(operator.lt, keys, keys[1:]))):
+        raise ValueError("its keys are out of order")
+    return None if block.end == rest.end else Span(rest.kind, block.end, rest.end)

@@ -1,0 +1,47 @@
+"""Decides whether a backup may continue what its folder holds."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from pytikv.backup.errors import BackupError
+from pytikv.backup.format.manifests import Label, Origin, Plan, bounds_of
+from pytikv.backup.spans import Span
+
+_OR_DISCARD: Final = "use a new folder, or discard it with --start-over"
+
+
+def plan_to_continue(
+    folder: str, plan: Plan | Label, origin: Origin, spans: list[Span], at: int | None, *, is_encrypted: bool
+) -> Plan | None:
+    """Return the plan of an unfinished backup, or None if it must begin again. Raises BackupError."""
+    if isinstance(plan, Label) != is_encrypted:
+        how = "an encrypted" if isinstance(plan, Label) else "an unencrypted"
+        raise BackupError(f"{folder} holds {how} unfinished backup: {_OR_DISCARD}")
+    if isinstance(plan, Label) and plan.origin.identity == origin.identity:
+        # Where the parts end is secret, and so is all else that this run would need.
+        return None
+    if isinstance(plan, Label) or (plan.origin.identity, plan.spans) != (origin.identity, spans):
+        held = "" if isinstance(plan, Label) else f"{' and '.join(map(str, plan.spans))} of "
+        family = f", column family {plan.origin.cf or 'default'}" if plan.origin.cf != origin.cf else ""
+        raise BackupError(
+            f"{folder} holds an unfinished backup of other data "
+            f"({held}{plan.origin.url}, cluster {plan.origin.cluster_id}{family}): {_OR_DISCARD}"
+        )
+    if at not in (None, plan.ts):
+        raise BackupError(
+            f"{folder} holds an unfinished backup of another moment: continue it with --at {plan.ts}, {_OR_DISCARD}"
+        )
+    return plan
+
+
+def log_start(folder: str, label: Label, origin: Origin, span: Span, recipients: Sequence[str]) -> int:
+    """Return the timestamp of a complete backup. Raises BackupError unless a follower of `span` may write its log."""
+    is_same = (label.origin.identity, label.kinds, label.bounds) == (origin.identity, ["txn"], bounds_of(span, origin))
+    if not is_same or not label.ts:
+        raise BackupError(f"{folder} already holds a complete backup of other data: use a new folder")
+    if set(label.recipients) != set(recipients):
+        how = "with " + " ".join(f"--encrypt-to {each!r}" for each in label.recipients)
+        raise BackupError(f"continue the backup in {folder} {how if label.recipients else 'without --encrypt-to'}")
+    return label.ts

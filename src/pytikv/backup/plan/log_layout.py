@@ -1,0 +1,159 @@
+"""Which files make up a log, which are left over, and which should be merged.
+
+One rule makes merging safe without any lock: a file is deleted only after one that *outranks* it was read back. So each
+segment is always in some file, whichever followers run and wherever they are killed.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final, NamedTuple
+
+from pytikv.backup.format import logs
+from pytikv.backup.format.logs import Extent, Head
+
+FANOUT: Final = 64
+"""So many files of one level become one of the next. A change is written again for each level."""
+BUNDLE_BYTES: Final = 4 << 20
+
+
+class Gap(NamedTuple):
+    """The segments `first` to `last` of a run, which no file holds. They had commits in `(after, until]`."""
+
+    run: str
+    first: int
+    last: int
+    after: int
+    until: int
+
+
+class Layout(NamedTuple):
+    """The files of a log in order, and what is missing between them."""
+
+    files: list[Extent]
+    gaps: list[Gap]
+
+
+def _rank(extent: Extent) -> tuple[int, int, bool, str]:
+    """Of two extents that both hold a segment, the one with the higher rank is used. One that was read comes first."""
+    return extent.last, -extent.first, not extent.file, extent.file
+
+
+def _by_run(extents: Iterable[Extent]) -> dict[str, list[Extent]]:
+    """Group extents, each run in the order of `first`, and with equal `first` by falling rank."""
+    runs: dict[str, list[Extent]] = defaultdict(list)
+    for extent in sorted(extents, key=lambda one: (-one.first, _rank(one)), reverse=True):
+        runs[extent.run].append(extent)
+    return runs
+
+
+def _widest(extents: Sequence[Extent]) -> Iterator[tuple[Extent, list[Extent]]]:
+    """Iterate over the ordered extents of a run that lie in no other, each with those that lie in it."""
+    at = 0
+    while at < len(extents):
+        end = at + 1
+        while end < len(extents) and extents[end].last <= extents[at].last:
+            end += 1
+        yield extents[at], list(extents[at + 1 : end])
+        at = end
+
+
+def layout(head: Head, start: int, extents: Iterable[Extent]) -> Layout:
+    """Arrange extents as the log of `head`, which begins after the timestamp `start`."""
+    runs = _by_run(extents)
+    files: list[Extent] = []
+    gaps: list[Gap] = []
+    position = start
+    for run, count in head.runs:
+        due = 0
+        for extent, _ in _widest(runs[run]):
+            # A run that was replaced may have written more than the head counts.
+            if extent.first >= count or due >= count:
+                break
+            if extent.first > due:
+                gaps.append(Gap(run, due, extent.first - 1, position, extent.position))
+            files.append(extent)
+            due, position = extent.last + 1, max(position, extent.position)
+        if due < count:
+            gaps.append(Gap(run, due, count - 1, position, 0))
+    return Layout(files, [_bounded(gap, files, head) for gap in gaps])
+
+
+def _bounded(gap: Gap, files: Sequence[Extent], head: Head) -> Gap:
+    """Give a gap at the end of a run the position of the next file."""
+    if gap.until:
+        return gap
+    later = (file.position for file in files if file.position > gap.after)
+    return gap._replace(until=next(later, head.position))
+
+
+def needed_for(ts: int, start: int, files: Iterable[Extent]) -> Iterator[Extent]:
+    """Iterate over those of the ordered files that a moment needs."""
+    position = start
+    for file in files:
+        if position >= ts:
+            return
+        yield file
+        position = file.position
+
+
+def coalesced(extents: Iterable[Extent]) -> list[Extent]:
+    """Join extents that touch or overlap, and forget their files."""
+    found: list[Extent] = []
+    for extent in sorted(extents):
+        if not found or found[-1].run != extent.run or found[-1].last + 1 < extent.first:
+            found.append(logs.joined([extent]))
+        elif extent.last > found[-1].last:
+            found[-1] = logs.joined([found[-1], extent])
+    return found
+
+
+def guess_head(backup_id: str, start: int, extents: Iterable[Extent]) -> Head:
+    """Return the head that the names of the files suggest. The true one may have listed more."""
+    runs = sorted(_by_run(extents).values(), key=lambda run: (run[0].position, run[-1].position))
+    counts = [(run[0].run, max(extent.last for extent in run) + 1) for run in runs]
+    position = max((extent.position for run in runs for extent in run), default=start)
+    return Head(backup_id, position, counts)
+
+
+def leftovers(extents: Iterable[Extent]) -> list[tuple[Extent, list[Extent]]]:
+    """Return each file that outranks others, with these."""
+    return [(file, inside) for run in _by_run(extents).values() for file, inside in _widest(run) if inside]
+
+
+def merges(files: Iterable[Extent], open_run: str) -> list[list[Extent]]:
+    """Return the groups of a layout's files that should each become a bundle. `open_run` will get more segments."""
+    found: list[list[Extent]] = []
+    for name, run in _by_run(files).items():
+        found += [group for group in _closed_groups(run, is_open=name == open_run) if len(group) > 1]
+    return found
+
+
+def _closed_groups(run: Sequence[Extent], *, is_open: bool) -> Iterator[list[Extent]]:
+    """Cut a run into groups, and leave out those that later files may still join."""
+    group: list[Extent] = []
+    size = 0
+    for file in run:
+        if group and (size + file.size > BUNDLE_BYTES or file.first > group[-1].last + 1):
+            yield group
+            group, size = [], 0
+        elif group and is_open and _level(file) != _level(group[-1]):
+            # Smaller files at the end will grow into the next member. Before a larger one, nothing can grow.
+            if _level(file) > _level(group[-1]):
+                yield group
+            group, size = [], 0
+        group.append(file)
+        size += file.size
+        if len(group) == FANOUT:
+            yield group
+            group, size = [], 0
+    if not is_open:
+        yield group
+
+
+def _level(file: Extent) -> int:
+    level, count = 0, file.last - file.first + 1
+    while count >= FANOUT:
+        level, count = level + 1, count // FANOUT
+    return level

@@ -1,0 +1,147 @@
+"""What a caller asks for. The command line and the public functions build the same requests.
+
+A request checks itself, so one that exists has no contradicting arguments. The public functions describe the fields.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import os
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final
+
+from pytikv.backup.follow_options import Follow
+from pytikv.backup.moments import LogMoment, Moment, check_log_moment, to_timestamp
+from pytikv.backup.spans import Kind, check_kind, chosen_range
+from pytikv.client.base import ConnectTarget
+from pytikv.client.watch.options import check_flag
+from pytikv.errors import InvalidArgument, WrongType
+from pytikv.types import KeyRange
+
+Location = str | os.PathLike[str]
+
+JOBS: Final = 4
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class Scope:
+    """Which keys a run takes, and how fast. `Job` checks `rate` and `jobs`."""
+
+    prefix: bytes | None = None
+    start: bytes | None = None
+    end: bytes | None = None
+    kind: Kind | None = None
+    rate: float | None = None
+    jobs: int = JOBS
+
+    def __post_init__(self) -> None:
+        chosen_range(self.prefix, self.start, self.end)
+        check_kind(self.kind)
+
+    @property
+    def keys(self) -> KeyRange:
+        """The selected range."""
+        return chosen_range(self.prefix, self.start, self.end)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class BackupRequest:
+    """A call of `backup`. `guesses_kind` stands for the kind "auto"."""
+
+    store: ConnectTarget
+    destination: Location
+    scope: Scope
+    guesses_kind: bool = False
+    start_over: bool = False
+    storage_options: Mapping[str, Any] | None = None
+    at: Moment | None = None
+    encrypt_to: str | Iterable[str] | None = None
+    follow: Follow | None = None
+
+    def __post_init__(self) -> None:
+        if self.at is not None:
+            to_timestamp(self.at)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RestoreRequest:
+    """A call of `restore`."""
+
+    source: Location
+    store: ConnectTarget
+    scope: Scope
+    start_over: bool = False
+    storage_options: Mapping[str, Any] | None = None
+    tables: Sequence[str] | None = None
+    rename: Mapping[str, str] | None = None
+    replace: bool = False
+    skip_damaged: bool = False
+    identity: Location | None = None
+    allow_partial: bool = False
+    to: LogMoment | None = None
+
+    def __post_init__(self) -> None:
+        scope = self.scope
+        if self.names and (scope.start is not None or scope.end is not None or scope.kind == "raw"):
+            raise InvalidArgument("a table is restored as a whole, so give no start, end or kind with it")
+        check_flag("replace", self.replace)
+        check_flag("skip_damaged", self.skip_damaged)
+        check_flag("allow_partial", self.allow_partial)
+        check_log_moment(self.to)
+
+    @property
+    def names(self) -> dict[str, str]:
+        """The name that each table gets. Empty if a range is restored."""
+        return _new_names(self.tables, self.rename)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class CopyRequest:
+    """A call of `copy`."""
+
+    source: ConnectTarget
+    target: ConnectTarget
+    scope: Scope
+    start_over: bool = False
+    replace: bool = False
+    allow_old: bool = False
+    follow: Follow | None = None
+
+    def __post_init__(self) -> None:
+        check_flag("replace", self.replace)
+        check_flag("allow_old", self.allow_old)
+        if self.follow is not None and self.follow.hand_over:
+            raise InvalidArgument("hand_over is for the log of a backup, not for a copy")
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class VerifyRequest:
+    """A call of `verify`."""
+
+    source: Location | ConnectTarget
+    against: ConnectTarget | None
+    scope: Scope
+    same_ts: bool = False
+    storage_options: Mapping[str, Any] | None = None
+    identity: Location | None = None
+    to: LogMoment | None = None
+
+    def __post_init__(self) -> None:
+        if self.same_ts and self.against is None:
+            raise InvalidArgument("a comparison at the same timestamp needs a store to compare against")
+        check_log_moment(self.to)
+
+
+def _new_names(tables: Sequence[str] | None, rename: Mapping[str, str] | None) -> dict[str, str]:
+    """Return the name that each table gets. Raises WrongType and InvalidArgument."""
+    if tables is not None and (not isinstance(tables, (list, tuple)) or not all(isinstance(t, str) for t in tables)):
+        raise WrongType(f"tables must be a list of names, such as ['user'], not {tables!r}")
+    if rename is not None and (not isinstance(rename, Mapping) or not all(isinstance(n, str) for n in rename.values())):
+        raise WrongType(f"rename must map names to new names, not {rename!r}")
+    if tables is not None and not tables:
+        raise InvalidArgument("tables is empty: name a table, or leave the argument out to restore everything")
+    names = {name: name for name in tables or ()}
+    for name in rename or ():
+        if name not in names:
+            raise InvalidArgument(f"rename has {name!r}, which is not among the tables to restore: add it to tables")
+    return names | dict(rename or {})

@@ -1,0 +1,181 @@
+"""Decides all that a restore does, before it changes anything.
+
+`select` needs only the backup, so a wrong request is refused before the store is opened. `plan_restore` adds the store.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple, TypeVar
+
+from pytikv.backup.errors import BackupDamaged, BackupError
+from pytikv.backup.format.manifests import Manifest, Plan
+from pytikv.backup.format.parts import BLOCK_BYTES, Part
+from pytikv.backup.markers import RESERVED, Unfinished
+from pytikv.backup.plan.entry import Entry, TargetFacts, plan_entry
+from pytikv.backup.plan.moment_plan import Choice, LogFacts
+from pytikv.backup.plan.requests import RestoreRequest, Scope
+from pytikv.backup.plan.routes import PartIndex, Route, Task
+from pytikv.backup.plan.tables import Move, extras_of, lost_indexes, plan_moves, table_clears
+from pytikv.backup.spans import Span
+from pytikv.model.schema.footprint import Footprint
+
+T = TypeVar("T")
+
+REGION_BYTES: Final = 64 << 20
+REGION_PAIRS: Final = 500_000
+"""A restore makes regions of at most about this size. TiKV would split them at 1.5 times 96 MiB or 960,000 keys."""
+
+
+class BackupFacts(NamedTuple):
+    """A backup at the chosen moment. `damage` has what shows without reading, and `tables` those that were named."""
+
+    folder: str
+    manifest: Manifest
+    log: LogFacts | None
+    moment: Choice
+    damage: Mapping[Part, str]
+    tables: Sequence[Footprint]
+
+
+class Selection(NamedTuple):
+    """What a request takes from a backup: tables with their routes, or only routes."""
+
+    routes: Sequence[Route]
+    moves: Sequence[Move] = ()
+
+    @property
+    def spans(self) -> list[Span]:
+        """The spans that are written in the store."""
+        spans = [route.forward(route.source) for route in self.routes]
+        # The key of a marker depends on this order.
+        return sorted(spans) if self.moves else spans
+
+
+class RestorePlan(NamedTuple):
+    """What a restore does.
+
+    Attributes:
+        entry: Which run it continues, and what it deletes.
+        ts: The timestamp of the transactional pairs.
+        moves: The tables, whose sequences and catalog rows are written besides the tasks.
+        checks: What must be read, and found sound, before the store is changed.
+        tasks: What is written, in key order.
+        borders: The spans at whose starts the store is split.
+        has_large_values: Whether few parts may be written at once.
+        warnings: What the user should know about the result.
+    """
+
+    entry: Entry
+    ts: int | None
+    moves: Sequence[Move]
+    checks: Sequence[Task]
+    tasks: Sequence[Task]
+    borders: Sequence[Span]
+    has_large_values: bool
+    warnings: Sequence[str]
+
+
+def selected(folder: str, plan: Plan, scope: Scope) -> list[Span]:
+    """Return the spans of a backup that a scope selects. Raises BackupError if there are none."""
+    spans = [part for span in plan.spans if scope.kind in (None, span.kind) and (part := span.within(*scope.keys))]
+    if not spans:
+        held = " and ".join(map(str, plan.spans))
+        raise BackupError(f"the backup in {folder} holds none of the selected keys, only {held}")
+    return spans
+
+
+def select(request: RestoreRequest, backup: BackupFacts) -> Selection:
+    """Return what a request takes. Raises BackupError, also for damage in it, and InvalidArgument."""
+    manifest = backup.manifest
+    if request.names:
+        moves = plan_moves(backup.tables, request.names, manifest.plan.spans)
+        selection = Selection([route for move in moves for route in move.routes], moves)
+    else:
+        selection = Selection([Route(span) for span in selected(backup.folder, manifest.plan, request.scope)])
+    if not request.skip_damaged:
+        for task in PartIndex(manifest.parts).tasks(selection.routes):
+            if task.part in backup.damage:
+                raise BackupDamaged(backup.damage[task.part])
+    return selection
+
+
+def may_cut_tables(request: RestoreRequest, plan: Plan, selection: Selection) -> bool:
+    """Return whether the selection must be searched for tables of which it has only a part."""
+    whole = [span for span in plan.spans if request.scope.kind in (None, span.kind)]
+    return not request.allow_partial and not selection.moves and selection.spans != whole
+
+
+def plan_restore(
+    request: RestoreRequest, backup: BackupFacts, selection: Selection, target: TargetFacts
+) -> RestorePlan:
+    """Return the plan. Raises BackupError."""
+    manifest, moment = backup.manifest, backup.moment
+    _refuse_own_deletes(request, backup, target)
+    clears = _clears(request, selection, target)
+    entry = plan_entry(_marker(backup, selection), clears, target, start_over=request.start_over)
+    if moment.begun is not None and not entry.continues:
+        advice = "finish it first, or give --to a time instead of latest"
+        raise BackupError(f"{target.name} holds {moment.begun}: {advice}")
+    index = PartIndex(manifest.parts)
+    tasks = [task._replace(span=span) for task in index.tasks(selection.routes) for span in entry.left(task.span)]
+    # Data is deleted only for a backup that can take its place, and one with reserved keys is refused at once.
+    urgent = [task for task in tasks if entry.deletes_data or any(map(task.span.overlaps, RESERVED))]
+    return RestorePlan(
+        entry=entry,
+        ts=moment.ts or manifest.plan.ts,
+        moves=selection.moves,
+        checks=[*index.tasks(extras_of(selection.moves)), *urgent],
+        tasks=tasks,
+        borders=_borders(tasks, manifest.plan.regions),
+        has_large_values=any(part.payload > part.pairs * BLOCK_BYTES for part in manifest.parts),
+        warnings=lost_indexes(selection.moves),
+    )
+
+
+def _refuse_own_deletes(request: RestoreRequest, backup: BackupFacts, target: TargetFacts) -> None:
+    """After an interruption, the end of a log that follows the target would have the deletes of this restore."""
+    is_open_end = request.to == "latest" and backup.moment.begun is None
+    is_followed = target.identity == backup.manifest.plan.origin.identity and backup.log and not backup.log.ended
+    if is_open_end and is_followed and (request.replace or request.start_over):
+        advice = f"name the moment that replaces its data: --to {backup.moment.ts}"
+        raise BackupError(f"the log follows {target.name}, so {advice}")
+
+
+def _clears(request: RestoreRequest, selection: Selection, target: TargetFacts) -> list[Span]:
+    if selection.moves:
+        return table_clears(selection.moves, target, replace=request.replace)
+    return selection.spans if request.replace else []
+
+
+def _marker(backup: BackupFacts, selection: Selection) -> Unfinished:
+    """Describe the run. Another one continues it only if it has the same identity and spans."""
+    source, identity = backup.folder, backup.manifest.plan.id
+    if (ts := backup.moment.ts) is not None:
+        source, identity = f"{source} with --to {ts}", f"{identity}@{ts}"
+    for saved, restored in selection.moves:
+        identity += f" {saved.place.name}:{restored.place.name}"
+    names = [move.restored.place.name for move in selection.moves]
+    return Unfinished("restore", source, selection.spans, identity, tables=names)
+
+
+def _borders(tasks: Sequence[Task], regions: Sequence[Span]) -> list[Span]:
+    """Return the spans at which regions should begin: where the source's regions did, and after each full region."""
+    starts = {(region.kind, region.start) for region in regions}
+    found = []
+    size = pairs = 0
+    for task in tasks:
+        part, span = task.part, task.span
+        if part.pairs and ((span.kind, task.source.start) in starts or size >= REGION_BYTES or pairs >= REGION_PAIRS):
+            found.append(span)
+            size = pairs = 0
+        size += part.payload
+        pairs += part.pairs
+    return found
+
+
+def spread(tasks: Sequence[T], jobs: int) -> list[T]:
+    """Order tasks so that those that run at the same time are far apart, and so in different regions."""
+    stride = math.ceil(len(tasks) / jobs)
+    return [task for first in range(stride) for task in tasks[first::stride]]

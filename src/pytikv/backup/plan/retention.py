@@ -1,0 +1,49 @@
+"""Decides which backups are no longer needed."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from pytikv.backup.format.manifests import Label
+from pytikv.backup.listing import BackupInfo
+
+ABANDONED_AFTER_S: Final = 7 * 86_400
+"""An unfinished backup may be running, unless none of its files has changed for so long."""
+
+
+class Candidate(NamedTuple):
+    """A backup. `is_followed`: its last follower has not said that it stops. `changed`: its newest file's Unix time."""
+
+    info: BackupInfo
+    label: Label
+    is_followed: bool
+    changed: float
+
+
+def expired(backups: Sequence[Candidate], keep: int, now: float) -> list[int]:
+    """Return the positions of the backups, ordered by age, that have `keep` newer complete ones in their series."""
+    newer: dict[tuple[object, ...], dict[str, bool]] = defaultdict(dict)
+    found = []
+    for at, each in reversed(list(enumerate(backups))):
+        kept, has_log = newer[_series(each)], each.info.until is not None
+        # Only a backup with a log takes the place of one with a log.
+        count = sum(kept.values()) if has_log else len(kept)
+        if count >= keep and not _may_be_running(each, now):
+            found.append(at)
+        elif each.info.state == "complete":
+            kept[each.label.id] = kept.get(each.label.id) or has_log
+    return found[::-1]
+
+
+def _series(backup: Candidate) -> tuple[object, ...]:
+    label = backup.label
+    # A cluster has many URLs. But the copy of an embedded store's directory is another store with the same cluster id.
+    path = label.origin.url if label.origin.url.startswith("embedded:") else None
+    return backup.info.folder.rpartition("/")[0], label.origin.identity, path, label.bounds, *label.kinds
+
+
+def _may_be_running(backup: Candidate, now: float) -> bool:
+    is_recent = backup.changed > now - ABANDONED_AFTER_S
+    return (backup.info.state == "unfinished" or backup.is_followed) and is_recent

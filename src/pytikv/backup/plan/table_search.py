@@ -1,0 +1,147 @@
+"""Finds tables in a backup or a store, without their classes. It sees both only through a `Scan`."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import islice
+from typing import Final
+
+from pytikv.backup.errors import BackupDamaged, BackupError
+from pytikv.backup.spans import Span
+from pytikv.client.pages import Pair
+from pytikv.errors import format_key
+from pytikv.model.schema.discovery import MAX_OTHER_KEYS
+from pytikv.model.schema.footprint import (
+    ROWS,
+    TEXT_CATALOGS,
+    Footprint,
+    Place,
+    footprint,
+    is_catalog,
+    place_of,
+)
+
+Scan = Callable[[Span], Iterator[Pair]]
+"""Iterates over the pairs of a span in a backup or a store."""
+
+_MAX_PREFIX_BYTES: Final = 128
+_MAX_CATALOGS: Final = 10_000
+
+
+def spans_of(ranges: Iterable[tuple[bytes, bytes]]) -> list[Span]:
+    """Return ranges as transactional spans."""
+    return [Span("txn", *each) for each in ranges]
+
+
+def point(key: bytes) -> Span:
+    """Return the span of one transactional key."""
+    return Span("txn", key, key + b"\0")
+
+
+def essentials(table: Footprint) -> list[Span]:
+    """Return the spans of rows, entries and the catalog row."""
+    return [*spans_of(table.data), point(table.place.catalog_key)]
+
+
+def label(place: Place) -> str:
+    """Name a table in a message."""
+    return f"{place.name!r}" + (f" with the prefix {format_key(place.prefix)}" if place.prefix else "")
+
+
+def table_at(scan: Scan, place: Place) -> Footprint | None:
+    """Return the table at a place, if there is its catalog row or, without text keys, one of its rows."""
+    _, catalog = next(scan(point(place.catalog_key)), (None, None))
+    if is_catalog(catalog):
+        return footprint(place, catalog)
+    # The first release wrote no catalog row for a table without indexes.
+    table = footprint(place, None)
+    first = None if place.is_text else next(scan(Span("txn", *table.data[0])), None)
+    return table if first is not None and place_of(first[0]) == place else None
+
+
+def text_tables(scan: Scan, prefix: bytes) -> Iterator[Footprint]:
+    """Iterate over the tables that have text keys and this prefix."""
+    head = prefix + TEXT_CATALOGS
+    for key, value in islice(scan(Span("txn", head, head + b"\xff")), _MAX_CATALOGS):
+        if is_catalog(value) and (place := place_of(key)) is not None:
+            yield footprint(place, value)
+
+
+def tables_under(scan: Scan, prefix: bytes) -> Iterator[Footprint]:
+    """Iterate over the tables that have this prefix, without reading the keys between them."""
+    yield from text_tables(scan, prefix)
+    # Without text keys, the name of a table follows this byte.
+    yield from all_tables(scan, prefix + b"\x02", prefix + b"\x03")
+
+
+def prefixes_of(catalogs: Iterable[bytes]) -> set[bytes]:
+    """Return the prefixes of the tables that have these catalog keys."""
+    return {place.prefix for place in map(place_of, catalogs) if place is not None}
+
+
+def all_tables(scan: Scan, start: bytes = b"", end: bytes = b"") -> Iterator[Footprint]:
+    """Walk over the keys and jump over each table. The search ends after many keys that belong to no table."""
+    rest: list[Span] = [Span("txn", start, end)]
+    others, refuted = 0, None
+    while rest:
+        span = rest.pop()
+        for key, _ in scan(span):
+            if (place := place_of(key)) is not None and place != refuted:
+                if (table := table_at(scan, place)) is not None:
+                    yield table
+                    known = [Span("txn", b"", key + b"\0"), *essentials(table), *spans_of(table.notes)]
+                    rest = [part for each in [*rest, span] for part in reversed(each.without(known))]
+                    break
+                refuted = place
+            if (others := others + 1) > MAX_OTHER_KEYS:
+                return
+
+
+def _tables_around(scan: Scan, spans: Sequence[Span], catalogs: Iterable[bytes] = ()) -> list[Footprint]:
+    """Return the tables that may have keys on both sides of a bound of `spans`, and those of some catalog keys."""
+    bounds = {key for span in spans if span.kind == "txn" for key in (span.start, span.end) if key}
+    evident = {place_of(key) or place_of(key[:-1]) for key in bounds} | set(map(place_of, catalogs))
+    # A key between two keys of a table begins with the table's prefix.
+    prefixes = sorted({key[:size] for key in bounds for size in range(min(len(key), _MAX_PREFIX_BYTES) + 1)})
+    possible = {place_of(prefix + ROWS) for prefix in prefixes}
+    for prefix in prefixes:
+        with contextlib.suppress(BackupDamaged):
+            possible.update(table.place for table in text_tables(scan, prefix))
+    found = []
+    for place in sorted(filter(None, evident | possible)):
+        try:
+            table = table_at(scan, place)
+        except BackupDamaged:
+            table = footprint(place, None) if place in evident else None
+        if table is not None:
+            found.append(table)
+    return found
+
+
+def refuse_cut_tables(scan: Scan, spans: Sequence[Span], advice: str) -> None:
+    """Raise BackupError if `spans` have such a part of a table that its queries would give wrong results."""
+    for table in _tables_around(scan, spans):
+        # Without its catalog row, a table with text keys takes its indexes for complete, and any other for missing.
+        telling = spans_of(table.data) if table.place.is_text else [point(table.place.catalog_key)]
+        has_indexes = len(table.data) > 1 or not table.place.is_text
+        is_touched = any(each.overlaps(span) for each in telling for span in spans)
+        left_out = (rest for each in spans_of(table.data) for rest in each.without(spans))
+        if table.catalog and has_indexes and is_touched and any(_may_have_pairs(scan, rest) for rest in left_out):
+            raise BackupError(
+                f"the range has only a part of table {label(table.place)}, so its rows and indexes would not agree: "
+                + advice.format(name=table.place.name)
+            )
+
+
+def _may_have_pairs(scan: Scan, span: Span) -> bool:
+    try:
+        return next(scan(span), None) is not None
+    except BackupDamaged:
+        return True
+
+
+def tables_in(scan: Scan, spans: Sequence[Span], catalogs: Iterable[bytes]) -> list[str]:
+    """Return the names of the tables that have keys in `spans`, as far as `catalogs` and the keys outside show."""
+    tables = _tables_around(scan, spans, catalogs)
+    return sorted({one.place.name for one in tables for own in essentials(one) if any(map(own.overlaps, spans))})

@@ -1,0 +1,231 @@
+"""Stores the markers of restores and copies, and lets only the run that has a marker write.
+
+A marker is one pair under a reserved prefix. The pair is transactional, except in a store that has only raw data.
+
+Each transaction of a run reads the marker and locks a *lane*, a key without a value. A run that takes over changes the
+marker and then locks all lanes, so no transaction of the earlier run can commit afterwards. There are many lanes,
+because jobs that locked the marker itself would conflict with each other.
+"""
+
+from __future__ import annotations
+
+import queue
+from collections.abc import Callable, Sequence
+from typing import Final, TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from pytikv.backup.errors import BackupError, TakenOver
+from pytikv.backup.markers import MARKER_PREFIX, Event, Unfinished, in_state, next_state
+from pytikv.backup.spans import KINDS, Kind, Span, check_kind
+from pytikv.backup.store.stores import Store, is_missing, open_store, patiently
+from pytikv.calls.current import deadline
+from pytikv.client.base import ConnectTarget
+from pytikv.client.bulk_access import last_restore
+from pytikv.client.txn.blocking import Transaction
+from pytikv.client.txn.option_types import TransactionOptions
+from pytikv.client.txn.restores import RECORD_PREFIX, encode_record
+from pytikv.client.watch.changes import RESTORE_SOURCE
+from pytikv.errors import Outcome, TikvError, format_key
+from pytikv.settings.url import parse_target
+
+T = TypeVar("T")
+
+RAW_LEASE_S: Final = 10.0
+"""Raw writes cannot depend on the marker. A run sends them for at most so long after it has read the marker."""
+
+_LANES: Final = 64
+_MAX_ENTRY_BYTES: Final = 1 << 25
+_MAX_TXN_BYTES: Final = 1 << 40
+"""Blocks and steps have their own limits."""
+
+
+class Markers:
+    """The markers of a store that concern `spans`. Methods that take a marker raise TakenOver unless its run has it."""
+
+    def __init__(self, store: Store, spans: Sequence[Span]) -> None:
+        self._store = store
+        self._spans = spans
+        self._kind: Kind = "txn" if store.holds_both else spans[0].kind
+        self._lanes: queue.SimpleQueue[int] = queue.SimpleQueue()
+        for lane in range(_LANES):
+            self._lanes.put(lane)
+
+    def find(self, ts: int | None = None) -> list[Unfinished]:
+        """Return the markers whose spans overlap ours, as of `ts` (None: now)."""
+        view = self._store.view(self._kind, ts)
+        found = [self._decode(*pair) for pair in patiently(lambda: list(view.scan_prefix(MARKER_PREFIX)))]
+        return [each for each in found if any(span.overlaps(ours) for span in each.spans for ours in self._spans)]
+
+    def _decode(self, key: bytes, value: bytes) -> Unfinished:
+        try:
+            return msgspec.json.decode(value, type=Unfinished)
+        except ValueError as error:
+            raise BackupError(
+                f"the reserved key {format_key(key)} in {self._store} is no marker ({error}): delete that key"
+            ) from None
+
+    def _require(self, present: bytes | None, *allowed: Unfinished | None) -> None:
+        run = None if present is None else self._decode(MARKER_PREFIX, present).run
+        if run not in [marker and marker.run for marker in allowed]:
+            raise TakenOver(f"another restore or copy has taken over this range of {self._store}")
+
+    def check(self, marker: Unfinished) -> None:
+        """Raise TakenOver unless the marker's run has it now."""
+        self._require_position(patiently(lambda: self._store.view(self._kind).get(marker.key)), marker)
+
+    def last_restore(self) -> int:
+        """Return the timestamp of the newest record that concerns our spans, or 0."""
+        ranges = [(span.start, span.end) for span in self._spans if span.kind == "txn"]
+        if not ranges:
+            return 0
+        snapshot = patiently(self._store.txn.snapshot)
+        return patiently(lambda: last_restore(snapshot, ranges))
+
+    def change(self, old: Unfinished | None, event: Event, marker: Unfinished) -> Unfinished:
+        """Write `marker` in place of `old`, in the state that `event` leads to. Return what was written."""
+        new = in_state(marker, next_state(old, event))
+        self._replace(old, new)
+        return new
+
+    def save(self, marker: Unfinished) -> None:
+        """Write the progress of a run."""
+        self._replace(marker, marker)
+
+    def _replace(self, old: Unfinished | None, new: Unfinished) -> None:
+        """Write a marker in place of `old`. If that belongs to another run, none of its transactions commits later."""
+
+        def swap(txn: Transaction) -> None:
+            # After a lost response, the next attempt finds the new marker.
+            self._require(txn.get(new.key), old, new)
+            txn.put(new.key, value)
+
+        def swap_raw() -> None:
+            present = self._store.raw.get(new.key)
+            self._require(present, old, new)
+            while (found := self._store.raw.compare_and_swap(new.key, present, value).previous) != present:
+                self._require(present := found, old, new)
+
+        value = msgspec.json.encode(new)
+        if self._kind == "raw":
+            return patiently(swap_raw)
+        patiently(lambda: self._store.txn.run(swap))
+        if old is not None and old.run != new.run:
+            lanes = [_lane_key(old, lane) for lane in range(_LANES)]
+            patiently(lambda: self._store.txn.run(lambda txn: txn.lock_keys(lanes)))
+
+    def take(self, old: Unfinished, run: str) -> Unfinished:
+        """Give a transactional marker to `run`, and return it with what the earlier run has written up to then."""
+
+        def swap(txn: Transaction) -> Unfinished:
+            self._require(present := txn.get(old.key), old, replace(old, run=run))
+            stored = self._decode(old.key, present or b"")
+            new = in_state(replace(stored, run=run), next_state(stored, Event.TAKE_OVER))
+            txn.put(new.key, msgspec.json.encode(new))
+            return new
+
+        return patiently(lambda: self._store.txn.run(swap))
+
+    def advance(self, txn: Transaction, old: Unfinished, new: Unfinished) -> None:
+        """Write a follower's marker in a transaction, which then commits only while the marker is `old`."""
+        self._require_position(txn.get(old.key), old)
+        txn.put(new.key, msgspec.json.encode(new))
+
+    def _require_position(self, present: bytes | None, marker: Unfinished) -> None:
+        self._require(present, marker)
+        if self._decode(marker.key, present or b"").position != marker.position:
+            # The follower's remedy for this error fits: it goes on from the position that the store has.
+            raise BackupError(f"{self._store} was put back to an earlier state of the copy")
+
+    def transact(self, marker: Unfinished, work: Callable[[Transaction], T]) -> T:
+        """Call `work` in a transaction that commits only while the marker is ours. `work` may be repeated."""
+
+        def fenced(txn: Transaction) -> T:
+            self._require(txn.get(marker.key), marker)
+            result = work(txn)
+            txn.lock_keys([_lane_key(marker, lane)])
+            return result
+
+        lane = self._lanes.get()
+        try:
+            return patiently(lambda: self._store.txn.run(fenced, **write_options()))
+        finally:
+            self._lanes.put(lane)
+
+    def guard(self, marker: Unfinished, write: Callable[[], T]) -> T:
+        """Call `write`, which changes raw keys, within `RAW_LEASE_S` after a check of the marker. May repeat it."""
+
+        def attempt() -> T:
+            with deadline(RAW_LEASE_S):
+                self.check(marker)
+                return write()
+
+        return patiently(attempt)
+
+    def record(self, marker: Unfinished) -> None:
+        """Leave the record that the marker's transactional spans are being written."""
+        if self._kind == "txn":
+            self.transact(marker, lambda txn: _put_record(txn, marker))
+
+    def remove(self, marker: Unfinished, event: Event) -> None:
+        """Delete a marker. A run that finishes leaves the record that its spans were written until now."""
+        next_state(marker, event)
+        allowed: list[Unfinished | None] = [marker]
+
+        def delete(txn: Transaction) -> None:
+            self._require(txn.get(marker.key), *allowed)
+            txn.delete(marker.key)
+            if event is Event.FINISH:
+                _put_record(txn, marker)
+
+        def attempt() -> None:
+            try:
+                if self._kind == "txn":
+                    return self._store.txn.run(delete)
+                with deadline(RAW_LEASE_S):
+                    self._require(self._store.raw.get(marker.key), *allowed)
+                    self._store.raw.delete(marker.key)
+            except TikvError as error:
+                # After a lost response, the next attempt may find no marker.
+                if error.outcome is Outcome.UNDETERMINED:
+                    allowed.append(None)
+                raise
+
+        patiently(attempt)
+
+
+def write_options() -> TransactionOptions:
+    """Return the options of the transactions that write the pairs of a run."""
+    return {"max_entry_bytes": _MAX_ENTRY_BYTES, "max_txn_bytes": _MAX_TXN_BYTES, "txn_source": RESTORE_SOURCE}
+
+
+def _lane_key(marker: Unfinished, lane: int) -> bytes:
+    return marker.key + b"/%02d" % lane
+
+
+def _put_record(txn: Transaction, marker: Unfinished) -> None:
+    if ranges := [(span.start, span.end) for span in marker.spans if span.kind == "txn"]:
+        key = RECORD_PREFIX + marker.key.removeprefix(MARKER_PREFIX)
+        txn.put(key, encode_record(marker.operation, ranges, txn.start_ts))
+
+
+def unfinished(store: ConnectTarget, *, kind: Kind | None = None) -> list[Unfinished]:
+    """Return the restores and copies into a store that have not finished. A service can check this when it starts.
+
+    Args:
+        store: A URL or an open client. An embedded store that does not exist yet has none, and is not created.
+        kind: Only those that write "txn" or "raw" data.
+    """
+    check_kind(kind)
+    if isinstance(store, str) and (parse_target(store).is_private or is_missing(store)):
+        return []
+    with open_store(store, must_exist=True) as opened:
+        if opened.holds_both:
+            return Markers(opened, [Span(each, b"", b"") for each in opened.kinds_to_read(kind)]).find()
+        if kind is None and isinstance(store, str):
+            # With API v1, a marker has the kind of its data. A store with TTL has no transactions.
+            kinds: Sequence[Kind] = ["raw"] if opened.has_ttl() else KINDS
+        else:
+            kinds = opened.kinds_to_read(kind)
+        return [marker for each in kinds for marker in Markers(opened, [Span(each, b"", b"")]).find()]

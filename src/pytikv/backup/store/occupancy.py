@@ -1,0 +1,190 @@
+"""Looks at the range of a restore or a copy: what is there before, and that it gets only what the run writes."""
+
+from __future__ import annotations
+
+import time
+import zlib
+from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from pytikv.backup.errors import BackupError, RangeChanged
+from pytikv.backup.format.parts import Block
+from pytikv.backup.job import Job
+from pytikv.backup.markers import RESERVED, Unfinished, with_prefixes
+from pytikv.backup.plan.entry import TargetFacts
+from pytikv.backup.plan.table_search import prefixes_of, spans_of, text_tables
+from pytikv.backup.spans import KIND_NAMES, KINDS, Kind, Span, joined, pieces
+from pytikv.backup.store.marking import Markers
+from pytikv.backup.store.reader import Reader
+from pytikv.backup.store.stores import Store, edge_key, patiently
+from pytikv.client.raw.blocking import RawClient
+from pytikv.client.txn.blocking import Snapshot, Transaction
+from pytikv.errors import format_key
+from pytikv.model.schema.footprint import Footprint, Place, footprint, is_catalog
+
+_DIGEST_RANGE: Final = 1 << 63
+_EXPIRY_SLACK_S: Final = 30
+"""Stores take the remaining time of a key, so its expiry shifts by the duration of the request."""
+
+
+class _Tally(NamedTuple):
+    kind: Kind
+    pairs: int
+    digest: int
+
+
+def _digest(block: Block) -> int:
+    """Return a checksum of pairs. The sum of such checksums does not depend on where blocks end."""
+    return sum(map(zlib.crc32, block.values, map(zlib.crc32, block.keys)))
+
+
+def counting(marker: Unfinished, span: Span, written: Block, expired: int) -> Unfinished:
+    """Return a marker that also counts a block."""
+
+    def plus(total: int | None) -> int | None:
+        # The markers of earlier releases have no digests.
+        return None if total is None else (total + _digest(written)) % _DIGEST_RANGE
+
+    marker = replace(marker, done=joined([*marker.done, span]), payload=marker.payload + written.size)
+    if marker.follows:
+        marker = with_prefixes(marker, prefixes_of(written.catalogs()))
+    if span.kind == "txn":
+        return replace(marker, txn_pairs=marker.txn_pairs + len(written.keys), txn_digest=plus(marker.txn_digest))
+    return replace(
+        marker,
+        raw_pairs=marker.raw_pairs + len(written.keys),
+        raw_digest=plus(marker.raw_digest),
+        expiring=marker.expiring + written.expiring,
+        expired=marker.expired + expired,
+        last_expiry=max([marker.last_expiry, *written.expires]),
+    )
+
+
+def first_data(store: Store, spans: Iterable[Span], ignored: Sequence[Span] = ()) -> tuple[Span, bytes] | None:
+    """Return the first of `spans` that has a key outside `ignored`, and that key."""
+    for span in spans:
+        for rest in span.without([*RESERVED, *ignored]):
+            if (key := store.first_key(rest)) is not None:
+                return span, key
+    return None
+
+
+def observe_target(store: Store, spans: Sequence[Span], tables: Sequence[Footprint] = ()) -> TargetFacts:
+    """Look at a store for a run that would write `spans`, and in them `tables`."""
+    markers = Markers(store, spans)
+    # This is read first, so that the writer notices any run that the other facts miss.
+    last_restore = markers.last_restore()
+    found = markers.find()
+    live = [_as_stored(store, table.place) for table in tables]
+    prefixes = sorted({table.place.prefix for table in tables if table.place.is_text})
+    ranges = [bounds for table in (*tables, *live) for bounds in (*table.data, *table.notes)]
+    concerned = [*spans, *spans_of(ranges), *(span for marker in found for span in marker.spans)]
+    other_kind = _other_kind(store, spans)
+    firsts = filter(None, (first_data(store, [piece]) for piece in pieces(concerned)))
+    return TargetFacts(
+        name=str(store),
+        identity=store.origin.identity,
+        markers=found,
+        keys=[(span.kind, key) for span, key in firsts],
+        tables=live,
+        text_tables=[table for prefix in prefixes for table in text_tables(store.scan, prefix)],
+        other_kind=other_kind,
+        last_restore=last_restore,
+    )
+
+
+def _as_stored(store: Store, place: Place) -> Footprint:
+    catalog = patiently(partial(store.view("txn").get, place.catalog_key))
+    return footprint(place, catalog if is_catalog(catalog) else None)
+
+
+def _other_kind(store: Store, spans: Sequence[Span]) -> str:
+    try:
+        for span in spans:
+            store.refuse_other_kind(span)
+    except BackupError as error:
+        return str(error)
+    return ""
+
+
+def own_keys(view: Transaction | Snapshot | RawClient, span: Span, block: Block) -> set[bytes]:
+    """Return the keys of a block that its `span` has already. Raises RangeChanged if the span has any other pair."""
+    found: set[bytes] = set()
+    wanted: dict[bytes, bytes] = {}
+    for rest in span.without(RESERVED):
+        for key, value in view.scan(rest.start, rest.end):
+            wanted = wanted or dict(zip(block.keys, block.values, strict=True))
+            if wanted.get(key) != value:
+                raise RangeChanged(f"the {KIND_NAMES[span.kind]} key {format_key(key)} differs from the source")
+            found.add(key)
+    return found
+
+
+def with_spans(span: Span, blocks: Iterable[Block]) -> Iterator[tuple[Span, Block]]:
+    """Iterate over the blocks of `span`, each with its own span."""
+    start = span.start
+    for block in blocks:
+        yield Span(span.kind, start, block.end), block
+        start = block.end
+
+
+def refuse_strays(store: Store, span: Span, blocks: Iterable[Block]) -> None:
+    """Raise RangeChanged unless all pairs in `span` are in its `blocks`, which are read only as far as needed.
+
+    The marker is saved now and then, so an interrupted run has written more than the marker says.
+    """
+    view = store.view(span.kind)
+    last = max((edge_key(view, rest, last=True) or b"" for rest in span.without(RESERVED)), default=b"")
+    if not last:
+        return
+    for own, block in with_spans(span, blocks):
+        patiently(partial(own_keys, view, own, block))
+        if own.contains(last):
+            return
+
+
+def refuse_changes(store: Store, marker: Unfinished, spans: Sequence[Span], job: Job) -> None:
+    """Read `spans`. Raises RangeChanged unless they have the pairs that the marker has counted, and no others."""
+    tallies: list[_Tally] = []
+    step = job.step("checking the range")
+
+    def count(region: Span) -> None:
+        pairs = total = 0
+        # A reader of its own has a new timestamp, which garbage collection does not pass so soon.
+        for block in Reader(store, [region], None, step).read(region, with_expiry=False):
+            pairs += len(block.keys)
+            total += _digest(block)
+            step.advance(region.kind, len(block.keys), 0)
+        tallies.append(_Tally(region.kind, pairs, total))
+
+    step.run(count, store.regions(spans))
+    for kind in KINDS:
+        found = [tally for tally in tallies if tally.kind == kind]
+        _compare(marker, _Tally(kind, sum(each.pairs for each in found), sum(each.digest for each in found)))
+
+
+def _compare(marker: Unfinished, found: _Tally) -> None:
+    if found.kind == "txn":
+        written, expected = marker.txn_pairs, marker.txn_digest
+        least = most = written
+    else:
+        written, expected = marker.raw_pairs, marker.raw_digest
+        least, most = _raw_keys_left(marker, time.time())
+    name = KIND_NAMES[found.kind]
+    if not least <= found.pairs <= most:
+        raise RangeChanged(f"it has {found.pairs:,} {name} keys where {written:,} were written")
+    if found.pairs == written and expected not in (None, found.digest % _DIGEST_RANGE):
+        raise RangeChanged(f"some of its {name} pairs are not those that were written")
+
+
+def _raw_keys_left(marker: Unfinished, now: float) -> tuple[int, int]:
+    """Return how many of the raw keys that were written must still exist, and how many may."""
+    lasting = marker.raw_pairs - marker.expiring
+    if now < marker.last_expiry - _EXPIRY_SLACK_S:
+        return max(lasting, 1), marker.raw_pairs
+    if 0 < marker.last_expiry < now - _EXPIRY_SLACK_S:
+        return lasting, lasting
+    return lasting, marker.raw_pairs

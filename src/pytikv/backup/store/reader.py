@@ -1,0 +1,144 @@
+"""Reads the pairs of a store as blocks: transactional data at one timestamp, raw data with its expiry times."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+import time
+from collections.abc import Iterator, Sequence
+from functools import partial
+from typing import Final
+
+from pytikv.backup.errors import BackupError
+from pytikv.backup.format import parts
+from pytikv.backup.format.parts import Block
+from pytikv.backup.job import Job
+from pytikv.backup.markers import RESERVED
+from pytikv.backup.spans import Span
+from pytikv.backup.store.marking import Markers
+from pytikv.backup.store.stores import Store, patiently
+from pytikv.client.bulk_access import scan_pages
+from pytikv.client.connections.rpc_errors import AnswerTooLarge
+from pytikv.client.pages import Paging
+from pytikv.client.raw.blocking import RawClient
+from pytikv.client.txn.barrier import HeldBarrier
+from pytikv.errors import SnapshotTooOld
+from pytikv.types import Timestamp
+
+PAGE_BYTES: Final = 3 << 20
+"""The limit for a response with several pairs. A response takes about five times its size in memory."""
+_TTL_ROUNDS: Final = 4
+
+
+class Reader:
+    """Reads `spans` of a store, transactional spans as of `ts`. Threads may share a reader."""
+
+    def __init__(self, store: Store, spans: Sequence[Span], ts: Timestamp | None, job: Job) -> None:
+        self.ts = ts
+        self._views = {span.kind: store.view(span.kind, ts) for span in spans}
+        self._large = threading.Lock()
+        self._ttls = store.raw.with_options(priority="low") if "raw" in self._views and store.has_ttl() else None
+        # With a low rate, small blocks keep the load even.
+        self._block_bytes = min(parts.BLOCK_BYTES, int(job.rate / job.jobs / 4) + 1) if job.rate else parts.BLOCK_BYTES
+
+    def read(self, span: Span, pairs: int = 1, *, with_expiry: bool = True) -> Iterator[Block]:
+        """Iterate over the blocks of `span`. The last one ends where `span` does, and may be empty.
+
+        `pairs` is the size of the first request.
+        """
+        ttls = self._ttls if with_expiry and span.kind == "raw" else None
+        for block in map(_without_reserved, self._blocks(span, pairs)):
+            yield self._with_expiry(ttls, block) if ttls and block.keys else block
+
+    def _blocks(self, span: Span, pairs: int) -> Iterator[Block]:
+        """Iterate over the pages of a scan. Large values are read singly, and by one thread at a time."""
+        view, start = self._views[span.kind], span.start
+        paging = Paging(
+            pairs,
+            long_after=0,
+            most=parts.BLOCK_PAIRS,
+            page_bytes=self._block_bytes,
+            max_bytes=PAGE_BYTES,
+            falls_back=False,
+        )
+        pages = scan_pages(view, start, span.end, None, paging)
+        is_large = False
+        while True:
+            page = None
+            if not is_large:
+                with contextlib.suppress(AnswerTooLarge):
+                    page = patiently(pages)
+            if page is None:
+                is_large = True
+                with self._large:
+                    page = patiently(scan_pages(view, start, span.end, 1, 1))
+            if not page:
+                break
+            start = page[-1][0] + b"\0"
+            yield Block(start, [key for key, _ in page], [value for _, value in page], [])
+            if start == span.end:
+                return
+            if is_large and len(page[0][1]) <= parts.BLOCK_BYTES:
+                is_large, pages = False, scan_pages(view, start, span.end, None, paging._replace(first=1))
+        yield Block(span.end, [], [], [])
+
+    def _with_expiry(self, client: RawClient, block: Block) -> Block:
+        """Add the expiry times to raw pairs, and leave out those that are gone by now.
+
+        A TTL takes its own request, and belongs to a value only if that value is the same before and after. API v2 even
+        reports a deleted key as a key without expiry. Saved like that, a session or a lock would live for ever.
+        """
+        values = dict(zip(block.keys, block.values, strict=True))
+        expires: dict[bytes, int] = {}
+        asked = block.keys
+        for _ in range(_TTL_ROUNDS):
+            ttls = patiently(partial(client.batch_get_ttl, asked))
+            now = int(time.time())
+            with self._large if block.size > PAGE_BYTES else contextlib.nullcontext():
+                again = patiently(partial(client.batch_get, asked))
+            changed = {key: value for key, value in again.items() if key not in ttls or value != values[key]}
+            # A key that changes in every round keeps the last expiry time that it had.
+            expires |= {key: now + ttl if ttl else 0 for key, ttl in ttls.items() if ttl or key not in changed}
+            for key in asked:
+                if key not in again:
+                    del values[key]
+            values |= changed
+            if not (asked := list(changed)):
+                break
+        times = [expires.get(key, 0) for key in values]
+        return Block(block.end, list(values), list(values.values()), times if any(times) else [])
+
+
+def _without_reserved(block: Block) -> Block:
+    if not block.keys or block.keys[-1] < min(span.start for span in RESERVED):
+        return block
+    return block.select([at for at, key in enumerate(block.keys) if not any(span.contains(key) for span in RESERVED)])
+
+
+@contextlib.contextmanager
+def reading(store: Store, spans: Sequence[Span], purpose: str, ts: int | None, job: Job) -> Iterator[Reader]:
+    """Read a store at `ts` (None: now) under a GC barrier. The end of the block checks that nothing was collected."""
+    with contextlib.ExitStack() as stack:
+        held = None
+        if any(span.kind == "txn" for span in spans):
+            held = stack.enter_context(HeldBarrier(store.txn, purpose, ts, resumable=purpose != "verify"))
+        yield Reader(store, spans, held, job)
+
+
+@contextlib.contextmanager
+def copying(store: Store, spans: Sequence[Span], purpose: str, ts: int | None, job: Job) -> Iterator[Reader]:
+    """Like `reading`, for a backup or a copy. Raises BackupError if the store is only half restored."""
+    for span in spans:
+        store.refuse_other_kind(span)
+    try:
+        with reading(store, spans, purpose, ts, job) as reader:
+            for marker in Markers(store, spans).find(reader.ts):
+                if ts is not None:
+                    raise BackupError(f"at that moment, {store} held {marker}: choose an earlier or a later moment")
+                raise BackupError(f"{store} holds {marker}: {marker.advice}")
+            job.report.ts = reader.ts
+            yield reader
+    except SnapshotTooOld as error:
+        raise SnapshotTooOld(
+            f"the {purpose} cannot be completed and must start over (--start-over): {error}"
+        ) from error

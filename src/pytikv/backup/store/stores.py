@@ -1,0 +1,220 @@
+"""A store with both of its clients, and the rules for which kinds of data it can hold."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any, Final, TypeVar, cast
+
+from pytikv.backup.errors import BackupError
+from pytikv.backup.format.manifests import Origin
+from pytikv.backup.spans import KIND_NAMES, KINDS, Kind, Span, check_kind
+from pytikv.client.base import ConnectTarget
+from pytikv.client.bulk_access import confirm_version
+from pytikv.client.raw.blocking import RawClient
+from pytikv.client.raw.client import AsyncRawClient
+from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.errors import InvalidArgument, Outcome, TikvError, UnsupportedByServer
+from pytikv.settings.client_config import ClientConfig
+from pytikv.settings.url import parse_target
+
+T = TypeVar("T")
+
+_ATTEMPTS: Final = 3
+_PRIVATE: Final = "embedded://:memory:"
+_MAX_RESPONSE_BYTES: Final = 34 << 20
+"""Enough for the largest pair that a part can hold."""
+
+
+def patiently(call: Callable[[], T]) -> T:
+    """Repeat a call after a temporary error. All our reads and writes have the same effect if they are repeated."""
+    for _ in range(_ATTEMPTS - 1):
+        try:
+            return call()
+        except TikvError as error:
+            if not error.retryable and error.outcome is not Outcome.UNDETERMINED:
+                raise
+    return call()
+
+
+def edge_key(view: RawClient | Snapshot, span: Span, *, last: bool = False) -> bytes | None:
+    """Return the first or the last key in `span`, or None if there is none."""
+    found = patiently(lambda: list(view.scan(span.start, span.end, limit=1, keys_only=True, reverse=last)))
+    return found[0][0] if found else None
+
+
+def write_all(txn: Transaction, writes: Mapping[bytes, bytes | None]) -> None:
+    """Put each value, and delete the keys that have None."""
+    txn.batch_put({key: value for key, value in writes.items() if value is not None})
+    txn.batch_delete([key for key, value in writes.items() if value is None])
+
+
+def _without_haste(target: ConnectTarget) -> dict[str, Any]:
+    """Return the options that lift the time limits of an open client, which were chosen for a service's small calls."""
+    config, usual = getattr(target, "config", None), ClientConfig()
+    if config is None:
+        return {}
+    times = {name: max(getattr(config, name), getattr(usual, name)) for name in ("timeout", "rpc_timeout")}
+    return {**times, "service_class": None, "retry": None, "breaker": None}
+
+
+class Store:
+    """A keyspace of a store. The connections are separate, so that the calls of an open client are not delayed."""
+
+    def __init__(self, target: ConnectTarget, stack: contextlib.ExitStack) -> None:
+        self._stack = stack
+        self._clients: dict[Kind, RawClient | TransactionClient] = {}
+        self._only: Kind | None = None
+        if isinstance(target, (TransactionClient, AsyncTransactionClient)):
+            self._only = "txn"
+        elif isinstance(target, (RawClient, AsyncRawClient)):
+            self._only = "raw"
+        self._first: RawClient | TransactionClient
+        if isinstance(target, (RawClient, TransactionClient)) and target.url == _PRIVATE:
+            # No other client can open this store, so it has no data of the other kind.
+            self._first = target
+        else:
+            options = {"max_message_bytes": _MAX_RESPONSE_BYTES, **_without_haste(target)}
+            self._first = stack.enter_context(RawClient.connect(target, **options))
+        self._clients["raw" if isinstance(self._first, RawClient) else "txn"] = self._first
+        patiently(lambda: confirm_version(self._first))
+        config = self._first.config
+        cf = "" if config.cf == "default" else config.cf
+        self.origin = Origin(self._first.url, self._first.cluster_id, config.keyspace, config.api_version or 1, cf)
+        self.is_embedded = self.origin.url.startswith("embedded://")
+        self.holds_both = self.origin.api_version == 2 and self.origin.url != _PRIVATE
+
+    def __str__(self) -> str:
+        return self.origin.url
+
+    @property
+    def raw(self) -> RawClient:
+        """The raw client."""
+        return cast("RawClient", self.client("raw"))
+
+    @property
+    def txn(self) -> TransactionClient:
+        """The transactional client."""
+        return cast("TransactionClient", self.client("txn"))
+
+    def client(self, kind: Kind) -> RawClient | TransactionClient:
+        """Return the client for a kind. The first use connects, and must not be in a task."""
+        if kind not in self._clients:
+            connect: Any = TransactionClient.connect if kind == "txn" else RawClient.connect
+            self._clients[kind] = self._stack.enter_context(connect(self._first, max_message_bytes=_MAX_RESPONSE_BYTES))
+        return self._clients[kind]
+
+    def view(self, kind: Kind, ts: int | None = None) -> RawClient | Snapshot:
+        """Return what reads a kind with low priority. `ts` (None: now) applies to transactional data."""
+        client = self.client(kind)
+        if isinstance(client, RawClient):
+            return client.with_options(priority="low")
+        return patiently(lambda: client.snapshot(ts, priority="low", not_fill_cache=True, cache=False))
+
+    def kinds_to_read(self, named: Kind | None) -> list[Kind]:
+        """Return the kinds that a backup or a copy reads. Raises InvalidArgument if the caller must name a kind."""
+        check_kind(named)
+        if self.holds_both:
+            return [named] if named else list(KINDS)
+        kind = named or self._only
+        if kind is None:
+            raise InvalidArgument(
+                f"{self} has API v1, where raw and transactional data cannot be told apart: name the kind, txn or raw"
+            )
+        return self._one_kind(kind)
+
+    def apparent_kind(self) -> Kind | None:
+        """Return the kind of data that a store with API v1 shows signs of. None if the kind need not be named."""
+        if self.holds_both or self._only is not None:
+            return None
+        may_have_txn = not self.raw.config.cf and not self.has_ttl()
+        return "txn" if may_have_txn and self._family_has("write", Span("raw", b"", b"")) else "raw"
+
+    def spans_to_write(self, spans: Sequence[Span], has_data: Callable[[Span], bool]) -> list[Span]:
+        """Return those of a source's spans that go into this store.
+
+        Raises BackupError if the store cannot hold the data.
+        """
+        if self.holds_both:
+            return list(spans)
+        filled = [span for span in spans if has_data(span)] if len(spans) > 1 else list(spans)
+        if len(filled) > 1:
+            raise BackupError(f"{self} cannot hold raw and transactional data together: name one kind, txn or raw")
+        # Without any data, either kind will do. Stores with API v1ttl have only raw data.
+        span = filled[0] if filled else next(span for span in spans if span.kind == (self._only or "raw"))
+        self._one_kind(span.kind)
+        return [span]
+
+    def _one_kind(self, kind: Kind) -> list[Kind]:
+        if self._only not in (None, kind):
+            raise BackupError(f"this client of {self} has no access to {KIND_NAMES[kind]} data")
+        return [kind]
+
+    def refuse_other_kind(self, span: Span) -> None:
+        """Raise BackupError if a store with API v1 has data in `span` that the span's kind does not show.
+
+        Transactions keep a record of each key in the column family `write`, and raw data is usually in `default`.
+        """
+        if self.origin.api_version == 2 or self.origin.url == _PRIVATE or self.raw.config.cf:
+            return
+        if span.kind == "txn":
+            # Stores with API v1ttl have only the family `default`. Connecting refuses them.
+            self.client("txn")
+            if self._family_has("default", span) and not self._family_has("write", Span("raw", b"", b"")):
+                raise BackupError(f"{self} has API v1 and only raw data: it takes the kind raw")
+            return
+        for cf in () if self.has_ttl() else ("write", "lock"):
+            if self._family_has(cf, span):
+                raise BackupError(
+                    f"{self} has API v1 and data in the column family {cf!r}, which transactions use: it takes the "
+                    "kind txn. For the raw data of one family, add cf=default, cf=lock or cf=write to the URL"
+                )
+
+    def _family_has(self, cf: str, span: Span) -> bool:
+        return edge_key(self.raw.with_options(cf=cf), span) is not None
+
+    def first_key(self, span: Span) -> bytes | None:
+        """Return the first key in `span` now, or None if there is none."""
+        return edge_key(self.view(span.kind), span)
+
+    def scan(self, span: Span) -> Iterator[tuple[bytes, bytes]]:
+        """Iterate over the pairs in `span` now. The pages are small, for callers that want only the first pairs."""
+        return iter(self.view(span.kind).scan(span.start, span.end, batch_size=16))
+
+    def regions(self, spans: Sequence[Span]) -> list[Span]:
+        """Divide spans at the borders of regions."""
+        return [
+            Span(span.kind, start, end)
+            for span in spans
+            for start, end in self.client(span.kind).region_ranges(span.start, span.end)
+        ]
+
+    def has_ttl(self) -> bool:
+        """Return whether raw keys can expire."""
+        try:
+            patiently(lambda: self.raw.get_ttl(b"\0"))
+        except UnsupportedByServer:
+            return False
+        return True
+
+
+def is_missing(url: str) -> bool:
+    """Return whether a URL names an embedded store on disk that does not exist."""
+    path = parse_target(url).path
+    # Every RocksDB directory has this file.
+    return path is not None and not Path(path, "CURRENT").exists()
+
+
+@contextlib.contextmanager
+def open_store(target: ConnectTarget, *, must_exist: bool) -> Iterator[Store]:
+    """Connect to a store. With `must_exist`, a wrong path is refused instead of becoming an empty store."""
+    if isinstance(target, str):
+        place = parse_target(target)
+        if place.is_private:
+            raise InvalidArgument(f"{_PRIVATE} is a new store that nobody else can open: pass its open client instead")
+        if must_exist and is_missing(target):
+            raise InvalidArgument(f"there is no store at {place.path}")
+    with contextlib.ExitStack() as stack:
+        yield Store(target, stack)

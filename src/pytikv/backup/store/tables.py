@@ -1,0 +1,58 @@
+"""Writes what a restored table has outside the spans of its run: its sequences and its catalog row."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from functools import partial
+from itertools import islice
+
+from pytikv.backup.format.parts import BLOCK_PAIRS
+from pytikv.backup.plan.table_search import Scan
+from pytikv.backup.plan.tables import Move, sequences_of
+from pytikv.backup.store.stores import write_all
+from pytikv.backup.store.writer import Writer
+from pytikv.client.pages import Pair
+from pytikv.client.txn.blocking import Transaction
+from pytikv.model.catalog import leases
+from pytikv.model.schema.footprint import later_sequence
+
+
+def raise_sequences(writer: Writer, moves: Sequence[Move], scan: Scan) -> None:
+    """Move each sequence forward that is behind the backup's, so that it repeats no id of a restored row."""
+
+    def raise_to(pairs: list[Pair], txn: Transaction) -> None:
+        present = txn.batch_get([key for key, _ in pairs])
+        for key, value in pairs:
+            if later_sequence(present.get(key), value) != present.get(key):
+                txn.put(key, value)
+
+    for span in sequences_of(moves):
+        saved = scan(span)
+        while pairs := list(islice(saved, BLOCK_PAIRS)):
+            writer.transact(partial(raise_to, pairs))
+
+
+def write_catalogs(writer: Writer, moves: Sequence[Move]) -> list[Pair]:
+    """Write the catalog rows, and return them.
+
+    They are outside the run's spans, because a program that only looks at an empty table writes its catalog row.
+    """
+    wanted = {move.restored.place.catalog_key: move.restored.catalog for move in moves}
+
+    def write(txn: Transaction) -> bool:
+        present = txn.batch_get(list(wanted))
+        write_all(txn, wanted)
+        return any(value != wanted[key] for key, value in present.items())
+
+    if not wanted:
+        return []
+    if writer.transact(write):
+        # The last check must see what programs write while they follow the former row.
+        outwait_catalogs()
+    return [(key, value) for key, value in wanted.items() if value is not None]
+
+
+def outwait_catalogs() -> None:
+    """Return when no program trusts a catalog row that it has read before this call."""
+    time.sleep(leases.LEASE_S)

@@ -1,0 +1,284 @@
+"""Writes blocks into a store, for a restore or a copy, and keeps the marker that makes the run resumable."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+import time
+import uuid
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
+from typing import Final, TypeVar
+
+from msgspec.structs import replace
+
+from pytikv.backup.errors import BackupDamaged, BackupError, RangeChanged, TakenOver
+from pytikv.backup.format.parts import Block
+from pytikv.backup.job import Job
+from pytikv.backup.markers import Event, State, Unfinished, state_of
+from pytikv.backup.plan.entry import Entry, data_in_the_way
+from pytikv.backup.spans import KINDS, Kind, Span
+from pytikv.backup.store import marking, occupancy
+from pytikv.backup.store.clearing import clear
+from pytikv.backup.store.clocks import wait_for_clock
+from pytikv.backup.store.marking import Markers
+from pytikv.backup.store.reader import PAGE_BYTES
+from pytikv.backup.store.stores import Store, patiently
+from pytikv.calls.current import deadline
+from pytikv.client.txn.blocking import Transaction
+from pytikv.errors import (
+    DeadlineExceeded,
+    InvalidArgument,
+    Outcome,
+    ServerError,
+    SnapshotTooOld,
+    TikvError,
+    format_key,
+)
+from pytikv.types import Timestamp
+
+T = TypeVar("T")
+
+SAVE_EVERY_S: Final = 1.0
+LARGE_AT_ONCE: Final = 2
+"""So many threads write values of megabytes at once. Each needs several times the memory of its value."""
+FOR_DAMAGE: Final = "put a sound copy of the file in its place, or add --skip-damaged to do without it"
+
+_SPLITS_AT_ONCE: Final = 64
+_LAST_SAVE_S: Final = 2.0
+_STOP_AND_START_OVER: Final = (
+    "stop the programs that use the range, and run it again with --start-over, which deletes all data in the range"
+)
+_ADVICE: Final[tuple[tuple[type[BaseException], str], ...]] = (
+    (SnapshotTooOld, "run it again with --start-over"),
+    (RangeChanged, _STOP_AND_START_OVER),
+    (BackupDamaged, FOR_DAMAGE),
+    (InvalidArgument, "correct the source, and run it again with --start-over"),
+    (BaseException, "run it again to continue"),
+)
+
+
+class Writer:
+    """One run of a restore or a copy. Threads may share `write`.
+
+    It carries out `entry`, and changes nothing before `begin`. The end of the `with` block checks the whole range. Then
+    it removes the marker, or gives it its first position if a follower goes on. Raises BackupError.
+    """
+
+    def __init__(self, store: Store, entry: Entry, job: Job) -> None:
+        self._store = store
+        self._entry = entry
+        self._job = job
+        if store.is_embedded:
+            # The store runs in this interpreter, so more threads would only take more memory.
+            job.jobs = 1
+        self.again = "run it again"
+        """How the advice of an error names the next run."""
+        self._markers = Markers(store, entry.marker.spans)
+        self._lock = threading.Lock()
+        self._large = threading.Semaphore(LARGE_AT_ONCE)
+        self._saved_at = self._alone_at = 0.0
+        self._has_begun = self._is_writing = False
+        self.marker = entry.marker
+        if not entry.continues:
+            self.marker = replace(entry.marker, began=time.time(), txn_digest=0, raw_digest=0)
+
+    def __enter__(self) -> Writer:
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        try:
+            if error is None:
+                self._finish()
+        except BaseException as late:
+            error = late
+            raise
+        finally:
+            if error is not None and self._has_begun:
+                self._stop(error)
+
+    def refuse_expiry(self, blocks: Iterable[Block]) -> None:
+        """Raise BackupError if a key of these raw blocks expires and the store has no TTL. Otherwise reads none."""
+        if any(span.kind == "raw" for span in self.marker.spans) and not self._store.has_ttl():
+            for block in blocks:
+                for key, expires in zip(block.keys, block.expires, strict=False):
+                    if expires > time.time():
+                        raise BackupError(
+                            f"{self._store} has no TTL, but keys such as {format_key(key)} expire: "
+                            "use a store with API v2 or v1ttl"
+                        )
+
+    def refuse_changes(self, left: Iterable[tuple[Span, Iterable[Block]]]) -> None:
+        """Raise RangeChanged if the run continues, and somebody else has written into its range.
+
+        `left` has the spans that are still to be written, with their blocks. Few of these are read.
+        """
+        if not self._entry.continues:
+            return
+        try:
+            with self._naming_changes():
+                occupancy.refuse_changes(self._store, self.marker, self.marker.done, self._job)
+                for span, blocks in left:
+                    occupancy.refuse_strays(self._store, span, blocks)
+        except RangeChanged as error:
+            raise RangeChanged(f"{error}. To discard that run, {_STOP_AND_START_OVER}") from None
+
+    @contextlib.contextmanager
+    def _naming_changes(self) -> Iterator[None]:
+        try:
+            yield
+        except RangeChanged as error:
+            # What looks like a change may be the work of a successor.
+            self._markers.check(self.marker)
+            raise RangeChanged(f"{self._store} has changed since {self.marker} began: {error}") from None
+
+    # --- the beginning ------------------------------------------------------------------------------------------------
+
+    def begin(self, ts: int | None, borders: Sequence[Span]) -> None:
+        """Mark the store, delete what is in the way, and split the store at the starts of `borders`."""
+        if ts is not None and any(span.kind == "txn" for span in self.marker.spans):
+            wait_for_clock(self._store, Timestamp(ts))
+        self._has_begun = True
+        marker = replace(self.marker, ts=ts and int(ts), run=uuid.uuid4().hex)
+        for other in self._entry.discarded:
+            self._discard(other, marker.run)
+        if self._entry.continues:
+            marker = self._take_over(self.marker, Event.TAKE_OVER, marker)
+        else:
+            self._claim(marker)
+        self.marker, self._is_writing = marker, True
+        report = self._job.report
+        report.continued = self._entry.continues
+        report.txn_pairs, report.raw_pairs, report.bytes = marker.txn_pairs, marker.raw_pairs, marker.payload
+        for kind in KINDS:
+            keys = [span.start for span in borders if span.kind == kind]
+            for at in range(0, len(keys), _SPLITS_AT_ONCE):
+                self._split(kind, keys[at : at + _SPLITS_AT_ONCE])
+
+    def _take_over(self, old: Unfinished, event: Event, marker: Unfinished) -> Unfinished:
+        new = self._markers.change(old, event, marker)
+        # Nobody else can write into an embedded store, so its earlier run is dead or has been told to stop.
+        is_over = state_of(old) is State.STOPPED or self._store.is_embedded
+        if any(span.kind == "raw" for span in old.spans) and not is_over:
+            self._alone_at = time.monotonic() + marking.RAW_LEASE_S
+        return new
+
+    def _discard(self, old: Unfinished, run: str) -> None:
+        marker = self._take_over(old, Event.DISCARD, replace(old, run=run))
+        clear(self._store, self._markers, marker, marker.spans, self._job)
+        self._markers.remove(marker, Event.WITHDRAW)
+
+    def _claim(self, marker: Unfinished) -> None:
+        """Create the marker of a new run."""
+        clears = self._entry.clears
+        must_clear = occupancy.first_data(self._store, clears) is not None
+        first = self._markers.change(None, Event.CLEAR if must_clear else Event.CLAIM, marker)
+        try:
+            self._confirm_facts(marker)
+        except BackupError:
+            self._markers.remove(first, Event.WITHDRAW)
+            self._has_begun = bool(self._entry.discarded)
+            raise
+        self._markers.record(first)
+        if must_clear:
+            clear(self._store, self._markers, first, clears, self._job)
+            self._markers.change(first, Event.CLAIM, marker)
+
+    def _confirm_facts(self, marker: Unfinished) -> None:
+        """Another run may have begun, or even finished, since the plan found the range free."""
+        others = [other for other in self._markers.find() if other.key != marker.key]
+        if others or self._markers.last_restore() != self._entry.last_restore:
+            raise TakenOver(f"another restore or copy into this range of {self._store} has begun meanwhile")
+        if (found := occupancy.first_data(self._store, marker.spans, self._entry.clears)) is not None:
+            raise data_in_the_way(str(self._store), marker, *found)
+
+    def _split(self, kind: Kind, keys: list[bytes]) -> None:
+        made = patiently(lambda: self._store.client(kind).split(keys))
+        if made and (kind == "txn" or self._store.holds_both):
+            # Scattering only makes the writes faster.
+            with contextlib.suppress(ServerError, DeadlineExceeded):
+                self._store.txn.scatter(made, wait=True)
+
+    # --- writing ------------------------------------------------------------------------------------------------------
+
+    def transact(self, work: Callable[[Transaction], T]) -> T:
+        """Change keys outside the run's spans, in a transaction that commits only while the run has the marker."""
+        return self._markers.transact(self.marker, work)
+
+    def write(self, span: Span, blocks: Iterable[Block]) -> None:
+        """Write the blocks of `span`, in order. Raises RangeChanged rather than overwrite a pair."""
+        write = self._write_txn if span.kind == "txn" else self._write_raw
+        for own, block in occupancy.with_spans(span, blocks):
+            with self._large if block.size > PAGE_BYTES else contextlib.nullcontext(), self._naming_changes():
+                written = write(own, block)
+            self._record(own, written, len(block.keys) - len(written.keys))
+            self._job.advance(span.kind, len(written.keys), written.size)
+
+    def _write_txn(self, span: Span, block: Block) -> Block:
+        def put(wanted: slice, txn: Transaction) -> None:
+            present = occupancy.own_keys(txn, span, block)
+            for key, value in zip(block.keys[wanted], block.values[wanted], strict=True):
+                if key not in present:
+                    txn.put(key, value)
+
+        # A large value is the last of its block. With other pairs in its request, it could exceed a Raft entry.
+        for wanted in (slice(-1), slice(-1, None)) if block.size > PAGE_BYTES else (slice(None),):
+            if block.keys[wanted]:
+                self.transact(partial(put, wanted))
+        return block
+
+    def _write_raw(self, span: Span, block: Block) -> Block:
+        """Write the pairs that have not expired, and return them."""
+
+        def put() -> None:
+            present = occupancy.own_keys(self._store.raw, span, block)
+            # An earlier attempt may have written a key that has expired by this clock, but not yet by the store's.
+            self._store.raw.batch_delete(present.difference(live.keys))
+            self._store.raw.batch_put(zip(live.keys, live.values, ttls, strict=True))
+
+        now, live = int(time.time()), block
+        if block.expires:
+            live = block.select([at for at, expires in enumerate(block.expires) if not 0 < expires <= now])
+        ttls = [expires and expires - now for expires in live.expires] or [0] * len(live.keys)
+        if block.keys:
+            self._markers.guard(self.marker, put)
+        return live
+
+    def _record(self, span: Span, written: Block, expired: int) -> None:
+        with self._lock:
+            self.marker = occupancy.counting(self.marker, span, written, expired)
+            if time.monotonic() >= self._saved_at + SAVE_EVERY_S:
+                self._markers.save(self.marker)
+                self._saved_at = time.monotonic()
+
+    # --- the end ------------------------------------------------------------------------------------------------------
+
+    def _finish(self) -> None:
+        self._markers.save(self.marker)
+        # The check must see the last raw writes of a run that may still be alive.
+        time.sleep(max(self._alone_at - time.monotonic(), 0))
+        with self._naming_changes():
+            occupancy.refuse_changes(self._store, self.marker, self.marker.spans, self._job)
+        if self.marker.follows:
+            self.marker = self._markers.change(self.marker, Event.FOLLOW, self.marker)
+        else:
+            self._markers.remove(self.marker, Event.FINISH)
+        self._job.report.expired = self.marker.expired
+
+    def _stop(self, error: BaseException) -> None:
+        """Say in the error how to go on, and in the marker that no write of this run will follow."""
+        if isinstance(error, TikvError):
+            error.outcome = Outcome.UNDETERMINED
+        if isinstance(error, TakenOver):
+            error.add_note("this run has stopped, and the other one decides the result")
+            return
+        advice = next(advice for kind, advice in _ADVICE if isinstance(error, kind)).replace("run it again", self.again)
+        error.add_note(f"the {self.marker.operation} into {self._store} is unfinished; {advice}")
+        if self._is_writing:
+            # Without this, the next run only takes longer.
+            with contextlib.suppress(TikvError), deadline(_LAST_SAVE_S):
+                if time.monotonic() >= self._alone_at:
+                    self._markers.change(self.marker, Event.STOP, self.marker)
+                else:
+                    # The run before this one may still send raw writes.
+                    self._markers.save(self.marker)

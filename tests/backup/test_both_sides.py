@@ -1,0 +1,207 @@
+"""Nothing breaks a log or a copy in silence: not the source, not the target, and no other command."""
+
+from __future__ import annotations
+
+import dataclasses
+import os
+import shutil
+import signal
+import subprocess
+import sys
+
+import pytest
+
+import pytikv
+from pytikv.backup import ChangesLost, RangeChanged, backup, copy, list_backups, unfinished, verify
+from pytikv.backup.follow import final_check
+from pytikv.client.txn.followers import NOTE_PREFIX
+from pytikv.model import SchemaError, Table
+from pytikv.tools.bench.stores import TxnStore, drive
+from tests.backup.following import at_once, restored, running
+from tests.backup.running import command
+
+pytestmark = pytest.mark.usefixtures("small_parts", "no_waits")
+
+
+@dataclasses.dataclass
+class Refund:
+    id: int
+    city: str
+
+
+def everything(url):
+    """Return all pairs, also the reserved ones."""
+    with pytikv.TransactionClient.connect(url) as db:
+        return dict(db.snapshot().scan()) | dict(db.snapshot().scan_prefix(NOTE_PREFIX))
+
+
+def put_back(data, url, pairs):
+    """Give a store earlier contents in a way that no watch sees, as restoring its disk does."""
+    with pytikv.TransactionClient.connect(url) as db, db.begin(txn_source=256) as txn:
+        txn.batch_delete(everything(url).keys() - pairs.keys())
+        txn.batch_put(pairs)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("function", [backup, copy])
+def test_a_directory_that_was_put_back_ends_the_follower(data, tmp_path, function):
+    source = data.filled(f"embedded://{tmp_path}/shop", txn=3, raw=0)
+    target = tmp_path / "log" if function is backup else data.new()
+    with running(function, source, target):
+        pass
+    shutil.copytree(tmp_path / "shop", tmp_path / "saved")
+    with running(function, source, target) as follower:
+        data.put(source, {b"lost": b"1"})
+        follower.catch_up()
+    last = data.txn(source)
+    shutil.rmtree(tmp_path / "shop")
+    shutil.copytree(tmp_path / "saved", tmp_path / "shop")
+    with pytest.raises(ChangesLost, match="put back to an earlier state"):
+        function(source, target, follow=at_once())
+    if function is backup:
+        assert "put back" in list_backups(target)[0].ended
+        assert restored(target, "latest") == last
+
+
+@pytest.mark.parametrize("function", [backup, copy])
+def test_a_source_that_is_put_back_under_a_running_follower_ends_it(data, folder, function):
+    source = data.filled(txn=3, raw=0)
+    with running(function, source, folder if function is backup else data.new()) as follower:
+        earlier = everything(source)
+        data.put(source, {b"lost": b"1"})
+        follower.catch_up()
+        put_back(data, source, earlier)
+        with pytest.raises(ChangesLost, match="put back to an earlier state"):
+            follower.result()
+
+
+def test_a_target_that_is_put_back_under_a_running_follower_gets_the_changes_again(data, caplog):
+    source, target = data.filled(txn=3, raw=0), data.new()
+
+    def go_back():
+        follower.on_report = lambda: None
+        put_back(data, target, earlier)
+
+    with running(copy, source, target) as follower:
+        earlier = everything(target)
+        data.put(source, {b"key": b"1"})
+        follower.catch_up()
+        follower.on_report = go_back
+        follower.catch_up()
+        follower.stop()
+    assert data.txn(target) == data.txn(source)
+    assert "was put back to an earlier state of the copy" in caplog.text
+
+
+def test_a_watch_of_the_source_does_not_see_the_follower_work(data, folder):
+    source = data.new()
+    with (
+        running(backup, source, folder) as follower,
+        pytikv.TransactionClient.connect(source) as db,
+        db.watch() as watch,
+    ):
+        for key in (b"first", b"second"):
+            data.put(source, {key: b"1"})
+            follower.catch_up()
+        assert [next(watch).key for _ in range(2)] == [b"first", b"second"]
+
+
+@pytest.mark.long(after=2)
+@pytest.mark.parametrize(
+    ("options", "is_created_late"),
+    [({}, False), ({"prefix": b"z/"}, False), ({"prefix": b"z/"}, True), ({"prefix": b"z/", "keys": "text"}, False)],
+)
+def test_reading_the_target_with_another_index_does_not_make_that_ready(
+    data, monkeypatch, caplog, options, is_created_late
+):
+    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.05)
+    # As in a large store, the comparison ends before it reaches the table.
+    monkeypatch.setattr(final_check, "COMPARED_PAIRS", 10)
+    source, target = data.new(), data.new()
+    data.put(source, {b"\0%02d" % number: b"1" for number in range(40)})
+    table, indexed = (Table("refund", Refund, key="id", index=index, **options) for index in ([], ["city"]))
+    with pytikv.TransactionClient.connect(source) as old, pytikv.TransactionClient.connect(target) as new:
+        if not is_created_late:
+            table.get(old.snapshot(), 1)
+        with running(copy, source, target) as follower:
+            table.put(old, Refund(1, "Oslo"))
+            table.delete(old, 1)
+            follower.catch_up()
+            assert not list(indexed.query(new.snapshot(), city="Oslo"))
+            table.put(old, Refund(2, "Oslo"))
+        copy(source, target, follow=at_once())
+        verify(source, target)
+        assert "They are the source's again" in caplog.text
+        with pytest.raises(SchemaError, match="build"):
+            list(indexed.query(new.snapshot(), city="Oslo"))
+
+
+@pytest.mark.parametrize("write", [{b"stray": b"1"}, {b"key_0001": b"other"}, {b"key_0001": None}])
+def test_a_copy_does_not_finish_with_the_writes_of_others(data, write):
+    source, target = data.filled(txn=3, raw=0), data.new()
+    [key] = write
+    with running(copy, source, target) as follower:
+        data.put(target, write)
+        with pytest.raises(RangeChanged, match=f"{key!r}.*undo its writes and run the copy again"):
+            follower.stop()
+    assert unfinished(target)
+    data.put(target, {key: data.txn(source).get(key)})
+    copy(source, target, follow=at_once())
+    assert data.txn(target) == data.txn(source)
+
+
+def test_cleaning_up_after_a_benchmark_leaves_the_note_of_a_follower(data, folder):
+    source = data.filled(txn=300, raw=0)
+    backup(source, folder, follow=at_once())
+    with pytikv.TransactionClient.connect(source) as db:
+        drive(TxnStore(db, list).clear(b"key_"))
+    assert backup(source, folder, follow=at_once()).changes == 300
+    assert len(data.txn(source)) == 2
+
+
+@pytest.mark.long
+def test_the_benchmark_does_not_end_a_log(data, folder):
+    source = data.filled(txn=3, raw=0)
+    before = data.txn(source)
+    with running(backup, source, folder) as follower:
+        words = ["--records", 300, "--operations", 5, "--threads", 1, "--url", source]
+        command("bench", "ycsb", "a", "--api", "txn", *words)
+        follower.stop()
+    assert restored(folder, "latest") == data.txn(source) == before
+
+
+def test_stopping_the_older_of_two_followers_leaves_its_log_open(data, tmp_path):
+    source = data.filled(txn=3, raw=0)
+    with running(backup, source, tmp_path / "older") as older, running(backup, source, tmp_path / "newer"):
+        older.stop()
+        data.put(source, {b"key": b"value"})
+        with pytikv.TransactionClient.connect(source) as db:
+            db.gc(life_time=0)
+        assert backup(source, tmp_path / "older", follow=at_once()).changes == 1
+
+
+def test_to_takes_the_times_that_backups_prints(data, folder):
+    source = data.filled(txn=3, raw=0)
+    backup(source, folder, follow=at_once())
+    for time in command("backups", folder).stdout.split("\t")[2].split(" to "):
+        target = data.new()
+        assert "is read as UTC" in command("restore", folder, "--url", target, "--to", time).stderr
+        assert data.txn(target) == data.txn(source)
+    assert "needs a zone" in command("verify", folder, "--to", time.replace(" ", "T"), code=2).stderr
+
+
+@pytest.mark.long
+@pytest.mark.process
+def test_a_copy_finishes_with_code_0_although_ctrl_c_has_ended_the_reader_of_its_output(data, keyspaces):
+    source, target = data.filled(keyspaces(), txn=3, raw=0), keyspaces()
+    words = [sys.executable, "-m", "pytikv", "copy", source, target, "--follow"]
+    environment = {name: value for name, value in os.environ.items() if name != "PYTHONUNBUFFERED"}
+    with subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=environment) as process:
+        try:
+            assert any(b"following" in line for line in process.stdout)
+            process.stdout.close()
+            process.send_signal(signal.SIGINT)
+            assert process.wait(100) == 0
+        finally:
+            process.kill()
+    assert (data.txn(target), unfinished(target)) == (data.txn(source), [])

@@ -1,0 +1,164 @@
+"""Damage costs only what is damaged, and a restore says what it cannot know."""
+
+from __future__ import annotations
+
+import errno
+import json
+import shutil
+
+import pyrage
+import pytest
+from fsspec.implementations.local import LocalFileSystem
+
+from pytikv.backup import BackupDamaged, BackupError, PartsLost, backup, list_backups, prune_backups, restore, verify
+from tests.backup.following import at_once
+from tests.backup.running import command
+
+pytestmark = pytest.mark.usefixtures("small_parts", "no_waits")
+
+KEY = pyrage.x25519.Identity.generate()
+
+
+def flip(path, at=-5):
+    data = bytearray(path.read_bytes())
+    data[at] ^= 4
+    path.write_bytes(data)
+
+
+def segments(folder):
+    return sorted(folder.glob("log-*.zst*"), key=lambda path: int(path.name.split("-")[3]))
+
+
+def with_log(data, folder, source=None):
+    """Make a backup whose log has a segment for each of three days. Return its source."""
+    source = source or data.filled(txn=5, raw=0)
+    backup(source, folder, follow=at_once())
+    for day in (b"monday", b"tuesday", b"wednesday"):
+        data.put(source, {day: b"1"})
+        backup(source, folder, follow=at_once())
+    return source
+
+
+@pytest.mark.parametrize("how", ["a wrong byte", "a wrong format", "missing"])
+def test_the_segments_restore_without_their_head(data, folder, how):
+    source, target = with_log(data, folder), data.new()
+    [head] = folder.glob("log-*.json")
+    head.unlink() if how == "missing" else flip(head, 10 if how == "a wrong format" else -5)
+    words = ["restore", folder, "--url", target, "--to", "latest"]
+    assert ("upgrade" if how == "a wrong format" else "add --skip-damaged") in command(*words, code=1).stderr
+    assert not data.txn(target)
+    result = json.loads(command(*words, "--skip-damaged", "--json", code=1).stdout)
+    assert data.txn(target) == data.txn(source)
+    assert (result["lost"], ".json" in result["problems"][0]) == ([], True)
+    assert "whether there were commits after" in result["unknown"][0]
+
+
+def test_the_changes_after_a_damaged_segment_are_restored_and_the_gap_is_named(data, folder):
+    source, target = with_log(data, folder), data.new()
+    first, second, _ = segments(folder)
+    flip(second)
+    with pytest.raises(BackupDamaged, match=r"go only --to \d+.*add --skip-damaged"):
+        restore(folder, target, to="latest")
+    with pytest.raises(PartsLost, match=f"commits after {first.name.split('-')[3]} .* may be missing") as caught:
+        restore(folder, target, to="latest", skip_damaged=True)
+    assert second.name in caught.value.problems[0]
+    assert data.txn(source).keys() - data.txn(target).keys() == {b"tuesday"}
+
+
+@pytest.mark.parametrize("prefix", [None, b"key_"])
+@pytest.mark.parametrize("identity", [None, str(KEY)], ids=["plain", "encrypted"])
+def test_sound_parts_restore_without_their_manifest(data, folder, identity, prefix, caplog):
+    source, target = data.filled(txn=60, raw=20), data.new()
+    backup(source, folder, prefix=prefix, encrypt_to=identity and str(KEY.to_public()))
+    sound = shutil.copytree(folder, folder.with_name("sound"))
+    flip(folder / "manifest.json")
+    with pytest.raises(BackupDamaged, match="add --skip-damaged"):
+        restore(folder, target, identity=identity)
+    restore(folder, target, identity=identity, skip_damaged=True)
+    assert "the list of parts was rebuilt" in caplog.text
+    verify(sound, target, identity=identity)
+
+
+def test_a_log_restores_without_the_manifest(data, folder):
+    source, target = with_log(data, folder), data.new()
+    (folder / "manifest.json").unlink()
+    restore(folder, target, to="latest", skip_damaged=True)
+    assert data.txn(target) == data.txn(source)
+
+
+@pytest.mark.parametrize("has_plan", [True, False])
+def test_without_a_manifest_the_range_of_a_damaged_part_is_still_named(data, folder, has_plan):
+    source, target = data.filled(raw=0), data.new()
+    backup(source, folder, kind="txn")
+    part = sorted(folder.glob("txn-*"))[1]
+    for path in [folder / "manifest.json", part, *([] if has_plan else [folder / "backup-plan.json"])]:
+        flip(path)
+    with pytest.raises(PartsLost, match=part.name) as caught:
+        restore(folder, target, skip_damaged=True)
+    [lost] = caught.value.lost
+    assert data.txn(target) == {key: value for key, value in data.txn(source).items() if not lost.contains(key)}
+    assert bool(caught.value.unknown) != has_plan
+
+
+def test_a_backup_of_a_newer_format_is_not_taken_for_a_damaged_one(data, folder):
+    backup(data.filled(txn=5, raw=0), folder)
+    for name in ("manifest.json", "backup-plan.json"):
+        (folder / name).write_text('{"format": 9}')
+    with pytest.raises(BackupError, match="upgrade pytikv"):
+        restore(folder, data.new(), skip_damaged=True)
+
+
+def failing(monkeypatch, method, fails):
+    works = getattr(LocalFileSystem, method)
+
+    def fail(fs, path, **options):
+        if fails(path):
+            raise OSError(errno.EIO, "Input/output error")
+        return works(fs, path, **options)
+
+    monkeypatch.setattr(LocalFileSystem, method, fail)
+
+
+def test_a_part_that_gives_an_io_error_is_damaged(data, folder, monkeypatch):
+    source, target = data.filled(raw=0), data.new()
+    backup(source, folder)
+    part = sorted(folder.glob("txn-*"))[1]
+    failing(monkeypatch, "cat_file", lambda path: path == str(part))
+    assert f"{part.name} is damaged: it cannot be read: Input/output" in command("verify", folder, code=1).stdout
+    assert "add --skip-damaged" in command("restore", folder, "--url", target, code=1).stderr
+    with pytest.raises(PartsLost) as caught:
+        restore(folder, target, skip_damaged=True)
+    [lost] = caught.value.lost
+    assert data.txn(target) == {key: value for key, value in data.txn(source).items() if not lost.contains(key)}
+
+
+@pytest.mark.parametrize("how", ["passes", "hits the whole folder"])
+def test_an_io_error_is_no_damage_if_it(data, folder, monkeypatch, how):
+    source, target, failed = data.filled(txn=5, raw=0), data.new(), []
+    backup(source, folder, kind="txn")
+    failing(monkeypatch, "cat_file", lambda path: path.endswith(".zst") and not failed and not failed.append(path))
+    if how == "hits the whole folder":
+        with monkeypatch.context() as patch:
+            failing(patch, "ls", lambda path: bool(failed))
+            with pytest.raises(BackupError, match="cannot list") as caught:
+                restore(folder, target, skip_damaged=True)
+            assert not isinstance(caught.value, BackupDamaged)
+    restore(folder, target, skip_damaged=True)
+    assert (len(failed), data.txn(target)) == (1, data.txn(source))
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("how", ["empty", "cut", "missing", "empty, of an earlier release"])
+def test_a_log_with_a_bad_segment_pushes_out_no_other(data, tmp_path, how):
+    source = data.filled(txn=5, raw=0)
+    backup(source, tmp_path / "good", follow=at_once())
+    with_log(data, tmp_path / "bad", source)
+    segment = segments(tmp_path / "bad")[-1]
+    segment.write_bytes(segment.read_bytes()[: 10 if how == "cut" else 0])
+    if how == "missing":
+        segment.unlink()
+    if "earlier" in how:
+        segment.rename(segment.with_name(segment.name.rpartition("-")[0] + ".zst"))
+    good, bad = list_backups(tmp_path)
+    assert (good.state, bad.state, segment.name[:26] in bad.problem) == ("complete", "damaged", True)
+    assert prune_backups(tmp_path, keep=1) == []
