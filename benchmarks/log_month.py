@@ -18,6 +18,7 @@ import json
 import math
 import os
 import random
+import resource
 import signal
 import socket
 import subprocess
@@ -129,22 +130,27 @@ def _write_log(url: str, local: Path, segments: int, keys: int, recipient: str |
     return f"{segments:,} segments in {len(sizes)} objects with {sum(sizes.values()) / 1e6:.0f} MB"
 
 
-def _measure(name: str, words: list[str], goal_s: float, goal_mb: float) -> dict[str, object]:
-    """Run a command, show its figures, and return its result. A follower is stopped as soon as it follows."""
+def _run(words: list[str]) -> tuple[dict[str, object], resource.struct_rusage]:
+    """Run a command, and return its result and what it has used. A follower is stopped as soon as it follows."""
     command = [sys.executable, "-m", "pytikv", *words, "--json"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
         lines, must_stop = [], "--follow" in words
         for line in process.stdout:
             lines.append(line)
-            if must_stop and '"progress"' in line:
+            if must_stop and '"progress"' in line and json.loads(line)["progress"]["position"]:
                 must_stop = False
                 process.send_signal(signal.SIGTERM)
         _, status, usage = os.wait4(process.pid, 0)
     if status:
-        raise harness.Unavailable(f"{name} has failed: {lines[-1:]}")
+        raise harness.Unavailable(f"{words[0]} has failed: {lines[-1:]}")
+    return json.loads(lines[-1]), usage
+
+
+def _measure(name: str, words: list[str], goal_s: float, goal_mb: float) -> dict[str, object]:
+    result, usage = _run(words)
     seconds, megabytes = usage.ru_utime + usage.ru_stime, usage.ru_maxrss * 1024 / 1e6
     report.show([Line(f"{name}, CPU time", "s", seconds, goal_s), Line(f"{name}, memory", "MB", megabytes, goal_mb)])
-    return json.loads(lines[-1])
+    return result
 
 
 def _new_key(directory: Path) -> str:
@@ -169,6 +175,12 @@ def main(weed: str, days: float, keys: int, *, encrypt: bool) -> None:
         # The peak memory of a command is never below that of the process that starts it, so this one stays small.
         with ProcessPoolExecutor(1) as pool:
             print(pool.submit(_write_log, source.url, directory / "log", segments, keys, recipient).result())
+        # Installed packages have bytecode. The first commands leave it for the others.
+        os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+        os.environ["PYTHONPYCACHEPREFIX"] = str(directory / "bytecode")
+        _run(["backup", "s3://backups/new", "--follow", "--url", source.url])
+        _run(["backups", "s3://backups/new"])
+        _measure("backups of a new log", ["backups", "s3://backups/new"], 3, 150)
         assert _measure("backups", ["backups", _FOLDER], 3, 150)["state"] == "complete"
         assert _measure("verify", ["verify", _FOLDER, *secret], 60, 200)["changes"] == segments
         words = ["restore", _FOLDER, "--to", "latest", "--url", target.url, *secret]

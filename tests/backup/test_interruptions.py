@@ -207,6 +207,20 @@ class Row:
     id: int
 
 
+def test_a_raw_write_that_may_still_arrive_fails_the_run(data, monkeypatch):
+    def hang(*args):
+        calls.append(args)
+        error = pytikv.ConnectionFailed("no response")
+        error.outcome, error.retryable = pytikv.Outcome.UNDETERMINED, False
+        raise error
+
+    source, calls = data.filled(txn=0, raw=1), []
+    monkeypatch.setattr(pytikv.RawClient, "batch_put", hang)
+    with pytest.raises(pytikv.ConnectionFailed, match="run it again to continue"):
+        copy(source, data.new())
+    assert len(calls) == 1
+
+
 @pytest.mark.parametrize("target", ["-", "rows.jsonl"])
 def test_an_export_of_a_table_holds_the_same_barrier(data, tmp_path, monkeypatch, capsysbinary, target):
     monkeypatch.chdir(tmp_path)

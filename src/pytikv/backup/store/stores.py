@@ -16,7 +16,7 @@ from pytikv.client.raw.blocking import RawClient
 from pytikv.client.raw.client import AsyncRawClient
 from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.errors import InvalidArgument, Outcome, TikvError, UnsupportedByServer
+from pytikv.errors import CommitUndetermined, InvalidArgument, TikvError, UnsupportedByServer
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import parse_target
 
@@ -29,12 +29,15 @@ _MAX_RESPONSE_BYTES: Final = 34 << 20
 
 
 def patiently(call: Callable[[], T]) -> T:
-    """Repeat a call after a temporary error. All our reads and writes have the same effect if they are repeated."""
+    """Repeat a call after a temporary error. Our reads and transactions have the same effect if they are repeated.
+
+    A raw write that the client refuses to repeat is not repeated here either: it may still arrive, even after the run.
+    """
     for _ in range(_ATTEMPTS - 1):
         try:
             return call()
         except TikvError as error:
-            if not error.retryable and error.outcome is not Outcome.UNDETERMINED:
+            if not error.retryable and not isinstance(error, CommitUndetermined):
                 raise
     return call()
 

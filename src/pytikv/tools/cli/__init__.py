@@ -14,7 +14,7 @@ from gc import freeze, set_threshold  # The name `gc` is taken by the module of 
 __all__ = ["main"]
 
 _EXTRA = {"typer", "rich", "click", "shellingham", "annotated_doc"}
-_SHORT = {"get", "put", "delete", "scan"}
+_SHORT = {"get", "put", "delete", "scan", "backups"}
 """Commands that scripts call often, and that run no code of the user."""
 
 
@@ -23,6 +23,10 @@ def main() -> None:
         # Searching the imported modules for cycles, at the start and again at the exit, would take a seventh of the
         # time. Other commands need the search at the exit: it flushes the files that a user's module left open.
         set_threshold(100_000)
+        atexit.register(freeze)
+    elif sys.argv[1:2] == ["backup"]:
+        # The same for the libraries of S3, but a follower runs for weeks, and so needs the search more often.
+        set_threshold(20_000)
         atexit.register(freeze)
     try:
         from pytikv.tools.cli.commands import make_app
