@@ -207,6 +207,20 @@ class Row:
     id: int
 
 
+def test_a_raw_write_that_may_still_arrive_fails_the_run(data, monkeypatch):
+    def hang(*args):
+        calls.append(args)
+        error = pytikv.ConnectionFailed("no response")
+        error.outcome, error.retryable = pytikv.Outcome.UNDETERMINED, False
+        raise error
+
+    source, calls = data.filled(txn=0, raw=1), []
+    monkeypatch.setattr(pytikv.RawClient, "batch_put", hang)
+    with pytest.raises(pytikv.ConnectionFailed, match="run it again to continue"):
+        copy(source, data.new())
+    assert len(calls) == 1
+
+
 @pytest.mark.parametrize("target", ["-", "rows.jsonl"])
 def test_an_export_of_a_table_holds_the_same_barrier(data, tmp_path, monkeypatch, capsysbinary, target):
     monkeypatch.chdir(tmp_path)
@@ -227,13 +241,13 @@ def test_an_export_of_a_table_holds_the_same_barrier(data, tmp_path, monkeypatch
 
 
 @pytest.mark.parametrize(
-    "step", ["markers.Markers.replace", "markers.Markers.remove", "reader.HeldBarrier.__exit__", "writer.Writer.write"]
+    "step", ["marking.Markers.change", "marking.Markers.remove", "reader.HeldBarrier.__exit__", "writer.Writer.write"]
 )
 def test_an_error_after_the_first_change_never_says_that_nothing_was_written(data, monkeypatch, step):
     def fail(*args):
         raise pytikv.InvalidArgument("refused")
 
-    monkeypatch.setattr(f"pytikv.backup.{step}", fail)
+    monkeypatch.setattr(f"pytikv.backup.store.{step}", fail)
     with pytest.raises(pytikv.InvalidArgument, match="is unfinished") as caught:
         copy(data.filled(), data.new())
     assert caught.value.outcome is pytikv.Outcome.UNDETERMINED
