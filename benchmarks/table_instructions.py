@@ -1,7 +1,7 @@
 """Counts the instructions for each row of a batch and of a check, beside those of the commit `BEFORE`.
 
 python benchmarks/table_instructions.py           print the table
-python benchmarks/table_instructions.py COMMIT    compare `get` and `put` on an embedded store with that commit
+python benchmarks/table_instructions.py COMMIT    compare `get`, `put` and `page` on an embedded store with that commit
 """
 
 from __future__ import annotations
@@ -46,6 +46,7 @@ def measure() -> list[Line]:
 def compare_calls(commit: str) -> list[Line]:
     """Return one line for each kind of call: its instructions on an embedded store, as a multiple of a commit's."""
     sizes = dict.fromkeys(("get", "put", "put_indexed", "put_uncommitted", "batch_put"), 200)
+    sizes |= dict.fromkeys(("page_by_key", "page_by_index"), 50)
     with instructions.source_at(commit) as before:
         then, now = (
             instructions.of_cases(source, "table_rows.py", "embedded://:memory:", sizes)

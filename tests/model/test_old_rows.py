@@ -150,7 +150,7 @@ def test_a_query_checks_the_rows_that_it_reads(db, caplog):
     snapshot = db.snapshot()
     assert list(users.query(snapshot, city="Oslo")) == list(users.query(snapshot, city="Oslo", fields=["tags"])) == []
     assert users.by(snapshot, email="a") is None
-    assert list(users.query(snapshot, city=("A", "Z"))) == [ROME]
+    assert list(users.query(snapshot, users.c.city >= "A", users.c.city < "Z")) == [ROME]
     assert len(caplog.messages) == 2
 
 

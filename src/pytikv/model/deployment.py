@@ -205,7 +205,7 @@ def _found_in_sample(table: Table[Any], trial: Trial, history: History) -> Itera
     wrong = {name for name, _ in trial.wrong_entries.found(trial.seen)}
     for name, index in table.schema.indexes.items():
         is_plain = index.where is None and table.rows.records.fields.keys() >= set(index.fields)
-        runs_code = not is_plain or not table.rows.has_exact_fields
+        runs_code = not is_plain or table.rows.records.runs_code
         if (name in wrong and runs_code) or not trial.changed_fields.isdisjoint((*index.fields, *index.covering)):
             reason = "a validator, property or condition has changed, so queries miss rows of the other release"
             duplicates = ", and duplicates can get in" if index.is_unique else ""

@@ -4,6 +4,8 @@ With a blocking transaction or client, the coroutine runs in the calling thread 
 asynchronous one, the coroutine itself is returned. So the results here are `Any`, and the overloads of the public
 methods give them their types.
 
+Tasks may share an asynchronous transaction. Its calls then run one after another, each as a whole.
+
 A client can stand in for a transaction. A read then gets a new snapshot, and a write its own transaction with retries.
 
 The functions that take a table and the name of an operation also record it for metrics, traces and logs (see
@@ -16,7 +18,7 @@ from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Final, TypeVar
 
 from pytikv.calls.outcome import counted
-from pytikv.client.txn.access import core_of, is_observed, record_call, runtime_of, telemetry_of, unwrap
+from pytikv.client.txn.access import core_of, in_turn, is_observed, record_call, runtime_of, telemetry_of, unwrap
 from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
@@ -98,7 +100,9 @@ def listed(name: str, values: Iterable[T]) -> tuple[T, ...]:
 def in_transaction(txn: object, work: Work[T], *args: object) -> Any:
     """Run `work`, which only reads if `txn` is not a transaction."""
     reader = reader_of(txn)
-    if isinstance(reader, _ASYNC):
+    if isinstance(reader, AsyncTransaction):
+        return in_turn(reader, work, reader, *args)
+    if isinstance(reader, AsyncSnapshot):
         return work(reader, *args)
     core, rt, _ = unwrap(reader)
     return rt.run(work(core, *args))
@@ -121,7 +125,11 @@ def reading(table: TableSchema, operation: str, txn: object, work: Work[T], *arg
     if isinstance(txn, _BLOCKING):
         core, rt, is_recorded = unwrap(txn)
         return rt.run(recorded(table, operation, core, work, *args) if is_recorded else work(core, *args))
-    if isinstance(txn, _ASYNC):
+    if isinstance(txn, AsyncTransaction):
+        if is_observed(txn):
+            return in_turn(txn, recorded, table, operation, txn, work, *args)
+        return in_turn(txn, work, txn, *args)
+    if isinstance(txn, AsyncSnapshot):
         return recorded(table, operation, txn, work, *args) if is_observed(txn) else work(txn, *args)
     return reading(table, operation, reader_of(txn), work, *args)
 

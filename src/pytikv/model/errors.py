@@ -79,7 +79,10 @@ class CursorError(InvalidArgument):
 
 
 class RowExists(KeyExists):
-    """A row with the same key exists, so it was not inserted. `table` is the table's name."""
+    """A row with the same key exists, so it was not inserted. `table` is the table's name.
+
+    It is `retryable` if the row is newer than the pessimistic transaction that met it, so `run` starts again.
+    """
 
     def __init__(self, message: str = "", *, table: str = "", key: bytes | None = None) -> None:
         super().__init__(message, key=key)
@@ -89,7 +92,8 @@ class RowExists(KeyExists):
 class UniqueViolation(KeyExists):
     """Another row has the same value in a unique index. The row was not written. The transaction can continue.
 
-    `value` is the tuple of the index's fields, `key` the key of the index entry.
+    `value` is the tuple of the index's fields, `key` the key of the index entry. Like `RowExists`, it is `retryable` if
+    the other row is newer than the transaction.
     """
 
     def __init__(

@@ -55,13 +55,12 @@ from pytikv.model.records.classes import require_msgspec
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.hints import class_of, reachable
 from pytikv.model.records.kinds import records_of
-from pytikv.model.rows.by_key import Rows
-from pytikv.model.rows.expiring import ExpiringRows
+from pytikv.model.rows.former_keys import rows_class
 from pytikv.model.rows.ids import Ids, IdSequence
 from pytikv.model.rows.revisions import Revisions
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.registry import register
-from pytikv.model.storage.table_schema import Index, KeySpec, TableSchema, index_list, table_schema
+from pytikv.model.storage.table_schema import Index, KeySpec, TableSchema, index_list, table_schema, warn_of_tuple
 from pytikv.model.storage.text_layout import TextLayout, check_text
 from pytikv.model.storage.upgrades import UpgradeFunction, Upgrades
 from pytikv.model.table_queries import Page, TableQueries
@@ -114,7 +113,7 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
         compress: Whether values are compressed with zstd.
         prefix: Bytes before all keys of the table, to separate programs that share a key space.
         secret: Signs the cursors of pages. Without it, only accidental changes are detected; see `cursors`.
-        ids: A `Sequence` that fills the last field of the key, an int, if it is None in a record that is written.
+        ids: A `Sequence` that fills the last field of the key, an int, if it is None or has its default.
         revision: An int field that every write of a row raises. `put` then refuses a record that is out of date.
 
     Raises:
@@ -146,8 +145,10 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
     ) -> None:
         if not isinstance(secret, (bytes, bytearray, memoryview)):
             raise WrongType(f"the secret of a table must be bytes, not {type(secret).__name__}")
+        warn_of_tuple(name, "unique", unique)
+        warn_of_tuple(name, "index", index)
         unique, index = index_list(unique), index_list(index)
-        records = records_of(cls, name)
+        records = records_of(cls, name, codec or "json")
         self.schema: TableSchema = table_schema(
             name,
             records,
@@ -170,7 +171,7 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
             check_text(self.schema, records)
             layout = TextLayout
         self.upgrades = Upgrades(upgrade, self.schema, records, row_codec) if upgrade else None
-        rows = Rows if expires is None else ExpiringRows
+        rows = rows_class(self.schema, records)
         self.rows = rows(self.schema, records, row_codec, layout(self.schema, records, row_codec), self.upgrades)
         if ids is not None:
             self.rows.ids = Ids(ids, self.schema, records)

@@ -6,17 +6,19 @@ The package `queries` does the work.
 
 from __future__ import annotations
 
+import functools
 import inspect
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
 
 from pytikv.client.arguments import check_count
-from pytikv.client.txn.access import core_of, runtime_of
+from pytikv.client.txn.access import core_of, in_turn, runtime_of
 from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
-from pytikv.model.dispatch import AsyncReadable, BlockingReader, Readable, on_whole_table, reader_of, reading
+from pytikv.model.dispatch import AsyncReadable, BlockingReader, Readable, locking, on_whole_table, reader_of, reading
 from pytikv.model.errors import shown
 from pytikv.model.queries.columns import Columns
 from pytikv.model.queries.conditions import Condition
@@ -25,7 +27,7 @@ from pytikv.model.queries.observing import page_source
 from pytikv.model.queries.pages import RowPages
 from pytikv.model.queries.per_table import Page, Queries
 from pytikv.model.queries.query import Query
-from pytikv.model.queries.unique import row_by
+from pytikv.model.queries.unique import row_by, row_by_for_update
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.walk import BATCH, OnProgress, Progress
 
@@ -106,7 +108,7 @@ class TableQueries(Generic[R]):
         """Iterate over the rows that meet all conditions: `users.query(db, users.c.age >= 18, city="Oslo")`.
 
         Without conditions, all rows are returned. They are fetched in pages, and come in the order `order_by` or that
-        of the index that is used. Writes during the loop do not add rows to it.
+        of the index that is used. Writes during the loop do not change its rows.
 
         Args:
             txn: A transaction, a snapshot, or a client for the newest data.
@@ -125,7 +127,7 @@ class TableQueries(Generic[R]):
                 conditions.
             scan (bool): Whether to read the whole table if no key or index begins with a field of the conditions.
             fields (Sequence[str]): Return dicts of these fields instead of records. If the index contains them and the
-                class has no validators, no rows are read.
+                class is plain, no rows are read.
 
         Raises:
             RowError: The query would read the whole table, and `scan` is not set. Or no index gives the order:
@@ -244,6 +246,21 @@ class TableQueries(Generic[R]):
         index has exactly these fields.
         """
         return reading(self.rows.schema, "by", txn, row_by, self.rows, self.queries.types, fields)
+
+    @overload  # generated
+    def by_for_update(self, txn: Transaction, /, **fields: object) -> R | None: ...
+    @overload
+    def by_for_update(self, txn: AsyncTransaction, /, **fields: object) -> Coroutine[Any, Any, R | None]: ...
+    def by_for_update(self, txn: object, /, **fields: object) -> object:
+        """Like `by`, for a row that this transaction will change or insert.
+
+            user = users.by_for_update(txn, email=email) or users.insert(txn, User(email=email))
+
+        A pessimistic transaction locks the unique value whether a row has it or not, and the row if there is one. It
+        reads the newest data. An optimistic transaction fails to commit (WriteConflict) if somebody else takes the
+        value or changes the row meanwhile.
+        """
+        return locking(self.rows.schema, "by_for_update", txn, row_by_for_update, self.rows, self.queries.types, fields)
 
     @overload  # generated
     def arrow(
@@ -377,6 +394,8 @@ def _iterate_blocking(txn: BlockingReader, pages: RowPages[R]) -> Iterator[objec
 
 async def _iterate_async(pages: RowPages[R]) -> AsyncIterator[object]:
     next_page = page_source(pages, "query", pages.next_page)
+    if isinstance(pages.txn, AsyncTransaction):
+        next_page = functools.partial(in_turn, pages.txn, next_page)
     while page := await next_page():
         for row in page:
             yield row

@@ -48,7 +48,7 @@ class Trial:
         """The fields of unbuilt indexes whose stored values the class changes when it reads them."""
         unbuilt = [index for name, index in table.schema.indexes.items() if name not in ready]
         used = {field for index in unbuilt for field in (*index.fields, *index.covering)}
-        self._watched = set() if table.rows.has_exact_fields else used
+        self._watched = used if table.rows.records.runs_code else set()
         self.has_damage = False
         """Whether a value is too damaged to tell its version."""
 

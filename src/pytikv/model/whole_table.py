@@ -138,7 +138,8 @@ class TableUpkeep(Generic[R]):
 
         The table may be in use. Indexes that are not built are skipped. The report contains the differences, and the
         rows that do not fit the class. Expired rows count until they are swept. If a validator changes an indexed
-        value, `repair` stores the row with the new value. `jobs` and `rate` are those of `build_index`.
+        value, `repair` stores the row with the new value. It also moves a row whose stored key has a number of another
+        class than the field declares. `jobs` and `rate` are those of `build_index`.
 
         To continue an interrupted check, pass the last `position` that `on_progress` got as `after`. That position
         stays before the first problem that was not repaired. The report then counts from there.

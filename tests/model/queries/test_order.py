@@ -123,6 +123,7 @@ def filled(db, prefix, rows, **declared):
     return table
 
 
+@pytest.mark.filterwarnings("ignore:.*a range and not two values")
 @pytest.mark.long(after=2)
 @pytest.mark.parametrize("seed", range(12))
 def test_ordered_queries_match_sorted_lists(db, new_prefix, seed):

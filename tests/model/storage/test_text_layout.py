@@ -78,6 +78,7 @@ def test_rows_and_entries_are_texts(driver: Any) -> None:
     }
 
 
+@pytest.mark.filterwarnings("ignore:.*a range and not two values")
 def test_keys_of_several_parts(driver: Any) -> None:
     at = datetime.datetime(2026, 1, 31, 13, tzinfo=datetime.timezone(datetime.timedelta(hours=1)))
     token = uuid.UUID(int=5)

@@ -6,7 +6,7 @@ so the type checkers see every use. A blocking object wraps an asyncio object, i
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Container, Coroutine, Mapping
+from collections.abc import Awaitable, Callable, Container, Coroutine, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 
 from pytikv.calls.current import end_of_call
@@ -18,6 +18,7 @@ from pytikv.client.txn.buffer import FrozenWrites
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.conditions import OWN_STORE, Condition
 from pytikv.client.txn.factories import PLAIN, run_retried
+from pytikv.client.txn.lifecycle import OPEN, Lifecycle
 from pytikv.client.txn.options import ReadOptions, TxnOptions
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -37,10 +38,13 @@ __all__ = [
     "Reader",
     "TakesFields",
     "backend_of",
+    "batch_get_as_of",
     "conditions_of",
     "core_of",
     "has_one_timestamp",
     "has_writes",
+    "has_written",
+    "in_turn",
     "is_observed",
     "now_ts",
     "own_store",
@@ -188,6 +192,24 @@ def writes_so_far(txn: Reader) -> FrozenWrites | None:
     return FrozenWrites(txn._buffer) if isinstance(txn, AsyncTransaction) else None
 
 
+async def batch_get_as_of(txn: AsyncTransaction, own: FrozenWrites, keys: Sequence[bytes]) -> dict[bytes, bytes]:
+    """Like `txn.batch_get`, but without the writes that came after `own`."""
+    written = txn._buffer.written
+    later = [key for key in keys if written(key) is not None]
+    found = await txn.batch_get(keys)
+    # A pipelined transaction cannot read past the writes that it has sent.
+    if not later or txn.is_pipelined:
+        return found
+
+    stored = [key for key in later if key not in own]
+    before: dict[bytes, bytes | None] = {key: own.value(key) for key in later if key in own}
+    if stored:
+        before |= await (await txn._scan_reader()).batch_get(stored)
+    for key in later:
+        found.pop(key, None)
+    return found | {key: value for key, value in before.items() if value is not None}
+
+
 def scan_pages(
     txn: Reader,
     start: bytes,
@@ -200,7 +222,9 @@ def scan_pages(
 ) -> Pages:
     """Like `txn.scan`, but return the source of its pages. With `own`, it sees no later writes."""
     if own is not None and isinstance(txn, AsyncTransaction):
-        return TransactionScan(txn._life, own, txn._scan_reader, start, end, None, reverse, keys_only, paging)
+        return TransactionScan(
+            txn._life, txn._wait, own, txn._scan_reader, start, end, None, reverse, keys_only, paging
+        )
     return txn._scan(start, end, None, reverse, keys_only, paging)
 
 
@@ -210,6 +234,28 @@ def scan_pages(
 def has_writes(txn: Reader) -> bool:
     """Tell whether this is a transaction that has written or locked a key."""
     return isinstance(txn, AsyncTransaction) and len(txn._buffer) > 0
+
+
+def has_written(txn: AsyncTransaction, key: bytes) -> bool:
+    """Tell whether a transaction has written or deleted a key."""
+    return txn._buffer.written(key) is not None
+
+
+async def in_turn(txn: AsyncTransaction, work: Callable[..., Awaitable[T]], *args: object) -> T:
+    """Await `work(*args)` after the calls that other tasks have started in this way. `work` must not call this.
+
+    A call of a table reads and then writes. If two of them overlapped, both could find a unique value free.
+    """
+    calls = txn._calls
+    if calls is None:
+        calls = txn._calls = Lifecycle(OPEN)
+    elif not calls.token:
+        await calls.wait(txn._backend.rt)
+    calls.token.pop()
+    try:
+        return await work(*args)
+    finally:
+        calls.leave()
 
 
 def write_at_once(txn: AsyncTransaction, writes: Mapping[bytes, bytes | None], new: Container[bytes] = ()) -> bool:

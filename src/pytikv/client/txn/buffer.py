@@ -378,6 +378,11 @@ class FrozenWrites:
     def __contains__(self, key: bytes) -> bool:
         return self._whole is not None and not self._whole.entry(key).flags & UNWRITTEN
 
+    def value(self, key: bytes) -> bytes | None:
+        """Return the value of a key that is among the writes, or None if it was deleted."""
+        assert self._whole is not None
+        return self._whole.entry(key).found
+
     def view(self, start: bytes, end: bytes, *, reverse: bool) -> BufferView:
         """Like `WriteBuffer.view`. There must be a key."""
         assert self._whole is not None

@@ -1,6 +1,6 @@
 """The asyncio client for transactions: begins transactions and snapshots, and retries them.
 
-Any number of tasks of one event loop may share a client; a transaction belongs to one task. `with_options` returns
+Any number of tasks of one event loop may share a client; the calls of a transaction take turns. `with_options` returns
 another client and does not affect transactions that have begun.
 
 `close` waits up to `timeout` for the background work of committed transactions. Transactions that are still open cannot

@@ -1,19 +1,24 @@
-"""The state of a transaction, and a guard against concurrent use.
+"""The state of a transaction, and the turns of its operations.
 
     NEW -> OPEN -> COMMITTED | ROLLED_BACK | FAILED
 
-FAILED means that the commit raised; the transaction's `outcome` says whether the writes were applied. If an operation
-starts while another operation runs, two tasks or threads use the transaction at once and the order of their operations
-would be random, so the second operation is refused. Taking the token from the list is atomic for threads too.
+FAILED means that the commit raised; the transaction's `outcome` says whether the writes were applied.
+
+One operation runs at a time. Tasks that start another one meanwhile, as `asyncio.gather` does, wait in the order of
+their calls. The order of threads would be random, so a second thread is refused. Taking the token from the list is
+atomic for threads too.
 """
 
 from __future__ import annotations
 
+import collections
 import enum
 from types import TracebackType
 from typing import Final
 
-from pytikv.errors import InvalidArgument
+from pytikv.calls.current import current_deadline
+from pytikv.errors import DeadlineExceeded, InvalidArgument
+from pytikv.rt.interface import Future, Runtime
 
 
 class State(enum.Enum):
@@ -34,33 +39,75 @@ ROLLED_BACK: Final = State.ROLLED_BACK
 FAILED: Final = State.FAILED
 
 _BUSY: Final = (
-    "another operation of this transaction is still running: await it first, or begin a transaction for each task "
-    "or thread"
+    "another operation of this transaction is still running: await it first, or begin a transaction for each thread"
 )
 
 
 class Lifecycle:
     """Holds the state. Every operation of an open transaction runs inside `with lifecycle:`.
 
-    `enter_open` and `leave` do the same in a third of the time, for `put`.
+    A coroutine first calls `wait` unless there is a `token`. `enter_open` and `leave` do the same as `with` in a third
+    of the time, for `put`.
     """
 
-    __slots__ = ("_token", "state")
+    __slots__ = ("_waiting", "state", "token")
 
-    def __init__(self) -> None:
-        self._token: list[None] = [None]
-        self.state = NEW
+    def __init__(self, state: State = NEW) -> None:
+        self.token: list[None] = [None]
+        """Empty while an operation runs or waits."""
+        self._waiting: collections.deque[Future[None]] | None = None
+        self.state = state
+
+    async def wait(self, rt: Runtime) -> None:
+        """Wait for the earlier operations. The caller must then start its own before it waits for anything else.
+
+        Each of them has a deadline of its own, so only an ambient deadline ends this wait.
+        """
+        if rt.exclusive_connections:
+            # This is a blocking transaction, so the other operation belongs to another thread.
+            raise InvalidArgument(_BUSY)
+        rt.check_loop()
+        turn: Future[None] = rt.create_future()
+        if self._waiting is None:
+            self._waiting = collections.deque()
+        self._waiting.append(turn)
+        try:
+            await rt.wait(turn, current_deadline())
+        except BaseException as error:
+            self._give_up(turn)
+            if isinstance(error, TimeoutError):
+                raise DeadlineExceeded("timed out while waiting for earlier calls in the same transaction") from None
+            raise
+        if self.state is OPEN:
+            self.token.append(None)
+        else:
+            # The caller will be refused without taking the token, so it goes on to the next one now.
+            self.leave()
+
+    def _give_up(self, turn: Future[None]) -> None:
+        assert self._waiting is not None
+        if turn.done() and not turn.cancelled():
+            # The turn came at the same moment.
+            self.leave()
+        elif turn in self._waiting:
+            self._waiting.remove(turn)
 
     def enter(self) -> None:
         """Start an operation in any state. Raises InvalidArgument while another operation runs."""
         try:
-            self._token.pop()
+            self.token.pop()
         except IndexError:
             raise InvalidArgument(_BUSY) from None
 
     def leave(self) -> None:
         """End the operation."""
-        self._token.append(None)
+        # The token goes straight to the first waiter, so that no later call can overtake it.
+        while self._waiting:
+            turn = self._waiting.popleft()
+            if not turn.done():
+                turn.set_result(None)
+                return
+        self.token.append(None)
 
     def enter_open(self) -> None:
         """Start an operation of an open transaction. Raises InvalidArgument in other states, and like `enter`."""
@@ -68,12 +115,12 @@ class Lifecycle:
             raise InvalidArgument(f"the transaction {self.state.value}")
         # The code of `enter` is repeated here to save a call in each operation.
         try:
-            self._token.pop()
+            self.token.pop()
         except IndexError:
             raise InvalidArgument(_BUSY) from None
         except BaseException:
             # Ctrl-C came after `pop` had taken the token.
-            self._token.append(None)
+            self.token.append(None)
             raise
 
     __enter__ = enter_open
@@ -81,4 +128,7 @@ class Lifecycle:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        self._token.append(None)
+        if self._waiting:
+            self.leave()
+        else:
+            self.token.append(None)

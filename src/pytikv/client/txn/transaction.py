@@ -12,8 +12,8 @@ The transaction holds the parts that do the work, and makes each part only if it
 
 A read with isolation RC resolves locks like any other read, because a commit returns before all its locks are gone.
 
-All methods may raise WrongType and InvalidArgument (also if the transaction is not open, or another operation is still
-running), ClientClosed, ConnectionFailed, DeadlineExceeded, Overloaded, RegionUnavailable and ServerError. Reads may
+All methods may raise WrongType and InvalidArgument (also if the transaction is not open, or another thread is using
+it), ClientClosed, ConnectionFailed, DeadlineExceeded, Overloaded, RegionUnavailable and ServerError. Reads may
 raise SnapshotTooOld and KeyLocked. `outcome` and `commit_ts` are valid after every exception, also CancelledError and
 KeyboardInterrupt. A transaction that is dropped without an end emits a ResourceWarning, and its locks expire.
 """
@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
-from collections.abc import Callable, Container, Generator, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Coroutine, Generator, Iterable, Mapping, Sequence
 from types import TracebackType
 from typing import Any, Final, TypeVar
 
@@ -59,8 +59,8 @@ _Self = TypeVar("_Self", bound="AsyncTransaction")
 class AsyncTransaction(AsyncScans):
     """Reads one consistent state and writes all its keys or none. Made by `AsyncTransactionClient.begin`.
 
-    Keys and values are bytes. A range `[start, end)` excludes its end; None or `b""` means no limit. Only one task at a
-    time may use a transaction.
+    Keys and values are bytes. A range `[start, end)` excludes its end; None or `b""` means no limit. Calls of
+    several tasks, as in `asyncio.gather`, run one after another.
     """
 
     __slots__ = (
@@ -68,6 +68,7 @@ class AsyncTransaction(AsyncScans):
         "_backend",
         "_begun_s",
         "_buffer",
+        "_calls",
         "_commit_ts",
         "_conditions",
         "_connection",
@@ -92,6 +93,7 @@ class AsyncTransaction(AsyncScans):
         self._options = options
         self._on_done = on_done
         self._life = Lifecycle()
+        self._calls: Lifecycle | None = None  # the turns of the calls of tables; see `access.in_turn`
         self._buffer = WriteBuffer(options.max_entry_bytes, None if options.pipelined else options.max_txn_bytes)
         self._start_ts: Timestamp | None = None
         self._commit_ts: Timestamp | None = None
@@ -183,11 +185,26 @@ class AsyncTransaction(AsyncScans):
     def _deadline(self) -> float:
         return end_of_call(self._backend.rt.now(), self._backend.config)
 
+    def _wait(self) -> Coroutine[Any, Any, None]:
+        """Wait for the operations that other tasks have started."""
+        return self._life.wait(self._backend.rt)
+
+    async def _wait_for_all(self) -> None:
+        """Like `_wait`, and also for the calls of tables, which take several operations."""
+        if self._calls is not None and not self._calls.token:
+            await self._calls.wait(self._backend.rt)
+            with self._calls:
+                pass  # this passes the turn on
+        if not self._life.token:
+            await self._wait()
+
     # --- reading ------------------------------------------------------------------------------------------------------
 
     async def get(self, key: bytes) -> bytes | None:
         """Return the value of `key`, or None if it does not exist."""
         check_key(key)
+        if not self._life.token:
+            await self._wait()
         with self._life:
             entry = self._buffer.written(key)
             if entry is not None:
@@ -202,6 +219,8 @@ class AsyncTransaction(AsyncScans):
     async def batch_get(self, keys: Iterable[bytes]) -> dict[bytes, bytes]:
         """Return the pairs of those keys that exist, in the order of `keys` and without duplicates."""
         wanted = check_keys(keys)
+        if not self._life.token:
+            await self._wait()
         with self._life:
             written = self._buffer.written
             own = {key: entry.found for key in wanted if (entry := written(key)) is not None}
@@ -226,7 +245,7 @@ class AsyncTransaction(AsyncScans):
         batch_size: BatchSize,
     ) -> Pages:
         return TransactionScan(
-            self._life, self._buffer, self._scan_reader, start, end, limit, reverse, keys_only, batch_size
+            self._life, self._wait, self._buffer, self._scan_reader, start, end, limit, reverse, keys_only, batch_size
         )
 
     async def _scan_reader(self) -> engine.SnapshotReader:
@@ -257,9 +276,12 @@ class AsyncTransaction(AsyncScans):
         Raises TransactionTooLarge. Some other clients read an empty value as a missing key, and pipelined transactions
         refuse empty values.
         """
-        if not self._put_at_once(key, value):
-            with self._life:
-                await self._write(key, value)
+        if self._put_at_once(key, value):
+            return
+        if not self._life.token:
+            await self._wait()
+        with self._life:
+            await self._write(key, value)
 
     async def insert(self, key: bytes, value: bytes) -> None:
         """Write a pair whose key must not exist. Otherwise like `put`.
@@ -268,6 +290,8 @@ class AsyncTransaction(AsyncScans):
         """
         check_key(key)
         check_value(value)
+        if not self._life.token:
+            await self._wait()
         with self._life:
             entry = self._buffer.written(key)
             if entry is not None and entry.found is not None:
@@ -283,6 +307,8 @@ class AsyncTransaction(AsyncScans):
     async def delete(self, key: bytes) -> None:
         """Delete a key. The key need not exist. A pessimistic transaction locks the key, as in `put`."""
         check_key(key)
+        if not self._life.token:
+            await self._wait()
         with self._life:
             await self._write(key, None)
 
@@ -305,6 +331,8 @@ class AsyncTransaction(AsyncScans):
         """Write all pairs, or none if one is refused (too large, or locked by another transaction). None deletes."""
         if self._write_at_once(writes):
             return
+        if not self._life.token:
+            await self._wait()
         with self._life:
             if self._locks is not None and len(writes) > 1:
                 await self._lock(list(writes), engine.LockWish())  # one request for all that are not locked yet
@@ -314,11 +342,11 @@ class AsyncTransaction(AsyncScans):
                     await self._write(key, value)
 
     def _put_at_once(self, key: bytes, value: bytes) -> bool:
-        """Like `put`, if no lock or flush can be needed; otherwise only check the arguments and return False."""
+        """Like `put`, if no lock, flush or wait can be needed; otherwise only check the arguments and return False."""
         if type(key) is not bytes or type(value) is not bytes:
             check_key(key)
             check_value(value)
-        if self._locks is not None or self._pipeline is not None:
+        if self._locks is not None or self._pipeline is not None or not self._life.token:
             return False
         self._life.enter_open()
         try:
@@ -328,11 +356,11 @@ class AsyncTransaction(AsyncScans):
         return True
 
     def _write_at_once(self, writes: Mapping[bytes, bytes | None], new: Container[bytes] = ()) -> bool:
-        """Put, delete (None) or insert (keys in `new`) all pairs or none, if no lock or flush can be needed.
+        """Put, delete (None) or insert (keys in `new`) all pairs or none, if no lock, flush or wait can be needed.
 
         Otherwise do nothing and return False. The caller has checked that keys and values are bytes.
         """
-        if self._locks is not None or self._pipeline is not None:
+        if self._locks is not None or self._pipeline is not None or not self._life.token:
             return False
         buffer = self._buffer
         with self._life:
@@ -419,6 +447,8 @@ class AsyncTransaction(AsyncScans):
         """
         wanted = check_keys(keys)
         wait_s = None if wait is None else check_seconds("wait", wait)
+        if not self._life.token:
+            await self._wait()
         with self._life:
             await self._lock(wanted, engine.LockWish(wait_s=wait_s, is_shared=bool(shared)))
 
@@ -444,6 +474,8 @@ class AsyncTransaction(AsyncScans):
         """
         wanted = check_keys(keys)
         wait_s = None if wait is None else check_seconds("wait", wait)
+        if not self._life.token:
+            await self._wait()
         with self._life:
             wish = engine.LockWish(wait_s=wait_s, returns_values=True, only_if_exists=bool(only_if_exists))
             found = await self._lock(wanted, wish)
@@ -465,6 +497,8 @@ class AsyncTransaction(AsyncScans):
         wait_s = None if wait is None else check_seconds("wait", wait)
         if self._locks is None:
             return await self.get_for_update(key, wait=wait) is not None
+        if not self._life.token:
+            await self._wait()
         with self._life:
             found = await self._lock([key], engine.LockWish(wait_s=wait_s, checks_existence=True))
             entry = self._buffer.written(key)
@@ -506,6 +540,8 @@ class AsyncTransaction(AsyncScans):
         AssertionFailed or TransactionTooLarge, nothing was written. After CommitUndetermined, read the data before you
         repeat the transaction.
         """
+        if self._calls is not None or not self._life.token:
+            await self._wait_for_all()
         with self._life:
             state = FAILED
             try:
@@ -568,6 +604,8 @@ class AsyncTransaction(AsyncScans):
 
         If its client is closed, the locks expire instead.
         """
+        if self._life.state is OPEN:
+            await self._wait_for_all()
         if self._life.state in (NEW, OPEN):
             self._life.enter()
             try:

@@ -18,11 +18,12 @@ class TransactionScan:
     The scan starts with its first page. Only then does the scan call `reader` and look at `buffer`.
     """
 
-    __slots__ = ("_arguments", "_buffer", "_life", "_reader", "_scan")
+    __slots__ = ("_arguments", "_buffer", "_life", "_reader", "_scan", "_wait")
 
     def __init__(
         self,
         life: Lifecycle,
+        wait: Callable[[], Awaitable[None]],
         buffer: WriteBuffer | FrozenWrites,
         reader: Callable[[], Awaitable[engine.SnapshotReader]],
         start: bytes | None,
@@ -36,6 +37,7 @@ class TransactionScan:
         if limit is not None:
             check_count("limit", limit, low=0)
         self._life = life
+        self._wait = wait
         self._buffer = buffer
         self._reader = reader
         self._arguments = low, high, limit, bool(reverse), bool(keys_only), paging_of(batch_size, engine.DEFAULT_PAGING)
@@ -48,6 +50,8 @@ class TransactionScan:
 
     async def next_page(self) -> Sequence[Pair]:
         """See `Pages`."""
+        if not self._life.token:
+            await self._wait()
         with self._life:
             if self._scan is None:
                 self._scan = self._start(await self._reader())

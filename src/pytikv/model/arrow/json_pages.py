@@ -156,7 +156,7 @@ def _member(rows: Rows[Any], column: Column) -> _Member | None:
         return None
     name = records.wire_names.get(field.name, field.name)
     # With groups, a member that is missing may have been stored when its field belonged to a group.
-    defaults_to_none = not rows.schema.groups and _declared_default(records.cls, field.name) is None
+    defaults_to_none = not rows.schema.groups and field.constant == (None,)
     return _Member(name, *reading, allows_none(field), defaults_to_none)
 
 
@@ -164,15 +164,6 @@ def _is_annotated(hint: Any) -> bool:
     alias = getattr(hint, "__supertype__", None) or (not isinstance(hint, type) and getattr(hint, "__value__", None))
     parts = [alias] if alias else typing.get_args(hint)
     return typing.get_origin(hint) is typing.Annotated or any(map(_is_annotated, parts))
-
-
-def _declared_default(cls: Any, name: str) -> Any:
-    """Return a field's default, or a marker of its library if it has none or a factory."""
-    if hasattr(cls, "__struct_fields__"):
-        return dict(zip(reversed(cls.__struct_fields__), reversed(cls.__struct_defaults__), strict=False)).get(
-            name, ...
-        )
-    return (getattr(cls, "__dataclass_fields__", None) or cls.model_fields)[name].default
 
 
 def _reading(arm: Any, kind: Any) -> tuple[Any, Callable[[Any], Any]] | None:

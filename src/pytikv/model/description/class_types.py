@@ -6,7 +6,6 @@ change with the versions of the libraries.
 
 from __future__ import annotations
 
-import collections
 import dataclasses
 import enum
 import typing
@@ -18,7 +17,7 @@ import msgspec
 from pytikv.model.description.field_types import NULL, REFERENCE, Schema, union
 from pytikv.model.description.stored_form import object_schema
 from pytikv.model.description.value import FieldDescription
-from pytikv.model.records.fields import classes_of
+from pytikv.model.records.fields import CONSTANT_FACTORIES, classes_of
 from pytikv.model.records.hints import arms, class_of, is_model, is_record, member_hints, unstored_fields
 from pytikv.model.records.plain import Plain, has_nan
 from pytikv.model.records.pydantic_values import model_form
@@ -26,7 +25,6 @@ from pytikv.model.records.scalars import scalar_of
 
 __all__ = ["ClassTypes"]
 
-_CONSTANT_FACTORIES: Final = (list, dict, set, frozenset, tuple, str, bytes, int, float, bool, collections.deque)
 _TEXT_MODULES: Final = ("pathlib", "ipaddress", "zoneinfo")
 
 
@@ -40,7 +38,7 @@ class ClassTypes:
 
     def fields(self, cls: Any) -> list[FieldDescription]:
         """Describe the stored fields of a record or a typed dict."""
-        hints = member_hints(cls)
+        hints = _written_hints(cls)
         stored_names = dict(zip(hints, getattr(cls, "__struct_encode_fields__", ()), strict=False))
         unstored = unstored_fields(cls) if dataclasses.is_dataclass(cls) else ()
         # A serializer decides what is stored for such a field, so its declared type says nothing.
@@ -74,9 +72,11 @@ class ClassTypes:
             return self.schema(member_hints(origin)["root"], within)
         if isinstance(origin, type) and (is_record(origin) or hasattr(origin, "__required_keys__")):
             return self._reference(origin)
-        cls = (classes_of(arm) or (None,))[0] if class_of(arm) else None
-        if cls is None:
+        classes = classes_of(arm)
+        # Stored descriptions allow any value for a type with several classes, such as `IPvAnyAddress`.
+        if class_of(arm) is None or not classes or (len(classes) > 1 and arm is not float):
             return {}
+        cls = classes[0]
         if issubclass(cls, enum.Enum):
             return self.schema(int) if issubclass(cls, enum.Flag) else self._choice([one.value for one in cls])
         return self._of_class(cls, arm, within)
@@ -88,7 +88,7 @@ class ClassTypes:
             return scalar.schema
         if cls.__module__.partition(".")[0] in _TEXT_MODULES:
             return self.schema(str)
-        arguments = typing.get_args(arm) or tuple(member_hints(arm).values())
+        arguments = typing.get_args(arm) or tuple(_written_hints(cls).values())
         inner = [self.schema(one, within) for one in arguments if one is not ...]
         if issubclass(cls, abc.Mapping):
             keys, values = inner if len(inner) == 2 else (self.schema(str), {})
@@ -135,6 +135,14 @@ class ClassTypes:
             return ()
 
 
+def _written_hints(cls: Any) -> dict[str, Any]:
+    """Return the types of a record's members without the arguments of generic bases.
+
+    Stored descriptions allow any value for a type variable, so `plan` would report its argument as a changed type.
+    """
+    return member_hints(cls, lambda same: typing.get_type_hints(same, include_extras=True))
+
+
 def _defaults(cls: Any) -> dict[str, tuple[Any, ...]]:
     """Return the fields that need not be stored, each with its default, or with nothing if a function computes it."""
     if is_model(cls):
@@ -157,4 +165,4 @@ def _defaults(cls: Any) -> dict[str, tuple[Any, ...]]:
 def _default(value: Any, factory: Any) -> tuple[Any, ...]:
     if factory is None:
         return (value,)
-    return (factory(),) if factory in _CONSTANT_FACTORIES else ()
+    return (factory(),) if factory in CONSTANT_FACTORIES else ()

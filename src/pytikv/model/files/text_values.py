@@ -90,6 +90,10 @@ def _value_class(field: Field) -> type | None:
     classes = set(field.classes or ()) - {type(None)}
     if classes == {float, int}:
         return float
+    # The two classes of `IPvAnyAddress` and its kin have texts that cannot be confused.
+    declared = [arm for arm in arms(field.hint) if arm is not type(None)]
+    if len(declared) == 1 and classes and all(cls.__module__ == "ipaddress" for cls in classes):
+        return class_of(declared[0])
     return classes.pop() if len(classes) == 1 else None
 
 

@@ -18,10 +18,11 @@ from typing import Any, Final, Literal, TypeVar, get_origin
 from pytikv.model.files.columns import DEFAULT, Column, RowReader
 from pytikv.model.files.notations import Form, in_zone
 from pytikv.model.files.text_rows import AS_JSON, TextRows
-from pytikv.model.records.classes import Records, fits
+from pytikv.model.records.classes import Records
 from pytikv.model.records.fields import Field
 from pytikv.model.records.hints import arms, class_of, reachable
 from pytikv.model.records.scalars import BY_CLASS
+from pytikv.model.records.values import fits
 from pytikv.transfer.cells import Code, LongNumber, Unreadable, cell_text, check_digits, is_exact_integer, significant
 from pytikv.transfer.csv_rows import QuotedText
 

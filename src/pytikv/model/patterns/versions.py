@@ -21,6 +21,7 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.dispatch import AsyncWritable, Writable, writing
 from pytikv.model.errors import StaleRow
 from pytikv.model.rows.revisions import Revisions
+from pytikv.model.rows.writes import read_to_write
 from pytikv.model.table import Table
 
 __all__ = ["StaleRow", "put_version"]
@@ -51,12 +52,12 @@ async def _put_version(txn: AsyncTransaction, table: Table[R], record: R, field:
     rows.check_fields([field])
     versions = Revisions(field, rows.records)
     version = versions.of(record)
-    key = rows.layout.key_of(record)
-    encoded = rows.layout.encoded_key(key)
-    row_key = rows.layout.row_key(encoded)
-    value = await txn.get_for_update(row_key) if txn.is_pessimistic else await txn.get(row_key)
-    (found,) = await rows.fields_of(txn, lambda _: encoded, [[] if value is None else [value]], (field,), has_main=True)
-    versions.refuse_stale(key, version, None if found is None else found[field])
+    row = rows.new_row(record)
+    seen = await read_to_write(txn, [row.row_key])
+    value, stored = seen.get(row.row_key), None
+    if value is not None and not await rows.expired_to_write(txn, seen):
+        stored = await rows.stored_revision(txn, field, row.row_key, value)
+    versions.refuse_stale(row.key, version, stored)
     if value is not None:  # the versions match, so the record was made from this row
-        rows.other_versions.note(txn, row_key, value)
+        rows.other_versions.note(txn, row.row_key, value)
     return await rows.put_one(txn, rows.records.replace(record, {field: version + 1}))

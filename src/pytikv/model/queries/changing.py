@@ -1,8 +1,8 @@
 """Update or delete the rows of a query, in many small transactions.
 
-Each transaction finds its rows itself, so a row is changed only if it meets the conditions at that moment. An
-optimistic one conflicts if somebody else writes the row meanwhile, and is repeated. A pessimistic one locks the rows
-and judges their newest versions again.
+Each transaction finds its rows itself and judges their whole records, so a row is changed only if it meets the
+conditions at that moment. An optimistic one conflicts if somebody else writes the row meanwhile, and is repeated. A
+pessimistic one locks the rows and judges their newest versions again.
 """
 
 from __future__ import annotations
@@ -17,9 +17,10 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.queries.pages import RowPages
 from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.query import Query
+from pytikv.model.queries.shortcuts import may_drop_rows
 from pytikv.model.rows.by_key import NewRow, Rows
 from pytikv.model.storage.entry_pages import EntryPage
-from pytikv.model.storage.layout import given_key
+from pytikv.model.storage.layout import EncodedKey
 from pytikv.model.storage.walk import OnProgress, Progress, Steps
 
 __all__ = ["BulkChange"]
@@ -42,7 +43,10 @@ class BulkChange(Generic[R]):
     def __init__(self, rows: Rows[R], plan: Plan, query: Query, changes: Mapping[str, object] | None) -> None:
         self._rows = rows
         self._plan = plan
-        self._query = query._replace(fields=())
+        self._query = query
+        # If the ranges of the key alone decide, no record is judged, so even a row that cannot be read is changed.
+        if plan.index is None and not may_drop_rows(rows, plan, query):
+            self._query = query._replace(fields=())
         self._changes = changes
         self._position: bytes | None = None
         self._moved: set[bytes] = set()
@@ -94,7 +98,7 @@ class BulkChange(Generic[R]):
             if row_key in newest and newest[row_key] == judged.get(row_key):
                 kept.append(key)
                 continue
-            (record,) = await rows.get_for_update(txn, [given_key(layout.key_of_row(row_key))])
+            (record,) = await rows.get_for_update(txn, [EncodedKey(key)])
             if record is not None and self._matches(plan, record):
                 kept.append(key)
         return kept
@@ -107,8 +111,7 @@ class BulkChange(Generic[R]):
         if query.where is not None and not query.where(record):
             return False
         # A named index may be partial.
-        key = layout.key_of(record)
-        return plan.index is None or bool(layout.entries(record, layout.encoded_key(key), key, (plan.index.name,)))
+        return plan.index is None or layout.is_wanted(plan.index, record)
 
 
 def _is_ahead(plan: Plan, row: NewRow[R], position: bytes) -> bool:

@@ -4,18 +4,38 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator
 from enum import Enum
-from typing import Generic, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Final, Generic, NoReturn, TypeVar
 
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.conditions import Condition, Contains, HasElement, StartsWith, between, one_of
-from pytikv.model.queries.values import Subject, ValueType
-from pytikv.model.records.classes import Records, names_of
+from pytikv.model.records.classes import Records
+from pytikv.model.records.values import Subject, ValueType, names_of
 from pytikv.model.storage.table_schema import TableSchema
 
 __all__ = ["Column", "Columns", "FieldTypes", "checked_text", "converted"]
 
 R = TypeVar("R")
+
+
+_INSTEAD: Final = {
+    name: advice
+    for names, advice in {
+        "is_ is_null isnull is_none isna": "{0} == None, or {0} == True",
+        "is_not isnot is_not_null notnull notna": "{0} != None",
+        "between is_between": "({0} >= low) & ({0} <= high)",
+        "like ilike match regexp_match endswith icontains": (
+            "{0}.startswith(text) or {0}.contains(text). For other patterns, pass where=lambda row: ..."
+        ),
+        "desc": "order_by=Desc({0})",
+        "asc": "order_by={0}",
+        "isin is_in": "{0}.in_(values)",
+        "not_in notin_": "~{0}.in_(values)",
+        "any has": "{0}.contains(element)",
+    }.items()
+    for name in names.split()
+}
+"""What to write for the methods that columns have in SQLAlchemy, pandas and Polars."""
 
 
 class _NoSuchField(RowError, AttributeError):
@@ -86,6 +106,32 @@ class Column:
             return HasElement(subject, one_of(subject, (_member(self._element, part),)))
         return Contains(
             subject, converted(of_field, part) if of_field.classes is None else checked_text(of_field, part)
+        )
+
+    # Type checkers must go on reporting unknown attributes.
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, name: str) -> NoReturn:
+            if name.startswith("_"):
+                raise AttributeError(name)
+            raise self._no_member(name)
+
+        def __getitem__(self, name: object) -> NoReturn:
+            raise WrongType(f"{self!r} has no items: {self._advice_for_member()}")
+
+    def _no_member(self, name: str) -> _NoSuchField:
+        table, _, field = self._type.subject
+        if name in _INSTEAD and not self._type.has_member(name):
+            advice = "write " + _INSTEAD[name].format(self)
+        else:
+            advice = self._advice_for_member()
+        return _NoSuchField(f"{self!r} has no attribute {name!r}: {advice}", table=table, field=field)
+
+    def _advice_for_member(self) -> str:
+        return (
+            "a condition compares a whole field, or calls in_, startswith or contains. For a part of the value or a "
+            f"result of it, give {self._type.subject.cls.__name__} a property and compare that, or pass "
+            "where=lambda row: ..."
         )
 
     def _no_condition(self, *_: object) -> NoReturn:

@@ -10,19 +10,23 @@ number in one field, which an index keeps apart.
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import datetime
 import decimal
+import functools
 import operator
 from abc import abstractmethod
 from collections.abc import Callable, Collection, Container, Iterable, Iterator
 from typing import Final, NoReturn, cast
 
-from pytikv.errors import WrongType
+from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import shown
-from pytikv.model.queries.values import Subject, comparable, is_nan
+from pytikv.model.queries.values import is_nan
+from pytikv.model.records.values import Subject, comparable
 
 __all__ = [
+    "MAX_DEPTH",
     "AllOf",
     "AnyOf",
     "Between",
@@ -33,13 +37,18 @@ __all__ = [
     "Negation",
     "OneOf",
     "Read",
+    "RowValues",
     "StartsWith",
     "between",
     "one_of",
+    "too_deep",
 ]
 
 Read = Callable[[str], object]
 """Returns the value of a field in one row."""
+
+MAX_DEPTH: Final = 200
+"""How deeply `&`, `|` and `~` may be nested in each other. A chain of one operator counts once."""
 
 _Compare = Callable[[object, object], bool]
 _LESS: Final = cast("_Compare", operator.lt)
@@ -68,15 +77,24 @@ class Condition:
         """Return a value whose repr identifies the condition in every process, for cursors."""
         return repr(self)
 
+    def resolved(self) -> Condition:
+        """Return the form that the planner works on, in which each chain of `&` or `|` is one condition."""
+        return self
+
     def __and__(self, other: Condition) -> Condition:
-        return AllOf((*_parts(self, AllOf), *_parts(other, AllOf)))
+        return _Joined(self, _operand(other), AllOf)
 
     def __or__(self, other: Condition) -> Condition:
-        merged = _merged(self, other)
-        return AnyOf((*_parts(self, AnyOf), *_parts(other, AnyOf))) if merged is None else merged
+        form = _list_form(self)
+        if form is not None and form == _list_form(_operand(other)):
+            return _Joined(self, other, *form)
+        return _Joined(self, _operand(other), AnyOf)
 
     def __invert__(self) -> Condition:
-        return self.inner if isinstance(self, Negation) else Negation(self)
+        inner = self.resolved()
+        if isinstance(inner, Negation):
+            return inner.inner
+        return Negation(inner, _checked_depth(_depth(inner) + 1))
 
     def __bool__(self) -> NoReturn:
         raise WrongType(
@@ -85,22 +103,54 @@ class Condition:
         )
 
 
-def _parts(condition: object, kind: type[AllOf | AnyOf]) -> tuple[Condition, ...]:
+def _operand(condition: object) -> Condition:
     if not isinstance(condition, Condition):
         raise WrongType(
             f"& and | combine conditions, not {type(condition).__name__}: put each comparison in parentheses, as in "
             "(c.age >= 18) & (c.age < 65)"
         )
-    return condition.parts if isinstance(condition, kind) else (condition,)
+    return condition
 
 
-def _merged(one: Condition, other: object) -> Condition | None:
-    """Return `one | other` as a single condition on a field, or None if it has no such form."""
-    if isinstance(one, OneOf) and isinstance(other, OneOf) and one.subject == other.subject:
-        return one_of(one.subject, (*one.values, *other.values))
-    if isinstance(one, HasElement) and isinstance(other, HasElement) and one.subject == other.subject:
-        return HasElement(one.subject, one.inner | other.inner)
-    return None
+def _depth(condition: Condition) -> int:
+    return getattr(condition, "depth", 0)
+
+
+def _checked_depth(depth: int) -> int:
+    if depth > MAX_DEPTH:
+        raise too_deep()
+    return depth
+
+
+def too_deep() -> InvalidArgument:
+    """Return the error for a condition that is nested beyond `MAX_DEPTH`."""
+    return InvalidArgument(
+        f"conditions can be nested at most {MAX_DEPTH} deep: join the terms with one operator, or pass a function as "
+        "where="
+    )
+
+
+class RowValues:
+    """A `Read` that makes the elements of each field a set, once for all conditions on them."""
+
+    __slots__ = ("_elements", "_read")
+
+    def __init__(self, read: Read) -> None:
+        self._read = read
+        self._elements: dict[str, frozenset[object] | None] = {}
+
+    def __call__(self, field: str) -> object:
+        """Return the value of a field."""
+        return self._read(field)
+
+    def elements(self, field: str) -> frozenset[object] | None:
+        """Return the `comparable` elements of a field. None if it has no elements, or these have no hash."""
+        if field not in self._elements:
+            try:
+                self._elements[field] = frozenset(map(comparable, cast("Iterable[object]", self._read(field))))
+            except TypeError:
+                self._elements[field] = None
+        return self._elements[field]
 
 
 # --- conditions on one value ------------------------------------------------------------------------------------------
@@ -207,7 +257,11 @@ class Between(Leaf):
         name = f"c.{self.subject.field}"
         low = f"{name} {'>=' if self.includes_low else '>'} {self.low!r}"
         high = f"{name} {'<=' if self.includes_high else '<'} {self.high!r}"
-        return low if self.high is None else high if self.low is None else f"({low}) & ({high})"
+        if self.high is None:
+            return low
+        if self.low is None:
+            return high
+        return f"({low}) & ({high})"
 
 
 def between(
@@ -260,6 +314,16 @@ class HasElement(Leaf):
 
     inner: Condition
 
+    def matches(self, read: Read) -> bool:
+        """See `Condition`."""
+        if isinstance(read, RowValues) and isinstance(self.inner, OneOf):
+            elements = read.elements(self.subject.field)
+            # A value without a hash is searched element by element.
+            with contextlib.suppress(TypeError):
+                if elements is not None:
+                    return not elements.isdisjoint(self.inner.values)
+        return Leaf.matches(self, read)
+
     def accepts(self, value: object) -> bool:
         """See `Leaf`."""
         if value is None:
@@ -282,6 +346,7 @@ class Negation(Condition):
     """`inner` is not met."""
 
     inner: Condition
+    depth: int = 1
 
     def matches(self, read: Read) -> bool:
         """See `Condition`."""
@@ -303,6 +368,7 @@ class Negation(Condition):
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
 class _Combination(Condition):
     parts: tuple[Condition, ...]
+    depth: int = 1
 
     def subjects(self) -> Iterator[Subject]:
         for part in self.parts:
@@ -310,7 +376,11 @@ class _Combination(Condition):
 
     def _constant(self, decisive: bool) -> bool | None:
         results = {part.constant() for part in self.parts}
-        return decisive if decisive in results else None if None in results else not decisive
+        if decisive in results:
+            return decisive
+        if None in results:
+            return None
+        return not decisive
 
 
 class AllOf(_Combination):
@@ -348,3 +418,92 @@ class AnyOf(_Combination):
 
     def __repr__(self) -> str:
         return " | ".join(f"({part!r})" for part in self.parts)
+
+
+# --- chains -----------------------------------------------------------------------------------------------------------
+
+
+class _Joined(Condition):
+    """Two conditions joined by `&` or `|`, which will be one condition of the class `kind`.
+
+    Copying the terms at each operator would make a long chain quadratic. So they are collected when it is first used.
+    """
+
+    def __init__(
+        self, left: Condition, right: Condition, kind: type[Condition], subject: Subject | None = None
+    ) -> None:
+        self.sides = (left, right)
+        self.kind = kind
+        self.subject = subject
+        """The field of a `OneOf` or `HasElement`."""
+        self.depth: int = _checked_depth(max(self._depth_with(left), self._depth_with(right)))
+
+    def _depth_with(self, side: Condition) -> int:
+        if _kind(side) is self.kind:
+            return _depth(side)
+        return _depth(side) + 1
+
+    def resolved(self) -> Condition:
+        return self._whole
+
+    @functools.cached_property
+    def _whole(self) -> Condition:
+        terms = self._terms()
+        if self.kind is AllOf:
+            return AllOf(tuple(terms), self.depth)
+        if self.kind is AnyOf:
+            return AnyOf(tuple(terms), self.depth)
+        assert self.subject is not None
+        if self.kind is OneOf:
+            return one_of(self.subject, [value for term in cast("list[OneOf]", terms) for value in term.values])
+        inner = functools.reduce(operator.or_, [term.inner for term in cast("list[HasElement]", terms)])
+        return HasElement(self.subject, inner.resolved())
+
+    def _terms(self) -> list[Condition]:
+        """Return the terms from left to right. A chain is as deep as it is long, so this cannot use recursion."""
+        terms: list[Condition] = []
+        waiting: list[Condition] = [self]
+        seen: set[Condition] = set()
+        while waiting:
+            node = waiting.pop()
+            if _kind(node) is not self.kind:
+                terms.append(node.resolved())
+            elif isinstance(node, _Combination):
+                terms += node.parts
+            elif not isinstance(node, _Joined):
+                terms.append(node)
+            elif node not in seen:
+                # A chain that is used twice adds nothing the second time.
+                seen.add(node)
+                waiting += reversed(node.sides)
+        return terms
+
+    def matches(self, read: Read) -> bool:
+        return self._whole.matches(read)
+
+    def subjects(self) -> Iterable[Subject]:
+        return self._whole.subjects()
+
+    def constant(self) -> bool | None:
+        return self._whole.constant()
+
+    def __repr__(self) -> str:
+        return repr(self._whole)
+
+    def __reduce__(self) -> tuple[object, ...]:
+        # Pickling the chain itself would recurse once for each term.
+        return Condition.resolved, (self._whole,)
+
+
+def _kind(condition: Condition) -> type[Condition]:
+    """Return the class of a condition when it is resolved."""
+    if isinstance(condition, _Joined):
+        return condition.kind
+    return type(condition)
+
+
+def _list_form(condition: Condition) -> tuple[type[Condition], Subject] | None:
+    """Return the class and the field of a condition that `|` merges with others of the same form, or None."""
+    if isinstance(condition, (OneOf, HasElement, _Joined)) and condition.subject is not None:
+        return _kind(condition), condition.subject
+    return None

@@ -6,12 +6,12 @@ ranges are half-open, not empty and disjoint.
 
 from __future__ import annotations
 
-import functools
 from collections.abc import Iterable, Sequence
 
 from pytikv.model.queries.conditions import AllOf, AnyOf, Between, Condition, Negation, OneOf, StartsWith
 from pytikv.model.queries.paths import AccessPath
-from pytikv.model.queries.values import ValueType, equal_numbers, wider_bounds
+from pytikv.model.queries.values import equal_numbers, wider_bounds
+from pytikv.model.records.values import ValueType
 from pytikv.model.storage.layout import Layout, Range
 
 __all__ = ["PartRanges"]
@@ -46,6 +46,14 @@ def _intersection(one: Sequence[Range], other: Sequence[Range]) -> list[Range]:
     return found
 
 
+def _intersection_of_all(parts: Sequence[list[Range]]) -> list[Range]:
+    # Halving keeps the work near linear. One part after the other would pass over a growing result each time.
+    if len(parts) == 1:
+        return parts[0]
+    middle = len(parts) // 2
+    return _intersection(_intersection_of_all(parts[:middle]), _intersection_of_all(parts[middle:]))
+
+
 class PartRanges:
     """The ranges of one part of a path, among the keys that begin with the values `before`.
 
@@ -74,7 +82,7 @@ class PartRanges:
                     [self._layout.beginning(self._index, self._parts, self._before, condition.text, self._what)]
                 )
             case AllOf():
-                return functools.reduce(_intersection, map(self.of, condition.parts))
+                return _intersection_of_all(list(map(self.of, condition.parts)))
             case AnyOf():
                 return _union(one for part in condition.parts for one in self.of(part))
             case Negation():

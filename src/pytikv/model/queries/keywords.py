@@ -9,7 +9,8 @@
 | `age=Not(30)` | `c.age != 30`, but always as a filter |
 
 If an index has the field as its `each`, the keyword is about elements: at least one of them must meet it, whichever
-index is used. With `Not`, none of them may.
+index is used. With `Not`, none of them may. None and `(None, None)` are about the field itself, as they are without the
+index.
 """
 
 from __future__ import annotations
@@ -17,16 +18,31 @@ from __future__ import annotations
 import dataclasses
 import datetime
 import decimal
+import uuid
 from collections.abc import Iterable
-from typing import Final, cast
+from typing import Final, TypeVar, cast
 
 from pytikv.errors import WrongType
 from pytikv.model.errors import shown
-from pytikv.model.queries.columns import checked_text, converted
-from pytikv.model.queries.conditions import Condition, HasElement, Leaf, Read, StartsWith, between, one_of
-from pytikv.model.queries.values import Subject, ValueType, comparable
+from pytikv.model.queries.columns import FieldTypes, checked_text, converted
+from pytikv.model.queries.conditions import (
+    MAX_DEPTH,
+    AnyOf,
+    Condition,
+    HasElement,
+    Leaf,
+    OneOf,
+    Read,
+    StartsWith,
+    between,
+    one_of,
+    too_deep,
+)
+from pytikv.model.records.values import Subject, ValueType, comparable
 
-__all__ = ["Keyword", "Not", "Prefix", "is_unclear_pair", "keyword_condition"]
+__all__ = ["Keyword", "Not", "Prefix", "has_none", "is_unclear_pair", "keyword_condition"]
+
+R = TypeVar("R")
 
 _LISTS: Final = (list, set, frozenset)
 
@@ -51,9 +67,12 @@ class Not:
     `Not("paid")` also finds the rows where the field is None. It is only a filter, so excluded rows are read too.
     """
 
-    __slots__ = ("value",)
+    __slots__ = ("_depth", "value")
 
     def __init__(self, value: object) -> None:
+        self._depth: int = getattr(value, "_depth", 0) + 1
+        if self._depth > MAX_DEPTH:
+            raise too_deep()
         self.value = value
 
     def __repr__(self) -> str:
@@ -87,12 +106,34 @@ class Keyword(Condition):
         return repr(self.meaning)
 
 
-def keyword_condition(kind: ValueType, given: object, *, of_elements: bool) -> Keyword:
+def keyword_condition(types: FieldTypes[R], field: str, given: object) -> Keyword:
     """Translate the value of a keyword. Raises RowError if it does not fit the type."""
     if isinstance(given, Not):
-        return Keyword(~keyword_condition(kind, given.value, of_elements=of_elements).meaning, given)
-    leaf = _leaf(kind, given)
-    return Keyword(HasElement(kind.subject, leaf) if of_elements else leaf, given)
+        return Keyword(~keyword_condition(types, field, given.value).meaning, given)
+    if field in types.by_element:
+        return Keyword(_of_elements(types.of(field), types.of_element(field), given), given)
+    return Keyword(_leaf(types.of(field), given), given)
+
+
+def _of_elements(whole: ValueType, element: ValueType, given: object) -> Condition:
+    subject, leaf = whole.subject, _leaf(element, given)
+    if leaf.constant():
+        return leaf
+    if not isinstance(leaf, OneOf) or not has_none(given):
+        return HasElement(subject, leaf)
+    others = HasElement(subject, one_of(subject, [value for value in leaf.values if value is not None]))
+    if not whole.allows_none:
+        return others
+    return AnyOf((one_of(subject, [None]), others))
+
+
+def has_none(given: object) -> bool:
+    """Tell whether None is one of the values that a keyword names."""
+    if isinstance(given, Not):
+        return has_none(given.value)
+    if isinstance(given, _LISTS):
+        return any(value is None for value in given)
+    return given is None
 
 
 def _leaf(kind: ValueType, given: object) -> Leaf:
@@ -120,13 +161,16 @@ def _range(subject: Subject, low: object, high: object) -> Leaf:
 
 
 def is_unclear_pair(kind: ValueType, given: object) -> bool:
-    """Tell whether a keyword on an enum or `Literal` is a range, but looks like a choice of two values."""
+    """Tell whether a keyword is a range, but looks like a choice of two values."""
     if isinstance(given, Not):
         return is_unclear_pair(kind, given.value)
     if not isinstance(given, tuple):
         return False
     open_ends = sum(value is None for value in given)
-    return open_ends == 0 or (open_ends == 1 and kind.allows_none)
+    if kind.is_enumerated:
+        return open_ends == 0 or (open_ends == 1 and kind.allows_none)
+    # Values of these classes usually name something, unlike numbers and times.
+    return open_ends == 0 and kind.classes is not None and kind.may_be(str, bytes, uuid.UUID)
 
 
 def _identity(given: object) -> object:

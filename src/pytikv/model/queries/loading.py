@@ -2,29 +2,39 @@
 
 By the key, the pairs are the main values of the rows. By an index they are entries, and their rows are fetched together
 unless the entries have all needed fields. Expired rows are dropped here, before any condition sees them.
+
+Like the scans, these reads see the writes that the transaction had made when the query began. So a loop gets the same
+rows by the key and by an index, whatever it writes.
 """
 
 from __future__ import annotations
 
 import dataclasses
+import functools
 import itertools
 import types
 from collections.abc import Iterable, Sequence
-from typing import Generic, TypeVar
+from typing import Final, Generic, TypeVar
 
-from pytikv.client.txn.access import Reader
+from pytikv.client.txn.access import Reader, batch_get_as_of, reads_newest
 from pytikv.client.txn.buffer import FrozenWrites
+from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.errors import RowError
 from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.shortcuts import Needs
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import is_expired, time_of
 from pytikv.model.storage.entry_pages import EntryPage
+from pytikv.model.storage.stored_rows import Read
+from pytikv.model.storage.table_schema import IndexSchema
 from pytikv.model.storage.walk import Found
 
 __all__ = ["Loaded", "Loader"]
 
 R = TypeVar("R")
+
+_MAX_FIRSTS: Final = 100_000
+"""How many rows a query remembers. One that it has forgotten is only judged again."""
 
 
 @dataclasses.dataclass(slots=True)
@@ -41,16 +51,21 @@ class Loaded:
 
 
 class Loader(Generic[R]):
-    """Loads the rows of one query. `locked` are the earlier writes of a pessimistic transaction, if it has any."""
+    """Loads the rows of one query. `own` are the writes of its transaction before the query; None for a snapshot."""
 
-    __slots__ = ("_locked", "_needs", "_plan", "_rows", "_txn")
+    __slots__ = ("_firsts", "_needs", "_own", "_plan", "_read", "_rows", "_txn")
 
-    def __init__(self, txn: Reader, rows: Rows[R], plan: Plan, needs: Needs, locked: FrozenWrites | None) -> None:
+    def __init__(self, txn: Reader, rows: Rows[R], plan: Plan, needs: Needs, own: FrozenWrites | None) -> None:
         self._txn = txn
         self._rows = rows
         self._plan = plan
         self._needs = needs
-        self._locked = locked
+        self._own = own
+        self._read: Read = txn.batch_get
+        if own is not None and isinstance(txn, AsyncTransaction):
+            self._read = functools.partial(batch_get_as_of, txn, own)
+        self._firsts: dict[bytes, bytes] = {}
+        """For an index over elements: the first entry of each row that has several, by the row's encoded key."""
 
     async def load(self, pairs: Sequence[Found]) -> Loaded:
         """Return the rows of some pairs, without those that are missing or expired."""
@@ -58,8 +73,10 @@ class Loader(Generic[R]):
         if index is None:
             return await (self._records(pairs) if fields is None else self._fields(pairs, fields))
         entries = EntryPage(self._rows.layout, index, pairs, self._plan.head_size)
+        if index.each is not None:
+            return await self._rows_of_elements(index, pairs, entries)
         if fields is None or not self._needs.from_entries:
-            return await self._rows_of_entries(index.name, pairs, entries)
+            return await self._rows_of_entries(index, pairs, entries)
 
         dicts = self._rows.fields_of_entries(index, entries, fields)
         expires = self._rows.schema.expires
@@ -75,7 +92,7 @@ class Loader(Generic[R]):
         groups = [group for group in self._rows.groups_of(fields) if group is not None]
         values = await self._with_groups(pairs, groups)
         dicts = await self._rows.fields_of(
-            self._txn, lambda at: self._encoded_key(pairs[at]), values, fields, has_main=True
+            self._txn, self._read, lambda at: self._encoded_key(pairs[at]), values, fields, has_main=True
         )
         return Loaded(pairs, dicts).only([row is not None for row in dicts])
 
@@ -89,7 +106,7 @@ class Loader(Generic[R]):
         except RowError:
             # The row that does not fit its class may be expired, and is then no error.
             stored = [self._rows.stored.at(*pair) for pair in pairs]
-            gone = await self._rows.expired(self._txn.batch_get, stored, now)
+            gone = await self._rows.expired(self._read, stored, now)
             pairs = [pair for pair in pairs if pair[0] not in gone]
             records = await self._decoded(pairs)
         get = self._rows.records.get
@@ -108,7 +125,7 @@ class Loader(Generic[R]):
             return [[value] for _, value in pairs]
         group_key = self._rows.layout.group_key
         places = [[group_key(key, group) for group in groups] for key in map(self._encoded_key, pairs)]
-        held = await self._txn.batch_get([place for of_row in places for place in of_row])
+        held = await self._read([place for of_row in places for place in of_row])
         return [
             [main, *(held[place] for place in of_row if place in held)]
             for (_, main), of_row in zip(pairs, places, strict=True)
@@ -119,15 +136,15 @@ class Loader(Generic[R]):
 
     # --- by an index --------------------------------------------------------------------------------------------------
 
-    async def _rows_of_entries(self, index: str, pairs: Sequence[Found], entries: EntryPage) -> Loaded:
+    async def _rows_of_entries(self, index: IndexSchema, pairs: Sequence[Found], entries: EntryPage) -> Loaded:
         """Fetch the rows of some entries, and check them: a program that ignores the catalog leaves stale entries."""
         fields = self._needs.fields
         loaded: Sequence[object]
         records: Sequence[object]
         if fields is None:
-            loaded = records = await self._rows.load(self._txn, entries.encoded_keys)
+            loaded = records = await self._rows.load(self._txn, entries.encoded_keys, self._read)
         else:
-            loaded = dicts = await self._rows.load_fields(self._txn, entries.encoded_keys, fields)
+            loaded = dicts = await self._rows.load_fields(self._txn, self._read, entries.encoded_keys, fields)
             # The layout takes the values of an index from attributes.
             records = [None if row is None else types.SimpleNamespace(**row) for row in dicts]
 
@@ -141,19 +158,85 @@ class Loader(Generic[R]):
         ]
         return Loaded(pairs, loaded).only(counts)
 
-    async def _counts(self, index: str, entry_key: bytes, entries: EntryPage, at: int, record: object) -> bool:
+    async def _counts(self, index: IndexSchema, entry_key: bytes, entries: EntryPage, at: int, record: object) -> bool:
         """Tell whether the entry at a place of its page stands for a row of the query."""
-        layout, encoded_key = self._rows.layout, entries.encoded_keys[at]
-        present = layout.entry_keys(index, record, encoded_key, entries.key_at(at))
+        present = self._present_keys(index, entry_key, entries, at, record)
         if entry_key in present:
             return True
-
-        # A pessimistic transaction changes the newest version of a row, but still scans the entries that the row had
-        # at the start. The entries of its own version are among its writes.
-        locked = self._locked
-        if locked is not None and layout.row_key(encoded_key) in locked and entry_key not in locked:
+        if self._is_outdated(entry_key, entries.encoded_keys[at]):
             return False
 
-        # The row has changed since the query began, or the entry is stale. It counts if it is still in the ranges.
-        await self._rows.catalog.doubt(self._txn, index)
-        return any(map(self._plan.holds, present))
+        # The row has changed since the entry was read, or the entry is stale. It counts if it is still in the ranges.
+        await self._rows.catalog.doubt(self._txn, index.name)
+        in_ranges = list(filter(self._plan.holds, present))
+        if not in_ranges or reads_newest(self._txn):
+            return bool(in_ranges)
+        # If the row has its proper entry too, it is found by that one.
+        return not await self._read(in_ranges)
+
+    def _present_keys(
+        self, index: IndexSchema, entry_key: bytes, entries: EntryPage, at: int, record: object
+    ) -> list[bytes]:
+        """Return the keys of the entries that the row of an entry should have."""
+        layout = self._rows.layout
+        if not layout.is_wanted(index, record):
+            return []
+        try:
+            return layout.entry_keys(index.name, record, entries.encoded_keys[at], entries.key_at(at))
+        except RowError:
+            # An earlier version has indexed a result that does not fit its property. Only the conditions can judge it.
+            if not layout.is_computed(index):
+                raise
+        read = functools.partial(self._rows.records.get, record)
+        if all(condition.matches(read) for condition in self._plan.conditions):
+            return [entry_key]
+        return []
+
+    def _is_outdated(self, entry_key: bytes, encoded_key: bytes) -> bool:
+        """Tell whether an entry belongs to an older version of a row that the transaction has written.
+
+        A pessimistic transaction changes the newest version of a row, but still scans the entries that the row had at
+        the start. The entries of its own version are among its writes.
+        """
+        own = self._own
+        return own is not None and self._rows.layout.row_key(encoded_key) in own and entry_key not in own
+
+    # --- by an index over elements ------------------------------------------------------------------------------------
+
+    async def _rows_of_elements(self, index: IndexSchema, pairs: Sequence[Found], entries: EntryPage) -> Loaded:
+        """Return each row at the first of its entries that the query finds.
+
+        That entry is computed from the record, so a row appears once even if several processes read the pages.
+        """
+        keys, firsts = entries.encoded_keys, self._firsts
+        if len(firsts) > _MAX_FIRSTS and not reads_newest(self._txn):
+            firsts.clear()
+        # A row with n elements may be found n times, so it is fetched and judged only at the first time.
+        due = [at for at, (entry_key, _) in enumerate(pairs) if firsts.get(keys[at], entry_key) == entry_key]
+        wanted = list(dict.fromkeys(keys[at] for at in due))
+        records = dict(zip(wanted, await self._rows.load(self._txn, wanted, self._read), strict=True))
+
+        kept = []
+        for at in due:
+            entry_key, record = pairs[at][0], records[keys[at]]
+            if record is None:
+                continue
+            first = firsts.get(keys[at]) or await self._first_entry(index, entry_key, entries, at, record)
+            if first == entry_key:
+                kept.append(at)
+        return Loaded([pairs[at] for at in kept], [records[keys[at]] for at in kept])
+
+    async def _first_entry(
+        self, index: IndexSchema, entry_key: bytes, entries: EntryPage, at: int, record: object
+    ) -> bytes | None:
+        """Return the key of the first entry of a row in the order of the query, and remember it if there are more."""
+        plan, encoded_key = self._plan, entries.encoded_keys[at]
+        present = self._present_keys(index, entry_key, entries, at, record)
+        if entry_key not in present and not self._is_outdated(entry_key, encoded_key):
+            await self._rows.catalog.doubt(self._txn, index.name)
+        found = list(filter(plan.holds, present))
+        choose = max if plan.reverse else min
+        first = choose(found, key=lambda key: plan.rank(key[plan.head_size :]), default=None)
+        if first is not None and len(found) > 1:
+            self._firsts[encoded_key] = first
+        return first

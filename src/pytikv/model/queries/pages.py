@@ -19,6 +19,7 @@ from typing import Final, Generic, TypeVar, cast
 from pytikv.client.pages import Paging
 from pytikv.client.txn.access import Reader, has_writes, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.queries.conditions import AllOf, RowValues
 from pytikv.model.queries.loading import Loaded, Loader
 from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.query import Query
@@ -80,7 +81,6 @@ class RowPages(Generic[R]):
         # Pages begin small, for a caller that stops early, and then double.
         self._size = FIRST_PAGE if query.limit is None else max(1, min(FIRST_PAGE, query.limit))
         self._stored: StoredPages | None = None
-        self._returned: set[bytes] = set()
 
     @property
     def is_done(self) -> bool:
@@ -200,7 +200,7 @@ class RowPages(Generic[R]):
         self._may_drop_rows = may_drop_rows(rows, self.plan, self._query)
         keys_only = is_counting and self.needs.keys_only
         stored = StoredPages(txn, self.plan, self._after, self._paging(), keys_only=keys_only)
-        self._loader = Loader(txn, rows, self.plan, self.needs, stored.own if has_locked_writes else None)
+        self._loader = Loader(txn, rows, self.plan, self.needs, stored.own)
         self._stored = stored
         return stored
 
@@ -223,35 +223,17 @@ class RowPages(Generic[R]):
     def _filtered(self, page: Loaded) -> Loaded:
         """Return the rows that meet the conditions that the ranges do not."""
         read = self._field_reader()
-        for condition in self.plan.filters:
-            page = page.only([condition.matches(functools.partial(read, row)) for row in page.rows])
+        filters = self.plan.filters
+        if self.plan.has_many_terms():
+            # A row's values are prepared once for all conditions, since there may be thousands of both.
+            everything = AllOf(tuple(filters))
+            page = page.only([everything.matches(RowValues(functools.partial(read, row))) for row in page.rows])
+        else:
+            for condition in filters:
+                page = page.only([condition.matches(functools.partial(read, row)) for row in page.rows])
         if self._query.where is not None:
             page = page.only(map(self._query.where, page.rows))
-        if self.plan.index is not None and self.plan.index.each is not None:
-            page = page.only(map(self._is_first_entry, page.pairs, page.rows))
         return page
-
-    def _is_first_entry(self, pair: Found, record: object) -> bool:
-        """Tell whether an entry of an index over elements is the first one of its row that the query finds.
-
-        This is computed from the record, so a row appears once even if several processes read the pages.
-        """
-        layout, plan = self._rows.layout, self.plan
-        assert plan.index is not None
-        key = layout.key_of(record)
-        encoded_key = layout.encoded_key(key)
-        entries = layout.entries(record, encoded_key, key, (plan.index.name,))
-        found = [entry.key for entry in entries if plan.holds(entry.key)]
-        first = max if plan.reverse else min
-        if not found or first(found, key=lambda one: plan.rank(one[plan.head_size :])) != pair[0]:
-            return False
-
-        # A loop may remove the element by which it got a row, which makes a later entry the first one.
-        if encoded_key in self._returned:
-            return False
-        if isinstance(self.txn, AsyncTransaction) and len(found) > 1:
-            self._returned.add(encoded_key)
-        return True
 
     def _in_form(self, rows: Sequence[object]) -> Sequence[object]:
         """Return records as they are, and otherwise dicts of exactly the fields that the caller wants."""

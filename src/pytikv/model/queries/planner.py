@@ -116,12 +116,14 @@ class Planner(Generic[R]):
         ignored = {}
         if path.merged and len(ranges) > 1:
             if sum(map(len, spans)) > MAX_SHARDS:
-                text = f"would merge more than {MAX_SHARDS} ranges of shards for order_by: pass fewer values at once"
-                raise self._records.error(text)
+                text = (
+                    f"would merge more than {MAX_SHARDS} ranges of shards for order_by: pass fewer values, or scan=True"
+                )
+                raise self._too_many(path, text)
             spans = [list(itertools.chain(*spans))]
             ignored = {low: ranges[low, high] for low, high in sorted(ranges)}
 
-        plan = Plan(path.index, spans, list(filters), is_reversed, self._facts[name], ignored)
+        plan = Plan(path.index, spans, list(filters), is_reversed, self._facts[name], ignored, query.conditions)
         if shape.named is None and name is not None:
             plan.without = functools.partial(self._without, query, shape, searches)
         return plan
@@ -154,13 +156,16 @@ class Planner(Generic[R]):
                 found = [layout.equals(index, parts, values, what)]
             if count >= MAX_RANGES or len(ranges) + len(found) > MAX_RANGES:
                 text = f"would need more than {MAX_RANGES} ranges for this query: pass fewer values, or scan=True"
-                error = self._records.error(text)
-                raise _TooManyRanges(str(error), table=error.table, field=parts[path.served - 1].field)
+                raise self._too_many(path, text)
             merged = values[: path.merged]
             ignored = len(layout.equals(index, parts, merged, what)[0]) if merged else 0
             for one in found:
                 ranges[one] = ignored
         return ranges
+
+    def _too_many(self, path: AccessPath, text: str) -> _TooManyRanges:
+        error = self._records.error(text)
+        return _TooManyRanges(str(error), table=error.table, field=path.parts[path.served - 1].field)
 
     def _last_ranges(self, path: AccessPath, before: tuple[object, ...], search: Search) -> list[Range]:
         assert search.within is not None

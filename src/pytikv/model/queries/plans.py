@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import bisect
 import dataclasses
-from collections.abc import Callable, Mapping
-from typing import NamedTuple
+import operator
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final, NamedTuple
 
 from pytikv.model.queries.conditions import Condition
-from pytikv.model.storage.layout import Span
+from pytikv.model.storage.layout import Range, Span
 from pytikv.model.storage.table_schema import IndexSchema
 
 __all__ = ["IndexFacts", "Plan"]
+
+_MANY_TERMS: Final = 8
 
 
 class IndexFacts(NamedTuple):
@@ -36,8 +40,13 @@ class Plan:
     facts: IndexFacts
     ignored: Mapping[bytes, int]
     """If lists of values are merged: for the start of each range, the length of the values that the order ignores."""
+    conditions: Sequence[Condition] = ()
+    """All conditions of the query, also those that the ranges meet."""
     without: Callable[[frozenset[str]], Plan | None] = dataclasses.field(default=lambda _: None, compare=False)
     """Returns the best plan without some indexes, or None if the query needs one of them."""
+    _ranges: list[Range] | None = dataclasses.field(default=None, compare=False)
+    _heads: frozenset[bytes] = dataclasses.field(default=frozenset(), compare=False)
+    _terms: int | None = dataclasses.field(default=None, compare=False)
 
     @property
     def head_size(self) -> int:
@@ -47,6 +56,12 @@ class Plan:
     def filtered_fields(self) -> list[str]:
         """Return the fields that the filters read."""
         return list(dict.fromkeys([subject.field for one in self.filters for subject in one.subjects()]))
+
+    def has_many_terms(self) -> bool:
+        """Tell whether the filters have so many comparisons that preparing the values of a row pays off."""
+        if self._terms is None:
+            self._terms = sum(1 for one in self.filters for _ in one.subjects())
+        return self._terms > _MANY_TERMS
 
     def describe(self) -> str:
         """Describe what is read, for people."""
@@ -69,13 +84,25 @@ class Plan:
 
     def holds(self, key: bytes) -> bool:
         """Tell whether a stored key is in one of the ranges."""
-        return any(span.holds(key) for group in self.spans for span in group)
+        size = self.head_size
+        return self._start_of(key[size:]) is not None and key[:size] in self._heads
+
+    def _start_of(self, position: bytes) -> bytes | None:
+        """Return the start of the range that has a position, or None."""
+        if self._ranges is None:
+            spans = [span for group in self.spans for span in group]
+            self._heads = frozenset(span.head for span in spans)
+            self._ranges = sorted({(span.start, span.end) for span in spans})
+        at = bisect.bisect_right(self._ranges, position, key=operator.itemgetter(0)) - 1
+        if at < 0 or position >= self._ranges[at][1]:
+            return None
+        return self._ranges[at][0]
 
     def rank(self, position: bytes) -> tuple[bytes, bytes]:
         """Return the sort key of a position in ascending order: the bytes that the order uses, and the ignored ones."""
         if not self.ignored:
             return position, b""
-        cut = next((self.ignored[span.start] for span in self.spans[0] if span.start <= position < span.end), 0)
+        cut = self.ignored.get(self._start_of(position) or b"", 0)
         return position[cut:], position[:cut]
 
     def following(self, position: bytes | None) -> list[list[tuple[Span, int]]]:

@@ -16,7 +16,7 @@ from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.columns import Column, FieldTypes
 from pytikv.model.queries.conditions import AllOf, Condition
-from pytikv.model.queries.keywords import is_unclear_pair, keyword_condition
+from pytikv.model.queries.keywords import has_none, is_unclear_pair, keyword_condition
 from pytikv.model.storage.table_schema import Part, TableSchema
 from pytikv.model.storage.tuples import Desc
 
@@ -67,6 +67,8 @@ METHODS: Final = {
     "delete_where": _BULK,
     "update_where": _BULK._replace(options=_BULK.options | {"limit", "fields"}),
 }
+_CLEAR: Final = (int, str)
+"""The most common values of keywords, which need no further look."""
 _USER_FRAME: Final = 4
 """The frames from a warning to the program: `_unclear`, `parse`, the method of the table."""
 
@@ -96,11 +98,9 @@ class Parser(Generic[R]):
         for given in expressions:
             conditions += self._expression(given)
         for field, given in by_field.items():
-            kind = self._types.searched(field)
-            conditions.append(keyword_condition(kind, given, of_elements=field in self._types.by_element))
-            if kind.is_enumerated and is_unclear_pair(kind, given):
-                advice = f"write c.{field}.in_([...]) for a choice of values, or c.{field} >= low, c.{field} < high"
-                self._unclear(name, field, f"is given {shown(given)}, which is a range and not two values: {advice}")
+            conditions.append(keyword_condition(self._types, field, given))
+            if type(given) not in _CLEAR:
+                self._check_keyword(name, field, given)
         if self._like_options:
             for field, text in self._doubts(method, keywords, by_field, expressions):
                 self._unclear(name, field, text)
@@ -139,6 +139,7 @@ class Parser(Generic[R]):
                 f"a condition must compare a field of table.c, as in table.c.age >= 18 or table.c.note == None, but "
                 f"this is {shown(given)}. Options are passed by keyword"
             )
+        given = given.resolved()
         for table, cls, field in given.subjects():
             if table != self._records.table or cls is not self._records.cls:
                 text = f"cannot use a condition on field {field!r} of table {table!r} ({cls.__name__}): use its own `c`"
@@ -157,6 +158,18 @@ class Parser(Generic[R]):
             )
 
     # --- unclear keywords ---------------------------------------------------------------------------------------------
+
+    def _check_keyword(self, name: str, field: str, given: object) -> None:
+        """Warn of a keyword's value that is easy to misread."""
+        kind = self._types.searched(field)
+        if is_unclear_pair(kind, given):
+            advice = f"write c.{field}.in_([...]) for a choice of values, or c.{field} >= low, c.{field} < high"
+            text = f"is given {shown(given)}, which is a range and not two values: {advice}"
+            # Ranges of texts have always been accepted, also by calls that change rows.
+            self._unclear(name, field, text, refuses=kind.is_enumerated, frames=1)
+        elif field in self._types.by_element and type(None) in (kind.classes or ()) and has_none(given):
+            advice = f"write c.{field} == None for that, or c.{field}.contains(None) for an element"
+            self._unclear(name, field, f"is given None, which stands for the field itself: {advice}", frames=1)
 
     def _doubts(
         self,
@@ -191,17 +204,18 @@ class Parser(Generic[R]):
         if given is None and not kind.allows_none:
             return None
         try:
-            return shown(keyword_condition(kind, given, of_elements=field in self._types.by_element))
+            return shown(keyword_condition(self._types, field, given))
         except RowError:
             return None
 
     def _could_be_order(self, given: object) -> bool:
         return all(isinstance(one, str) and self._records.part(one) is not None for one in _listed(given))
 
-    def _unclear(self, name: str, field: str, text: str) -> None:
-        if METHODS[name].changes_rows:
+    def _unclear(self, name: str, field: str, text: str, *, refuses: bool = True, frames: int = 0) -> None:
+        """Warn, or raise RowError in a call that changes rows. `frames`: the calls between `parse` and this one."""
+        if refuses and METHODS[name].changes_rows:
             raise self._records.error(f"{text}. {name} does not guess, so nothing was changed", field)
-        warnings.warn(str(self._records.error(text, field)), QueryWarning, stacklevel=_USER_FRAME)
+        warnings.warn(str(self._records.error(text, field)), QueryWarning, stacklevel=_USER_FRAME + frames)
 
     # --- options ------------------------------------------------------------------------------------------------------
 

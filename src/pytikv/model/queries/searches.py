@@ -15,9 +15,11 @@ from pytikv.model.queries.conditions import (
     Negation,
     OneOf,
     StartsWith,
+    one_of,
 )
 from pytikv.model.queries.keywords import Keyword, Not
-from pytikv.model.queries.values import ValueType, equal_numbers
+from pytikv.model.queries.values import equal_numbers
+from pytikv.model.records.values import ValueType
 
 __all__ = ["EQUAL", "FILTER", "SINGLE", "Kind", "Search", "searches_of"]
 
@@ -99,12 +101,13 @@ _SEARCHABLE: Final = (OneOf, Between, StartsWith, Negation, AllOf, AnyOf)
 
 
 def _nodes(condition: Condition) -> Iterator[Condition]:
-    yield condition
-    if isinstance(condition, Negation):
-        yield from _nodes(condition.inner)
-    elif isinstance(condition, (AllOf, AnyOf)):
-        for part in condition.parts:
-            yield from _nodes(part)
+    waiting = [condition]
+    while waiting:
+        yield (node := waiting.pop())
+        if isinstance(node, Negation):
+            waiting.append(node.inner)
+        elif isinstance(node, (AllOf, AnyOf)):
+            waiting += node.parts
 
 
 def _search(usable: list[tuple[Condition, Condition]], kind: ValueType, *, is_loose: bool) -> Search:
@@ -123,12 +126,27 @@ def _search(usable: list[tuple[Condition, Condition]], kind: ValueType, *, is_lo
     return Search(form, (), within, [condition for condition, _ in usable] if is_exact else (), is_loose)
 
 
+def _allowed(listed: OneOf, others: Sequence[Condition]) -> list[object]:
+    """Return the values of a list that also meet the other conditions on its field."""
+    if not others:
+        return list(listed.values)
+    # One look-up answers all `!=`, of which there may be as many as values.
+    excluded: list[object] = []
+    rest = []
+    for other in others:
+        if isinstance(other, Negation) and isinstance(other.inner, OneOf):
+            excluded += other.inner.values
+        else:
+            rest.append(other)
+    wanted = AllOf((Negation(one_of(listed.subject, excluded)), *rest))
+    return [value for value in listed.values if wanted.matches({listed.subject.field: value}.__getitem__)]
+
+
 def _equality(listed: OneOf, usable: list[tuple[Condition, Condition]], kind: ValueType, *, is_loose: bool) -> Search:
-    values = list(listed.values)
-    for _, other in usable:
-        if other is not listed:
-            values = [value for value in values if other.matches({listed.subject.field: value}.__getitem__)]
-    form: Kind = "list" if len(values) != 1 else "none" if values[0] is None else "value"
+    values = _allowed(listed, [inner for _, inner in usable if inner is not listed])
+    form: Kind = "list"
+    if len(values) == 1:
+        form = "none" if values[0] is None else "value"
     replaces = [condition for condition, _ in usable]
     if not is_loose:
         return Search(form, values, None, replaces)

@@ -55,8 +55,10 @@ def needs_of(rows: Rows[R], plan: Plan, query: Query, *, trusts_entries: bool = 
     if trusts_entries and plan.facts.held.issuperset(with_expiry):
         return Needs(_unique(with_expiry), from_entries=True, keys_only=wants_nothing)
 
-    # Checking a row against its entry takes the fields of the index.
-    return Needs(_unique(fields + index.fields)) if declared >= set(index.fields) else _RECORDS
+    # Checking a row against its entry takes the fields of the index, and for a property or condition any field.
+    if index.where is not None or rows.layout.is_computed(index):
+        return _RECORDS
+    return Needs(_unique(fields + index.fields))
 
 
 def may_drop_rows(rows: Rows[R], plan: Plan, query: Query) -> bool:

@@ -1,4 +1,4 @@
-"""Read the one row that has some values in a unique index or in the key, for `Table.by`."""
+"""Read the one row that has some values in a unique index or in the key, for `Table.by` and `by_for_update`."""
 
 from __future__ import annotations
 
@@ -8,11 +8,13 @@ from collections.abc import Mapping, Sequence
 from typing import TypeVar
 
 from pytikv.client.txn.access import Reader, reads_newest
+from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.errors import SchemaError
 from pytikv.model.queries.columns import FieldTypes, converted
-from pytikv.model.queries.values import ValueType, equal_numbers, is_nan
+from pytikv.model.queries.values import equal_numbers, is_nan
+from pytikv.model.records.values import ValueType
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.storage.layout import given_key
+from pytikv.model.storage.layout import EncodedKey, given_key
 from pytikv.model.storage.table_schema import IndexSchema
 
 __all__ = ["row_by"]
@@ -22,21 +24,54 @@ R = TypeVar("R")
 
 async def row_by(txn: Reader, rows: Rows[R], types: FieldTypes[R], fields: Mapping[str, object]) -> R | None:
     """Return the row with these values, or None. Raises RowError and SchemaError."""
-    schema = rows.schema
-    if fields.keys() == set(schema.key_fields):
-        return await rows.get(txn, given_key(tuple([fields[name] for name in schema.key_fields])))
+    if fields.keys() == set(rows.schema.key_fields):
+        return await rows.get(txn, _key(rows, fields))
 
     index = await _unique_index(txn, rows, fields)
+    for entry_key in _entry_keys(rows, types, index, fields):
+        value = await txn.get(entry_key)
+        if reads_newest(txn):
+            # The index may have been dropped meanwhile.
+            await rows.catalog.require(txn, index.name)
+        if value is None:
+            continue
+        key, _ = rows.layout.read_entry(index, entry_key, value)
+        (row,) = await rows.load(txn, [rows.layout.encoded_key(key)])
+        if row is not None and await _has_entry(txn, rows, index, entry_key, key, row):
+            return row
+    return None
+
+
+async def row_by_for_update(
+    txn: AsyncTransaction, rows: Rows[R], types: FieldTypes[R], fields: Mapping[str, object]
+) -> R | None:
+    """Like `row_by`, and lock the values and their row."""
+    if fields.keys() == set(rows.schema.key_fields):
+        return (await rows.get_for_update(txn, [_key(rows, fields)]))[0]
+
+    index = await _unique_index(txn, rows, fields)
+    entries = await txn.batch_get_for_update(_entry_keys(rows, types, index, fields))
+    for entry_key, value in entries.items():
+        key, _ = rows.layout.read_entry(index, entry_key, value)
+        (row,) = await rows.get_for_update(txn, [EncodedKey(rows.layout.encoded_key(key))])
+        if row is not None and await _has_entry(txn, rows, index, entry_key, key, row):
+            return row
+    return None
+
+
+def _key(rows: Rows[R], fields: Mapping[str, object]) -> object:
+    return given_key(tuple([fields[name] for name in rows.schema.key_fields]))
+
+
+def _entry_keys(rows: Rows[R], types: FieldTypes[R], index: IndexSchema, fields: Mapping[str, object]) -> list[bytes]:
+    """Return the stored keys that the entry may have. A number of a loose type has one for each class."""
     choices = []
     for name in index.fields:
         if fields[name] is None:
             raise rows.records.error(f"may have several rows with None in index {index.name!r}: use query")
         kind = types.of_element(name) if name == index.each else types.of(name)
-        choices.append(_keys(kind, converted(kind, fields[name]), is_text=schema.is_text))
-    for values in itertools.product(*choices):
-        if (row := await _row_of_entry(txn, rows, index, values)) is not None:
-            return row
-    return None
+        choices.append(_keys(kind, converted(kind, fields[name]), is_text=rows.schema.is_text))
+    return [rows.layout.unique_key(index, values) for values in itertools.product(*choices)]
 
 
 def _keys(kind: ValueType, value: object, *, is_text: bool) -> Sequence[object]:
@@ -61,18 +96,12 @@ async def _unique_index(txn: Reader, rows: Rows[R], fields: Mapping[str, object]
     return found[-1]
 
 
-async def _row_of_entry(txn: Reader, rows: Rows[R], index: IndexSchema, values: Sequence[object]) -> R | None:
+async def _has_entry(
+    txn: Reader, rows: Rows[R], index: IndexSchema, entry_key: bytes, key: tuple[object, ...], row: R
+) -> bool:
+    """Tell whether a record still has the entry that led to it."""
     layout = rows.layout
-    entry_key = layout.unique_key(index, values)
-    value = await txn.get(entry_key)
-    if reads_newest(txn):
-        await rows.catalog.require(txn, index.name)  # the index may have been dropped meanwhile
-    if value is None:
-        return None
-    key, _ = layout.read_entry(index, entry_key, value)
-    encoded = layout.encoded_key(key)
-    (row,) = await rows.load(txn, [encoded])
-    if row is not None and entry_key not in layout.entry_keys(index.name, row, encoded, key):
-        await rows.catalog.doubt(txn, index.name)
-        return None
-    return row
+    if entry_key in layout.present_keys(index, row, layout.encoded_key(key), key):
+        return True
+    await rows.catalog.doubt(txn, index.name)
+    return False

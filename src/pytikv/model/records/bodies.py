@@ -11,8 +11,8 @@ from typing import Any, Final, Generic, TypeVar, cast
 from google.protobuf.message import DecodeError, EncodeError, Message
 
 from pytikv.model.errors import SchemaError, explained
-from pytikv.model.records.classes import Field, Records, require_msgspec
-from pytikv.model.records.hints import member_hints
+from pytikv.model.records.classes import Field, Records
+from pytikv.model.records.hints import is_pydantic_dataclass, member_hints
 
 __all__ = ["REFUSALS", "Body", "body_of"]
 
@@ -89,12 +89,13 @@ class _MapBody(Body[R]):
     """Maps by field name, in JSON or MessagePack."""
 
     def __init__(self, records: Records[R], codec: str) -> None:
-        require_msgspec(f"tables with the codec {codec}")
         import msgspec
 
         from pytikv.model.records.merging import Merger
         from pytikv.model.records.plain import Plain
+        from pytikv.model.records.pydantic_dataclasses import restored
 
+        self._restored = restored
         self._plain = plain = Plain(codec, records.cls)
         self._merger = Merger(plain.library, records.cls)
         self._records = records
@@ -125,8 +126,22 @@ class _MapBody(Body[R]):
             self.encode_whole = plain.encode_quickly
 
     def _decoders(self) -> _Decoders:
-        decoder = self._plain.decoder
-        return decoder(self._records.cls), {name: decoder(field.hint) for name, field in self._records.fields.items()}
+        decoder, cls = self._plain.decoder, self._records.cls
+        of_fields = {name: decoder(field.hint) for name, field in self._records.fields.items()}
+        if is_pydantic_dataclass(cls):
+            return functools.partial(self._validated, decoder(Any)), of_fields
+        return decoder(cls), of_fields
+
+    def _validated(self, untyped: Callable[[bytes], Any], body: bytes) -> R:
+        """Decode a pydantic dataclass; see `pydantic_dataclasses`."""
+        values = {}
+        for name, raw in self._raw(body).items():
+            try:
+                values[name] = self._field_decoders.get(name, untyped)(raw)
+            except ValueError:
+                # A validator may convert an older form of the value. Otherwise pydantic reports it.
+                values[name] = untyped(raw)
+        return cast("R", self._restored(self._records.cls, values))
 
     def _model_decoders(self) -> _Decoders:
         from pytikv.model.records.plain import to_plain

@@ -1,20 +1,21 @@
 """A common view of dataclasses, msgspec structs, pydantic models and generated protobuf messages.
 
-`Records` lists the fields with their types, reads and changes the fields of a record, and checks records. `kinds` has
-its subclass for each kind of class, and `codecs` turns records into bytes.
+`Records` has the fields of a table's class (see `fields`), and reads, changes and checks its records. `kinds` has its
+subclass for each kind of class, and `codecs` turns records into bytes.
 
 Before a record is written, it must be of the table's class and every field must have a value of its declared type. For
-plain classes and unions of them, the class of a value shows that it will be read back equal. Other types are *deep*
-(containers, Any, literals, nested records, constraints), and so are classes that run code when they are read
-(`__post_init__`, and all of pydantic). For these, the codec encodes the record, reads it back and compares it before it
-is written. Protobuf messages check themselves.
+plain classes and unions of them, the class of a value shows that it will be read back as it is. Other types are *deep*
+(containers, Any, literals, nested records, constraints), and so are classes that may run code when they are read (see
+`known`), and all of pydantic. For these, the codec encodes the record, reads it back and compares it before it is
+written. Protobuf messages check themselves.
 """
 
 from __future__ import annotations
 
+import contextlib
 import copy
 import datetime
-import enum
+import functools
 import operator
 import re
 from abc import ABC, abstractmethod
@@ -23,16 +24,18 @@ from typing import Any, Final, Generic, TypeVar
 
 from pytikv.errors import ConfigError
 from pytikv.model.errors import RowError, shown
-from pytikv.model.records.fields import Field, is_flat, property_of
+from pytikv.model.records.fields import ClassView, Field, is_flat, property_of
 from pytikv.model.records.hints import aliases_of, arms, member_hints, per_class
+from pytikv.model.records.known import has_plain_defaults, runs_code
+from pytikv.model.records.values import Subject, ValueType, fits, names_of
 
-__all__ = ["Field", "Records", "fits", "names_of", "require_msgspec"]
+__all__ = ["Field", "Records", "require_msgspec"]
 
 R = TypeVar("R")
 
 
 class Records(ABC, Generic[R]):
-    """The view of one class, for one table. Immutable."""
+    """The records of one class, for one table. Immutable."""
 
     kind: str
     default_codec = "json"
@@ -41,21 +44,37 @@ class Records(ABC, Generic[R]):
     plain_cells: frozenset[str] = frozenset()
     """The fields of an unknown type that CSV has as plain text all the same."""
 
-    def __init__(self, cls: type[R], table: str, fields: tuple[Field, ...]) -> None:
-        self.cls = cls
+    def __init__(self, view: ClassView, table: str) -> None:
+        cls, fields = view.cls, view.fields
+        self.view = view
+        self.cls: type[R] = cls
         self.table = table
         self.fields = {field.name: field for field in fields}
         stored = getattr(cls, "__struct_encode_fields__", ())
         self.wire_names = {name: wire for name, wire in zip(self.fields, stored, strict=False) if name != wire}
         """The stored names of the fields that a msgspec struct renames."""
         self._properties: dict[str, tuple[Field, Callable[[Any], Any]]] = {}  # filled by `part`
+        self._types: dict[str, ValueType] = {}
         self._only_floats = {one.name for one in fields if float in arms(one.hint) and int not in arms(one.hint)}
-        self._exact = [
-            (one.name, frozenset(one.classes or ()) - ({int} if one.name in self._only_floats else set()))
-            for one in fields
-        ]
+        self._exact = [(one.name, self._exact_classes(one)) for one in fields]
         self._moments = [one.name for one in fields if {datetime.datetime, datetime.time} & set(one.classes or ())]
-        self._floats = {one.name for one in fields if one.classes is not None and float in one.classes}
+
+    def _exact_classes(self, field: Field) -> frozenset[type]:
+        """Return the classes of the values that are read back as they were given."""
+        classes = frozenset(field.classes or ())
+        if field.name in self._only_floats:
+            return classes - {int}
+        return classes
+
+    @functools.cached_property
+    def runs_code(self) -> bool:
+        """Whether a record may have other values than its row stores; see `known`."""
+        return runs_code(self.view)
+
+    @property
+    def has_exact_fields(self) -> bool:
+        """Whether a field that is decoded on its own surely has the value that it has in the record; see `known`."""
+        return not self.runs_code and has_plain_defaults(self.view)
 
     def part(self, name: Any) -> Field | None:
         """Return a field or a property, which indexes and conditions can contain, or None."""
@@ -64,10 +83,7 @@ class Records(ABC, Generic[R]):
         found = self._properties.get(name) or property_of(self.cls, name)
         if found is None:
             return None
-        if name not in self._properties:
-            if float in (found[0].classes or ()):
-                self._floats = self._floats | {name}  # a new set, because other threads may read the old one
-            self._properties[name] = found
+        self._properties[name] = found
         return found[0]
 
     def classes_of(self, name: str) -> tuple[type, ...] | None:
@@ -75,10 +91,18 @@ class Records(ABC, Generic[R]):
         found = self.part(name)
         return None if found is None else found.classes
 
+    def type_of(self, name: str) -> ValueType:
+        """Return the type of a field or property that exists."""
+        if name not in self._types:
+            field = self.part(name)
+            assert field is not None
+            self._types[name] = ValueType(Subject(self.table, self.cls, name), field.hint, field.classes)
+        return self._types[name]
+
     @property
     def is_deep(self) -> bool:
         """Whether a record must be encoded and read back, because `check` is not enough."""
-        if hasattr(self.cls, "__post_init__") or len(member_hints(self.cls)) > len(self.fields):
+        if self.runs_code or len(member_hints(self.cls)) > len(self.fields):
             return True
         return any(not is_flat(field.hint) for field in self.fields.values())
 
@@ -90,12 +114,13 @@ class Records(ABC, Generic[R]):
         is_ordinary = type(record) is self.cls or self._check_class(record)
         for name, exact in self._exact:
             value = getattr(record, name, _MISSING)
-            if type(value) not in exact and not self._check_value(name, value):
+            if type(value) not in exact:
+                self._check_value(name, value)
                 is_ordinary = False
         for name in self._moments:
             value = getattr(record, name)
-            zone = getattr(value, "tzinfo", None)
-            if zone is not None and zone is not datetime.UTC and not _has_ordinary_offset(value):
+            # Codecs store an offset or nothing in place of another zone.
+            if getattr(value, "tzinfo", None) not in (None, datetime.UTC):
                 is_ordinary = False
         return is_ordinary
 
@@ -107,13 +132,15 @@ class Records(ABC, Generic[R]):
             raise self.error(f"would be lost: {type(record).__name__} has it, but not {self.cls.__name__}", lost[0])
         return False
 
-    def _check_value(self, name: str, value: Any) -> bool:
+    def _check_value(self, name: str, value: Any) -> None:
         field = self.fields[name]
         if value is _MISSING:
             raise self.error("is missing", name)
         if field.classes is not None and not fits(value, field.classes):
             raise self.error(f"must be {names_of(field.classes)}, not {type(value).__name__}: {shown(value)}", name)
-        return type(value) is int and self.key_part(name, value) == value
+        if type(value) is int:
+            # An int may be too large for a float field.
+            self.type_of(name).in_keys(value)
 
     def error(self, text: str, field: str = "") -> RowError:
         """Return an error about this table or one of its fields."""
@@ -145,33 +172,84 @@ class Records(ABC, Generic[R]):
             return lambda record: (getattr(record, only),)
         return operator.attrgetter(*names)
 
-    def key_picker(self, names: Sequence[str]) -> Callable[[Any], tuple[Any, ...]]:
-        """Like `picker`, in the form that keys use. The function raises RowError."""
-        pick = self.picker(names)
-        if self._floats.isdisjoint(names):
-            return pick
-        return lambda record: tuple(map(self.key_part, names, pick(record)))
+    def key_picker(self, names: Sequence[str], each: str | None = None) -> Callable[[Any], tuple[Any, ...]]:
+        """Like `picker`, in the form that keys use. The function raises RowError.
 
-    def key_part(self, name: str, value: Any) -> Any:
-        """Return a value in the form that keys use: an int in a float field becomes a float. Raises RowError."""
-        if type(value) is not int or name not in self._floats:
-            return value
-        try:
-            return float(value)
-        except OverflowError:
-            raise self.error(f"is a float, and {shown(value)} is too large for it", name) from None
+        The value of the field `each` stays as it is, because its elements go into the keys.
+        """
+        pick = self.picker(names)
+        converted = [
+            (at, self.key_converter(name)) for at, name in enumerate(names) if name != each and self._may_differ(name)
+        ]
+        if not converted:
+            return pick
+
+        def pick_converted(record: Any) -> tuple[Any, ...]:
+            values = list(pick(record))
+            for at, convert in converted:
+                values[at] = convert(values[at])
+            return tuple(values)
+
+        return pick_converted
+
+    def _may_differ(self, name: str) -> bool:
+        """Tell whether a record may have a value that keys need in another class."""
+        return self.may_misfit(name) or self.type_of(name).may_be(float, tuple)
+
+    def may_misfit(self, name: str) -> bool:
+        """Tell whether a record that was read may have a value of another class than the declared one."""
+        field = self.fields.get(name)
+        if field is None or self.runs_code:
+            return True
+        # Decoders do not convert defaults, so a Decimal field may have the int 0.
+        exact = self.type_of(name).exact
+        return any(one is not None and type(one) not in exact for one in field.constant)
+
+    def key_converter(self, name: str, *, of_elements: bool = False) -> Callable[[Any], Any]:
+        """Return a function that converts a record's value, or an element of it, to the form that keys use."""
+        kind, is_computed = self.type_of(name), name not in self.fields
+        if of_elements:
+            kind = kind.element(is_computed=is_computed)
+        exact = kind.exact
+
+        def convert(value: Any) -> Any:
+            if type(value) in exact:
+                return value
+            try:
+                return kind.in_keys(value, is_held=True)
+            except RowError as error:
+                # Queries search the declared type, so they would miss this value.
+                if is_computed:
+                    raise RowError(
+                        f"{error}: correct the return type of the property", table=self.table, field=name
+                    ) from None
+                # A stored row that does not fit its class keeps the entries that it has.
+                return value
+
+        return convert
 
     def asked_part(self, name: str, value: Any) -> Any:
-        """Check a value that a caller searches for, and return it as `key_part` does. Raises RowError."""
-        classes = self.classes_of(name)
-        if classes is not None and type(value) not in classes and not fits(value, classes):
-            if type(value) is str and any(issubclass(one, str) and not issubclass(one, enum.Enum) for one in classes):
-                return value  # keys store a subclass of str as its text
-            for one in classes:  # enum members can also be found by value, since keys return them that way
-                if issubclass(one, enum.Enum) and value in [member.value for member in one]:
-                    return value
-            raise self.error(f"is {names_of(classes)}, so it cannot be {type(value).__name__} {shown(value)}", name)
-        return self.key_part(name, value)
+        """Return a part of a key that a caller searches for, in the form that keys use. Raises RowError."""
+        kind = self.type_of(name)
+        if value is not None or kind.allows_none:
+            try:
+                return kind.in_keys(value)
+            except RowError:
+                # The error is about a member of a tuple, or about the size of a number.
+                if kind.classes is None or fits(value, kind.classes):
+                    raise
+        classes = names_of(kind.classes or ())
+        raise self.error(f"is {classes}, so it cannot be {type(value).__name__} {shown(value)}", name)
+
+    def typed_changes(self, changes: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Return the changes of an update with values that are converted as those of conditions are."""
+        converted = dict(changes)
+        for name, value in changes.items():
+            if name in self.fields and type(value) not in self.type_of(name).exact:
+                # The check of the changed record reports a value that does not fit.
+                with contextlib.suppress(RowError):
+                    converted[name] = self.type_of(name).typed(value)
+        return converted
 
     @abstractmethod
     def values(self, record: Any, names: Iterable[str]) -> dict[str, Any]:
@@ -199,7 +277,8 @@ class Records(ABC, Generic[R]):
         """Return fields as they will be read back: an int in a float field becomes a float."""
         values = {name: getattr(record, name) for name in names}
         for name in self._only_floats & values.keys():
-            values[name] = self.key_part(name, values[name])
+            if type(values[name]) is int:
+                values[name] = self.type_of(name).typed(values[name])
         return values
 
     def refuse_unknown(self, changes: Mapping[str, Any]) -> None:
@@ -216,29 +295,6 @@ _MISSING: Final = object()
 def _added_fields(subclass: type, base: type) -> list[str]:
     inherited = member_hints(base)
     return [name for name in member_hints(subclass) if name not in inherited]
-
-
-def _has_ordinary_offset(moment: Any) -> bool:
-    """Tell whether a time's offset is whole minutes, as ISO 8601 needs, and cannot move it beyond the calendar."""
-    offset = moment.utcoffset()
-    is_minutes = offset is not None and not offset.seconds % 60 and not offset.microseconds
-    return is_minutes and getattr(moment, "year", None) not in (datetime.MINYEAR, datetime.MAXYEAR)
-
-
-def fits(value: Any, classes: tuple[type, ...]) -> bool:
-    """Like isinstance, but bool is not an int and datetime is not a date: codecs and keys distinguish them."""
-    if not isinstance(value, classes):
-        return False
-    if isinstance(value, bool):
-        return bool in classes or int not in classes
-    if isinstance(value, datetime.datetime):
-        return datetime.datetime in classes or datetime.date not in classes
-    return True
-
-
-def names_of(classes: Iterable[type]) -> str:
-    """Return the names of classes, for messages."""
-    return " or ".join("None" if one is type(None) else one.__name__ for one in dict.fromkeys(classes))
 
 
 def require_msgspec(what: str) -> None:

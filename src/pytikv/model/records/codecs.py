@@ -75,21 +75,25 @@ class RowCodec(Framing[R]):
                 text = f"cannot hold {what} with the codec {self.name}: a record that has one will be refused"
                 warnings.warn(str(self._records.error(text, field.name)), stacklevel=4)
 
-    def settled(self, record: R) -> tuple[R, bytes | None]:
+    def settled(self, record: R, reads_back: bool = False) -> tuple[R, bytes | None]:
         """Check a record, and return it as it will be read back. Raises RowError if a field would change.
 
-        The second result is the encoded record if the check has produced it, and otherwise None.
+        The second result is the encoded record if the check has produced it, and otherwise None. `reads_back` asks
+        for a decoded record in any case, for code that can see more of a record than its fields.
         """
-        if (self._records.check(record) and not self.is_deep) or self._comparer is None:
+        if (self._records.check(record) and not self.is_deep and not reads_back) or self._comparer is None:
             for name in self._json_floats:
                 value = getattr(record, name)
                 if type(value) is float and value - value:  # NaN for NaN and infinite numbers, otherwise 0
                     raise self._changed(Change(name, value, None))
             return record, None
-        back, body = self._read_back(record)
-        if self._comparer.is_equal(record, back):
-            return back, self.frame_head + body if self._is_bare else None
-        change = self._comparer.change(record, back)
+        try:
+            back, body = self._read_back(record)
+            if self._comparer.is_equal(record, back):
+                return back, self.frame_head + body if self._is_bare else None
+            change = self._comparer.change(record, back)
+        except RecursionError:
+            raise self._records.error("cannot store a record that is nested so deeply, or contains itself") from None
         if change is None:
             return back, None
         if self._changes_again(back, change.name):

@@ -1,37 +1,56 @@
-"""The fields that a class declares, with the types of their values and their defaults."""
+"""The one view of a class: its fields, with their types and defaults. No I/O.
+
+The facts come from the library that decodes the class, so they cannot differ from what a read returns: from msgspec for
+dataclasses, structs, typed dicts and named tuples, from pydantic for its models and the defaults of its dataclasses,
+and from the descriptor for protobuf messages. A nested record has the same kind of view as a table's class.
+"""
 
 from __future__ import annotations
 
+import collections
 import dataclasses
 import enum
 import functools
 import inspect
+import ipaddress
 import types
 import typing
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
-from pytikv.model.errors import SchemaError, shown
-from pytikv.model.records.hints import unstored_fields
+from pytikv.model.records.hints import is_model, is_pydantic_dataclass, member_hints, unstored_fields
 from pytikv.model.records.scalars import BY_CLASS, PYDANTIC_TYPES
 
-__all__ = ["Field", "classes_of", "declared_fields", "is_flat", "property_of"]
+__all__ = ["CONSTANT_FACTORIES", "ClassView", "Field", "classes_of", "is_flat", "kind_of", "property_of", "view_of"]
 
-_KINDS: Final = "a dataclass, a msgspec Struct, a pydantic model or a generated protobuf message"
+CONSTANT_FACTORIES: Final = (list, dict, set, frozenset, tuple, str, bytes, int, float, bool, collections.deque)
+"""The default factories that always return an equal value."""
+
+_PYDANTIC_CLASSES: Final[Mapping[str, tuple[type, ...] | None]] = {
+    **{name: (cls,) for name, cls in PYDANTIC_TYPES.items()},
+    "IPvAnyAddress": (ipaddress.IPv4Address, ipaddress.IPv6Address),
+    "IPvAnyInterface": (ipaddress.IPv4Interface, ipaddress.IPv6Interface),
+    "IPvAnyNetwork": (ipaddress.IPv4Network, ipaddress.IPv6Network),
+    "ImportString": None,
+    "Json": None,
+}
+"""The types of pydantic that have no instances, each with the classes of its values. None: any."""
 
 
 class Field(NamedTuple):
-    """One field of a class.
-
-    `classes`: the possible classes of its values, or None if unknown. `default`: returns the value if none was stored;
-    None if the field is required. `is_argument`: the constructor takes it; false for a dataclass's `init=False`.
-    """
+    """One field of a class, or a property that is used like one."""
 
     name: str
     hint: Any
+    """Its type, with the arguments of generic classes filled in."""
     classes: tuple[type, ...] | None
-    default: Callable[[], Any] | None
+    """The possible classes of its values, or None if unknown."""
+    default: Callable[[], Any] | None = None
+    """Returns the value if none was stored. None: there is no default."""
+    constant: tuple[Any, ...] = ()
+    """Contains the default if that is always the same. Empty if the program computes it, or if there is none."""
     is_argument: bool = True
+    """Whether the constructor takes it. False for `init=False` of a dataclass."""
 
     @property
     def is_required(self) -> bool:
@@ -39,120 +58,187 @@ class Field(NamedTuple):
         return self.default is None and self.is_argument
 
 
-def declared_fields(cls: Any, table: str) -> tuple[str, tuple[Field, ...]]:
-    """Return the kind of a class (dataclass, struct, pydantic or protobuf) and its fields. Raises SchemaError."""
+class ClassView(NamedTuple):
+    """The stored fields of a class, in their declared order."""
+
+    kind: str
+    """See `kind_of`."""
+    cls: type
+    fields: tuple[Field, ...]
+
+
+def kind_of(cls: Any) -> str | None:
+    """Return dataclass, struct, pydantic, protobuf, typed dict or named tuple. None: the class has no fields."""
     if not isinstance(cls, type):
-        raise SchemaError(f"table {table!r}: cls must be {_KINDS}, not {shown(cls)}")
-    found: Any = cls
+        return None
     if dataclasses.is_dataclass(cls):
-        return "dataclass", _dataclass_fields(cls)
+        return "dataclass"
     if hasattr(cls, "__struct_fields__"):
-        if found.__struct_config__.array_like:
-            raise SchemaError(f"table {table!r}: {cls.__name__} is array_like, but tables store fields by name")
-        return "struct", _struct_fields(cls)
-    if hasattr(cls, "model_fields") and hasattr(cls, "model_validate"):
-        if not found.__pydantic_complete__:
-            found.model_rebuild(raise_errors=False)  # it names a class that was defined after it
-        return "pydantic", tuple(
-            Field(name, info.annotation, classes_of(info.annotation), _pydantic_default(info))
-            for name, info in found.model_fields.items()
-        )
+        return "struct"
+    if is_model(cls):
+        return "pydantic"
     if hasattr(cls, "DESCRIPTOR") and hasattr(cls, "SerializeToString"):
-        return "protobuf", tuple(
-            Field(one.name, None, _message_classes(one), lambda: None) for one in found.DESCRIPTOR.fields
-        )
-    raise SchemaError(f"table {table!r}: {cls.__name__} is not {_KINDS}")
+        return "protobuf"
+    if hasattr(cls, "__required_keys__"):
+        return "typed dict"
+    if issubclass(cls, tuple) and hasattr(cls, "_fields"):
+        return "named tuple"
+    return None
+
+
+def view_of(hint: Any) -> ClassView | None:
+    """Return the view of a class, or of a generic class with its arguments. None if the type has no fields."""
+    cls: Any = typing.get_origin(hint) or hint
+    kind = kind_of(cls)
+    if kind is None:
+        return None
+    if kind == "protobuf":
+        return ClassView(kind, cls, tuple(map(_message_field, cls.DESCRIPTOR.fields)))
+    if kind == "pydantic" and not cls.__pydantic_complete__:
+        # The model names a class that was defined after it.
+        cls.model_rebuild(raise_errors=False)
+
+    fields = {name: Field(name, one, classes_of(one)) for name, one in member_hints(hint).items()}
+    return ClassView(kind, cls, tuple(_WITH_DEFAULTS[kind](cls, fields)))
 
 
 def property_of(cls: type, name: Any) -> tuple[Field, Callable[[Any], Any]] | None:
     """Return a property of a class as a field, and the function that computes it. Return None for other names."""
-    found = inspect.getattr_static(cls, name, None) if isinstance(name, str) else None
+    if not isinstance(name, str):
+        return None
+    found = inspect.getattr_static(cls, name, None)
     if not isinstance(found, property) or found.fget is None:
         return None
     try:
         hint = typing.get_type_hints(found.fget, include_extras=True).get("return", Any)
     except (NameError, TypeError):
-        hint = Any  # a name that only type checkers import
-    return Field(name, hint, classes_of(hint), None), found.fget
+        # The hint has a name that only type checkers import.
+        hint = Any
+    return Field(name, hint, classes_of(hint)), found.fget
+
+
+# --- defaults ---------------------------------------------------------------------------------------------------------
+
+
+def _with_default(field: Field, value: Any, factory: Any, absent: Any) -> Field:
+    """Return a field with its default. `absent` is the library's marker for a missing value or factory."""
+    if factory in CONSTANT_FACTORIES:
+        return field._replace(default=factory, constant=(factory(),))
+    if factory is not absent:
+        return field._replace(default=factory)
+    if value is not absent:
+        return field._replace(default=lambda: value, constant=(value,))
+    return field
+
+
+def _with_pydantic_default(field: Field, info: Any) -> Field:
+    if info.is_required():
+        return field
+    field = _with_default(field, info.default, info.default_factory or ..., ...)
+    # pydantic copies a mutable default for each record.
+    return field._replace(default=functools.partial(info.get_default, call_default_factory=True))
+
+
+def _dataclass_fields(cls: Any, fields: Mapping[str, Field]) -> list[Field]:
+    unstored = unstored_fields(cls)
+    found = []
+    for declared in dataclasses.fields(cls):
+        if declared.name in unstored:
+            continue
+        field = fields[declared.name]._replace(is_argument=declared.init)
+        if is_pydantic_dataclass(cls):
+            # The standard library takes `pydantic.Field(...)` itself for the default.
+            found.append(_with_pydantic_default(field, cls.__pydantic_fields__[field.name]))
+        else:
+            found.append(_with_default(field, declared.default, declared.default_factory, dataclasses.MISSING))
+    return found
+
+
+def _struct_fields(cls: Any, fields: Mapping[str, Field]) -> list[Field]:
+    import msgspec
+
+    declared = msgspec.structs.fields(cls)
+    return [_with_default(fields[one.name], one.default, one.default_factory, msgspec.NODEFAULT) for one in declared]
+
+
+def _model_fields(cls: Any, fields: Mapping[str, Field]) -> list[Field]:
+    return [_with_pydantic_default(fields[name], info) for name, info in cls.model_fields.items()]
+
+
+def _tuple_fields(cls: Any, fields: Mapping[str, Field]) -> list[Field]:
+    return [_with_default(field, cls._field_defaults.get(name, ...), ..., ...) for name, field in fields.items()]
+
+
+_WITH_DEFAULTS: Final[Mapping[str, Callable[[Any, Mapping[str, Field]], list[Field]]]] = {
+    "dataclass": _dataclass_fields,
+    "struct": _struct_fields,
+    "pydantic": _model_fields,
+    "named tuple": _tuple_fields,
+    "typed dict": lambda cls, fields: list(fields.values()),
+}
+
+
+# --- classes of values ------------------------------------------------------------------------------------------------
+
+
+def _message_field(declared: Any) -> Field:
+    # A table reads a field that is not set as None.
+    return Field(declared.name, None, _message_classes(declared), lambda: None, (None,))
 
 
 def _message_classes(field: Any) -> tuple[type, ...] | None:
     """Return the possible classes of a protobuf field's values. None for repeated fields and messages."""
-    kinds = {field.CPPTYPE_STRING: bytes if field.type == field.TYPE_BYTES else str, field.CPPTYPE_BOOL: bool}
-    kinds |= dict.fromkeys((field.CPPTYPE_DOUBLE, field.CPPTYPE_FLOAT), float)
+    # Protobuf 7 has removed `label`.
     is_repeated = field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED
     if is_repeated or field.cpp_type == field.CPPTYPE_MESSAGE:
         return None
-    kind = kinds.get(field.cpp_type, int)
-    classes = (float, int) if kind is float else (kind,)
-    return (*classes, type(None)) if field.has_presence else classes
-
-
-def _hints(cls: type) -> dict[str, Any]:
-    try:
-        return typing.get_type_hints(cls, include_extras=True)
-    except (NameError, TypeError) as error:
-        raise SchemaError(f"class {cls.__name__}: cannot read its type hints: {error}") from error
-
-
-def _dataclass_fields(cls: type) -> tuple[Field, ...]:
-    hints, unstored = _hints(cls), unstored_fields(cls)
-    return tuple(
-        Field(one.name, hints[one.name], classes_of(hints[one.name]), _dataclass_default(one), one.init)
-        for one in dataclasses.fields(cls)
-        if one.name not in unstored
-    )
-
-
-def _dataclass_default(field: dataclasses.Field[Any]) -> Callable[[], Any] | None:
-    if field.default_factory is not dataclasses.MISSING:
-        return field.default_factory
-    value = field.default
-    return None if value is dataclasses.MISSING else lambda: value
-
-
-def _struct_fields(cls: Any) -> tuple[Field, ...]:
-    import msgspec
-
-    hints = _hints(cls)
-    found = []
-    for one in msgspec.structs.fields(cls):
-        default: Callable[[], Any] | None = None
-        if one.default_factory is not msgspec.NODEFAULT:
-            default = one.default_factory
-        elif one.default is not msgspec.NODEFAULT:
-            default = functools.partial(lambda value: value, one.default)
-        found.append(Field(one.name, hints[one.name], classes_of(hints[one.name]), default))
-    return tuple(found)
-
-
-def _pydantic_default(field: Any) -> Callable[[], Any] | None:
-    return None if field.is_required() else functools.partial(field.get_default, call_default_factory=True)
+    by_type: dict[int, tuple[type, ...]] = {
+        field.TYPE_STRING: (str,),
+        field.TYPE_BYTES: (bytes,),
+        field.TYPE_BOOL: (bool,),
+        field.TYPE_DOUBLE: (float, int),
+        field.TYPE_FLOAT: (float, int),
+    }
+    classes = by_type.get(field.type, (int,))
+    if field.has_presence:
+        return (*classes, type(None))
+    return classes
 
 
 def classes_of(hint: Any) -> tuple[type, ...] | None:
     """Return the possible classes of a type's values, or None if unknown."""
     if hint is None:
         return (type(None),)
-    if hint is float:
-        return (float, int)
     if isinstance(hint, type) and not isinstance(hint, types.GenericAlias):
-        if hint.__module__ in ("pydantic.types", "pydantic.networks"):
-            return None if hint.__name__ == "Json" else (PYDANTIC_TYPES.get(hint.__name__, hint),)
-        is_open = hint in (Any, object) or hasattr(hint, "__required_keys__") or getattr(hint, "_is_protocol", False)
-        return None if is_open else (hint,)
-    alias = getattr(hint, "__supertype__", None) or getattr(hint, "__value__", None)  # NewType; a `type` statement
+        return _instances_of(hint)
+    # A NewType has a supertype, and the alias of a `type` statement has a value.
+    alias = getattr(hint, "__supertype__", None) or getattr(hint, "__value__", None)
     if alias is not None:
         return classes_of(alias)
+
     origin = typing.get_origin(hint)
     if origin is typing.Annotated:
         return classes_of(typing.get_args(hint)[0])
     if origin in (typing.Union, types.UnionType):
         parts = [classes_of(part) for part in typing.get_args(hint)]
-        return None if any(part is None for part in parts) else tuple(one for part in parts if part for one in part)
+        if None in parts:
+            return None
+        return tuple(one for part in parts for one in part or ())
     if origin is typing.Literal:
         return tuple({value.__class__ for value in typing.get_args(hint)})
-    return (origin,) if isinstance(origin, type) else None
+    if isinstance(origin, type):
+        return (origin,)
+    return None
+
+
+def _instances_of(cls: type) -> tuple[type, ...] | None:
+    if cls is float:
+        return (float, int)
+    if cls.__module__ in ("pydantic.types", "pydantic.networks"):
+        return _PYDANTIC_CLASSES.get(cls.__name__, (cls,))
+    if cls in (Any, object) or hasattr(cls, "__required_keys__") or getattr(cls, "_is_protocol", False):
+        return None
+    return (cls,)
 
 
 def is_flat(hint: Any) -> bool:

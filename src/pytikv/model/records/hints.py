@@ -15,10 +15,12 @@ __all__ = [
     "arms",
     "class_of",
     "is_model",
+    "is_pydantic_dataclass",
     "is_record",
     "member_hints",
     "per_class",
     "reachable",
+    "resolved_hints",
     "unstored_fields",
 ]
 
@@ -86,6 +88,14 @@ def is_model(cls: Any) -> bool:
     return hasattr(cls, "__pydantic_root_model__")
 
 
+def is_pydantic_dataclass(cls: Any) -> bool:
+    """Tell whether pydantic validates the fields of a dataclass. The standard decorator on a subclass ends that."""
+    for base in getattr(cls, "__mro__", ()):
+        if "__dataclass_fields__" in vars(base):
+            return "__pydantic_fields__" in vars(base)
+    return False
+
+
 def is_record(cls: Any) -> bool:
     """Tell whether a class is a dataclass, a msgspec struct or a pydantic model."""
     return hasattr(cls, "__dataclass_fields__") or hasattr(cls, "__struct_fields__") or is_model(cls)
@@ -95,7 +105,20 @@ def _is_typed_dict(cls: Any) -> bool:
     return hasattr(cls, "__required_keys__")  # `typing.is_typeddict` does not know those of typing_extensions
 
 
-def member_hints(arm: Any) -> dict[str, Any]:
+def resolved_hints(arm: Any) -> dict[str, Any]:
+    """Return the annotations of a class as msgspec decodes them. Raises NameError and TypeError.
+
+    Unlike `typing.get_type_hints`, this fills in the arguments of the class and of its generic bases.
+    """
+    # The decoder and `msgspec.inspect` both call this function. The latter returns no hints, only its own summary.
+    from msgspec import _utils
+
+    library: Any = _utils
+    hints: dict[str, Any] = library.get_class_annotations(arm)
+    return hints
+
+
+def member_hints(arm: Any, resolve: Callable[[Any], dict[str, Any]] = resolved_hints) -> dict[str, Any]:
     """Return the types of the members of a record, typed dict or named tuple. Empty for other types."""
     cls: Any = typing.get_origin(arm) or arm
     if not isinstance(cls, type):
@@ -107,14 +130,17 @@ def member_hints(arm: Any) -> dict[str, Any]:
         names = [field.name for field in dataclasses.fields(cls)]
     elif _is_typed_dict(cls):
         names = list(cls.__annotations__)
+    elif issubclass(cls, tuple):
+        names = getattr(cls, "_fields", [])
     else:
-        names = getattr(cls, "__struct_fields__", None) or (
-            getattr(cls, "_fields", []) if issubclass(cls, tuple) else []
-        )
+        names = getattr(cls, "__struct_fields__", [])
+    if not names:
+        return {}
     try:
-        hints = typing.get_type_hints(cls, include_extras=True) if names else {}
+        hints = resolve(arm)
     except (NameError, TypeError):
-        hints = {}  # pydantic also finds names that are local to a function
+        # pydantic also finds names that are local to a function.
+        hints = {}
     return {name: hints.get(name, Any) for name in names}
 
 

@@ -8,10 +8,10 @@ import typing
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, TypeVar
 
-from pytikv.model.errors import explained, shown
+from pytikv.model.errors import SchemaError, explained, shown
 from pytikv.model.records.classes import Records, require_msgspec
-from pytikv.model.records.fields import Field, declared_fields
-from pytikv.model.records.hints import accepts_aliases
+from pytikv.model.records.fields import ClassView, kind_of, view_of
+from pytikv.model.records.hints import accepts_aliases, is_pydantic_dataclass, resolved_hints
 
 __all__ = ["records_of"]
 
@@ -47,7 +47,23 @@ class _Dataclass(Records[R]):
             # The constructor may convert its arguments again, as that of a pydantic dataclass does.
             return self._assigned(new, {name: old for name, old in others.items() if getattr(new, name) is not old})
         except (TypeError, ValueError) as error:
-            raise self.error(f"rejects the change: {explained(error)}") from error
+            raise self.error(f"rejects the change: {explained(error)}", self.field_of(error)) from error
+
+
+class _PydanticDataclass(_Dataclass[R]):
+    def __init__(self, view: ClassView, table: str) -> None:
+        super().__init__(view, table)
+        # pydantic converts and checks the values when the record is read back.
+        self._exact, self._moments = [], []
+
+    def create(self, values: dict[str, Any]) -> R:
+        from pytikv.model.records.pydantic_dataclasses import constructed
+
+        return typing.cast("R", constructed(self.cls, values))
+
+    def typed_changes(self, changes: Mapping[str, Any]) -> Mapping[str, Any]:
+        # A validator must get the value that the program gave.
+        return changes
 
 
 class _Struct(Records[R]):
@@ -76,12 +92,14 @@ class _Struct(Records[R]):
 class _Pydantic(Records[R]):
     kind = "pydantic"
 
-    def __init__(self, cls: type[R], table: str, fields: tuple[Field, ...]) -> None:
+    def __init__(self, view: ClassView, table: str) -> None:
         from pytikv.model.records.plain import to_plain
         from pytikv.model.records.pydantic_values import model_form
 
-        super().__init__(cls, table, fields)
-        self._exact, self._moments = [], []  # pydantic's own types need not be the classes of their values
+        super().__init__(view, table)
+        cls = self.cls
+        # pydantic converts and checks the values when the record is read back.
+        self._exact, self._moments = [], []
         self._form = model_form(cls, False)
         self._to_plain = to_plain
         self._validate = functools.partial(self._form.validate, by_name=True, by_alias=accepts_aliases(cls))
@@ -107,6 +125,12 @@ class _Pydantic(Records[R]):
         vars(changed).update(held, **{name: value})
         return changed
 
+    def typed_changes(self, changes: Mapping[str, Any]) -> Mapping[str, Any]:
+        # A validator must get the value that the program gave.
+        if self.runs_code:
+            return changes
+        return super().typed_changes(changes)
+
     def refuse_unknown(self, changes: Mapping[str, Any]) -> None:
         if not self.has_extras:
             super().refuse_unknown(changes)
@@ -127,8 +151,8 @@ class _Protobuf(Records[R]):
     kind = "protobuf"
     default_codec = "protobuf"
 
-    def __init__(self, cls: type[R], table: str, fields: tuple[Field, ...]) -> None:
-        super().__init__(cls, table, fields)
+    def __init__(self, view: ClassView, table: str) -> None:
+        super().__init__(view, table)
         self._exact = []
 
     @property
@@ -171,11 +195,32 @@ class _Protobuf(Records[R]):
 
 
 _VIEWS: Final[dict[str, type[Records[Any]]]] = {view.kind: view for view in (_Dataclass, _Struct, _Pydantic, _Protobuf)}
+_KINDS: Final = "a dataclass, a msgspec Struct, a pydantic model or a generated protobuf message"
 
 
-def records_of(cls: type[R], table: str) -> Records[R]:
-    """Return the view of a class. Raises SchemaError if it is not one of the four kinds."""
-    kind, fields = declared_fields(cls, table)
-    if kind == "pydantic":
-        require_msgspec("tables of pydantic models")
-    return _VIEWS[kind](cls, table, fields)
+def records_of(cls: type[R], table: str, codec: str = "json") -> Records[R]:
+    """Return the records of a table's class. Raises SchemaError if it is not of the four kinds."""
+    if not isinstance(cls, type):
+        raise SchemaError(f"table {table!r}: cls must be {_KINDS}, not {shown(cls)}")
+    kind = kind_of(cls)
+    if kind not in _VIEWS:
+        raise SchemaError(f"table {table!r}: {cls.__name__} is not {_KINDS}")
+    if kind != "protobuf":
+        require_msgspec(f"tables with the codec {codec}")
+    if kind in ("dataclass", "struct"):
+        _check_class(cls, table)
+
+    view = view_of(cls)
+    assert view is not None
+    if is_pydantic_dataclass(cls):
+        return _PydanticDataclass(view, table)
+    return _VIEWS[view.kind](view, table)
+
+
+def _check_class(cls: Any, table: str) -> None:
+    if hasattr(cls, "__struct_config__") and cls.__struct_config__.array_like:
+        raise SchemaError(f"table {table!r}: {cls.__name__} is array_like, but tables store fields by name")
+    try:
+        resolved_hints(cls)
+    except (NameError, TypeError) as error:
+        raise SchemaError(f"class {cls.__name__}: cannot read its type hints: {error}") from error

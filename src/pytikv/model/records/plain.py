@@ -21,7 +21,16 @@ from typing import Any, Final
 
 import msgspec
 
-from pytikv.model.records.hints import class_of, is_model, is_record, member_hints, per_class, reachable
+from pytikv.model.records.hints import (
+    class_of,
+    is_model,
+    is_pydantic_dataclass,
+    is_record,
+    member_hints,
+    per_class,
+    reachable,
+)
+from pytikv.model.records.pydantic_dataclasses import with_validated
 from pytikv.model.records.pydantic_values import model_form, pydantic_reader
 
 __all__ = ["Plain", "has_nan", "never_stored", "to_plain"]
@@ -63,6 +72,7 @@ class Plain:
     def __init__(self, codec: str, cls: type) -> None:
         self.library: Any = msgspec.json if codec == "json" else msgspec.msgpack
         self.is_json = codec == "json"
+        self._has_validators = _has_pydantic_dataclass(cls)
         self._pydantic_reader = functools.cache(functools.partial(pydantic_reader, is_json=self.is_json))
         self.encode_unsorted: Callable[[Any], bytes] = self.library.Encoder(enc_hook=to_plain).encode
         self.encode_quickly: Callable[[Any], bytes] = self._encode_slowly
@@ -89,6 +99,8 @@ class Plain:
     def decoder(self, hint: Any, *, strict: bool = True) -> Callable[[Any], Any]:
         """Return a function that decodes values of a type. Raises TypeError if msgspec does not support the type."""
         decode: Callable[[Any], Any] = self.library.Decoder(hint, dec_hook=self._from_plain, strict=strict).decode
+        if self._has_validators and _has_pydantic_dataclass(hint):
+            return lambda body: with_validated(decode(body))
         return decode
 
     def _from_plain(self, hint: Any, found: Any) -> Any:
@@ -102,7 +114,14 @@ class Plain:
 
     def convert(self, found: Any, hint: Any, *, strict: bool = True) -> Any:
         """Convert a value that is decoded, or partly so, to a type."""
-        return msgspec.convert(found, hint, dec_hook=self._from_plain, strict=strict)
+        value = msgspec.convert(found, hint, dec_hook=self._from_plain, strict=strict)
+        if self._has_validators:
+            return with_validated(value)
+        return value
+
+
+def _has_pydantic_dataclass(hint: Any) -> bool:
+    return any(is_pydantic_dataclass(class_of(arm)) for arm in reachable(hint))
 
 
 def _rebuilt(value: Any, order: Callable[[Any], Any] | None, number: Callable[[float], Any]) -> Any:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
-__all__ = ["Traits", "field_schemas", "traits_of"]
+__all__ = ["Traits", "field_schemas", "nodes_of", "traits_of"]
 
 Schema = Any
 """A core schema of pydantic: a dict whose members depend on its `type`."""
@@ -37,12 +37,12 @@ class Traits(NamedTuple):
 
 
 def field_schemas(cls: Any) -> dict[str, Schema]:
-    """Return a complete schema for each field of a model."""
+    """Return a complete schema for each field of a model or a pydantic dataclass."""
     if not cls.__pydantic_complete__:
         return {}
     schema: Schema = cls.__pydantic_core_schema__
     definitions = schema.get("definitions", [])
-    while schema["type"] not in ("model-fields", "model") or not (schema.get("root_model") or "fields" in schema):
+    while schema["type"] not in ("model-fields", "dataclass-args") and not schema.get("root_model"):
         if schema["type"] == "definition-ref":
             schema = next(one for one in definitions if one["ref"] == schema["schema_ref"])
         elif "schema" in schema:
@@ -50,6 +50,8 @@ def field_schemas(cls: Any) -> dict[str, Schema]:
         else:
             return {}  # the class defines its own schema
     fields = schema.get("fields", {"root": schema})
+    if isinstance(fields, list):
+        fields = {field["name"]: field for field in fields}
     return {
         name: {"type": "definitions", "schema": field["schema"], "definitions": definitions}
         for name, field in fields.items()
@@ -69,6 +71,19 @@ def traits_of(schema: Schema) -> Traits:
     foreign = [_INSTANCES[node["type"]] or node["cls"].__name__ for node in instances]
     is_encoded = is_json or is_base64 or has_serializer or (has_validator and bool(own))
     return Traits(is_json, has_validator, has_serializer, is_encoded, foreign[0] if foreign else "")
+
+
+def nodes_of(part: Any) -> Iterator[Schema]:
+    """Yield all schemas within a core schema, at any depth."""
+    if isinstance(part, (list, tuple)):
+        for one in part:
+            yield from nodes_of(one)
+    elif isinstance(part, dict) and isinstance(part.get("type"), str):
+        yield part
+        yield from nodes_of([one for key, one in part.items() if key not in _SKIPPED and key != "computed_fields"])
+    elif isinstance(part, dict):
+        # This is a map of fields or of choices.
+        yield from nodes_of(list(part.values()))
 
 
 def _is_text(node: Schema) -> bool:

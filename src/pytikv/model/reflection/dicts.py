@@ -13,7 +13,7 @@ from pytikv.model.errors import explained, read_only
 from pytikv.model.records.bodies import REFUSALS, Body
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
-from pytikv.model.records.fields import Field, classes_of
+from pytikv.model.records.fields import ClassView, Field, classes_of
 from pytikv.model.reflection.typed_values import TypedValues, hint_of
 
 __all__ = ["BODY", "VERSION", "DictBody", "DictRecords", "Row", "dict_codec"]
@@ -36,7 +36,7 @@ class DictRecords(Records[Row]):
         fields = tuple(Field(name, hint, classes_of(hint), lambda: None) for name, hint in hints.items())
         # Files find the types within a row through this class, which has no instances.
         cls: Any = msgspec.defstruct("dict", [(f"field{at}", hint) for at, hint in enumerate(hints.values())])
-        super().__init__(cls, description.name, fields)
+        super().__init__(ClassView(self.kind, cls, fields), description.name)
         self.default_codec = description.codec
         self.has_extras = has_extras
         self.wire_names = {name: one.stored_name for name, one in description.fields.items() if name != one.stored_name}

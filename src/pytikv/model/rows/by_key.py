@@ -3,7 +3,7 @@
 `reads` reads rows, `new_rows` encodes them, `numbered` gives them ids and revisions, and `writes` makes the changes. A
 table that has no index to maintain is written without a read.
 
-Threads and tasks can share a table, but not a transaction.
+Threads and tasks can share a table. `dispatch` lets the calls in one transaction take turns.
 """
 
 from __future__ import annotations
@@ -17,8 +17,9 @@ from pytikv.client.txn.record_batches import Operation
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import KeyExists
 from pytikv.model.catalog.duties import Duty
-from pytikv.model.errors import RowError
+from pytikv.model.errors import RowError, RowExists, UniqueViolation
 from pytikv.model.rows.changes import NewRow
+from pytikv.model.rows.ids import replacement_refused
 from pytikv.model.rows.numbered import NumberedRows
 from pytikv.model.rows.reads import Reader
 from pytikv.model.rows.writes import Write, read_to_write
@@ -40,6 +41,8 @@ class Rows(NumberedRows[R]):
         if self.ids is not None or self.revisions is not None:
             return (await self.put(txn, (record,), must_be_new))[0]
         row = self.given_row(record)
+        if row.unset_field and not must_be_new:
+            await self._refuse_unset_keys(txn, (row,))
         await self._put_rows(txn, (row,), must_be_new)
         return row.record
 
@@ -54,7 +57,10 @@ class Rows(NumberedRows[R]):
         else:
             rows = await self._with_free_ids(txn, self.ids, records)
         if self.revisions is not None:
+            # A new record has revision 0, so it cannot replace a row even if its key is unset.
             rows = await self._revised(txn, self.revisions, rows, must_be_new)
+        elif not must_be_new and any(row.unset_field for row in rows):
+            await self._refuse_unset_keys(txn, rows)
         await self._put_rows(txn, rows, must_be_new)
         return [row.record for row in rows]
 
@@ -87,7 +93,12 @@ class Rows(NumberedRows[R]):
         for row in rows:
             wanted += [one.key for one in row.entries if one.is_exclusive or txn.is_pessimistic]
         seen = await read_to_write(txn, wanted)
-        return await self._write(txn, self, duty, seen).put(rows, must_be_new=must_be_new)
+        write = self._write(txn, self, duty, seen)
+        try:
+            return await write.put(rows, must_be_new=must_be_new)
+        except (RowExists, UniqueViolation) as error:
+            await write.mark_if_newer(error)
+            raise
 
     async def _with_kept_versions(
         self, txn: AsyncTransaction, duty: Duty, rows: Sequence[NewRow[R]]
@@ -175,7 +186,12 @@ class Rows(NumberedRows[R]):
                     self._end_drift(before, row, duty)
             for row in rows if duty.renamed else ():
                 self._mirror(row, seen, duty)
-            await self._write(txn, self, duty, seen).update(old, self._for_duty(txn, duty, rows))
+            write = self._write(txn, self, duty, seen)
+            try:
+                await write.update(old, self._for_duty(txn, duty, rows))
+            except UniqueViolation as error:
+                await write.mark_if_newer(error)
+                raise
         return rows
 
     async def delete(self, txn: AsyncTransaction, keys: Sequence[Any]) -> int:
@@ -193,6 +209,24 @@ class Rows(NumberedRows[R]):
         if old:
             await Write(txn, self, await self.catalog.duty(txn), seen).delete(old)
         return len(old)
+
+    async def move(self, txn: AsyncTransaction, row_key: bytes) -> bool:
+        """Move a row from its former key to its proper one (`former_keys`). Return False if another row is there."""
+        seen = await read_to_write(txn, self.stored.places(self.layout.encoded_of_row(row_key)))
+        if row_key not in seen:
+            return True
+        old = self.stored.at(row_key, seen[row_key])._replace(values=list(seen.values()))
+        row = self.new_row(self.stored.record_of(old))
+        if await read_to_write(txn, [row.row_key]):
+            return False
+
+        # The stored values may have fields of other releases, so they move as they are unless they need an upgrade.
+        if not self.stored.is_old(seen[row_key]):
+            pairs = zip(self.stored.places(old.encoded_key), self.stored.places(row.encoded_key), strict=True)
+            row.puts.update((new, seen[former]) for former, new in pairs if former in seen)
+        await self.delete_at(txn, [row_key])
+        await self._put_rows(txn, [row], True)
+        return True
 
     async def delete_expired(self, txn: AsyncTransaction, row_keys: Collection[bytes]) -> set[bytes]:
         """Delete those of some rows that are expired, and return their stored keys. See `expiring`."""
@@ -212,6 +246,9 @@ class Rows(NumberedRows[R]):
         else:
             row = self.given_row(self.ids.filled(record, id), replaces=replaces)
             row.has_new_id = True
+        # A batch keeps only the last record of a key, before it has read anything.
+        if row.unset_field and not row.revision:
+            raise replacement_refused(self.records, row.unset_field, "could")
         place = self.layout.unsharded_key(row.encoded_key)
         return Operation(self, place, (self.schema.name, given_key(row.key)), row.size, row)
 

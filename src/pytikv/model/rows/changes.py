@@ -36,6 +36,8 @@ class NewRow(Generic[R]):
     """Whether its id comes from the table's sequence. Such a row never replaces another."""
     revision: int | None = None
     """The revision that the stored row must have (see `revisions`). None: any."""
+    unset_field: str = ""
+    """The field of the key that would number the row, if it still has its default None. Such a row replaces none."""
 
 
 @dataclasses.dataclass(slots=True)

@@ -38,14 +38,16 @@ def can_drift(rows: RowReads[Any]) -> bool:
     """Tell whether the class runs code when it reads a row, or an index may depend on a nested class that does."""
     fields = rows.records.fields.keys()
     looks_inside = (one.where or one.covering or not fields >= set(one.fields) for one in rows.schema.indexes.values())
-    return not rows.has_exact_fields or (rows.records.is_deep and any(looks_inside))
+    return rows.records.runs_code or (rows.records.is_deep and any(looks_inside))
 
 
 def with_record(rows: RowReads[Any], row: StoredRow) -> StoredRow:
-    """Return a row with its record if its values give one, so that they are decoded only once."""
-    if row.record is None and not rows.schema.groups:
+    """Return a whole row with its record if its values give one, so that they are decoded only once."""
+    if row.record is None:
+        codec, values = rows.codec, row.values
         try:
-            return StoredRow(row.key, row.encoded_key, row.row_key, row.values, rows.codec.decode_one(row.values[0]))
+            record = codec.decode_one(values[0]) if len(values) == 1 else codec.decode(values)
+            return StoredRow(row.key, row.encoded_key, row.row_key, values, record)
         except RowError:
             pass
     return row

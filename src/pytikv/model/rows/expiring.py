@@ -140,6 +140,8 @@ class ExpiringRows(Rows[R]):
 
     def _needs_groups(self, value: bytes) -> bool:
         """Tell whether a main value is not enough: it needs an upgrade, or the field once belonged to a group."""
+        if not self.has_exact_fields:
+            return True
         try:
             return self.stored.is_old(value) or not self.codec.stored_fields((value,), (self.field,))
         except RowError:
@@ -148,7 +150,7 @@ class ExpiringRows(Rows[R]):
     def _until(self, row_key: bytes, values: Sequence[bytes]) -> object:
         """Return the time of a stored row, even if its other fields do not fit the class. None if it is unreadable."""
         try:
-            if len(values) > len(self.schema.groups):
+            if len(values) > len(self.schema.groups) or not self.has_exact_fields:
                 return self.records.get(self.stored.record(row_key, values), self.field)
         except RowError:
             pass
@@ -175,9 +177,9 @@ class ExpiringRows(Rows[R]):
             await self.catalog.require_table(txn)
         return None if value is None else self._if_alive(txn, row_key, (value,), await time_of(txn))
 
-    async def load(self, txn: Reader, encoded_keys: Sequence[bytes]) -> list[R | None]:
-        """Return the rows of encoded keys, None if missing."""
-        return await self._alive(txn, txn.batch_get, encoded_keys)
+    async def load(self, txn: Reader, encoded_keys: Sequence[bytes], read: Read | None = None) -> list[R | None]:
+        """See `RowReads.load`."""
+        return await self._alive(txn, read or txn.batch_get, encoded_keys)
 
     async def get_for_update(
         self, txn: AsyncTransaction, keys: Sequence[Any], wait: float | None = None
@@ -212,16 +214,17 @@ class ExpiringRows(Rows[R]):
         return None if is_expired(self.records.get(record, self.field), now) else record
 
     async def load_fields(
-        self, txn: Reader, encoded: Sequence[bytes], fields: Sequence[str]
+        self, txn: Reader, read: Read, encoded: Sequence[bytes], fields: Sequence[str]
     ) -> list[dict[str, Any] | None]:
         """Like `get_fields`, by encoded keys. The main value is always read, because it has the time."""
         if self.field in fields:
-            return await super().load_fields(txn, encoded, fields)
-        return self._without_time(await super().load_fields(txn, encoded, (*fields, self.field)))
+            return await super().load_fields(txn, read, encoded, fields)
+        return self._without_time(await super().load_fields(txn, read, encoded, (*fields, self.field)))
 
     async def fields_of(
         self,
         txn: Reader,
+        read: Read,
         encoded_key: Callable[[int], bytes],
         values: Sequence[list[bytes]],
         fields: Sequence[str],
@@ -232,13 +235,13 @@ class ExpiringRows(Rows[R]):
         field, now = self.field, await time_of(txn)
         wanted = fields if field in fields else (*fields, field)
         try:
-            rows = await super().fields_of(txn, encoded_key, values, wanted, has_main=has_main)
+            rows = await super().fields_of(txn, read, encoded_key, values, wanted, has_main=has_main)
         except RowError:
             # The row that does not fit may be expired.
             keys = [self.layout.row_key(encoded_key(at)) for at in range(len(values))]
-            gone = await self._expired_at(txn, txn.batch_get, await txn.batch_get(keys))
+            gone = await self._expired_at(txn, read, await read(keys))
             values = [[] if key in gone else held for key, held in zip(keys, values, strict=True)]
-            rows = await super().fields_of(txn, encoded_key, values, wanted, has_main=has_main)
+            rows = await super().fields_of(txn, read, encoded_key, values, wanted, has_main=has_main)
         rows = [None if row is None or is_expired(row[field], now) else row for row in rows]
         return rows if wanted is fields else self._without_time(rows)
 
@@ -292,7 +295,7 @@ class ExpiringRows(Rows[R]):
             return set()
         read = functools.partial(read_to_write, txn)
         seen = await read(list(row_keys))
-        rows = self.stored.all_at(seen)
+        rows = await self.stored.whole(read, self.stored.all_at(seen))
         expired = await self.expired(read, rows, await time_of(txn))
         if expired:
             write = Write(txn, self, await self.catalog.duty(txn), seen)

@@ -13,8 +13,8 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError, shown
 from pytikv.model.rows.changes import NewRow
-from pytikv.model.rows.drift import can_drift, drift_of
-from pytikv.model.rows.ids import Ids, refuse_unset_key
+from pytikv.model.rows.drift import can_drift, drift_of, with_record
+from pytikv.model.rows.ids import Ids, unset_field
 from pytikv.model.rows.reads import RowReads
 from pytikv.model.rows.revisions import Revisions
 from pytikv.model.storage.layout import Entry, Layout, given_key
@@ -41,7 +41,7 @@ class NewRows(RowReads[R]):
 
     def has_drifted(self, row: StoredRow) -> bool:
         """Tell whether a whole row must be written again, so that all releases compute its declared entries alike."""
-        return self.can_drift and bool(drift_of(self, self.layout, row).fields)
+        return self.can_drift and bool(drift_of(self, self.layout, with_record(self, row)).fields)
 
     def given_row(self, record: R, *, replaces: bool = False) -> NewRow[R]:
         """Like `new_row`, for a record that the program writes. It gets its next revision.
@@ -54,8 +54,8 @@ class NewRows(RowReads[R]):
             revision = self.revisions.of(record)
             row = self.new_row(self.revisions.changed(record, max(revision, 1) if replaces else revision + 1))
             row.revision = None if replaces else revision
-        if row.key[0] is None and all(part is None for part in row.key):
-            refuse_unset_key(self.schema, self.records)
+        if None in row.key:
+            row.unset_field = unset_field(self.schema, self.records, row.key)
         return row
 
     def _as_encoded(self, duty: Duty, rows: Sequence[NewRow[R]]) -> Sequence[NewRow[R]]:
@@ -68,11 +68,14 @@ class NewRows(RowReads[R]):
             row.record = decode([row.puts[place] for place in places(row.encoded_key)])
         return rows
 
-    def new_row(self, record: R) -> NewRow[R]:
-        """Check a record and encode it with the entries of the declared indexes. Raises RowError."""
-        record, value = self.codec.settled(record)
+    def new_row(self, record: R, key: tuple[Any, ...] | None = None) -> NewRow[R]:
+        """Check a record and encode it with the entries of the declared indexes. Raises RowError.
+
+        `key` keeps a row under its former key; see `former_keys`.
+        """
         layout, schema = self.layout, self.schema
-        key = layout.key_of(record)
+        record, value = self.codec.settled(record, layout.sees_records)
+        key = key or layout.key_of(record)
         encoded = layout.encoded_key(key)
         row_key = layout.row_key(encoded)
         if schema.groups:
@@ -148,6 +151,7 @@ class NewRows(RowReads[R]):
         `stored` has the values at the row's `places`, with None for a group that it lacks. `counts`: the change raises
         the revision.
         """
+        changes = self.records.typed_changes(changes)
         try:
             old, values = self._readable(stored, changes)
         except RowError as error:
@@ -157,7 +161,10 @@ class NewRows(RowReads[R]):
             new = self.revisions.changed(new, self.revisions.of(old) + 1)
         row = self.new_row(new)
         if row.encoded_key != encoded:
-            raise self.records.error(self._no_key_change(old, row.record), self._changed_key_field(changes))
+            stored_key = self.layout.key_of_row(places[0])
+            if not self.layout.is_former_key(stored_key, row.key):
+                raise self.records.error(self._no_key_change(old, row.record), self._changed_key_field(changes))
+            row = self.new_row(new, stored_key)
         # If this class would have stored the same bytes, the row has nothing else to keep.
         if len(values) > 1 or values[0] != self.codec.encode(old):
             row.puts.update(self._merged(places, values, old, row.record, version))

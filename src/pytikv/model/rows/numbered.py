@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import TypeVar
@@ -11,7 +12,7 @@ from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.errors import RowError, RowExists, shown
 from pytikv.model.rows.changes import NewRow
-from pytikv.model.rows.ids import Ids
+from pytikv.model.rows.ids import Ids, replacement_refused
 from pytikv.model.rows.new_rows import NewRows
 from pytikv.model.rows.revisions import Revisions
 from pytikv.model.rows.writes import read_to_write
@@ -36,7 +37,7 @@ class NumberedRows(NewRows[R]):
     async def next_id(self, backend: TxnBackend) -> int:
         """Return an id of the table's sequence."""
         assert self.ids is not None
-        return (await self.ids.blocks.take(backend, 1))[0]
+        return (await self.ids.take(backend, 1))[0]
 
     async def _with_free_ids(self, txn: AsyncTransaction, ids: Ids[R], records: Sequence[R]) -> list[NewRow[R]]:
         """Prepare rows. Records without an id get one that no stored row and no other record has."""
@@ -44,7 +45,7 @@ class NumberedRows(NewRows[R]):
         given = {row.row_key for row in rows.values()}
         backend, stride = backend_of(txn), 0
         while waiting := [at for at in range(len(records)) if at not in rows]:
-            numbers = await ids.blocks.take(backend, len(waiting))
+            numbers = await ids.take(backend, len(waiting))
             tried = {at: self.given_row(ids.filled(records[at], id)) for at, id in zip(waiting, numbers, strict=True)}
             # The write reads these keys anyway, and the transaction remembers them.
             stored = await read_to_write(txn, [row.row_key for row in tried.values()])
@@ -67,6 +68,16 @@ class NumberedRows(NewRows[R]):
                 key=row.row_key,
             )
 
+    async def _refuse_unset_keys(self, txn: AsyncTransaction, rows: Sequence[NewRow[R]]) -> None:
+        """Raise RowError if a row with an `unset_field` would replace a stored row, or another one of `rows`."""
+        unset = [row for row in rows if row.unset_field]
+        seen = await read_to_write(txn, [row.row_key for row in unset])
+        taken = seen.keys() - await self.expired_to_write(txn, seen)
+        for row in unset:
+            if row.row_key in taken:
+                raise replacement_refused(self.records, row.unset_field, "would")
+            taken.add(row.row_key)
+
     async def _revised(
         self, txn: AsyncTransaction, revisions: Revisions[R], rows: Sequence[NewRow[R]], must_be_new: bool
     ) -> list[NewRow[R]]:
@@ -77,7 +88,7 @@ class NumberedRows(NewRows[R]):
         written: dict[bytes, int] = {}
         for row in rows:
             value = seen.get(row.row_key)
-            stored = 0 if value is None else await self._stored_revision(txn, revisions.field, row.row_key, value)
+            stored = 0 if value is None else await self.stored_revision(txn, revisions.field, row.row_key, value)
             exists = value is not None and row.row_key not in expired
             if row.row_key in written:  # an earlier record of this call has the same key
                 stored, exists = written[row.row_key], True
@@ -90,8 +101,12 @@ class NumberedRows(NewRows[R]):
             written[row.row_key] = revisions.of(revised[-1].record)
         return revised
 
-    async def _stored_revision(self, txn: AsyncTransaction, field: str, row_key: bytes, value: bytes) -> int:
+    async def stored_revision(self, txn: AsyncTransaction, field: str, row_key: bytes, value: bytes) -> int:
         """Return the revision of a stored row, even if its other fields do not fit the class."""
+        if not self.has_exact_fields:
+            (whole,) = await self.stored.whole(partial(read_to_write, txn), [self.stored.at(row_key, value)])
+            with contextlib.suppress(RowError):
+                return int(self.records.get(self.stored.record_of(whole), field) or 0)
         try:
             values: Sequence[bytes] = (value,)
             found = {} if self.stored.is_old(value) else self.codec.stored_fields(values, (field,))

@@ -16,7 +16,6 @@ from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import RowError, shown
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
-from pytikv.model.records.hooks import has_exact_fields
 from pytikv.model.rows.other_versions import OtherVersions
 from pytikv.model.storage.entry_pages import EntryPage
 from pytikv.model.storage.layout import Layout
@@ -44,7 +43,7 @@ class RowReads(Generic[R]):
         self.records = records
         self.codec = codec
         self.layout = layout
-        self.has_exact_fields = has_exact_fields(records)
+        self.has_exact_fields = records.has_exact_fields
         """Whether some fields may be read without the whole record."""
         self.stored = StoredRows(layout, records, codec, upgrades)
         upgrades_to = upgrades.version if upgrades else 0
@@ -82,15 +81,15 @@ class RowReads(Generic[R]):
         records = self.codec.decode_page([value for _, value in found])
         return [self.record(txn, row_key, (value,)) for row_key, value in found] if records is None else records
 
-    async def get_many(self, txn: Reader, keys: Iterable[Any]) -> list[R | None]:
+    async def get_many(self, txn: Reader, keys: Sequence[Any]) -> list[R | None]:
         """Return rows in the order of their keys, None if missing."""
         return await self.load(txn, [self.layout.encoded(key) for key in keys])
 
-    async def load(self, txn: Reader, encoded_keys: Sequence[bytes]) -> list[R | None]:
-        """Return the rows of encoded keys, None if missing."""
+    async def load(self, txn: Reader, encoded_keys: Sequence[bytes], read: Read | None = None) -> list[R | None]:
+        """Return the rows of encoded keys, None if missing. `read` replaces `txn.batch_get`."""
         if not encoded_keys:
             return []
-        return await self._load(txn, txn.batch_get, encoded_keys)
+        return await self._load(txn, read or txn.batch_get, encoded_keys)
 
     async def _load(self, txn: Reader, read: Read, encoded_keys: Sequence[bytes]) -> list[R | None]:
         await self.catalog.require_table(txn)
@@ -109,12 +108,12 @@ class RowReads(Generic[R]):
         rest = iter(records)
         return [next(rest) if key in found else None for key in row_keys]
 
-    async def _values(self, txn: Reader, encoded_keys: Sequence[bytes]) -> list[Sequence[bytes]]:
+    async def _values(self, read: Read, encoded_keys: Sequence[bytes]) -> list[Sequence[bytes]]:
         """Return the values of rows, the main one first. A missing row has none."""
         if not encoded_keys:
             return []
         places = [self.stored.places(key) for key in encoded_keys]
-        found = await txn.batch_get([place for row in places for place in row])
+        found = await read([place for row in places for place in row])
         return [[found[place] for place in row if place in found] if row[0] in found else [] for row in places]
 
     async def get_for_update(
@@ -137,12 +136,12 @@ class RowReads(Generic[R]):
         self.check_fields(fields)
         encoded = [self.layout.encoded(key) for key in keys]
         if self.has_exact_fields:
-            return await self.load_fields(txn, encoded, fields)
+            return await self.load_fields(txn, txn.batch_get, encoded, fields)
         get, records = self.records.get, await self.load(txn, encoded)
         return [None if record is None else {field: get(record, field) for field in fields} for record in records]
 
     async def load_fields(
-        self, txn: Reader, encoded: Sequence[bytes], fields: Sequence[str]
+        self, txn: Reader, read: Read, encoded: Sequence[bytes], fields: Sequence[str]
     ) -> list[dict[str, Any] | None]:
         """Like `get_fields`, by encoded keys."""
         groups = self.groups_of(fields)
@@ -151,13 +150,14 @@ class RowReads(Generic[R]):
             places = [[row_key] for row_key in self.layout.row_keys(encoded)]
         else:
             places = [self._places_of(key, groups) for key in encoded]
-        found = await txn.batch_get([place for row in places for place in row]) if places else {}
+        found = await read([place for row in places for place in row]) if places else {}
         values = [[found[place] for place in row if place in found] for row in places]
-        return await self.fields_of(txn, encoded.__getitem__, values, fields, has_main=None in groups)
+        return await self.fields_of(txn, read, encoded.__getitem__, values, fields, has_main=None in groups)
 
     async def fields_of(
         self,
         txn: Reader,
+        read: Read,
         encoded_key: Callable[[int], bytes],
         values: Sequence[list[bytes]],
         fields: Sequence[str],
@@ -175,7 +175,7 @@ class RowReads(Generic[R]):
             page = self.codec.decode_page_fields([held[0] for held in values], tuple(fields))
         if page is not None:
             return page
-        read, defaults, stored = self.codec.stored_fields, self.codec.with_defaults, self.stored
+        decode, defaults, stored = self.codec.stored_fields, self.codec.with_defaults, self.stored
         groups, count = len(self.schema.groups), len(set(fields))
         rows: list[dict[str, Any] | None] = [None] * len(values)
         lacking = []
@@ -186,13 +186,13 @@ class RowReads(Generic[R]):
                     if groups and not has_main:
                         lacking.append(at)
                 elif len(held) > groups:
-                    rows[at] = defaults(read(stored.upgraded(held) if stored.upgrades else held, fields), fields)
-                elif not stored.is_old(held[0]) and len(row := read(held, fields)) == count:
+                    rows[at] = defaults(decode(stored.upgraded(held) if stored.upgrades else held, fields), fields)
+                elif not stored.is_old(held[0]) and len(row := decode(held, fields)) == count:
                     rows[at] = row
                 else:
                     lacking.append(at)
-            for at, whole in zip(lacking, await self._values(txn, list(map(encoded_key, lacking))), strict=True):
-                rows[at] = defaults(read(stored.upgraded(whole), fields), fields) if whole else None
+            for at, whole in zip(lacking, await self._values(read, list(map(encoded_key, lacking))), strict=True):
+                rows[at] = defaults(decode(stored.upgraded(whole), fields), fields) if whole else None
         except RowError as error:
             raise stored.named(error, self.layout.row_key(encoded_key(at))) from error.__cause__
         return rows

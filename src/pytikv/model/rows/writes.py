@@ -20,7 +20,7 @@ import dataclasses
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
-from pytikv.client.txn.access import backend_of, show_unchanged, snapshot_at, write_all, write_at_once
+from pytikv.client.txn.access import backend_of, has_written, show_unchanged, snapshot_at, write_all, write_at_once
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError, RowExists, UniqueViolation, shown
@@ -91,6 +91,24 @@ class Write:
         before, places = await self._entries(old), self._places
         await self._apply([removing(row.encoded_key, places(row.encoded_key), before[row.row_key]) for row in old])
 
+    async def mark_if_newer(self, error: RowExists | UniqueViolation) -> None:
+        """Make an error `retryable` if its row is newer than the transaction, so that a new attempt would see it.
+
+        Only a pessimistic transaction meets such rows. An optimistic one gets a WriteConflict when it commits.
+        """
+        txn, key = self._txn, error.key
+        if key is None or not txn.is_pessimistic or has_written(txn, key):
+            return
+        newest = (await self._read([key])).get(key)
+        at_start = await snapshot_at(backend_of(txn), txn.start_ts).get(key)
+        if newest is None or newest == at_start:
+            return
+        if at_start is None or self._layout.schema.expires is not None:
+            # The transaction has seen no row, or may have seen an expired one.
+            error.retryable = True
+        elif isinstance(error, UniqueViolation):
+            error.retryable = self._owner(error.index, key, newest) != self._owner(error.index, key, at_start)
+
     def _places(self, encoded_key: bytes) -> list[bytes]:
         """Return the stored keys of a row's values, also in the groups that only other releases declare."""
         others = [self._layout.group_key(encoded_key, group) for group in self._duty.other_groups]
@@ -118,7 +136,7 @@ class Write:
         guessed, drifted = [], []
         can_drift = self._rows.can_drift
         if can_drift:
-            rows = [with_record(self._rows, row) for row in rows]
+            rows = await self._with_records(rows)
         for row, held in zip(rows, await self._stored.held(self._read, self._layout, rows), strict=True):
             entries[row.row_key] = held.entries
             if held.is_guess:
@@ -132,6 +150,14 @@ class Write:
         if guessed:
             await self._confirm(guessed, entries)
         return entries
+
+    async def _with_records(self, rows: Sequence[StoredRow]) -> Sequence[StoredRow]:
+        """Return rows with their records. Groups are read for that only if the class may change what it reads."""
+        if self._layout.schema.groups:
+            if not self._rows.records.runs_code:
+                return rows
+            rows = await self._stored.whole(self._read, rows)
+        return [with_record(self._rows, row) for row in rows]
 
     async def _leave_out_refused(self, entries: dict[bytes, list[Entry]]) -> None:
         """Leave out the long entries that do not exist. The store would refuse to delete one that it cannot hold.

@@ -33,7 +33,7 @@ from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.rows.expiry import late_notes
 from pytikv.model.rows.writes import read_to_write
 from pytikv.model.storage.jobs import Spans, behind
-from pytikv.model.storage.layout import Entry
+from pytikv.model.storage.layout import Entry, given_key
 from pytikv.model.storage.stored_rows import Held, Read, StoredRow
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Walk, repeatable
 
@@ -52,16 +52,17 @@ class Problem:
     `kind` is ``missing`` (a row has no entry), ``wrong`` (the entry has another value), ``duplicate`` (two rows have
     the same value in a unique index; this cannot be repaired) or ``dangling`` (no row has this entry). It is
     ``unreadable`` for a row that does not fit; then `index` is empty, and the row must be replaced or deleted.
+    A ``misplaced`` row has a number of another class in its stored key than the field declares; `index` is empty too.
     """
 
     kind: str
     index: str
     key: bytes
-    """The stored key of the entry, or of the unreadable row."""
+    """The stored key of the entry, or of the unreadable or misplaced row."""
     expected: bytes | None
     """The value that the entry should have, or None if it should not exist."""
     row: Any = None
-    """The key of an unreadable row, as `get` and `delete` take it."""
+    """The key of such a row, as `get` and `delete` take it."""
     reason: str = ""
     """Why the row cannot be read."""
 
@@ -160,6 +161,7 @@ class Check:
         self._report = CheckReport()
         self._known: set[bytes] = set()  # the keys of the problems so far, so that none is counted twice
         self._balances: defaultdict[str, _Balance] = defaultdict(_Balance)  # by index
+        self._may_misplace = not rows.schema.is_text and any(map(rows.records.may_misfit, rows.schema.key_fields))
         self._doubts_all = False
         self._position = b""
 
@@ -235,7 +237,11 @@ class Check:
         wanted: list[Entry] = []
         for row in rows:
             try:
-                entries = layout.entries(stored.record_of(row), row.encoded_key, row.key, names)
+                record = stored.record_of(row)
+                entries = layout.entries(record, row.encoded_key, row.key, names)
+                if self._may_misplace and layout.is_former_key(row.key, layout.key_of(record)):
+                    reason = "its key has a number of another class than the field declares"
+                    problems.append(Problem("misplaced", "", row.row_key, None, given_key(row.key), reason))
             except RowError as error:
                 named = stored.named(error, row.row_key)
                 problems.append(Problem("unreadable", "", row.row_key, None, named.key, str(named)))
@@ -267,9 +273,18 @@ class Check:
         report.problems += problems[: _KEPT_PROBLEMS - len(report.problems)]
         self._known.update(problem.key for problem in problems)
         for problem in problems:
-            if self._repairs and problem.index:
-                is_repaired = await repeatable(db, self._repair, problem, pessimistic=True, attempts=_ATTEMPTS)
+            if self._repairs and problem.kind != "unreadable":
+                repair = self._repair if problem.index else self._move
+                is_repaired = await repeatable(db, repair, problem, pessimistic=True, attempts=_ATTEMPTS)
                 report.repaired += is_repaired  # after the wait, in which other jobs may have counted
+
+    async def _move(self, txn: AsyncTransaction, problem: Problem) -> bool:
+        """Move a misplaced row. Return False if its proper key or one of its unique values belongs to another row."""
+        try:
+            with txn.savepoint():
+                return await self._rows.move(txn, problem.key)
+        except (UniqueViolation, RowError):
+            return False
 
     async def _repair(self, txn: AsyncTransaction, problem: Problem) -> bool:
         """Correct one entry according to the current rows. Return False if two rows claim it, or the index is gone."""

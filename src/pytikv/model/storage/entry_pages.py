@@ -93,6 +93,8 @@ class EntryPage:
         layout, index = self._layout, self._index
         if index.each is not None or self._is_text:
             return False
+        if index.where is not None and not all(layout.is_wanted(index, record) for record in records):
+            return False
         try:
             values = list(map(layout.pickers[index.name], records))
             encoded = {one: layout.encode_parts(index.parts, one, "") for one in set(values)}

@@ -36,7 +36,7 @@ from pytikv.model.storage.digests import sha256
 from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema
 from pytikv.model.storage.tuples import Desc, decode, encode, encode_int, prefix_range
 
-__all__ = ["FIRST_SHARD", "Entry", "Layout", "Range", "Span", "given_key"]
+__all__ = ["FIRST_SHARD", "EncodedKey", "Entry", "Layout", "Range", "Span", "given_key"]
 
 _ROWS: Final = 0
 _GROUPS: Final = 1
@@ -78,6 +78,12 @@ class Entry:
     is_exclusive: bool
 
 
+class EncodedKey(bytes):
+    """The encoded key of a stored row, in place of a caller's key."""
+
+    __slots__ = ()
+
+
 def given_key(parts: tuple[Any, ...]) -> Any:
     """Return the values of a key as callers give them: a single value, or a tuple if there are several."""
     return parts[0] if len(parts) == 1 else parts
@@ -106,7 +112,13 @@ class Layout:
         self.is_key_plain = schema.key not in self._descend
         self.key_of: Callable[[Any], tuple[Any, ...]] = records.key_picker(schema.key_fields)
         """Returns the key values of a record."""
-        self.pickers = {name: records.key_picker(index.fields) for name, index in schema.indexes.items()}
+        self.pickers = {name: records.key_picker(index.fields, index.each) for name, index in schema.indexes.items()}
+        self._elements = {
+            index.each: records.key_converter(index.each, of_elements=True) for index in self._indexes if index.each
+        }
+        self.sees_records = any(index.where or self.is_computed(index) for index in self._indexes)
+        """Whether an index runs code of the program on a record."""
+        self._key_fields = schema.key_fields
         self._plain_keys = self._kinds_of_plain_keys()
         self._shards = [encode((FIRST_SHARD + shard,)) for shard in range(schema.shards)]
         self._shard_bytes = len(self._shard(b""))
@@ -117,22 +129,36 @@ class Layout:
         is_plain = len(self.schema.key) == 1 and not part.is_descending
         return frozenset({int}) if is_plain and self._records.fields[part.field].classes == (int,) else frozenset()
 
+    def is_computed(self, index: IndexSchema) -> bool:
+        """Tell whether an index contains a property."""
+        return not self._records.fields.keys() >= set(index.fields)
+
     # --- rows ---------------------------------------------------------------------------------------------------------
 
-    def key_from(self, key: Any) -> tuple[Any, ...]:
-        """Check a key that a caller passed: one value, or a tuple if the key has several parts."""
-        parts = self.schema.key
-        values = key if isinstance(key, tuple) and len(parts) > 1 else (key,)
-        if len(values) != len(parts):
+    def given_parts(self, key: Any) -> tuple[Any, ...]:
+        """Return the values of a key that a caller passed: one value, or a tuple if the key has several parts."""
+        count = len(self.schema.key)
+        values = key if isinstance(key, tuple) and count > 1 else (key,)
+        if len(values) != count:
             fields = ", ".join(self.schema.key_fields)
-            raise self._records.error(f"has a key of {len(parts)} parts ({fields}): {shown(key)} does not fit")
-        return tuple(self._records.asked_part(part.field, value) for part, value in zip(parts, values, strict=True))
+            raise self._records.error(f"has a key of {count} parts ({fields}): {shown(key)} does not fit")
+        return values
+
+    def key_from(self, key: Any) -> tuple[Any, ...]:
+        """Check a key that a caller passed, and return its values with their declared types."""
+        return tuple(map(self._records.asked_part, self._key_fields, self.given_parts(key)))
 
     def encoded(self, key: Any) -> bytes:
         """Encode a key that a caller passed. Raises RowError."""
         if type(key) in self._plain_keys:
             return encode_int(key)
+        if type(key) is EncodedKey:
+            return bytes(key)
         return self.encoded_key(self.key_from(key))
+
+    def is_former_key(self, stored: tuple[Any, ...], proper: tuple[Any, ...]) -> bool:
+        """Tell whether a row is stored under its `proper` key with numbers of other classes; see `former_keys`."""
+        return self.encoded_key(stored) != self.encoded_key(proper) and stored == self._plain(decode(encode(proper)))
 
     def encoded_key(self, key: Sequence[Any]) -> bytes:
         """Encode the key values of a row, without the head. Raises RowError."""
@@ -257,7 +283,7 @@ class Layout:
         """Return the entries of a record in all or some indexes. Raises RowError for values that do not fit."""
         found = []
         for index in self._indexes if names is None else map(self.schema.indexes.__getitem__, names):
-            if index.where is not None and not self._is_wanted(index, record):
+            if index.where is not None and not self.is_wanted(index, record):
                 continue
             for values in self._values(index, record):
                 found.append(self._entry(index, record, values, encoded_key, key))  # noqa: PERF401 (quicker)
@@ -268,9 +294,16 @@ class Layout:
         index = self._bare[name]
         return [self._entry(index, record, values, encoded_key, key).key for values in self._values(index, record)]
 
-    def _is_wanted(self, index: IndexSchema, record: Any) -> bool:
+    def present_keys(self, index: IndexSchema, record: Any, encoded_key: bytes, key: tuple[Any, ...]) -> list[bytes]:
+        """Like `entry_keys`, but a record outside a partial index has none."""
+        if not self.is_wanted(index, record):
+            return []
+        return self.entry_keys(index.name, record, encoded_key, key)
+
+    def is_wanted(self, index: IndexSchema, record: Any) -> bool:
         """Evaluate `where` of a partial index. In a table with groups, it sees only the fields that are in no group."""
-        assert index.where is not None
+        if index.where is None:
+            return True
         if self.schema.groups:
             fields = {name: self._records.get(record, name) for name in self.schema.main_fields}
             record = types.SimpleNamespace(**fields)
@@ -299,7 +332,8 @@ class Layout:
                 f"is indexed by its elements, so it must be a list of hashable values, not {shown(values[at])}",
                 index.each,
             ) from None
-        return [(*values[:at], element, *values[at + 1 :]) for element in elements]
+        convert = self._elements[index.each]
+        return [(*values[:at], convert(element), *values[at + 1 :]) for element in elements]
 
     def _entry(
         self, index: IndexSchema, record: Any, values: tuple[Any, ...], encoded_key: bytes, key: tuple[Any, ...]

@@ -187,6 +187,10 @@ class StoredRows(Generic[R]):
         self, read: Read, layout: Layout, rows: Sequence[StoredRow], names: Sequence[str] | None = None
     ) -> list[Held]:
         """Return the entries of rows in some or all indexes of a layout. Groups are read only if needed."""
+        # The code of a class may change an indexed field, and only runs on the whole record.
+        if self._schema.groups and self._records.runs_code and any(row.record is None for row in rows):
+            rows = await self.whole(read, rows)
+            return [self.entries_of(layout, row, names, is_whole=True) for row in rows]
         found = [self.entries_of(layout, row, names) for row in rows]
         if self._schema.groups:
             again = [at for at, one in enumerate(found) if one.unknown]

@@ -16,6 +16,7 @@ from __future__ import annotations
 import dataclasses
 import datetime
 import re
+import warnings
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from enum import Enum
 from typing import Any, Final, NamedTuple
@@ -38,6 +39,7 @@ __all__ = [
     "check_name",
     "index_list",
     "table_schema",
+    "warn_of_tuple",
 ]
 
 FieldSpec = str | Desc
@@ -211,6 +213,17 @@ def check_name(name: object) -> None:
 def index_list(specs: Iterable[Any]) -> list[Any]:
     """Return a list of indexes. A single index need not be in a list."""
     return [specs] if isinstance(specs, (str, Desc, Index)) else list(specs)
+
+
+def warn_of_tuple(table: str, option: str, specs: object) -> None:
+    """Warn if a list of indexes is a tuple of fields, which looks like one index over them."""
+    if not isinstance(specs, tuple) or len(specs) < 2 or not all(isinstance(one, (str, Desc)) for one in specs):
+        return
+    warnings.warn(
+        f"table {table!r}: {option}={specs!r} declares {len(specs)} indexes, one for each field. Write "
+        f"{option}={list(specs)!r} for that, or {option}={[specs]!r} for one index over these fields",
+        stacklevel=3,
+    )
 
 
 class _Checker:

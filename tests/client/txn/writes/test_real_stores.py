@@ -305,7 +305,7 @@ def test_two_threads_on_one_transaction_are_refused(place: Place) -> None:
     thread = threading.Thread(target=wait)
     thread.start()
     # This waits until the thread has started.
-    while txn._core._life._token:
+    while txn._core._life.token:
         pass
     for operation in (lambda: txn.get(b"b"), lambda: txn.put(b"b", b"1"), txn.commit, txn.rollback):
         with pytest.raises(InvalidArgument, match="still running"):

@@ -80,24 +80,18 @@ def test_operations_need_an_open_transaction(store: Store, operation: str, how: 
 
 @pytest.mark.parametrize("operation", OPERATIONS)
 @pytest.mark.parametrize("options", [{}, {"pessimistic": True}], ids=str)
-def test_two_tasks_at_once_are_refused(store: Store, operation: str, options: dict[str, Any]) -> None:
+def test_a_second_task_waits_for_the_first(store: Store, operation: str, options: dict[str, Any]) -> None:
     node = store.node()
 
     async def run() -> None:
         txn = await node.begin(**options)
+        await txn.put(b"z", b"1")
         task = node.rt.spawn(txn.get(b"other"), name="first")
         await node.rt.sleep(0.0002)
         assert not task.done()
-        with pytest.raises(InvalidArgument, match="still running"):
-            await OPERATIONS[operation](txn)
-        with pytest.raises(InvalidArgument, match="still running"):
-            await txn.rollback()
-        await node.rt.sleep(0.01)
+        await OPERATIONS[operation](txn)
         assert task.done()
-        # The transaction is usable after the first call has ended.
-        await txn.put(b"a", b"1")
-        await txn.commit()
-        assert await node.read(b"a") == [b"1"]
+        await txn.rollback()
 
     store.run(run(), node)
 

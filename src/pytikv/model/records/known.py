@@ -1,0 +1,215 @@
+"""The short list of classes whose fields may be decoded one by one. No I/O.
+
+A class is on the list if its record has exactly the stored values: it is of a kind that is known here, each of its
+types is known, and each default is a plain value. All of this holds for nested records too. The tables below name what
+is known. Any other construct counts as code that may change a value, so such records are always read whole.
+"""
+
+from __future__ import annotations
+
+import collections.abc
+import enum
+import inspect
+import ipaddress
+import pathlib
+import typing
+import zoneinfo
+from collections.abc import Iterable, Iterator
+from typing import Any, Final
+
+from pytikv.model.records.fields import ClassView, kind_of, view_of
+from pytikv.model.records.hints import class_of, is_pydantic_dataclass, is_record, member_hints, reachable
+from pytikv.model.records.pydantic_schemas import nodes_of
+from pytikv.model.records.scalars import BY_CLASS
+
+__all__ = ["has_plain_defaults", "runs_code"]
+
+
+def _names(text: str) -> frozenset[str]:
+    return frozenset(text.split())
+
+
+_SCALARS: Final = frozenset(BY_CLASS).union(
+    (type(None), bytearray, pathlib.Path, pathlib.PurePath, pathlib.PurePosixPath, zoneinfo.ZoneInfo),
+    (ipaddress.IPv4Address, ipaddress.IPv6Address, ipaddress.IPv4Network, ipaddress.IPv6Network),
+)
+_CONTAINERS: Final = frozenset((list, tuple, set, frozenset, dict)).union(
+    (collections.abc.Sequence, collections.abc.Set, collections.abc.Mapping)
+)
+_METACLASSES: Final = _names("type ABCMeta StructMeta ModelMetaclass SQLModelMetaclass")
+_LIBRARIES: Final = _names("builtins abc typing msgspec pydantic")
+"""The packages whose base classes change no value."""
+_METHODS: Final = _names(
+    "__init__ __repr__ __str__ __format__ __eq__ __ne__ __hash__ __lt__ __le__ __gt__ __ge__ __bool__ __len__ "
+    "__iter__ __contains__ __getitem__ __copy__ __deepcopy__ __replace__ __getstate__ __setstate__ __delattr__ "
+    "__init_subclass__ __class_getitem__ __annotate__ __annotate_func__ __signature__"
+)
+"""The special methods that a read does not call."""
+
+_COMMON_KEYS: Final = _names(
+    "type ref metadata serialization strict ge gt le lt multiple_of min_length max_length pattern regex_engine"
+)
+_NODES: Final = {
+    **dict.fromkeys(_names("any none bool int str bytes date"), _names("")),
+    **dict.fromkeys(_names("list tuple set frozenset"), _names("items_schema variadic_item_index")),
+    **dict.fromkeys(_names("datetime time timedelta"), _names("microseconds_precision tz_constraint")),
+    "float": _names("allow_inf_nan"),
+    "decimal": _names("allow_inf_nan max_digits decimal_places"),
+    "uuid": _names("version"),
+    "enum": _names("cls members sub_type missing"),
+    "literal": _names("expected"),
+    "dict": _names("keys_schema values_schema"),
+    "nullable": _names("schema"),
+    "union": _names("choices"),
+    "default": _names("schema default default_factory default_factory_takes_data"),
+    "definitions": _names("schema definitions"),
+    "definition-ref": _names("schema_ref"),
+    "model": _names("cls schema config generic_origin frozen extra_behavior"),
+    "model-fields": _names("fields model_name computed_fields extra_behavior"),
+    "model-field": _names("schema validation_alias serialization_alias serialization_exclude frozen"),
+}
+"""The nodes of pydantic's core schema that only check a value, each with the further members that it may have."""
+_CONFIG: Final = _names(
+    "title frozen extra strict populate_by_name validate_by_name validate_by_alias alias_generator serialize_by_alias "
+    "from_attributes validate_assignment json_schema_extra"
+)
+"""The settings of a pydantic model that do not change how its values are read."""
+
+
+def runs_code(view: ClassView) -> bool:
+    """Tell whether a record may have other values than its row stores, as far as the list can tell."""
+    if view.kind == "protobuf":
+        return False
+    return not all(map(_is_known, reachable(view.cls))) or not all(map(_has_known_hints, _records_in(view)))
+
+
+def has_plain_defaults(view: ClassView) -> bool:
+    """Tell whether each default is a constant of known types, so that every read of an old row gives the same value."""
+    for record in _records_in(view):
+        for field in record.fields:
+            if field.default is not None and not (field.constant and _is_plain(field.constant[0])):
+                return False
+    return True
+
+
+def _records_in(view: ClassView) -> Iterator[ClassView]:
+    for arm in reachable(view.cls):
+        # A class with hints that cannot be resolved is decoded by pydantic, or not at all.
+        try:
+            found = view_of(arm)
+        except (NameError, TypeError):
+            continue
+        if found is not None:
+            yield found
+
+
+def _is_plain(value: Any) -> bool:
+    if type(value) in (list, tuple, set, frozenset):
+        return all(map(_is_plain, value))
+    if type(value) is dict:
+        return all(map(_is_plain, value.items()))
+    return type(value) in _SCALARS or isinstance(value, enum.Enum) or _is_unset(type(value))
+
+
+def _is_unset(cls: type) -> bool:
+    return (cls.__module__, cls.__name__) == ("msgspec", "UnsetType")
+
+
+# --- types ------------------------------------------------------------------------------------------------------------
+
+
+def _is_known(arm: Any) -> bool:
+    """Tell whether one alternative of a type is on the list. The types within it are judged on their own."""
+    if arm is Any or typing.get_origin(arm) is typing.Literal:
+        return True
+    cls = class_of(arm)
+    if cls is None:
+        # This is a type variable without a value, a name that was not resolved, or a new construct of Python.
+        return False
+    if cls in _SCALARS or cls in _CONTAINERS or _is_unset(cls):
+        return True
+    if issubclass(cls, enum.Enum):
+        return _is_plain_enum(cls)
+    if cls.__module__ == "pydantic.types" and cls.__name__ in ("AwareDatetime", "NaiveDatetime"):
+        return True
+    if kind_of(cls) == "named tuple":
+        return True
+    return is_record(cls) and _is_known_record(cls)
+
+
+def _is_plain_enum(cls: type) -> bool:
+    # `_missing_` can turn any stored value into a member with another value.
+    return all("_missing_" not in vars(base) or base.__module__ == "enum" for base in cls.__mro__)
+
+
+def _has_known_hints(view: ClassView) -> bool:
+    """Tell whether all annotations in the hints of a record only check or describe a value."""
+    if view.kind == "pydantic":
+        # Its core schema shows what the annotations do.
+        return True
+    return all(_is_known_note(note) for hint in member_hints(view.cls).values() for note in _notes(hint))
+
+
+def _notes(hint: Any) -> Iterator[Any]:
+    origin = typing.get_origin(hint)
+    if origin is typing.Annotated:
+        yield from hint.__metadata__
+        yield from _notes(hint.__origin__)
+    elif origin is not typing.Literal:
+        for part in typing.get_args(hint):
+            yield from _notes(part)
+
+
+def _is_known_note(note: Any) -> bool:
+    return type(note) is str or (type(note).__module__, type(note).__name__) == ("msgspec", "Meta")
+
+
+# --- records ----------------------------------------------------------------------------------------------------------
+
+
+def _is_known_record(cls: Any) -> bool:
+    if type(cls).__name__ not in _METACLASSES or is_pydantic_dataclass(cls):
+        return False
+    own = [base for base in cls.__mro__ if base.__module__.partition(".")[0] not in _LIBRARIES]
+    if not all(map(_has_known_methods, own)):
+        return False
+    if kind_of(cls) == "pydantic":
+        return _is_known_model(cls, own)
+    return not any(_is_descriptor(cls, name) for name in member_hints(cls))
+
+
+def _has_known_methods(cls: type) -> bool:
+    allowed = _METHODS
+    parameters = vars(cls).get("__dataclass_params__")
+    if parameters is not None and parameters.frozen:
+        allowed |= {"__setattr__"}
+    for name, member in vars(cls).items():
+        if name.startswith("__") and name.endswith("__") and name not in allowed and inspect.isroutine(member):
+            return False
+    # msgspec calls a `__post_init__` of any kind.
+    return "__post_init__" not in vars(cls)
+
+
+def _is_descriptor(cls: type, name: str) -> bool:
+    found = inspect.getattr_static(cls, name, None)
+    return hasattr(type(found), "__get__") and not inspect.ismemberdescriptor(found)
+
+
+def _is_known_model(cls: Any, own_classes: Iterable[type]) -> bool:
+    if not cls.__pydantic_complete__ or not _CONFIG.issuperset(cls.model_config):
+        return False
+    if any("model_validate" in vars(one) for one in own_classes):
+        return False
+    return all(map(_is_known_node, nodes_of(cls.__pydantic_core_schema__)))
+
+
+def _is_known_node(node: dict[str, Any]) -> bool:
+    allowed = _NODES.get(node["type"])
+    if allowed is None:
+        return False
+    # A serializer decides what is stored, unless it is only for JSON.
+    if "serialization" in node and not node["serialization"].get("when_used", "").startswith("json"):
+        return False
+    if node.get("default_factory_takes_data"):
+        return False
+    return all(key in allowed or key in _COMMON_KEYS or value in (None, False) for key, value in node.items())

@@ -1,0 +1,292 @@
+"""Convert a value to the type of its field. No I/O.
+
+`ValueType.typed` is the one conversion. Keys, index entries, conditions and the changes of an update all use it, so a
+value is searched in the form in which it was stored.
+"""
+
+from __future__ import annotations
+
+import collections.abc
+import contextlib
+import datetime
+import decimal
+import enum
+import functools
+import typing
+from collections.abc import Iterable
+from typing import Any, Final
+
+from pytikv.model.errors import RowError, shown
+from pytikv.model.records.fields import classes_of
+from pytikv.model.records.hints import arms, class_of, is_record, member_hints
+
+__all__ = ["NUMBERS", "Subject", "ValueType", "comparable", "fits", "names_of"]
+
+NUMBERS: Final = (bool, int, float, decimal.Decimal)
+"""Python compares values of these classes with each other, whereas keys keep them apart."""
+_PLAIN: Final = frozenset({type(None), bool, int, float, str, bytes})
+_NONE: Final = type(None)
+_MAX_DIGITS: Final = 4000
+"""A Decimal with more digits before its point could take minutes to become an int."""
+
+
+class Subject(typing.NamedTuple):
+    """A field of a table."""
+
+    table: str
+    cls: type
+    field: str
+
+    def error(self, text: str) -> RowError:
+        """Return an error about this field."""
+        return RowError(f"field {self.field!r} of table {self.table!r} {text}", table=self.table, field=self.field)
+
+
+def fits(value: Any, classes: tuple[type, ...]) -> bool:
+    """Like isinstance, but bool is not an int and datetime is not a date: codecs and keys distinguish them."""
+    if not isinstance(value, classes):
+        return False
+    if isinstance(value, bool):
+        return bool in classes or int not in classes
+    if isinstance(value, datetime.datetime):
+        return datetime.datetime in classes or datetime.date not in classes
+    return True
+
+
+def names_of(classes: Iterable[type]) -> str:
+    """Return the names of classes, for messages."""
+    return " or ".join(dict.fromkeys(one.__name__.replace("NoneType", "None") for one in classes))
+
+
+def comparable(value: object) -> object:
+    """Return the form in which a value is compared: an enum's value, and a time in UTC. Keys have this form too."""
+    if type(value) in _PLAIN:
+        return value
+    if isinstance(value, enum.Enum):
+        return value.value
+    # In the hour when clocks are turned back, Python finds a time unequal to all times of other zones.
+    if isinstance(value, datetime.datetime) and value.utcoffset() is not None:
+        with contextlib.suppress(OverflowError):
+            return value.astimezone(datetime.UTC)
+    return value
+
+
+class ValueType:
+    """The type of a field, or of its elements. Immutable.
+
+    Attributes:
+        classes: The possible classes of its values, or None if unknown.
+        exact: The classes whose values go into keys as they are.
+        choices: The values of a `Literal`, or None.
+        is_enumerated: Whether it contains an enum or a `Literal`.
+        key_classes: The classes that its values have in keys, without None. None if unknown.
+        is_rounded: Whether its ints become floats in keys, so that different values can have one key.
+        is_loose: Whether keys may not sort and compare like its values, because these have several classes.
+    """
+
+    def __init__(
+        self, subject: Subject, hint: object, classes: tuple[type, ...] | None, *, needs_zone: bool = False
+    ) -> None:
+        self.subject = subject
+        self.classes = classes
+        self._arms = arms(hint)
+        self._needs_zone = needs_zone
+        self._enums = [one for one in classes or () if issubclass(one, enum.Enum)]
+        self._is_float = classes is not None and float in classes
+        self._keeps_ints = False
+        self.exact = _exact_classes(classes or ())
+        self.choices = _choices(self._arms)
+        self.is_enumerated = bool(self._enums) or any(typing.get_origin(arm) is typing.Literal for arm in self._arms)
+        self.is_rounded = self._is_float and int in self._arms
+        self.key_classes = _key_classes(classes)
+        self.is_loose = self.key_classes is None or len(self.key_classes) > 1 or self.is_rounded
+
+    @property
+    def allows_none(self) -> bool:
+        """Whether a value may be None."""
+        return self.classes is None or _NONE in self.classes
+
+    def may_be(self, *classes: type) -> bool:
+        """Tell whether a value may be an instance of one of some classes."""
+        return self.classes is None or any(issubclass(one, classes) for one in self.classes)
+
+    def has_member(self, name: str) -> bool:
+        """Tell whether a value may be a record with a field of this name."""
+        return any(name in member_hints(arm) for arm in self._arms)
+
+    def element(self, *, is_computed: bool) -> ValueType:
+        """Return the type of the elements of a collection. `is_computed`: a property returns it."""
+        hints = [hint for arm in self._arms if arm is not _NONE for hint in _element_hints(arm)]
+        hint = typing.Union[tuple(hints or [object])]  # type: ignore[misc]  # noqa: UP007 (`|` refuses some hints)
+        found = ValueType(self.subject, hint, classes_of(hint), needs_zone=self._needs_zone)
+        # The stored entries of a list of floats may hold ints, so both classes are searched and ints stay as they are.
+        if found.key_classes is not None and found._is_float and (is_computed or found.is_rounded):
+            found.key_classes |= {int}
+            found.is_loose = found._keeps_ints = True
+        found.is_rounded = False
+        return found
+
+    # --- the conversion -----------------------------------------------------------------------------------------------
+
+    def typed(self, value: object, *, is_held: bool = False) -> object:
+        """Return the value of this type that a value stands for. Raises RowError if there is none.
+
+        `is_held`: the value comes from a record, so any number is converted that Python finds equal. A caller's 0.1
+        is refused for a Decimal, because it would not equal `Decimal("0.1")`.
+        """
+        classes = self.classes
+        if type(value) in self.exact or value is None:
+            return value
+        # A plain tuple equals the named tuple with the same members.
+        if classes is not None and not fits(value, classes) and not (type(value) is tuple and self.may_be(tuple)):
+            value = self._of_other_class(value, classes, is_held=is_held)
+        if isinstance(value, tuple):
+            return self._tuple(value, is_held=is_held)
+        if type(value) is int and self._is_float and not self.is_rounded and not (is_held and self._keeps_ints):
+            return self._float(value)
+        return value
+
+    def in_keys(self, value: object, *, is_held: bool = False) -> object:
+        """Like `typed`, for a value that goes into a key or an index entry."""
+        value = self.typed(value, is_held=is_held)
+        if self.is_rounded and type(value) is int:
+            return self._float(value)
+        return value
+
+    def convert(self, value: object) -> object:
+        """Like `typed`, for the value of a condition, which is also made `comparable`."""
+        value = self.typed(value)
+        if type(value) in _PLAIN:
+            return value
+        if isinstance(value, datetime.datetime) and self._needs_zone and value.utcoffset() is None:
+            raise self.subject.error(
+                f"contains times with a zone, but {shown(value)} has no time zone: add one, as in datetime.now(UTC) or "
+                "2026-01-31T12:00:00Z"
+            )
+        if isinstance(value, tuple):
+            # A named tuple has another repr, which would change the identity of a cursor.
+            return tuple(value)
+        return comparable(value)
+
+    def _of_other_class(self, value: object, classes: tuple[type, ...], *, is_held: bool) -> object:
+        """Convert a value that stands for exactly one value of the type."""
+        if type(value) is int and decimal.Decimal in classes:
+            return decimal.Decimal(value)
+        if type(value) is float and int in classes and not self._is_float and value.is_integer():
+            return int(value)
+        if is_held and (equal := _equal_value(value, classes)) is not None:
+            return equal
+        for cls in classes:
+            if cls in self._enums:
+                if type(value) is not bool:
+                    with contextlib.suppress(ValueError, TypeError):
+                        return cls(value)
+            elif type(value) is str and issubclass(cls, str):
+                # Keys store a subclass of str as its text.
+                return value
+        for arm in self._arms:
+            if type(value) is str and _is_text_of_pydantic(arm):
+                with contextlib.suppress(ValueError):
+                    return _parsed_by_pydantic(arm, value)
+        raise self._misfit(value, classes)
+
+    def _misfit(self, value: object, classes: tuple[type, ...]) -> RowError:
+        text = f"contains {names_of(classes)}, so it cannot be {shown(value)}"
+        if members := [repr(member.value) for cls in self._enums for member in cls]:
+            text += f"; the values are {', '.join(members[:10])}"
+        return self.subject.error(text)
+
+    def _float(self, value: int) -> float:
+        try:
+            return float(value)
+        except OverflowError:
+            raise self.subject.error(f"is a float, and {shown(value)} is too large for it") from None
+
+    def _tuple(self, value: tuple[object, ...], *, is_held: bool) -> tuple[object, ...]:
+        """Convert the members of a tuple to their declared classes."""
+        kinds, is_repeated = self._members
+        if is_repeated:
+            kinds = kinds * len(value)
+        members = [kind.typed(member, is_held=is_held) for kind, member in zip(kinds, value, strict=False)]
+        make = getattr(value, "_make", tuple)
+        return make([*members, *value[len(members) :]])
+
+    @functools.cached_property
+    def _members(self) -> tuple[list[ValueType], bool]:
+        """The types of the members of its tuple, and whether one type stands for any number of members."""
+        declared = [arm for arm in self._arms if issubclass(class_of(arm) or object, tuple)]
+        if len(declared) != 1:
+            return [], False
+        hints = tuple(member_hints(declared[0]).values()) or typing.get_args(declared[0])
+        kinds = [ValueType(self.subject, hint, classes_of(hint)) for hint in hints if hint is not ...]
+        return kinds, len(kinds) < len(hints)
+
+
+def _equal_value(value: Any, classes: tuple[type, ...]) -> object:
+    """Return the value of one of some classes that conditions find equal to a value, or None."""
+    if isinstance(value, enum.Enum) and fits(value.value, classes):
+        return value.value
+    if not isinstance(value, NUMBERS):
+        # The numbers of NumPy are no instances of Python's classes.
+        value = getattr(value, "item", lambda: None)()
+    if isinstance(value, decimal.Decimal) and value.adjusted() > _MAX_DIGITS:
+        return None
+    for cls in (float, int, decimal.Decimal, bool):
+        if cls in classes and isinstance(value, NUMBERS):
+            with contextlib.suppress(ArithmeticError, ValueError):
+                if cls(value) == value:
+                    return cls(value)
+    return None
+
+
+def _is_text_of_pydantic(arm: Any) -> bool:
+    """Tell whether this is a type of pydantic that is written as a text, such as a URL or an address."""
+    cls = class_of(arm)
+    return cls is not None and cls.__module__ == "pydantic.networks" and not is_record(cls)
+
+
+def _parsed_by_pydantic(arm: Any, text: str) -> object:
+    import pydantic
+
+    return pydantic.TypeAdapter(arm).validate_python(text)
+
+
+def _exact_classes(classes: Iterable[type]) -> frozenset[type]:
+    exact = {cls for cls in classes if not issubclass(cls, tuple)}
+    if float in exact:
+        exact.discard(int)
+    return frozenset(exact)
+
+
+def _choices(alternatives: Iterable[object]) -> tuple[object, ...] | None:
+    found = [arm for arm in alternatives if arm is not _NONE]
+    if not found or any(typing.get_origin(arm) is not typing.Literal for arm in found):
+        return None
+    return tuple(comparable(value) for arm in found for value in typing.get_args(arm))
+
+
+def _key_classes(classes: tuple[type, ...] | None) -> frozenset[type] | None:
+    if classes is None:
+        return None
+    found: set[type] = set()
+    for cls in classes:
+        if issubclass(cls, enum.Enum):
+            found.update(type(member.value) for member in cls)
+        else:
+            found.add(cls)
+    found.discard(_NONE)
+    # The ints of a float field are stored as floats.
+    if float in classes:
+        found.discard(int)
+    return frozenset(found)
+
+
+def _element_hints(arm: object) -> tuple[object, ...]:
+    """Return the types of what `in` finds in a collection. `object` stands for an unknown one."""
+    cls = class_of(arm)
+    given = tuple(one for one in typing.get_args(arm) if one is not ...)
+    if cls is None or not given or not issubclass(cls, collections.abc.Collection):
+        return (object,)
+    if issubclass(cls, collections.abc.Mapping):
+        return given[:1]
+    return given

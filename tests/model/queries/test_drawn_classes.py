@@ -1,0 +1,161 @@
+"""For classes from a grammar, every call finds the rows that Python finds among the records of `get`.
+
+Each class has a table without indexes and one with drawn indexes. Both get the same writes.
+"""
+
+import enum
+import operator
+import random
+
+import pytest
+
+from pytikv.model import Desc, Index, Table
+from tests.model.queries.class_grammar import draw_class
+
+IDS = range(8)
+COMPARISONS = [operator.eq, operator.ne, operator.lt, operator.le, operator.gt, operator.ge]
+
+
+def value_of(record, name):
+    if hasattr(record, "HasField") and not record.HasField(name):
+        return None
+    return getattr(record, name)
+
+
+def plain(value):
+    return value.value if isinstance(value, enum.Enum) else value
+
+
+def is_even(record):
+    return record.id % 2 == 0 or value_of(record, "f1") is None
+
+
+class Scene:
+    def __init__(self, db, rng, drawn, new_prefix):
+        self.db, self.rng, self.drawn = db, rng, drawn
+        indexes = [Index(rng.choice([name, Desc(name)])) for name in drawn.indexable if rng.random() < 0.8]
+        indexes += [Index(name, each=name) for name in drawn.lists]
+        indexes.append(Index(*rng.sample(drawn.indexable, 2), covering=[rng.choice(list(drawn.values))], name="pair"))
+        indexes.append(Index("id", where=is_even, name="partial"))
+        options = {"key": "id", "shards": rng.choice([0, 0, 3])}
+        if not hasattr(drawn.cls, "DESCRIPTOR"):
+            options["codec"] = rng.choice(["json", "msgpack"])
+        prefixes = new_prefix(), new_prefix()
+        self.earlier = [Table("row", drawn.earlier, prefix=prefix, **options) for prefix in prefixes]
+        self.bare = Table("row", drawn.cls, prefix=prefixes[0], **options)
+        self.indexed = Table("row", drawn.cls, prefix=prefixes[1], index=indexes, **options)
+        self.tables = self.bare, self.indexed
+
+    def values(self, names):
+        return {name: self.rng.choice(self.drawn.values[name]) for name in names}
+
+    def fill(self):
+        """Store rows by the release before, which has no defaults, hooks or indexes. Then build the indexes."""
+        names = [name for name in self.drawn.values if name not in self.drawn.defaults]
+        rows = [self.drawn.earlier(id=id, **self.values(names)) for id in IDS[:4]]
+        for table in self.earlier:
+            table.put_many(self.db, rows)
+        for name in self.indexed.schema.indexes:
+            self.indexed.build_index(self.db, name)
+
+    def write(self, txn, id):
+        choice = self.rng.random()
+        record = self.drawn.cls(id=id, **self.values(self.drawn.values))
+        changes = self.values([self.rng.choice(list(self.drawn.values))])
+        for table in self.tables:
+            if choice < 0.6:
+                assert table.put(txn, record) == table.get(txn, id)
+            elif choice < 0.9:
+                assert table.update(txn, id, **changes) in (None, table.get(txn, id))
+            else:
+                table.delete(txn, id)
+
+    def records(self, txn):
+        found = self.bare.get_many(txn, IDS)
+        assert self.indexed.get_many(txn, IDS) == found
+        return [record for record in found if record is not None]
+
+    def condition(self, records, name):
+        """Return a function that makes a condition from `c`, and the same test in Python."""
+        held = [one for record in records if (one := value_of(record, name)) not in (None, [])]
+        if not held:
+            return (lambda c: c[name] == None), (lambda record: value_of(record, name) is None)  # noqa: E711
+        value = self.rng.choice(held)
+        if name in self.drawn.lists:
+            element = self.rng.choice(value)
+            return (lambda c: c[name].contains(element)), (lambda record: element in (value_of(record, name) or ()))
+        compare = self.rng.choice(COMPARISONS)
+        operand = int(value) if isinstance(value, bool) else plain(value)
+
+        def test(record):
+            own = plain(value_of(record, name))
+            return (own is not None or compare in COMPARISONS[:2]) and compare(own, operand)
+
+        return (lambda c: compare(c[name], operand)), test
+
+    def compare(self, txn):
+        records = self.records(txn)
+        for name in self.drawn.indexable + self.drawn.lists:
+            make, test = self.condition(records, name)
+            wanted = list(filter(test, records))
+            fields = ["id", self.rng.choice(list(self.drawn.values))]
+            for table in self.tables:
+                condition = make(table.c)
+                assert sorted(table.query(txn, condition, scan=True), key=lambda row: row.id) == wanted, condition
+                assert table.count(txn, condition, scan=True) == len(wanted), condition
+                dicts = sorted(table.query(txn, condition, scan=True, fields=fields), key=lambda row: row["id"])
+                assert dicts == [{field: value_of(record, field) for field in fields} for record in wanted], condition
+        assert list(self.indexed.query(txn, index="partial")) == list(filter(is_even, records))
+        assert self.indexed.count(txn, index="partial") == sum(map(is_even, records))
+        for name in set(self.drawn.lists):
+            empty = [record.id for record in records if value_of(record, name) is None]
+            for table in self.tables:
+                assert [record.id for record in table.query(txn, scan=True, **{name: None})] == empty
+
+    def delete_some(self):
+        records = self.records(self.db)
+        make, test = self.condition(records, self.rng.choice(self.drawn.indexable + self.drawn.lists))
+        for table in self.tables:
+            table.delete_where(self.db, make(table.c), scan=True, batch=3)
+        assert self.records(self.db) == [record for record in records if not test(record)]
+
+    def play(self, is_pessimistic):
+        self.fill()
+        self.compare(self.db.snapshot())
+        with self.db.begin(pessimistic=is_pessimistic) as txn:
+            for id in self.rng.sample(IDS, 6):
+                # A pessimistic transaction takes over what another one has written since its start.
+                if is_pessimistic and self.rng.random() < 0.4:
+                    self.write(self.db, id)
+                self.write(txn, id)
+            self.compare(txn)
+        self.delete_some()
+        assert self.indexed.check(self.db).problems == []
+
+
+def play(db, seeds, is_pessimistic, new_prefix, monkeypatch):
+    # Nobody else uses the store, so a build need not wait for other programs.
+    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.05)
+    for seed in seeds:
+        rng = random.Random(seed)
+        drawn = draw_class(rng, monkeypatch)
+        try:
+            Scene(db, rng, drawn, new_prefix).play(is_pessimistic)
+        except Exception as error:
+            error.add_note(f"seed {seed}:\n{drawn.source}")
+            raise
+
+
+@pytest.mark.parametrize("is_pessimistic", [False, True])
+@pytest.mark.parametrize(
+    ("kind", "seeds"),
+    [
+        ("embedded", range(3)),
+        pytest.param("embedded", range(100, 150), marks=[pytest.mark.long, pytest.mark.own_server("takes minutes")]),
+        pytest.param("served v2", range(10, 16), marks=pytest.mark.long(on_tikv=True)),
+    ],
+    ids=["embedded", "many", "served"],
+)
+def test_an_index_never_changes_the_rows(new_place, new_prefix, monkeypatch, kind, seeds, is_pessimistic):
+    with new_place(kind).connect() as db:
+        play(db, [2 * seed + is_pessimistic for seed in seeds], is_pessimistic, new_prefix, monkeypatch)

@@ -1,0 +1,370 @@
+"""Calls that are easy to get wrong: unset keys, racing inserts, tuples, shared transactions and huge conditions."""
+
+import asyncio
+import dataclasses
+import functools
+import operator
+import pickle
+import sys
+import uuid
+
+import pytest
+
+import pytikv
+from pytikv.errors import DeadlineExceeded, InvalidArgument, KeyLocked, WriteConflict, WrongType
+from pytikv.model import Index, Not, QueryWarning, RowError, RowExists, Sequence, Table, UniqueViolation
+from pytikv.model.queries.conditions import MAX_DEPTH
+
+
+@dataclasses.dataclass
+class User:
+    id: int
+    email: str
+    deleted: bool = False
+    tags: list[str] | None = None
+    token: uuid.UUID | None = None
+
+
+users = Table("user", User, key="id", unique=["email"])
+
+
+@pytest.fixture(params=["embedded", "served v2"])
+def place(request, new_place):
+    return new_place(request.param)
+
+
+# --- unset keys ---
+
+
+@dataclasses.dataclass
+class Order:
+    customer: int
+    total: int
+    id: int | None = None
+    parent: int | None = None
+
+
+@pytest.mark.parametrize("key", [("customer", "id"), ("id", "customer"), ("customer", "parent")])
+def test_a_record_with_an_unset_key_replaces_no_row(db, key):
+    orders = Table("order", Order, key=key)
+    refused = functools.partial(pytest.raises, RowError, match="still has its default None")
+    with refused():
+        orders.put_many(db, [Order(1, 30), Order(1, 40)])
+    orders.put(db, Order(1, 30))
+    with refused():
+        orders.put(db, Order(1, 40))
+    with refused(), db.batch() as batch:
+        batch.put(orders, Order(1, 40))
+    assert list(orders.query(db)) == [Order(1, 30)]
+    assert orders.update(db, orders.rows.layout.key_of(Order(1, 0)), total=50) == Order(1, 50)
+
+
+def test_none_in_a_leading_field_of_the_key_is_a_value(db):
+    orders = Table("order", Order, key=("parent", "customer"))
+    orders.put(db, Order(1, 30))
+    assert orders.put(db, Order(1, 40)) == orders.get(db, (None, 1))
+
+
+@pytest.mark.parametrize("default", [0, -1, 2])
+def test_ids_fill_any_constant_default(db, default):
+    note = dataclasses.make_dataclass("Note", [("text", str), ("id", int, default)])
+    notes = Table("note", note, key="id", ids=Sequence("note"))
+    stored = [notes.put(db, note("a")), *notes.insert_many(db, [note("b"), note("c")])]
+    with db.batch() as batch:
+        batch.put(notes, note("d"))
+    notes.put_many(db, stored)
+    assert [row.text for row in notes.query(db)] == list("abcd")
+    assert notes.get(db, default) is None
+
+
+# --- get or insert ---
+
+
+@pytest.mark.parametrize("other", [User(1, "other"), User(2, "ada")], ids=["key", "unique value"])
+def test_run_starts_again_after_a_row_that_is_newer_than_its_snapshot(place, other):
+    def get_or_insert(txn):
+        found = users.get(txn, 1) or users.by(txn, email="ada")
+        if found is None:
+            users.put(db, other)
+        return found or users.insert(txn, User(1, "ada"))
+
+    with place.connect() as db:
+        assert db.run(get_or_insert, pessimistic=True) == other
+
+
+def insert_twice(txn):
+    users.insert(txn, User(2, "bob"))
+    users.insert(txn, User(3, "bob"))
+
+
+@pytest.mark.parametrize(
+    "work",
+    [
+        lambda txn: users.insert(txn, User(1, "bob")),
+        lambda txn: users.insert(txn, User(2, "ada")),
+        lambda txn: users.insert_many(txn, [User(2, "bob"), User(3, "bob")]),
+        lambda txn: users.insert_many(txn, [User(2, "bob"), User(2, "eve")]),
+        insert_twice,
+    ],
+)
+def test_run_does_not_start_again_after_a_row_that_it_could_see(db, work):
+    users.put(db, User(1, "ada"))
+    attempts = []
+
+    def attempt(txn):
+        attempts.append(txn)
+        users.update(db, 1, tags=[str(len(attempts))])
+        work(txn)
+
+    with pytest.raises((RowExists, UniqueViolation)) as caught:
+        db.run(attempt, pessimistic=True)
+    assert len(attempts) == 1
+    assert not caught.value.retryable
+
+
+def test_by_for_update_reads_the_newest_row_and_locks_a_free_value(place):
+    with place.connect() as db, db.begin(pessimistic=True) as txn:
+        ada = users.put(db, User(1, "ada"))
+        assert users.by(txn, email="ada") is None
+        assert users.by_for_update(txn, email="ada") == users.by_for_update(txn, id=1) == ada
+        assert users.by_for_update(txn, email="bob") is None
+        free = users.rows.layout.unique_key(users.schema.indexes["email"], ["bob"])
+        for key in (free, users.rows.layout.row_key(users.rows.layout.encoded(1))):
+            with db.begin(pessimistic=True) as other, pytest.raises(KeyLocked):
+                other.lock_keys([key], wait=0)
+        with pytest.raises(WrongType, match="needs a transaction"):
+            users.by_for_update(db, email="ada")
+
+
+def test_by_for_update_makes_an_optimistic_transaction_conflict(db):
+    txn = db.begin()
+    assert users.by_for_update(txn, email="ada") is None
+    users.put(txn, User(2, "bob"))
+    users.put(db, User(1, "ada"))
+    with pytest.raises(WriteConflict):
+        txn.commit()
+
+
+@pytest.mark.parametrize("find", [users.by, users.by_for_update], ids=["by", "by_for_update"])
+def test_racing_requests_end_with_one_row(place, find):
+    async def request(txn, id):
+        return await find(txn, email="ada") or await users.insert(txn, User(id, "ada"))
+
+    async def main():
+        async with pytikv.AsyncTransactionClient.connect(place.url, **place.options) as db:
+            found = await asyncio.gather(*(db.run(request, id, pessimistic=True) for id in range(6)))
+            assert found == [await users.by(db, email="ada")] * 6
+
+    asyncio.run(main())
+
+
+# --- tasks that share a transaction ---
+
+
+@pytest.mark.parametrize("is_pessimistic", [False, True])
+def test_gathered_calls_run_one_after_another(place, is_pessimistic):
+    async def listed(rows):
+        return [row.id async for row in rows]
+
+    async def main():
+        async with pytikv.AsyncTransactionClient.connect(place.url, **place.options) as db:
+            txn = await db.begin(pessimistic=is_pessimistic)
+            results = await asyncio.gather(
+                txn.get(b"a"),
+                users.insert(txn, User(1, "ada")),
+                txn.put(b"a", b"1"),
+                users.insert(txn, User(2, "ada")),
+                users.update(txn, 1, deleted=True),
+                txn.get(b"a"),
+                users.count(txn),
+                users.insert(txn, User(3, "eve")),
+                txn.commit(),
+                return_exceptions=True,
+            )
+            assert isinstance(results.pop(3), UniqueViolation)
+            assert results == [None, User(1, "ada"), None, User(1, "ada", True), b"1", 1, User(3, "eve"), None]
+            async with db.begin(pessimistic=is_pessimistic) as txn:
+                loops = listed(users.query(txn)), listed(users.query(txn, index="email"))
+                assert await asyncio.gather(*loops, users.exists(txn, 2)) == [[1, 3], [1, 3], False]
+            assert (await users.check(db)).problems == []
+
+    asyncio.run(main())
+
+
+def test_a_waiting_call_can_be_cancelled_or_run_out_of_time(place):
+    async def impatient(call):
+        with pytikv.deadline(0.01):
+            await call
+
+    async def main():
+        async with pytikv.AsyncTransactionClient.connect(place.url, **place.options) as db:
+            await users.put(db, User(1, "ada"))
+            holder, txn = await db.begin(pessimistic=True), await db.begin(pessimistic=True)
+            await users.get_for_update(holder, 1)
+            first = asyncio.ensure_future(users.get_for_update(txn, 1))
+            cancelled, last = (asyncio.ensure_future(users.get(txn, 1)) for _ in range(2))
+            with pytest.raises(DeadlineExceeded, match="earlier calls"):
+                await asyncio.ensure_future(impatient(users.get(txn, 1)))
+            cancelled.cancel()
+            await holder.rollback()
+            assert await first == await last == User(1, "ada")
+            await txn.rollback()
+
+    asyncio.run(main())
+
+
+# --- an index never changes the rows ---
+
+
+@pytest.mark.parametrize("given", [None, [None], Not(None), (None, None)], ids=repr)
+def test_none_is_about_the_field_with_and_without_an_index_over_its_elements(db, given):
+    found = []
+    for name, index in (("bare", []), ("indexed", [Index("tags", each="tags")])):
+        table = Table(name, User, key="id", index=index)
+        table.put_many(db, [User(id, "", tags=tags) for id, tags in enumerate([None, [], ["a"]])])
+        found.append([user.id for user in table.query(db, tags=given, scan=True)])
+    assert found[0] == found[1] != []
+
+
+@pytest.mark.parametrize("fields", [None, ["id", "deleted"]])
+@pytest.mark.parametrize("is_pessimistic", [False, True])
+@pytest.mark.parametrize("index", [None, "email", "tags", "live"])
+def test_a_loop_gets_the_rows_of_its_beginning(db, index, is_pessimistic, fields):
+    indexes = ["email", Index("tags", each="tags"), Index("id", where=lambda user: not user.deleted, name="live")]
+    table = Table("user", User, key="id", index=indexes, groups={"more": ["token"]})
+    rows = table.put_many(db, [User(id, f"{id:03}", tags=["a", "b"]) for id in range(40)])
+    with db.begin(pessimistic=is_pessimistic) as txn:
+        rows[-3] = table.update(txn, 37, token=uuid.UUID(int=1))
+        met = []
+        for row in table.query(txn, index=index, fields=fields):
+            if not met:
+                table.delete_many(txn, [1, 37, 39])
+                table.update(txn, 38, deleted=True, email="", tags=[], token=uuid.UUID(int=2))
+            met.append(row)
+    assert met == (rows if fields is None else [{"id": id, "deleted": False} for id in range(40)])
+
+
+def test_a_partial_index_has_no_row_that_another_transaction_took_out(db):
+    live = Index("email", where=lambda user: not user.deleted, name="live")
+    table = Table("user", User, key="id", unique=[live])
+    table.put(db, User(1, "ada"))
+    with db.begin(pessimistic=True) as txn:
+        table.update(db, 1, deleted=True)
+        table.update(txn, 1, tags=[])
+        assert table.by(txn, email="ada") is table.by_for_update(txn, email="ada") is None
+        assert table.count(txn, index="live") == 0
+        assert list(table.query(txn, index="live")) == list(table.query(txn, index="live", fields=["id"])) == []
+
+
+@pytest.mark.parametrize("count", [256, 257, 1025])
+def test_an_order_over_shards_takes_any_number_of_values(count):
+    table = Table("order", Order, key="customer", index=["total"], shards=16)
+    text = str(table.explain(table.c.total.in_(range(count)), order_by="customer", scan=True))
+    assert ("index 'total'" in text) == (count == 256)
+
+
+# --- unclear forms ---
+
+
+@pytest.mark.parametrize("pair", [{"email": ("a", "c")}, {"token": Not((uuid.UUID(int=1), uuid.UUID(int=2)))}])
+def test_a_pair_of_names_is_a_range_with_a_warning(db, pair):
+    users.put(db, User(1, "b"))
+    with pytest.warns(QueryWarning, match=r"a range and not two values: write c\.\w+\.in_") as caught:
+        assert users.delete_where(db, scan=True, **pair).changed == 1
+    assert caught[0].filename == __file__
+
+
+@pytest.mark.parametrize("option", ["unique", "index"])
+def test_a_tuple_of_fields_is_several_indexes_with_a_warning(option):
+    with pytest.warns(UserWarning, match=rf"{option}=\[\('email', 'token'\)\] for one index") as caught:
+        table = Table("pair", User, key="id", **{option: ("email", "token")})
+    assert caught[0].filename == __file__
+    assert list(pickle.loads(pickle.dumps(table)).schema.indexes) == ["email", "token"]
+
+
+@pytest.mark.parametrize(
+    ("name", "advice"),
+    [
+        ("city", "give User a property"),
+        ("is_", "c.email == None"),
+        ("between", r"\(c.email >= low\) & \(c.email <= high\)"),
+        ("like", r"c.email.startswith\(text\)"),
+        ("desc", r"order_by=Desc\(c.email\)"),
+    ],
+)
+def test_an_unknown_attribute_of_a_column_says_what_to_write(name, advice):
+    assert not hasattr(users.c.email, name)
+    with pytest.raises(RowError, match=advice):
+        getattr(users.c.email, name)
+
+
+# --- size ---
+
+
+def calls_of(work):
+    """Count the function calls of some work. Unlike its time, their number is the same on every machine."""
+    count = 0
+
+    def note(*_):
+        nonlocal count
+        count += 1
+
+    sys.setprofile(note)
+    try:
+        work()
+    finally:
+        sys.setprofile(None)
+    return count
+
+
+@dataclasses.dataclass
+class Document:
+    id: int
+    size: int
+    readers: list[int]
+
+
+documents = Table("document", Document, key="id", index=["size", Index("readers", each="readers")])
+TERMS = {
+    "==": (operator.or_, lambda c, n: c.size == n),
+    "!=": (operator.and_, lambda c, n: c.size != n + 1),
+    "two fields": (operator.or_, lambda c, n: (c.size == n) & (c.id == n + 1)),
+    "any element": (operator.or_, lambda c, n: c.readers.contains(n)),
+    "all elements": (operator.and_, lambda c, n: c.readers.contains(n)),
+}
+
+
+@pytest.mark.parametrize("name", TERMS)
+def test_ten_times_the_terms_take_about_ten_times_the_work(db, name):
+    join, term = TERMS[name]
+
+    def work(count):
+        condition = functools.reduce(join, [term(documents.c, n) for n in range(count)])
+        assert documents.count(db, condition, scan=True) == 1
+
+    calls = []
+    for count in (20, 20, 200):
+        documents.put(db, Document(1, 0, list(range(count))))
+        calls.append(calls_of(functools.partial(work, count)))
+    assert calls[2] < 13 * calls[1]
+
+
+def test_a_long_chain_can_be_shown_and_pickled():
+    chain = functools.reduce(operator.or_, [users.c.id > id for id in range(1500)])
+    assert repr(pickle.loads(pickle.dumps(chain))) == repr(chain)
+
+
+@pytest.mark.parametrize("negates", [False, True])
+def test_nesting_works_up_to_its_limit_and_is_refused_beyond(db, negates):
+    users.put(db, User(1, "ada"))
+    c, condition = users.c, users.c.id == 1
+    for depth in range(MAX_DEPTH):
+        if negates and depth % 2:
+            condition = ~condition
+        else:
+            condition = condition | (c.id < 0) if depth % 2 else condition & (c.id > 0)
+    assert users.count(db, condition) == len(users.page(db, condition, limit=5).rows) == repr(condition).count("== 1")
+    with pytest.raises(InvalidArgument, match="at most 200 deep"):
+        condition & (c.id > 0)
+    with pytest.raises(InvalidArgument, match="at most 200 deep"):
+        functools.reduce(lambda inner, _: Not(inner), range(MAX_DEPTH + 1), 1)

@@ -1,0 +1,111 @@
+"""A release encoded some keys and entries from other values than it read back. Its rows stay reachable."""
+
+import datetime
+import json
+from decimal import Decimal
+from uuid import UUID
+
+import pytest
+
+from pytikv.model import RowError, RowExists, plan
+from tests.support.unconverted_rows import HOST, OPENED, SAMPLES, TABLES, Account, Tile, accounts, halves, hosts, tiles
+
+
+@pytest.fixture
+def db(db):
+    with db.begin() as txn:
+        for key, value in json.loads(SAMPLES.read_text())["87a67ec4"].items():
+            txn.put(bytes.fromhex(key), bytes.fromhex(value))
+    return db
+
+
+def ids(table, db, *conditions):
+    return sorted(row.id for row in table.query(db, *conditions))
+
+
+def kinds(report):
+    return sorted((problem.index, problem.kind) for problem in report.problems)
+
+
+def test_entries_of_properties_are_found_and_repaired(db):
+    assert ids(accounts, db, accounts.c.balance < 0) == [2]
+    assert kinds(accounts.check(db, repair=True)) == [
+        ("balance", "dangling"),
+        ("balance", "missing"),
+        ("review", "dangling"),
+        ("review", "missing"),
+    ]
+    assert accounts.check(db).problems == []
+    assert ids(accounts, db, accounts.c.balance == 0) == [1]
+    assert accounts.count(db, accounts.c.balance < 0) == 1
+    assert ids(accounts, db, accounts.c.review == accounts.get(db, 1).review) == [1, 2]
+
+
+def test_a_leftover_entry_neither_doubles_nor_revives_its_row(db):
+    ever = accounts.c.review > datetime.datetime(2000, 1, 1, tzinfo=datetime.UTC)
+    assert ids(accounts, db, ever) == [1, 2]
+    accounts.update(db, 1, opened=datetime.datetime(2027, 1, 1, tzinfo=datetime.UTC))
+    assert ids(accounts, db, ever) == [1, 2]
+    accounts.delete(db, 1)
+    assert ids(accounts, db, ever) == [2]
+
+
+def test_a_result_that_fits_no_value_of_its_property_is_refused_but_its_old_row_can_be_changed(db):
+    with pytest.raises(RowError, match=r"'half'.*cannot be 1\.5: correct the return type"):
+        halves.put(db, Account(3, OPENED, 3))
+    assert ("", "unreadable") in kinds(halves.check(db))
+    assert ids(halves, db, halves.c.half > 0) == [1, 2]
+    assert ids(halves, db, halves.c.half > 3) == [2]
+    assert halves.update(db, 1, cents=6).half == 3
+    assert halves.check(db, repair=True).is_sound
+    assert ids(halves, db, halves.c.half == 3) == [1]
+
+
+def test_a_row_under_its_former_key_is_read_and_changed_there(db):
+    key = (52, 13)
+    assert tiles.get(db, key) == tiles.by(db, name="a") == tiles.by(db, corner=key) == Tile(key, "a", 1)
+    assert tiles.exists(db, key)
+    assert tiles.get_many(db, [key, (9, 9)], fields=["name"]) == [{"name": "a"}, None]
+    with pytest.raises(RowExists):
+        tiles.insert(db, Tile(key, "z"))
+
+    assert tiles.update(db, key, name="c").rev == 2
+    assert tiles.put(db, Tile(key, "d", 2)).rev == 3
+    with db.batch() as batch:
+        batch.put(tiles, Tile(key, "e", 3))
+    assert tiles.update_where(db, {"name": "f"}, name="e").changed == 1
+    assert db.run(lambda txn: tiles.by_for_update(txn, name="f"), pessimistic=True) == Tile(key, "f", 5)
+    assert tiles.count(db) == 2
+
+    assert tiles.delete(db, key)
+    assert [tile.name for tile in tiles.query(db)] == ["b"]
+
+
+def test_repair_moves_a_row_to_its_proper_key(db):
+    report = tiles.check(db, repair=True)
+    assert [(problem.kind, problem.row) for problem in report.problems] == [
+        ("misplaced", (1, 2)),
+        ("misplaced", (52, 13)),
+    ]
+    assert report.is_sound
+    assert tiles.check(db).problems == []
+    moved = Tile((52, 13), "a", 1)
+    assert tiles.get(db, (52, 13)) == tiles.get(db, (52.0, 13.0)) == tiles.by(db, name="a") == moved
+    assert list(tiles.query(db, tiles.c.corner == (52, 13))) == [moved]
+
+
+def test_the_row_of_a_pydantic_dataclass_opens_whole(db):
+    assert hosts.get(db, 1) == hosts.first(db, owner=UUID(int=1)) == HOST
+    assert hosts.update(db, 1, port=Decimal(80)).key == b"\xff"
+    assert hosts.get(db, 1).state == "up"
+    assert hosts.check(db).problems == []
+
+
+@pytest.mark.parametrize("table", TABLES, ids=lambda table: table.name)
+def test_the_description_of_an_unchanged_class_stays(db, table):
+    assert table.description == table.reflect(db, table.name).description
+
+
+def test_plan_lists_the_repair(db):
+    assert {step.name for step in plan(db, [accounts]) if step.action == "repair"} == {"balance", "review"}
+    assert plan(db, [hosts]) == []
