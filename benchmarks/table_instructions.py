@@ -47,6 +47,7 @@ def compare_calls(commit: str) -> list[Line]:
     """Return one line for each kind of call: its instructions on an embedded store, as a multiple of a commit's."""
     sizes = dict.fromkeys(("get", "put", "put_indexed", "put_uncommitted", "batch_put"), 200)
     sizes |= dict.fromkeys(("page_by_key", "page_by_index"), 50)
+    sizes |= dict.fromkeys(("async_get_own", "async_put_uncommitted"), 500)
     with instructions.source_at(commit) as before:
         then, now = (
             instructions.of_cases(source, "table_rows.py", "embedded://:memory:", sizes)

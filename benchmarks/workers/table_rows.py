@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import functools
 import uuid
 from collections.abc import Callable
@@ -73,6 +74,14 @@ def cases(url: str) -> dict[str, loop.Case]:
             plain.put(txn, record)
         txn.rollback()
 
+    async def in_async_transaction(is_put: bool, n: int) -> None:
+        async with pytikv.AsyncTransactionClient.connect(url) as client:
+            txn = await client.begin()
+            await plain.put(txn, _people(n)[0])
+            for record in _people(n):
+                await (plain.put(txn, record) if is_put else plain.get(txn, 1000))
+            await txn.rollback()
+
     written, plain = table("written"), Table(f"plain_{suffix}", Person, key="id")
     return {
         "batch_put": batch_put,
@@ -88,6 +97,8 @@ def cases(url: str) -> dict[str, loop.Case]:
         "put": functools.partial(put, plain),
         "put_indexed": functools.partial(put, table("replaced")),
         "put_uncommitted": put_uncommitted,
+        "async_get_own": lambda n: asyncio.run(in_async_transaction(False, n)),
+        "async_put_uncommitted": lambda n: asyncio.run(in_async_transaction(True, n)),
     }
 
 

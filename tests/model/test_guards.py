@@ -13,6 +13,7 @@ import pytest
 import pytikv
 from pytikv.errors import DeadlineExceeded, InvalidArgument, KeyLocked, WriteConflict, WrongType
 from pytikv.model import Index, Not, QueryWarning, RowError, RowExists, Sequence, Table, UniqueViolation
+from pytikv.model.batch import multi_get
 from pytikv.model.queries.conditions import MAX_DEPTH
 
 
@@ -368,3 +369,11 @@ def test_nesting_works_up_to_its_limit_and_is_refused_beyond(db, negates):
         condition & (c.id > 0)
     with pytest.raises(InvalidArgument, match="at most 200 deep"):
         functools.reduce(lambda inner, _: Not(inner), range(MAX_DEPTH + 1), 1)
+
+
+@pytest.mark.parametrize("is_pessimistic", [False, True])
+def test_a_transaction_reads_several_tables_at_once(place, is_pessimistic):
+    with place.connect() as db:
+        ada, document = users.put(db, User(1, "ada")), documents.put(db, Document(1, 0, []))
+        with db.begin(pessimistic=is_pessimistic) as txn:
+            assert multi_get(txn, {users: [1], documents: [1]}) == {users: [ada], documents: [document]}

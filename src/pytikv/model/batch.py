@@ -19,6 +19,7 @@ from pytikv.client.txn.access import backend_of
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.record_batches import AsyncBatchWriter, BatchWriter, Item
+from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model.dispatch import AsyncReadable, AsyncReader, Readable, in_transaction, listed, recorded
 from pytikv.model.table import Table
@@ -82,8 +83,8 @@ def multi_get(
 ) -> Any:
     """Read rows of several tables at once. Return the rows of each table in the order of its keys, None if missing.
 
-    `fields` limits some tables to the named fields, whose rows are returned as dicts. All keys are read together, in
-    parallel by region. Return a coroutine if the transaction is asynchronous.
+    `fields` limits some tables to the named fields, whose rows are returned as dicts. The keys are read in parallel, in a
+    transaction table by table. Return a coroutine if the transaction is asynchronous.
     """
     keys = {table: listed("keys", of_table) for table, of_table in wanted.items()}
     names = {table: listed("fields", of_table) for table, of_table in (fields or {}).items()}
@@ -93,12 +94,13 @@ def multi_get(
 async def _multi_get(
     txn: AsyncReader, wanted: Mapping[Table[Any], Sequence[Any]], fields: Mapping[Table[Any], Sequence[str]]
 ) -> dict[Table[Any], list[Any]]:
-    rt = backend_of(txn).rt
-    jobs = [
-        recorded(table.schema, "multi_get", txn, table.rows.get_fields, keys, fields[table])
-        if table in fields
-        else recorded(table.schema, "multi_get", txn, table.rows.get_many, keys)
-        for table, keys in wanted.items()
-    ]
-    found: list[Any] = await rt.gather(*jobs)
+    def read(table: Table[Any]) -> Coroutine[Any, Any, list[Any]]:
+        if table in fields:
+            return recorded(table.schema, "multi_get", txn, table.rows.get_fields, wanted[table], fields[table])
+        return recorded(table.schema, "multi_get", txn, table.rows.get_many, wanted[table])
+
+    # A transaction, unlike a snapshot, runs one read at a time.
+    if isinstance(txn, AsyncTransaction):
+        return {table: await read(table) for table in wanted}
+    found = await backend_of(txn).rt.gather(*map(read, wanted))
     return dict(zip(wanted, found, strict=True))

@@ -6,7 +6,6 @@ The package `queries` does the work.
 
 from __future__ import annotations
 
-import functools
 import inspect
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
@@ -394,8 +393,7 @@ def _iterate_blocking(txn: BlockingReader, pages: RowPages[R]) -> Iterator[objec
 
 async def _iterate_async(pages: RowPages[R]) -> AsyncIterator[object]:
     next_page = page_source(pages, "query", pages.next_page)
-    if isinstance(pages.txn, AsyncTransaction):
-        next_page = functools.partial(in_turn, pages.txn, next_page)
-    while page := await next_page():
+    txn = pages.txn
+    while page := await (in_turn(txn, next_page()) if isinstance(txn, AsyncTransaction) else next_page()):
         for row in page:
             yield row

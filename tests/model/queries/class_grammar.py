@@ -43,7 +43,9 @@ class Kind:
 
 KINDS = [
     Kind("int", [-1, 0, 2, 3], "2", [("float", "{}"), ("Decimal", "{} * 2"), ("int", "{} > 0"), ("int", "{} * 1.0")]),
-    Kind("float", [-1, 0, 0.5, 2], "2", [("str", "str({})"), ("float", "round({})")]),
+    Kind("float", [-1, 0, 0.5, 2], "2.0", [("str", "str({})")]),
+    # This default is read as an int until a write or the build of an index stores it, so its text would change.
+    Kind("float", [-1, 0, 0.5, 2], "2", [("float", "round({})")]),
     Kind("Decimal", [Decimal(-1), Decimal(0), Decimal("1.50")], "Decimal(1)", [("Decimal", "max({}, 0)")]),
     Kind("str", ["", "A", "a", "ab"], "'a'", [("str", "{}.upper()"), ("int | None", "len({}) or None")]),
     Kind("UUID", [uuid.UUID(int=1), uuid.UUID(int=2)], "UUID(int=1)", [("int", "{}.int")]),

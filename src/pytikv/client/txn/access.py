@@ -241,8 +241,8 @@ def has_written(txn: AsyncTransaction, key: bytes) -> bool:
     return txn._buffer.written(key) is not None
 
 
-async def in_turn(txn: AsyncTransaction, work: Callable[..., Awaitable[T]], *args: object) -> T:
-    """Await `work(*args)` after the calls that other tasks have started in this way. `work` must not call this.
+async def in_turn(txn: AsyncTransaction, call: Coroutine[Any, Any, T]) -> T:
+    """Await a call after those that other tasks have started in this way. The call itself must not use this.
 
     A call of a table reads and then writes. If two of them overlapped, both could find a unique value free.
     """
@@ -250,10 +250,14 @@ async def in_turn(txn: AsyncTransaction, work: Callable[..., Awaitable[T]], *arg
     if calls is None:
         calls = txn._calls = Lifecycle(OPEN)
     elif not calls.token:
-        await calls.wait(txn._backend.rt)
+        try:
+            await calls.wait(txn._backend.rt)
+        except BaseException:
+            call.close()
+            raise
     calls.token.pop()
     try:
-        return await work(*args)
+        return await call
     finally:
         calls.leave()
 

@@ -50,9 +50,8 @@ Read = Callable[[str], object]
 MAX_DEPTH: Final = 200
 """How deeply `&`, `|` and `~` may be nested in each other. A chain of one operator counts once."""
 
-_Compare = Callable[[object, object], bool]
-_LESS: Final = cast("_Compare", operator.lt)
-_LESS_OR_EQUAL: Final = cast("_Compare", operator.le)
+_BELOW: Final = cast("dict[bool, Callable[[object, object], bool]]", {False: operator.lt, True: operator.le})
+"""The comparison with a bound, by whether the range includes the bound."""
 
 
 # Not an ABC, because that would slow down every `isinstance` of the planner.
@@ -85,6 +84,7 @@ class Condition:
         return _Joined(self, _operand(other), AllOf)
 
     def __or__(self, other: Condition) -> Condition:
+        # Values of one field become one list, which an index can search.
         form = _list_form(self)
         if form is not None and form == _list_form(_operand(other)):
             return _Joined(self, other, *form)
@@ -190,16 +190,22 @@ class OneOf(Leaf):
 
     def constant(self) -> bool | None:
         """See `Condition`."""
-        return None if self.values else False
+        if self.values:
+            return None
+        return False
 
     def identity(self) -> object:
         """See `Condition`. It is that of the keyword form, so a program can change the form and keep its cursors."""
         texts = sorted(map(_text, self.values))
-        return texts[0] if len(texts) == 1 else texts
+        if len(texts) == 1:
+            return texts[0]
+        return texts
 
     def __repr__(self) -> str:
         texts = sorted(map(_text, self.values))
-        return f"c.{self.subject.field}" + (f" == {texts[0]}" if len(texts) == 1 else f".in_([{', '.join(texts)}])")
+        if len(texts) == 1:
+            return f"c.{self.subject.field} == {texts[0]}"
+        return f"c.{self.subject.field}.in_([{', '.join(texts)}])"
 
 
 def one_of(subject: Subject, values: Iterable[object]) -> OneOf:
@@ -235,23 +241,29 @@ class Between(Leaf):
         if value is None:
             return low is None and high is None
         try:
-            if low is not None and not (_LESS_OR_EQUAL if self.includes_low else _LESS)(low, value):
+            if low is not None and not _BELOW[self.includes_low](low, value):
                 return False
-            return high is None or (_LESS_OR_EQUAL if self.includes_high else _LESS)(value, high)
+            return high is None or _BELOW[self.includes_high](value, high)
         except decimal.InvalidOperation:  # NaN, for which floats return False
             return False
         except TypeError as error:
-            bound = high if low is None else low
-            is_time = isinstance(value, datetime.datetime) and isinstance(bound, datetime.datetime)
-            if not is_time and type(value) is not type(bound):
-                return False
-            advice = ": give both a time zone, or neither" if is_time else ""
-            text = f"has the value {shown(value)}, not comparable with {shown(bound)}{advice}"
+            self._refuse_incomparable(value, error)
+            return False
+
+    def _refuse_incomparable(self, value: object, error: TypeError) -> None:
+        """Raise RowError unless a value is of another class than the bounds, and so is simply not in the range."""
+        bound = self.high if self.low is None else self.low
+        text = f"has the value {shown(value)}, not comparable with {shown(bound)}"
+        if isinstance(value, datetime.datetime) and isinstance(bound, datetime.datetime):
+            raise self.subject.error(f"{text}: give both a time zone, or neither") from error
+        if type(value) is type(bound):
             raise self.subject.error(text) from error
 
     def constant(self) -> bool | None:
         """See `Condition`."""
-        return True if self.low is None and self.high is None else None
+        if self.low is None and self.high is None:
+            return True
+        return None
 
     def __repr__(self) -> str:
         name = f"c.{self.subject.field}"
@@ -334,8 +346,9 @@ class HasElement(Leaf):
 
     def __repr__(self) -> str:
         name = f"c.{self.subject.field}"
-        values = sorted(map(_text, self.inner.values)) if isinstance(self.inner, OneOf) else []
-        return " | ".join(f"{name}.contains({value})" for value in values) or f"any({self.inner!r})"
+        if not isinstance(self.inner, OneOf) or not self.inner.values:
+            return f"any({self.inner!r})"
+        return " | ".join(f"{name}.contains({value})" for value in sorted(map(_text, self.inner.values)))
 
 
 # --- combinations -----------------------------------------------------------------------------------------------------
@@ -359,7 +372,9 @@ class Negation(Condition):
     def constant(self) -> bool | None:
         """See `Condition`."""
         result = self.inner.constant()
-        return None if result is None else not result
+        if result is None:
+            return None
+        return not result
 
     def __repr__(self) -> str:
         return f"~({self.inner!r})"
@@ -439,6 +454,7 @@ class _Joined(Condition):
         self.depth: int = _checked_depth(max(self._depth_with(left), self._depth_with(right)))
 
     def _depth_with(self, side: Condition) -> int:
+        # A side of the same kind will be spliced in, so it adds no level.
         if _kind(side) is self.kind:
             return _depth(side)
         return _depth(side) + 1

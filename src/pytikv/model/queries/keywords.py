@@ -117,11 +117,13 @@ def keyword_condition(types: FieldTypes[R], field: str, given: object) -> Keywor
 
 def _of_elements(whole: ValueType, element: ValueType, given: object) -> Condition:
     subject, leaf = whole.subject, _leaf(element, given)
+    # A range without bounds excludes no row, not even one without elements.
     if leaf.constant():
         return leaf
     if not isinstance(leaf, OneOf) or not has_none(given):
         return HasElement(subject, leaf)
     others = HasElement(subject, one_of(subject, [value for value in leaf.values if value is not None]))
+    # Without this case, the query could not use the index.
     if not whole.allows_none:
         return others
     return AnyOf((one_of(subject, [None]), others))
@@ -139,14 +141,22 @@ def has_none(given: object) -> bool:
 def _leaf(kind: ValueType, given: object) -> Leaf:
     if isinstance(given, Prefix):
         return StartsWith(kind.subject, checked_text(kind, given.text))
-    if isinstance(given, tuple) and len(given) != 2:
-        raise kind.subject.error(f"needs a range as (low, high), not {shown(given)}")
+    if isinstance(given, tuple):
+        if len(given) != 2:
+            raise kind.subject.error(f"needs a range as (low, high), not {shown(given)}")
+        return _range(kind.subject, *_values(kind, given))
+    if isinstance(given, _LISTS):
+        return one_of(kind.subject, _values(kind, given))
+    return one_of(kind.subject, (converted(kind, given),))
+
+
+def _values(kind: ValueType, given: Iterable[object]) -> list[object]:
     values = []
-    for value in given if isinstance(given, (tuple, *_LISTS)) else (given,):
+    for value in given:
         if isinstance(value, Not):
             raise kind.subject.error(f"needs Not around the whole condition, not inside {shown(given)}")
         values.append(converted(kind, value))
-    return _range(kind.subject, *values) if isinstance(given, tuple) else one_of(kind.subject, values)
+    return values
 
 
 def _range(subject: Subject, low: object, high: object) -> Leaf:
@@ -177,11 +187,15 @@ def _identity(given: object) -> object:
     if isinstance(given, Not):
         return ("not", _identity(given.value))
     given = _in_utc(given)
-    return sorted(map(repr, given)) if isinstance(given, _LISTS) else repr(given)
+    if isinstance(given, _LISTS):
+        return sorted(map(repr, given))
+    return repr(given)
 
 
 def _in_utc(given: object) -> object:
     for kind in (tuple, *_LISTS):
         if isinstance(given, kind):
             return kind(map(_in_utc, given))
-    return comparable(given) if isinstance(given, datetime.datetime) else given
+    if isinstance(given, datetime.datetime):
+        return comparable(given)
+    return given

@@ -14,7 +14,7 @@ import functools
 import itertools
 import types
 from collections.abc import Iterable, Sequence
-from typing import Final, Generic, TypeVar
+from typing import Final, Generic, TypeVar, cast
 
 from pytikv.client.txn.access import Reader, batch_get_as_of, reads_newest
 from pytikv.client.txn.buffer import FrozenWrites
@@ -71,7 +71,9 @@ class Loader(Generic[R]):
         """Return the rows of some pairs, without those that are missing or expired."""
         index, fields = self._plan.index, self._needs.fields
         if index is None:
-            return await (self._records(pairs) if fields is None else self._fields(pairs, fields))
+            if fields is None:
+                return await self._records(pairs)
+            return await self._fields(pairs, fields)
         entries = EntryPage(self._rows.layout, index, pairs, self._plan.head_size)
         if index.each is not None:
             return await self._rows_of_elements(index, pairs, entries)
@@ -187,7 +189,7 @@ class Loader(Generic[R]):
             # An earlier version has indexed a result that does not fit its property. Only the conditions can judge it.
             if not layout.is_computed(index):
                 raise
-        read = functools.partial(self._rows.records.get, record)
+        read = functools.partial(self._rows.records.get, cast("R", record))
         if all(condition.matches(read) for condition in self._plan.conditions):
             return [entry_key]
         return []

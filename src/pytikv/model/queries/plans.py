@@ -89,6 +89,7 @@ class Plan:
 
     def _start_of(self, position: bytes) -> bytes | None:
         """Return the start of the range that has a position, or None."""
+        # A row may have as many entries as the plan has ranges, so each is found by bisection.
         if self._ranges is None:
             spans = [span for group in self.spans for span in group]
             self._heads = frozenset(span.head for span in spans)

@@ -90,11 +90,15 @@ def _searched(condition: Condition, by_element: bool) -> Condition | None:
             return None
         condition = condition.meaning
     if by_element:
-        return condition.inner if isinstance(condition, HasElement) else None
+        # The entries hold elements, so they say nothing about the field as a whole.
+        if isinstance(condition, HasElement):
+            return condition.inner
+        return None
     if isinstance(condition, (OneOf, Between)):
         return condition
-    is_searchable = all(isinstance(one, _SEARCHABLE) for one in _nodes(condition))
-    return condition if is_searchable else None
+    if all(isinstance(one, _SEARCHABLE) for one in _nodes(condition)):
+        return condition
+    return None
 
 
 _SEARCHABLE: Final = (OneOf, Between, StartsWith, Negation, AllOf, AnyOf)

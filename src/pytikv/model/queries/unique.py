@@ -50,6 +50,7 @@ async def row_by_for_update(
         return (await rows.get_for_update(txn, [_key(rows, fields)]))[0]
 
     index = await _unique_index(txn, rows, fields)
+    # Every writer of a value locks its entry, so this lock also keeps the value free.
     entries = await txn.batch_get_for_update(_entry_keys(rows, types, index, fields))
     for entry_key, value in entries.items():
         key, _ = rows.layout.read_entry(index, entry_key, value)
@@ -77,7 +78,10 @@ def _entry_keys(rows: Rows[R], types: FieldTypes[R], index: IndexSchema, fields:
 def _keys(kind: ValueType, value: object, *, is_text: bool) -> Sequence[object]:
     if is_nan(value):
         return ()
-    return equal_numbers(value, kind) if kind.is_loose and not is_text else (value,)
+    # With text keys, each field of an index has a single class.
+    if kind.is_loose and not is_text:
+        return equal_numbers(value, kind)
+    return (value,)
 
 
 async def _unique_index(txn: Reader, rows: Rows[R], fields: Mapping[str, object]) -> IndexSchema:

@@ -307,8 +307,6 @@ class _MapBody(Body[R]):
         return self._fields_one_by_one(bodies, renamed, names)
 
     def decode_parts(self, bodies: Sequence[bytes], names: _Names, needed: _Names) -> list[dict[str, Any]] | None:
-        if self._reshaped or not self._encoded_fields.isdisjoint(needed):
-            return None
         parts = list(map(self._asdict, map(self._part_decoder(names, needed), bodies)))
         if self._read_column is not None:
             for name in dict.fromkeys(needed):

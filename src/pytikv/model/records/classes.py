@@ -89,7 +89,9 @@ class Records(ABC, Generic[R]):
     def classes_of(self, name: str) -> tuple[type, ...] | None:
         """Return the possible classes of a field or property, or None if unknown."""
         found = self.part(name)
-        return None if found is None else found.classes
+        if found is None:
+            return None
+        return found.classes
 
     def type_of(self, name: str) -> ValueType:
         """Return the type of a field or property that exists."""
@@ -127,7 +129,9 @@ class Records(ABC, Generic[R]):
     def _check_class(self, record: R) -> bool:
         if not isinstance(record, self.cls):
             raise self.error(f"stores records of class {self.cls.__name__}, not {type(record).__name__}")
-        lost = _added_fields(type(record), self.cls) or ([] if self.has_extras else list(self.extras(record)))
+        lost = _added_fields(type(record), self.cls)
+        if not lost and not self.has_extras:
+            lost = list(self.extras(record))
         if lost:
             raise self.error(f"would be lost: {type(record).__name__} has it, but not {self.cls.__name__}", lost[0])
         return False
@@ -144,15 +148,18 @@ class Records(ABC, Generic[R]):
 
     def error(self, text: str, field: str = "") -> RowError:
         """Return an error about this table or one of its fields."""
-        place = f"field {field!r} of table {self.table!r}" if field else f"table {self.table!r}"
-        return RowError(f"{place} {text}", table=self.table, field=field)
+        if field:
+            return Subject(self.table, self.cls, field).error(text)
+        return RowError(f"table {self.table!r} {text}", table=self.table)
 
     def field_of(self, error: Exception) -> str:
         """Return the field that an error of msgspec or pydantic is about, or an empty text."""
         name = _place_of(error)
         if name not in self.fields or name in self.wire_names:
             name = aliases_of(self.cls).get(name, name)
-        return name if name in self.fields else ""
+        if name not in self.fields:
+            return ""
+        return name
 
     def get(self, record: R, name: str) -> Any:
         """Return the value of a field or property. `record` may be an object with the main fields."""
@@ -310,9 +317,10 @@ def _place_of(error: Exception) -> str:
     listed = getattr(error, "errors", None)
     if listed is not None:
         place = listed(include_url=False, include_input=False)[0]["loc"]
-        return str(place[0]) if place else ""
-    found = _PLACE.search(str(error))
-    return found.group(1) if found else ""
+        return str(next(iter(place), ""))
+    if found := _PLACE.search(str(error)):
+        return found.group(1)
+    return ""
 
 
 _PLACE: Final = re.compile(r"(?:missing required field `|unknown field `|at `\$\.)(\w+)")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import functools
+import types
 import typing
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, TypeVar
@@ -161,6 +162,9 @@ class _Protobuf(Records[R]):
 
     def get(self, record: R, name: str) -> Any:
         message: Any = record
+        # An object with some decoded fields has None for those that are not set.
+        if type(message) is types.SimpleNamespace:
+            return getattr(message, name)
         field = message.DESCRIPTOR.fields_by_name[name]
         if field.has_presence and not message.HasField(name):
             return None

@@ -117,7 +117,9 @@ class ValueType:
     def element(self, *, is_computed: bool) -> ValueType:
         """Return the type of the elements of a collection. `is_computed`: a property returns it."""
         hints = [hint for arm in self._arms if arm is not _NONE for hint in _element_hints(arm)]
-        hint = typing.Union[tuple(hints or [object])]  # type: ignore[misc]  # noqa: UP007 (`|` refuses some hints)
+        hint: object = object
+        if hints:
+            hint = typing.Union[tuple(hints)]  # noqa: UP007 (`|` refuses some hints)
         found = ValueType(self.subject, hint, classes_of(hint), needs_zone=self._needs_zone)
         # The stored entries of a list of floats may hold ints, so both classes are searched and ints stay as they are.
         if found.key_classes is not None and found._is_float and (is_computed or found.is_rounded):

@@ -36,9 +36,13 @@ def rows_class(schema: TableSchema, records: Records[R]) -> type[Rows[R]]:
         records.may_misfit(name) and records.type_of(name).may_be(float, decimal.Decimal, tuple)
         for name in schema.key_fields
     )
-    if schema.expires is None:
-        return _FormerKeys if has_former_keys else Rows
-    return _ExpiringFormerKeys if has_former_keys else ExpiringRows
+    if has_former_keys and schema.expires is not None:
+        return _ExpiringFormerKeys
+    if has_former_keys:
+        return _FormerKeys
+    if schema.expires is not None:
+        return ExpiringRows
+    return Rows
 
 
 class _FormerKeys(Rows[R]):
@@ -50,7 +54,9 @@ class _FormerKeys(Rows[R]):
             former = self.layout.encoded_key(values)
         except RowError:
             return None
-        return None if former == encoded else former
+        if former == encoded:
+            return None
+        return former
 
     async def _existing(self, read: Read, formers: Sequence[bytes | None]) -> set[bytes]:
         """Return those of some encoded keys that have a row."""
@@ -62,6 +68,7 @@ class _FormerKeys(Rows[R]):
     async def _located(self, read: Read, keys: Sequence[Any]) -> list[Any]:
         """Return the keys of a caller, with the former key in place of each one whose row is stored there."""
         layout = self.layout
+        # Such keys come from index entries or a scan, which know where the row is.
         if any(type(key) is EncodedKey for key in keys):
             return list(keys)
         formers = [self._former(layout.given_parts(key), layout.encoded(key)) for key in keys]

@@ -104,19 +104,29 @@ class NumberedRows(NewRows[R]):
     async def stored_revision(self, txn: AsyncTransaction, field: str, row_key: bytes, value: bytes) -> int:
         """Return the revision of a stored row, even if its other fields do not fit the class."""
         if not self.has_exact_fields:
-            (whole,) = await self.stored.whole(partial(read_to_write, txn), [self.stored.at(row_key, value)])
             with contextlib.suppress(RowError):
-                return int(self.records.get(self.stored.record_of(whole), field) or 0)
+                record = self.stored.record(row_key, await self._whole_values(txn, row_key, value))
+                return int(self.records.get(record, field) or 0)
         try:
-            values: Sequence[bytes] = (value,)
-            found = {} if self.stored.is_old(value) else self.codec.stored_fields(values, (field,))
-            if not found:  # the field may come from an upgrade, or have belonged to a group
-                (whole,) = await self.stored.whole(partial(read_to_write, txn), [self.stored.at(row_key, value)])
-                found = self.codec.stored_fields(self.stored.upgraded(whole.values), (field,))
+            found = {}
+            if not self.stored.is_old(value):
+                found = self.codec.stored_fields((value,), (field,))
+            # The field may come from an upgrade, or have belonged to a group.
+            if not found:
+                values = self.stored.upgraded(await self._whole_values(txn, row_key, value))
+                found = self.codec.stored_fields(values, (field,))
         except RowError as error:
             raise self.stored.named(error, row_key) from error.__cause__
+        if found:
+            return int(found[field])
         default = self.records.fields[field].default
-        return int(found[field] if found else 0 if default is None else default() or 0)
+        if default is None:
+            return 0
+        return int(default() or 0)
+
+    async def _whole_values(self, txn: AsyncTransaction, row_key: bytes, value: bytes) -> Sequence[bytes]:
+        (whole,) = await self.stored.whole(partial(read_to_write, txn), [self.stored.at(row_key, value)])
+        return whole.values
 
     async def expired_to_write(self, txn: AsyncTransaction, seen: Mapping[bytes, bytes]) -> set[bytes]:
         """Return the stored keys of the expired rows among main values that were read to write. See `expiring`."""

@@ -158,7 +158,11 @@ class Layout:
 
     def is_former_key(self, stored: tuple[Any, ...], proper: tuple[Any, ...]) -> bool:
         """Tell whether a row is stored under its `proper` key with numbers of other classes; see `former_keys`."""
-        return self.encoded_key(stored) != self.encoded_key(proper) and stored == self._plain(decode(encode(proper)))
+        encoded = self.encoded_key(proper)
+        if self.encoded_key(stored) == encoded:
+            return False
+        converters = map(self._records.key_converter, self._key_fields)
+        return self.encoded_key([convert(part) for convert, part in zip(converters, stored, strict=True)]) == encoded
 
     def encoded_key(self, key: Sequence[Any]) -> bytes:
         """Encode the key values of a row, without the head. Raises RowError."""
