@@ -344,9 +344,9 @@ WRITES_NOTHING = {
     "Transaction": "assert_exists assert_not_exists batch_delete batch_get batch_get_for_update batch_put commit_ts "
     "delete exists_for_update get get_for_update insert is_open is_pessimistic is_pipelined lock_keys outcome put "
     "rollback savepoint scan scan_prefix start_ts",
-    "Table": "arrow by c count delete delete_many description exists explain first get get_for_update get_many "
-    "get_many_for_update index_report index_states insert insert_many name needs_migration page put put_many query "
-    "reflect update watch",
+    "Table": "arrow by by_for_update c count delete delete_many description exists explain first get get_for_update "
+    "get_many get_many_for_update index_report index_states insert insert_many name needs_migration page put put_many "
+    "query reflect update watch",
     "Counter": "add value",
     "Sequence": "",
     "Lease": "guard",

@@ -48,6 +48,7 @@ IN_TRANSACTION = {
     "get_many_for_update": ([[1]], {}),
     "exists": ([1], {}),
     "by": ([], {"id": 1}),
+    "by_for_update": ([], {"id": 1}),
     "query": ([], OPEN),
     "first": ([], OPEN),
     "count": ([], OPEN),

@@ -83,8 +83,8 @@ def multi_get(
 ) -> Any:
     """Read rows of several tables at once. Return the rows of each table in the order of its keys, None if missing.
 
-    `fields` limits some tables to the named fields, whose rows are returned as dicts. The keys are read in parallel, in a
-    transaction table by table. Return a coroutine if the transaction is asynchronous.
+    `fields` limits some tables to the named fields, whose rows are returned as dicts. The keys are read in
+    parallel, in a transaction table by table. Return a coroutine if the transaction is asynchronous.
     """
     keys = {table: listed("keys", of_table) for table, of_table in wanted.items()}
     names = {table: listed("fields", of_table) for table, of_table in (fields or {}).items()}

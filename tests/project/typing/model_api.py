@@ -42,6 +42,7 @@ def blocking(txn: pytikv.Transaction, snapshot: pytikv.Snapshot) -> None:
     assert_type(users.get_for_update(txn, 1), User | None)
     assert_type(users.exists(snapshot, 1), bool)
     assert_type(users.by(txn, email="a@b"), User | None)
+    assert_type(users.by_for_update(txn, email="a@b"), User | None)
     assert_type(users.query(txn, age=(18, 30), limit=3, reverse=True), Iterator[User])
     assert_type(users.query(snapshot, email=Prefix("a"), where=lambda user: user.age > 3), Iterator[User])
     assert_type(users.first(snapshot, age=3), User | None)

@@ -14,11 +14,9 @@ from __future__ import annotations
 import collections
 import enum
 from types import TracebackType
-from typing import Final
+from typing import Any, Final
 
-from pytikv.calls.current import current_deadline
-from pytikv.errors import DeadlineExceeded, InvalidArgument
-from pytikv.rt.interface import Future, Runtime
+from pytikv.errors import InvalidArgument
 
 
 class State(enum.Enum):
@@ -38,16 +36,20 @@ COMMITTED: Final = State.COMMITTED
 ROLLED_BACK: Final = State.ROLLED_BACK
 FAILED: Final = State.FAILED
 
-_BUSY: Final = (
+BUSY: Final = (
     "another operation of this transaction is still running: await it first, or begin a transaction for each thread"
 )
+
+
+Turn = Any
+"""A future of the runtime. This module does no I/O, so it cannot import that type."""
 
 
 class Lifecycle:
     """Holds the state. Every operation of an open transaction runs inside `with lifecycle:`.
 
-    A coroutine first calls `wait` unless there is a `token`. `enter_open` and `leave` do the same as `with` in a third
-    of the time, for `put`.
+    A coroutine first calls `turns.wait_for_turn` unless there is a `token`. `enter_open` and `leave` do the same as
+    `with` in a third of the time, for `put`.
     """
 
     __slots__ = ("_waiting", "state", "token")
@@ -55,39 +57,19 @@ class Lifecycle:
     def __init__(self, state: State = NEW) -> None:
         self.token: list[None] = [None]
         """Empty while an operation runs or waits."""
-        self._waiting: collections.deque[Future[None]] | None = None
+        self._waiting: collections.deque[Turn] | None = None
         self.state = state
 
-    async def wait(self, rt: Runtime) -> None:
-        """Wait for the earlier operations. The caller must then start its own before it waits for anything else.
-
-        Each of them has a deadline of its own, so only an ambient deadline ends this wait.
-        """
-        if rt.exclusive_connections:
-            # This is a blocking transaction, so the other operation belongs to another thread.
-            raise InvalidArgument(_BUSY)
-        rt.check_loop()
-        turn: Future[None] = rt.create_future()
+    def join(self, turn: Turn) -> None:
+        """Queue a future, which gets its result when the token is passed to it."""
         if self._waiting is None:
             self._waiting = collections.deque()
         self._waiting.append(turn)
-        try:
-            await rt.wait(turn, current_deadline())
-        except BaseException as error:
-            self._give_up(turn)
-            if isinstance(error, TimeoutError):
-                raise DeadlineExceeded("timed out while waiting for earlier calls in the same transaction") from None
-            raise
-        if self.state is OPEN:
-            self.token.append(None)
-        else:
-            # The caller will be refused without taking the token, so it goes on to the next one now.
-            self.leave()
 
-    def _give_up(self, turn: Future[None]) -> None:
+    def give_up(self, turn: Turn) -> None:
+        """Take a future out of the queue, or pass on the token that it has just got."""
         assert self._waiting is not None
         if turn.done() and not turn.cancelled():
-            # The turn came at the same moment.
             self.leave()
         elif turn in self._waiting:
             self._waiting.remove(turn)
@@ -97,7 +79,7 @@ class Lifecycle:
         try:
             self.token.pop()
         except IndexError:
-            raise InvalidArgument(_BUSY) from None
+            raise InvalidArgument(BUSY) from None
 
     def leave(self) -> None:
         """End the operation."""
@@ -117,7 +99,7 @@ class Lifecycle:
         try:
             self.token.pop()
         except IndexError:
-            raise InvalidArgument(_BUSY) from None
+            raise InvalidArgument(BUSY) from None
         except BaseException:
             # Ctrl-C came after `pop` had taken the token.
             self.token.append(None)

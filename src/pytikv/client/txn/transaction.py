@@ -45,6 +45,7 @@ from pytikv.client.txn.lifecycle import COMMITTED, FAILED, NEW, OPEN, ROLLED_BAC
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.reads.scans import AsyncScans
 from pytikv.client.txn.transaction_scan import TransactionScan
+from pytikv.client.txn.turns import wait_for_turn
 from pytikv.client.txn.writes.savepoint import Savepoint
 from pytikv.errors import ClientClosed, InvalidArgument, KeyExists, Outcome, TikvError, format_key
 from pytikv.types import Timestamp
@@ -187,12 +188,12 @@ class AsyncTransaction(AsyncScans):
 
     def _wait(self) -> Coroutine[Any, Any, None]:
         """Wait for the operations that other tasks have started."""
-        return self._life.wait(self._backend.rt)
+        return wait_for_turn(self._life, self._backend.rt)
 
     async def _wait_for_all(self) -> None:
         """Like `_wait`, and also for the calls of tables, which take several operations."""
         if self._calls is not None and not self._calls.token:
-            await self._calls.wait(self._backend.rt)
+            await wait_for_turn(self._calls, self._backend.rt)
             with self._calls:
                 pass  # this passes the turn on
         if not self._life.token:
