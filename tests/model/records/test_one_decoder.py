@@ -84,6 +84,7 @@ UNKNOWN = {
     "subclass of str": dataclass(type("Name", (str,), {})),
     "enum with _missing_": dataclass(Lenient),
     "__post_init__": dataclass(int, __post_init__=lambda self: None),
+    "class without a module": dataclass(int, __post_init__=lambda self: None, __module__="builtins"),
     "__getattr__": dataclass(int, __getattr__=lambda self, name: object.__getattribute__(self, name)),
     "nested hook": dataclass(list[dataclass(int, __post_init__=lambda self: None)]),
     "pydantic dataclass": Checked,

@@ -37,8 +37,10 @@ _CONTAINERS: Final = frozenset((list, tuple, set, frozenset, dict)).union(
     (collections.abc.Sequence, collections.abc.Set, collections.abc.Mapping)
 )
 _METACLASSES: Final = _names("type ABCMeta StructMeta ModelMetaclass SQLModelMetaclass")
-_LIBRARIES: Final = _names("builtins abc typing msgspec pydantic")
-"""The packages whose base classes change no value."""
+_BASES: Final = _names(
+    "builtins.object typing.Generic msgspec.Struct msgspec._core._StructMixin pydantic.main.BaseModel"
+)
+"""The base classes whose special methods change no value."""
 _METHODS: Final = _names(
     "__init__ __repr__ __str__ __format__ __eq__ __ne__ __hash__ __lt__ __le__ __gt__ __ge__ __bool__ __len__ "
     "__iter__ __contains__ __getitem__ __copy__ __deepcopy__ __replace__ __getstate__ __setstate__ __delattr__ "
@@ -170,7 +172,7 @@ def _is_known_note(note: Any) -> bool:
 def _is_known_record(cls: Any) -> bool:
     if type(cls).__name__ not in _METACLASSES or is_pydantic_dataclass(cls):
         return False
-    own = [base for base in cls.__mro__ if base.__module__.partition(".")[0] not in _LIBRARIES]
+    own = [base for base in cls.__mro__ if f"{base.__module__}.{base.__name__}" not in _BASES]
     if not all(map(_has_known_methods, own)):
         return False
     if kind_of(cls) == "pydantic":

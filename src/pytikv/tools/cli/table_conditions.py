@@ -96,5 +96,5 @@ class _Words(Generic[R]):
             given = (convert(field, low) if low else None, convert(field, high) if high else None)
         else:
             given = [convert(field, text)]
-        condition = keyword_condition(types.searched(field), given, of_elements=of_elements).meaning
+        condition = keyword_condition(types, field, given).meaning
         return ~condition if sign == "!=" else condition
