@@ -9,7 +9,8 @@
 | `age=Not(30)` | `c.age != 30`, but always as a filter |
 
 If an index has the field as its `each`, the keyword is about elements: at least one of them must meet it, whichever
-index is used. With `Not`, none of them may.
+index is used. With `Not`, none of them may. None and `(None, None)` are about the field itself, as they are without the
+index.
 """
 
 from __future__ import annotations
@@ -17,16 +18,31 @@ from __future__ import annotations
 import dataclasses
 import datetime
 import decimal
+import uuid
 from collections.abc import Iterable
-from typing import Final, cast
+from typing import Final, TypeVar, cast
 
 from pytikv.errors import WrongType
 from pytikv.model.errors import shown
-from pytikv.model.queries.columns import checked_text, converted
-from pytikv.model.queries.conditions import Condition, HasElement, Leaf, Read, StartsWith, between, one_of
-from pytikv.model.queries.values import Subject, ValueType, comparable
+from pytikv.model.queries.columns import FieldTypes, checked_text, converted
+from pytikv.model.queries.conditions import (
+    MAX_DEPTH,
+    AnyOf,
+    Condition,
+    HasElement,
+    Leaf,
+    OneOf,
+    Read,
+    StartsWith,
+    between,
+    one_of,
+    too_deep,
+)
+from pytikv.model.records.values import Subject, ValueType, comparable
 
-__all__ = ["Keyword", "Not", "Prefix", "is_unclear_pair", "keyword_condition"]
+__all__ = ["Keyword", "Not", "Prefix", "has_none", "is_unclear_pair", "keyword_condition"]
+
+R = TypeVar("R")
 
 _LISTS: Final = (list, set, frozenset)
 
@@ -51,9 +67,12 @@ class Not:
     `Not("paid")` also finds the rows where the field is None. It is only a filter, so excluded rows are read too.
     """
 
-    __slots__ = ("value",)
+    __slots__ = ("_depth", "value")
 
     def __init__(self, value: object) -> None:
+        self._depth: int = getattr(value, "_depth", 0) + 1
+        if self._depth > MAX_DEPTH:
+            raise too_deep()
         self.value = value
 
     def __repr__(self) -> str:
@@ -87,25 +106,57 @@ class Keyword(Condition):
         return repr(self.meaning)
 
 
-def keyword_condition(kind: ValueType, given: object, *, of_elements: bool) -> Keyword:
+def keyword_condition(types: FieldTypes[R], field: str, given: object) -> Keyword:
     """Translate the value of a keyword. Raises RowError if it does not fit the type."""
     if isinstance(given, Not):
-        return Keyword(~keyword_condition(kind, given.value, of_elements=of_elements).meaning, given)
-    leaf = _leaf(kind, given)
-    return Keyword(HasElement(kind.subject, leaf) if of_elements else leaf, given)
+        return Keyword(~keyword_condition(types, field, given.value).meaning, given)
+    if field in types.by_element:
+        return Keyword(_of_elements(types.of(field), types.of_element(field), given), given)
+    return Keyword(_leaf(types.of(field), given), given)
+
+
+def _of_elements(whole: ValueType, element: ValueType, given: object) -> Condition:
+    subject, leaf = whole.subject, _leaf(element, given)
+    # A range without bounds excludes no row, not even one without elements.
+    if leaf.constant():
+        return leaf
+    if not isinstance(leaf, OneOf) or not has_none(given):
+        return HasElement(subject, leaf)
+    others = HasElement(subject, one_of(subject, [value for value in leaf.values if value is not None]))
+    # Without this case, the query could not use the index.
+    if not whole.allows_none:
+        return others
+    return AnyOf((one_of(subject, [None]), others))
+
+
+def has_none(given: object) -> bool:
+    """Tell whether None is one of the values that a keyword names."""
+    if isinstance(given, Not):
+        return has_none(given.value)
+    if isinstance(given, _LISTS):
+        return any(value is None for value in given)
+    return given is None
 
 
 def _leaf(kind: ValueType, given: object) -> Leaf:
     if isinstance(given, Prefix):
         return StartsWith(kind.subject, checked_text(kind, given.text))
-    if isinstance(given, tuple) and len(given) != 2:
-        raise kind.subject.error(f"needs a range as (low, high), not {shown(given)}")
+    if isinstance(given, tuple):
+        if len(given) != 2:
+            raise kind.subject.error(f"needs a range as (low, high), not {shown(given)}")
+        return _range(kind.subject, *_values(kind, given))
+    if isinstance(given, _LISTS):
+        return one_of(kind.subject, _values(kind, given))
+    return one_of(kind.subject, (converted(kind, given),))
+
+
+def _values(kind: ValueType, given: Iterable[object]) -> list[object]:
     values = []
-    for value in given if isinstance(given, (tuple, *_LISTS)) else (given,):
+    for value in given:
         if isinstance(value, Not):
             raise kind.subject.error(f"needs Not around the whole condition, not inside {shown(given)}")
         values.append(converted(kind, value))
-    return _range(kind.subject, *values) if isinstance(given, tuple) else one_of(kind.subject, values)
+    return values
 
 
 def _range(subject: Subject, low: object, high: object) -> Leaf:
@@ -120,24 +171,31 @@ def _range(subject: Subject, low: object, high: object) -> Leaf:
 
 
 def is_unclear_pair(kind: ValueType, given: object) -> bool:
-    """Tell whether a keyword on an enum or `Literal` is a range, but looks like a choice of two values."""
+    """Tell whether a keyword is a range, but looks like a choice of two values."""
     if isinstance(given, Not):
         return is_unclear_pair(kind, given.value)
     if not isinstance(given, tuple):
         return False
     open_ends = sum(value is None for value in given)
-    return open_ends == 0 or (open_ends == 1 and kind.allows_none)
+    if kind.is_enumerated:
+        return open_ends == 0 or (open_ends == 1 and kind.allows_none)
+    # Values of these classes usually name something, unlike numbers and times.
+    return open_ends == 0 and kind.classes is not None and kind.may_be(str, bytes, uuid.UUID)
 
 
 def _identity(given: object) -> object:
     if isinstance(given, Not):
         return ("not", _identity(given.value))
     given = _in_utc(given)
-    return sorted(map(repr, given)) if isinstance(given, _LISTS) else repr(given)
+    if isinstance(given, _LISTS):
+        return sorted(map(repr, given))
+    return repr(given)
 
 
 def _in_utc(given: object) -> object:
     for kind in (tuple, *_LISTS):
         if isinstance(given, kind):
             return kind(map(_in_utc, given))
-    return comparable(given) if isinstance(given, datetime.datetime) else given
+    if isinstance(given, datetime.datetime):
+        return comparable(given)
+    return given
