@@ -154,7 +154,7 @@ def test_an_untested_version_connects_with_one_warning(place, tikv_profile, capl
         assert db.with_options(timeout=30).snapshot().get(b"k") == b"v"
     expected = []
     if tikv_profile is not None and tikv_profile.release < "6.5":
-        expected = [f"pytikv is untested on TiKV {tikv_profile.version}: it supports 6.5 and later"]
+        expected = [f"pytikv is untested on TiKV {tikv_profile.version}: use 6.5 or later"]
     assert warnings_in(caplog, "untested") == expected
 
 
@@ -170,8 +170,8 @@ def test_the_docs_list_each_feature_with_its_first_version():
     assert sorted(documented) == sorted((one.since.removesuffix(".0"), one.title) for one in Feature)
 
 
-def test_the_docs_name_the_oldest_supported_version():
-    assert table_after("# TiKV and PD versions")[0][0].startswith(f"{features.OLDEST_SUPPORTED} to ")
+def test_the_docs_name_the_oldest_tested_version():
+    assert table_after("# TiKV and PD versions")[1][0].startswith(f"{features.OLDEST_TESTED} to ")
 
 
 def test_the_docs_list_the_versions_that_a_watch_can_crash():

@@ -1,4 +1,4 @@
-"""The features that some versions of TiKV lack, with the first version of each, and the versions that are supported.
+"""The features that some versions of TiKV lack, with the first version of each, and the versions that are tested.
 
 A store skips request fields that it does not know, so its response does not show that a feature is missing. Other
 requests of a later version crash it. The client therefore goes by the versions that PD reports. Any store can become a
@@ -23,7 +23,7 @@ from pytikv.client.regions.stores import CachedStore, StoreCache
 from pytikv.errors import UnsupportedByServer
 
 __all__ = [
-    "OLDEST_SUPPORTED",
+    "OLDEST_TESTED",
     "Feature",
     "is_untested",
     "require_safe_watch",
@@ -31,8 +31,8 @@ __all__ = [
     "untested_versions",
 ]
 
-OLDEST_SUPPORTED: Final = "6.5"
-"""The oldest line of TiKV on which the tests have passed."""
+OLDEST_TESTED: Final = "6.5"
+"""The oldest line of TiKV on which tests have run."""
 
 _Release = tuple[int, ...]
 
@@ -98,8 +98,8 @@ def _serves_requests(store: CachedStore) -> bool:
 
 
 def is_untested(version: str) -> bool:
-    """Return whether a version of TiKV is older than all supported ones, or unknown."""
-    return _release(version) < _release(f"{OLDEST_SUPPORTED}.0")
+    """Return whether a version of TiKV is older than all tested ones, or unknown."""
+    return _release(version) < _release(f"{OLDEST_TESTED}.0")
 
 
 def untested_versions(stores: StoreCache) -> list[str]:
@@ -109,7 +109,7 @@ def untested_versions(stores: StoreCache) -> list[str]:
 
 
 _CRASHED_BY_WATCH: Final[dict[tuple[_Release, _Release], str]] = {
-    ((), (6, 0, 0)): OLDEST_SUPPORTED,
+    ((), (6, 0, 0)): OLDEST_TESTED,
     ((7, 1, 6), (7, 1, 6)): "7.5.6",
     ((7, 5, 5), (7, 5, 5)): "7.5.6",
     ((8, 3, 0), (8, 5, 3)): "8.5.4",

@@ -23,7 +23,7 @@ from pytikv.client.connections.tokens import AuthorizedPool, TokenSource
 from pytikv.client.pd.client import PdClient
 from pytikv.client.regions.assumed_version import AssumedVersion
 from pytikv.client.regions.cache import RegionCache
-from pytikv.client.regions.features import OLDEST_SUPPORTED, untested_versions
+from pytikv.client.regions.features import OLDEST_TESTED, untested_versions
 from pytikv.client.regions.health_feedback import HealthFeedbacks
 from pytikv.client.regions.loader import RegionLoader
 from pytikv.client.regions.refresher import RegionRefresher
@@ -224,9 +224,7 @@ async def connect_cluster(
     cluster = await open_cluster(rt, target, config)
     try:
         if untested := untested_versions(cluster.stores):
-            logger.warning(
-                "pytikv is untested on TiKV %s: it supports %s and later", ", ".join(untested), OLDEST_SUPPORTED
-            )
+            logger.warning("pytikv is untested on TiKV %s: use %s or later", ", ".join(untested), OLDEST_TESTED)
         version = await _api_version(cluster, config, deadline, is_raw=is_raw)
         check_config(config.replace(api_version=version))
         if version == 1:

@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
-from pytikv.client.regions.features import OLDEST_SUPPORTED, is_untested
+from pytikv.client.regions.features import OLDEST_TESTED, is_untested
 from pytikv.tools.doctor import evidence as ev
 from pytikv.tools.doctor.figures import (
     DAY_S,
@@ -116,7 +116,7 @@ _RENEW: Final = "renew it; pytikv clients and servers load the new files without
 
 
 def versions(found: ev.Versions) -> list[Finding]:
-    """All stores should have the same supported version, and the same major version as PD."""
+    """All stores should have the same tested version, and the same major version as PD."""
     by_version = Counter(found.stores.values())
     shown = (
         f"client: pytikv {found.client}, API v{found.api_version}"
@@ -132,7 +132,7 @@ def versions(found: ev.Versions) -> list[Finding]:
         findings.append(Finding(WARNING, "stores run different versions", odd[:SHOWN], advice))
     # The embedded store has pytikv's own version.
     if any(is_untested(version) and "pytikv" not in version for version in by_version):
-        advice = f"pytikv supports TiKV {OLDEST_SUPPORTED} and later: upgrade"
+        advice = f"upgrade to TiKV {OLDEST_TESTED} or later"
         findings.append(Finding(WARNING, "stores are older than the tested versions", shown, advice))
     majors = [_major(version) for version in by_version]
     pd_major = _major(found.pd)
