@@ -197,7 +197,7 @@ def test_a_target_whose_clock_is_behind(data, saved):
     assert data.both(target) == ({}, {})
     forge(saved, lambda content: content["plan"].update(ts=int(time.time() * 1000 + 200) << 18))
     with pytikv.TransactionClient.connect(target) as db:
-        assert restore(saved, db).ts < db.snapshot().get_with_commit_ts(b"empty").commit_ts
+        assert restore(saved, db).ts < max(version.commit_ts for version in db.mvcc(b"empty").versions)
 
 
 def test_a_wrong_path_is_not_saved_as_an_empty_store(tmp_path, folder):

@@ -7,6 +7,7 @@ import re
 from typing import Any
 
 import pytest
+from typer.testing import CliRunner
 
 import pytikv
 from pytikv.client.connections import rpcs
@@ -18,6 +19,7 @@ from pytikv.client.txn.reads.visibility import Visibility
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.server.pd.state.region_map import RegionMap
+from pytikv.tools.cli.app import app
 from tests.support import every_call
 from tests.support.older_tikv import RELEASES
 from tests.support.paths import ROOT
@@ -156,6 +158,14 @@ def test_an_untested_version_connects_with_one_warning(place, tikv_profile, capl
     if tikv_profile is not None and tikv_profile.release < "6.5":
         expected = [f"pytikv is untested on TiKV {tikv_profile.version}: use 6.5 or later"]
     assert warnings_in(caplog, "untested") == expected
+
+
+@pytest.mark.own_server("imitates a release")
+@pytest.mark.tikv("6.1", "6.5")
+def test_doctor_reports_an_untested_version(place, tikv_profile):
+    output = CliRunner().invoke(app, ["doctor", "--url", place.url]).output
+    assert "6." in output
+    assert ("6.1.7, use 6.5 or later" in output) is (tikv_profile.release == "6.1"), output
 
 
 def table_after(heading):

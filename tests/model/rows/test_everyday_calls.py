@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 import pytest
 
 import pytikv
+from pytikv.client.regions.features import Feature
 from pytikv.model import RowError, Table
 from pytikv.model.batch import multi_get
 from pytikv.model.patterns import Adaptive, Counter, optimistic
@@ -129,13 +130,16 @@ def test_a_missing_time_zone_is_named(db, options):
         Table("visit", Visit, **{"key": "id", **options}).put(db, Visit(1, "Oslo", datetime(2030, 1, 1)))
 
 
-def test_a_counter_has_one_value_whatever_its_shards(driver):
+def test_a_counter_has_one_value_whatever_its_shards(driver, tikv_has):
     db, do = driver.db, driver.do
     few, many = Counter("sold", shards=1), Counter("sold", shards=1024)
     for counter in [few, *[many] * 20, Counter("sold\0"), Counter("solder")]:
         do(counter.add(db, 2))
     assert do(few.value(db)) == do(many.value(db)) == 42
-    for options in ({}, {"pessimistic": True}, {"pipelined": True, "flush_keys": 1, "flush_bytes": 1}):
+    kinds = [{}, {"pessimistic": True}]
+    if tikv_has(Feature.PIPELINED):
+        kinds.append({"pipelined": True, "flush_keys": 1, "flush_bytes": 1})
+    for options in kinds:
         txn = driver.begin(**options)
         do(many.add(txn, 1))
         assert do(few.value(txn)) == 43

@@ -63,6 +63,8 @@ class Versions(NamedTuple):
     """The stores that a watch can crash, each with the version to use instead."""
     is_assumed: bool = False
     """Whether no store has confirmed `api_version`."""
+    untested: tuple[str, ...] = ()
+    """The stores that are older than all tested versions, each with the version to use instead."""
 
 
 class ClockSample(NamedTuple):

@@ -21,7 +21,7 @@ from pytikv.client.connections.middleware import AnyPool
 from pytikv.client.connections.pool import ConnectionPool
 from pytikv.client.connections.rpcs import KV_GET
 from pytikv.client.pd.discovery import ask_members
-from pytikv.client.regions.features import safe_for_watch_instead
+from pytikv.client.regions.features import OLDEST_TESTED, is_untested, safe_for_watch_instead
 from pytikv.client.regions.replica_selector import is_tiflash
 from pytikv.client.requests.by_region import Piece
 from pytikv.client.requests.cluster import Cluster
@@ -156,6 +156,7 @@ async def versions(site: Site, deadline: float) -> ev.Versions:
     is_assumed = site.cluster is not None and site.cluster.assumed is not None
     pd, by_address = f"pytikv {__version__} (embedded)", {str(site.target): f"pytikv {__version__}"}
     unwatchable: tuple[str, ...] = ()
+    untested: tuple[str, ...] = ()
     if not site.is_embedded:
         metas = await site.need_cluster().pd.get_all_stores(deadline)
         by_address = {meta.address: meta.version for meta in metas}
@@ -164,12 +165,17 @@ async def versions(site: Site, deadline: float) -> ev.Versions:
             for meta in metas
             if (instead := safe_for_watch_instead(meta.version, meta.git_hash)) and not is_tiflash(meta.labels)
         )
+        untested = tuple(
+            f"{meta.address}: {meta.version or 'unknown'}, use {OLDEST_TESTED} or later"
+            for meta in metas
+            if is_untested(meta.version) and not is_tiflash(meta.labels)
+        )
         try:
             pd = str((await _pd_page(site, "/pd/api/v1/version", deadline)).get("version", ""))
         except (OSError, ValueError, AttributeError):
             pd = ""
     api_version, keyspace = config.api_version or 1, config.keyspace or ""
-    return ev.Versions(__version__, pd, by_address, api_version, keyspace, unwatchable, is_assumed)
+    return ev.Versions(__version__, pd, by_address, api_version, keyspace, unwatchable, is_assumed, untested)
 
 
 async def _pd_page(site: Site, path: str, deadline: float) -> Any:

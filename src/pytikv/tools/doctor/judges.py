@@ -11,7 +11,6 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
-from pytikv.client.regions.features import OLDEST_TESTED, is_untested
 from pytikv.tools.doctor import evidence as ev
 from pytikv.tools.doctor.figures import (
     DAY_S,
@@ -130,10 +129,9 @@ def versions(found: ev.Versions) -> list[Finding]:
         odd = tuple(f"{address}: {version}" for address, version in sorted(found.stores.items()))
         advice = "normal during a rolling upgrade; otherwise upgrade the other stores"
         findings.append(Finding(WARNING, "stores run different versions", odd[:SHOWN], advice))
-    # The embedded store has pytikv's own version.
-    if any(is_untested(version) and "pytikv" not in version for version in by_version):
-        advice = f"upgrade to TiKV {OLDEST_TESTED} or later"
-        findings.append(Finding(WARNING, "stores are older than the tested versions", shown, advice))
+    if found.untested:
+        advice = "upgrade them; pytikv connects, but its tests have never run on such a version"
+        findings.append(Finding(WARNING, "stores are older than the tested versions", found.untested[:SHOWN], advice))
     majors = [_major(version) for version in by_version]
     pd_major = _major(found.pd)
     if pd_major is not None and any(major is not None and major != pd_major for major in majors):
