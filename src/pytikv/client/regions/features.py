@@ -16,11 +16,13 @@ import enum
 import functools
 import re
 from collections.abc import Iterable
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from pytikv.client.regions.replica_selector import is_tiflash
-from pytikv.client.regions.stores import CachedStore, StoreCache
 from pytikv.errors import UnsupportedByServer
+
+if TYPE_CHECKING:
+    from pytikv.client.regions.stores import CachedStore, StoreCache
 
 __all__ = [
     "OLDEST_TESTED",

@@ -9,11 +9,10 @@ from __future__ import annotations
 
 import collections.abc
 import enum
+import functools
 import inspect
 import ipaddress
-import pathlib
 import typing
-import zoneinfo
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
@@ -29,10 +28,17 @@ def _names(text: str) -> frozenset[str]:
     return frozenset(text.split())
 
 
-_SCALARS: Final = frozenset(BY_CLASS).union(
-    (type(None), bytearray, pathlib.Path, pathlib.PurePath, pathlib.PurePosixPath, zoneinfo.ZoneInfo),
-    (ipaddress.IPv4Address, ipaddress.IPv6Address, ipaddress.IPv4Network, ipaddress.IPv6Network),
-)
+@functools.cache
+def _scalars() -> frozenset[type]:
+    # The imports are here because they would slow down the start of every program.
+    import pathlib
+    import zoneinfo
+
+    paths = (pathlib.Path, pathlib.PurePath, pathlib.PurePosixPath)
+    addresses = (ipaddress.IPv4Address, ipaddress.IPv6Address, ipaddress.IPv4Network, ipaddress.IPv6Network)
+    return frozenset((*BY_CLASS, *paths, *addresses, type(None), bytearray, zoneinfo.ZoneInfo))
+
+
 _CONTAINERS: Final = frozenset((list, tuple, set, frozenset, dict)).union(
     (collections.abc.Sequence, collections.abc.Set, collections.abc.Mapping)
 )
@@ -110,7 +116,7 @@ def _is_plain(value: Any) -> bool:
         return all(map(_is_plain, value))
     if type(value) is dict:
         return all(map(_is_plain, value.items()))
-    return type(value) in _SCALARS or isinstance(value, enum.Enum) or _is_unset(type(value))
+    return type(value) in _scalars() or isinstance(value, enum.Enum) or _is_unset(type(value))
 
 
 def _is_unset(cls: type) -> bool:
@@ -128,7 +134,7 @@ def _is_known(arm: Any) -> bool:
     if cls is None:
         # This is a type variable without a value, a name that was not resolved, or a new construct of Python.
         return False
-    if cls in _SCALARS or cls in _CONTAINERS or _is_unset(cls):
+    if cls in _scalars() or cls in _CONTAINERS or _is_unset(cls):
         return True
     if issubclass(cls, enum.Enum):
         return _is_plain_enum(cls)
