@@ -42,7 +42,7 @@ def is_interrupt(error: BaseException | None) -> bool:
 def may_be_sent(error: BaseException) -> bool:
     """Return whether another thread may have sent `error`, whatever its class."""
     entry = error.__traceback__
-    if entry is None or error.args:
+    if entry is None or error.args or _has_own_constructor(type(error)):
         return False
     while entry.tb_next is not None:
         entry = entry.tb_next
@@ -54,6 +54,11 @@ def may_be_sent(error: BaseException) -> bool:
     if opname[opcode] == "RESUME":
         return argument == _AT_START
     return opname[opcode].startswith(("PRECALL", "CALL", "JUMP", "POP_JUMP"))
+
+
+def _has_own_constructor(kind: type) -> bool:
+    """Return whether the class may keep its details outside `args`, as pydantic's ValidationError does."""
+    return any("__new__" in vars(base) for base in kind.__mro__ if base.__module__ != "builtins")
 
 
 def pass_interrupt() -> None:

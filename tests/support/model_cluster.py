@@ -26,6 +26,7 @@ from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.rt.clock import ambient_clock
+from pytikv.server.pd.members import VERSION
 from pytikv.settings.client_config import ClientConfig
 from pytikv.types import Peer, Region, Store
 from pytikv.wire.errors import RpcError, Status
@@ -148,10 +149,10 @@ class Model:
         return found[:limit]
 
     async def get_store(self, store_id: int, deadline: float) -> Store | None:
-        return Store(store_id, f"store{store_id}:20160", f"store{store_id}:20180")
+        return Store(store_id, f"store{store_id}:20160", f"store{store_id}:20180", version=VERSION)
 
     async def get_all_stores(self, deadline: float) -> list[Store]:
-        return [Store(i, f"store{i}:20160") for i in self.store_ids]
+        return [Store(i, f"store{i}:20160", version=VERSION) for i in self.store_ids]
 
     # --- the pool -----------------------------------------------------------------------------------------------------
 

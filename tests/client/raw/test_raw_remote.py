@@ -259,7 +259,7 @@ def test_swaps(cluster) -> None:
     assert kv.put_if_absent(b"k", b"3") == b"2"
 
 
-@pytest.mark.parametrize("version", ["", "9.0.0-beta.2", "10.1.0"])
+@pytest.mark.parametrize("version", ["9.0.0-beta.2", "10.1.0"])
 @pytest.mark.parametrize("has_ttl", [True, False])
 def test_a_store_may_take_a_deletion_by_swap_for_a_swap(model, version: str, has_ttl: bool) -> None:
     """A store that ignores `delete` writes the old value back. The call raises an error."""

@@ -9,6 +9,7 @@ import pydantic
 import pytest
 from sqlmodel import Field, Relationship, Session, SQLModel, create_engine
 
+from pytikv._interrupts import is_interrupt
 from pytikv.model import RowError, Sequence, Table, bulk
 
 BORN = datetime(1990, 5, 17, tzinfo=UTC)
@@ -136,3 +137,10 @@ def test_a_subclass_of_str(db, cls, options):
     assert (type(found.email), type(found.name), type(found.others[0])) == (Email, str, Email)
     assert type(accounts.update(db, "a@b", spare=Email("e@f")).spare) is Email
     assert accounts.check(db).is_sound
+
+
+def test_an_error_of_pydantic_is_no_interrupt():
+    """It comes from a call and has no arguments, like an exception that another thread has sent."""
+    with pytest.raises(pydantic.ValidationError) as caught:
+        pydantic.TypeAdapter(int).validate_python("text")
+    assert not is_interrupt(caught.value)

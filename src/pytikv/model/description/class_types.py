@@ -76,7 +76,7 @@ class ClassTypes:
         # Stored descriptions allow any value for a type with several classes, such as `IPvAnyAddress`.
         if class_of(arm) is None or not classes or (len(classes) > 1 and arm is not float):
             return {}
-        cls = classes[0]
+        cls = next(iter(classes))
         if issubclass(cls, enum.Enum):
             return self.schema(int) if issubclass(cls, enum.Flag) else self._choice([one.value for one in cls])
         return self._of_class(cls, arm, within)
