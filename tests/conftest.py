@@ -111,7 +111,7 @@ def no_retry_hides_a_fault(request: pytest.FixtureRequest, wire_guard: WireGuard
     """Fail every test with a protocol error, a request that would crash TiKV, or a reconnect that no fault explains."""
     yield
     marks = {mark.name for mark in request.node.iter_markers()}
-    tests_the_server = request.node.nodeid.startswith(("tests/server/", "tests/conformance/"))
+    tests_the_server = request.node.nodeid.startswith(("tests/server/", "tests/conformance/", "tests/interop/"))
     found = wire_guard.findings(marks, tests_the_server=tests_the_server)
     if found:
         pytest.fail("; ".join(found[:5]) + " (see tests/support/wire_guard.py)", pytrace=False)

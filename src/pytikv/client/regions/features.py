@@ -73,11 +73,14 @@ class Feature(enum.Enum):
             return True
         return git_hash != "" and version.removeprefix("v").startswith(self._previews)
 
+    def _is_missing_at(self, store: CachedStore) -> bool:
+        return self.is_missing_in(store.version, store.git_hash) and _serves_requests(store)
+
     def missing_at(self, stores: StoreCache) -> CachedStore | None:
         """Return a store that lacks the feature, or None. Later calls notice that the store was upgraded or removed."""
         found = None
         for store in stores.entries():
-            if self.is_missing_in(store.version, store.git_hash) and _serves_requests(store):
+            if self._is_missing_at(store):
                 stores.refresh_if_old(store)
                 found = found or store
         return found
@@ -87,8 +90,9 @@ class Feature(enum.Enum):
         while (store := self.missing_at(stores)) is not None:
             if not store.address:
                 await stores.resolve(store.id, deadline)
-                if store.address or store.is_tombstone:
-                    continue
+            # The version may also have arrived in the background since the check above.
+            if not self._is_missing_at(store):
+                continue
             raise UnsupportedByServer(
                 f"TiKV {store.version or 'of unknown version'} at {store.address} does not support {self.title}: "
                 f"this needs TiKV {self.since} or later"

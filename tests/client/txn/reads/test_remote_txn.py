@@ -36,6 +36,7 @@ from pytikv.proto import etcdserverpb_pb2 as etcdserverpb
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.clock import ambient_clock
+from pytikv.server.pd.members import VERSION
 from pytikv.settings.client_config import ClientConfig
 from pytikv.types import Store
 from pytikv.wire.errors import RpcError, Status
@@ -73,10 +74,10 @@ def make() -> Iterator[Callable[..., Any]]:
             return error
 
         async def get_all_stores(self, deadline: float) -> list[Store]:
-            return [Store(i, f"store{i}:20160", labels=self.labels.get(i, ())) for i in self.store_ids]
+            return [Store(i, f"store{i}:20160", labels=self.labels.get(i, ()), version=VERSION) for i in self.store_ids]
 
         async def get_store(self, store_id: int, deadline: float) -> Store:
-            return Store(store_id, f"store{store_id}:20160", labels=self.labels.get(store_id, ()))
+            return Store(store_id, f"store{store_id}:20160", labels=self.labels.get(store_id, ()), version=VERSION)
 
         def KvGet(self, request: Any) -> Any:
             assert self.inside(request, request.key)
@@ -113,7 +114,9 @@ def make() -> Iterator[Callable[..., Any]]:
         model.labels = options.pop("labels", {})
         caches = StoreCache(model.rt, model, model)
         for store_id in model.store_ids:
-            caches.put(Store(store_id, f"store{store_id}:20160", labels=model.labels.get(store_id, ())))
+            caches.put(
+                Store(store_id, f"store{store_id}:20160", labels=model.labels.get(store_id, ()), version=VERSION)
+            )
         regions = RegionCache(caches.entry, model.rt.rng)
         pd: Any = model_cluster._Pd(model)
         loader = RegionLoader(model.rt, model, regions)
@@ -440,7 +443,7 @@ def test_pieces_of_a_range(make: Any, version: int) -> None:
     ("version", "git_hash", "has_them"),
     [
         ("5.4.0", "a1", False), ("8.5.5", "a1", False), ("8.5.6", "a1", True), ("9.0.0-beta.2", "a1", False),
-        ("9.0.0", "a1", True), ("9.0.0-beta.2", "", True), ("", "", True),
+        ("9.0.0", "a1", True), ("9.0.0-beta.2", "", True), ("", "", False),
     ],
 )  # fmt: skip
 def test_a_store_without_shared_locks_gets_no_request_for_them(
@@ -449,8 +452,7 @@ def test_a_store_without_shared_locks_gets_no_request_for_them(
     """The request would crash the store."""
     model, backend = make()
     # This store is not the leader, but may become the leader.
-    store = backend._cluster.stores.entry(3)
-    store.version, store.git_hash = version, git_hash
+    backend._cluster.stores.put(Store(3, "store3:20160", version=version, git_hash=git_hash))
     ordinary = kvrpcpb.PessimisticLockRequest(mutations=[kvrpcpb.Mutation(op=kvrpcpb.PessimisticLock, key=b"k")])
     send(model, backend, rpcs.KV_PESSIMISTIC_LOCK, ordinary)
     shared = kvrpcpb.PessimisticLockRequest(mutations=[kvrpcpb.Mutation(op=kvrpcpb.SharedPessimisticLock, key=b"k")])
