@@ -57,7 +57,7 @@ def test_changes_reach_the_twin(package):
     assert "    def touch(self, key: bytes, /, *more: bytes, ttl: int = 5) -> bool:\n" in after
     assert "return self._rt.run(self._core.touch(key, *more, ttl=ttl))\n" in after
     assert "Fetch the value of `key`" in after
-    assert "core._backend.get(key) if type(key) is bytes" in after
+    assert "self._last_core._backend.get(key)" in after
 
 
 def test_an_option_is_declared_once(package):
