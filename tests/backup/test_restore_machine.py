@@ -186,6 +186,7 @@ TOO_SLOW = pytest.mark.own_server("takes minutes on real TiKV")
 
 
 @pytest.mark.parametrize("examples", [8, pytest.param(300, marks=[pytest.mark.long, TOO_SLOW])])
+@pytest.mark.timeout(600)
 def test_each_run_fails_or_its_result_equals_the_model(data, tmp_path, monkeypatch, examples):
     monkeypatch.setattr("pytikv.backup.format.parts.BLOCK_PAIRS", 2)
     monkeypatch.setattr("pytikv.client.txn.range_deletes._MOST_PAIRS", 3)
