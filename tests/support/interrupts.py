@@ -3,12 +3,21 @@
 from __future__ import annotations
 
 import ctypes
+import dis
 import itertools
 import sys
 import threading
 import traceback
 from types import FrameType
 from typing import Any
+
+_AFTER_AWAIT = 3  # in the two lowest bits of the argument of RESUME
+
+
+def _resumes_await(frame: FrameType) -> bool:
+    """The profiler reports this as a call, but Python delivers no signal there: the inner coroutine comes first."""
+    opcode, argument = frame.f_code.co_code[frame.f_lasti :][:2]
+    return dis.opname[opcode] == "RESUME" and argument & 3 == _AFTER_AWAIT
 
 
 class Interrupt:
@@ -41,6 +50,8 @@ class Interrupt:
             return
         if getattr(function, "__name__", "") == "__enter__":
             # Here Python 3.14 leaks the lock of any `with` statement; see docs/reference/versions.md.
+            return
+        if event == "call" and _resumes_await(frame):
             return
         self._left -= 1
         if self._left < 0:
