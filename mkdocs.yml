@@ -134,4 +134,5 @@ nav:
           - decisions/0016-guards-are-off.md
           - decisions/0017-context-in-kvproto.md
           - decisions/0018-no-ahead-of-time-compilation.md
+          - decisions/0019-one-line-calls-save-timestamps.md
   - Changelog: changelog.md

@@ -279,7 +279,7 @@ def test_fields_that_are_called_like_an_argument(db: pytikv.TransactionClient, n
         ({"words": (1, "x")}, "contains str, so it cannot be 1", "words"),
         ({"printed": NOON}, "contains date, so it cannot be datetime.datetime", "printed"),
         ({"printed": (NOON, None)}, "contains date, so it cannot be datetime.datetime", "printed"),
-        ({"id": list(range(2000))}, "more than 1024 ranges", ""),
+        ({"year": list(range(2000))}, "more than 1024 ranges", ""),
     ],
 )
 def test_bad_queries(

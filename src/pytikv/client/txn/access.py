@@ -10,19 +10,18 @@ from collections.abc import Awaitable, Callable, Container, Coroutine, Mapping, 
 from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 
 from pytikv.calls.current import end_of_call
-from pytikv.client.pages import BatchSize, Pages
 from pytikv.client.txn.attempts import NOT_GIVEN, Attempts, TakesFields, refuse_fields_as_options
-from pytikv.client.txn.backend import TxnBackend, shared_service
+from pytikv.client.txn.backend import WATCHES, TxnBackend, shared_service
 from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.buffer import FrozenWrites
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.conditions import OWN_STORE, Condition
 from pytikv.client.txn.factories import PLAIN, run_retried
 from pytikv.client.txn.lifecycle import OPEN, Lifecycle
-from pytikv.client.txn.options import ReadOptions, TxnOptions
+from pytikv.client.txn.options import ReadOptions, TxnOptions, txn_options
+from pytikv.client.txn.reads.parallel import ParallelReads
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.client.txn.transaction_scan import TransactionScan
 from pytikv.client.txn.turns import wait_for_turn
 from pytikv.observe.telemetry import Telemetry
 from pytikv.rt.caller import CallerRuntime
@@ -36,6 +35,7 @@ if TYPE_CHECKING:
 
 __all__ = [
     "NOT_GIVEN",
+    "ParallelReads",
     "Reader",
     "TakesFields",
     "backend_of",
@@ -47,17 +47,18 @@ __all__ = [
     "has_written",
     "in_turn",
     "is_observed",
+    "latest_reader",
     "now_ts",
     "own_store",
     "read_ts",
     "reads_before",
     "reads_newest",
+    "reads_single_keys",
     "record_call",
     "refuse_fields_as_options",
     "run_alone",
     "run_with_options",
     "runtime_of",
-    "scan_pages",
     "shared_service",
     "show_unchanged",
     "snapshot_at",
@@ -66,7 +67,6 @@ __all__ = [
     "watch_parts",
     "write_all",
     "write_at_once",
-    "writes_so_far",
 ]
 
 T = TypeVar("T")
@@ -127,7 +127,9 @@ def snapshot_at(backend: TxnBackend, ts: int | None) -> AsyncSnapshot:
     return AsyncSnapshot(backend, ts, _READ_OPTIONS)
 
 
-async def run_alone(backend: TxnBackend, work: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
+async def run_alone(
+    backend: TxnBackend, work: Callable[[AsyncTransaction], Awaitable[T]], *, causal: bool = False
+) -> T:
     """Like `db.run`, for code that has no client. The transaction is independent of the caller's."""
     factories = PLAIN
     if Telemetry in backend.shared:
@@ -136,7 +138,7 @@ async def run_alone(backend: TxnBackend, work: Callable[[AsyncTransaction], Awai
 
         factories = OBSERVED
     tries = Attempts(backend.rt, None, backend.config, is_pessimistic=False)
-    return await run_retried(factories, backend, work, (), tries, TxnOptions)
+    return await run_retried(factories, backend, work, (), tries, lambda: txn_options({"causal": causal}))
 
 
 def run_with_options(
@@ -165,6 +167,24 @@ def reads_newest(txn: Reader) -> bool:
     return txn._ts == MAX_TIMESTAMP
 
 
+def reads_single_keys(txn: Reader) -> bool:
+    """Tell whether this is a snapshot of the latest values, which refuses scans and batches."""
+    return isinstance(txn, AsyncSnapshot) and txn._ts == MAX_TIMESTAMP
+
+
+def latest_reader(db: AsyncTransactionClient) -> AsyncSnapshot:
+    """Return a snapshot for one read of one key, at the present. It saves the timestamp where that is safe.
+
+    The decision 0019 has the reasons.
+    """
+    backend = db._backend
+    config = backend.config
+    # A follower may be ahead of its leader. A watch relies on reads to push running commits above its start.
+    if config.replica_read != "leader" or config.hedge_after_ms is not None or backend.shared.get(WATCHES):
+        return db.snapshot()
+    return db.snapshot(MAX_TIMESTAMP)
+
+
 def reads_before(txn: Reader, backend: object, ts: int) -> bool:
     """Tell whether a transaction or snapshot has this backend, and began or last read before a timestamp."""
     own = txn._last_ts if isinstance(txn, AsyncSnapshot) else txn._start_ts
@@ -188,13 +208,8 @@ async def read_ts(txn: Reader) -> int:
     return int(reader.start_ts)
 
 
-def writes_so_far(txn: Reader) -> FrozenWrites | None:
-    """Return the writes of a transaction as they are now, for `scan_pages`. None for a snapshot."""
-    return FrozenWrites(txn._buffer) if isinstance(txn, AsyncTransaction) else None
-
-
 async def batch_get_as_of(txn: AsyncTransaction, own: FrozenWrites, keys: Sequence[bytes]) -> dict[bytes, bytes]:
-    """Like `txn.batch_get`, but without the writes that came after `own`."""
+    """Like `txn.batch_get`, but without the writes that came after `own`, which is that of a `ParallelReads`."""
     written = txn._buffer.written
     later = [key for key in keys if written(key) is not None]
     found = await txn.batch_get(keys)
@@ -209,24 +224,6 @@ async def batch_get_as_of(txn: AsyncTransaction, own: FrozenWrites, keys: Sequen
     for key in later:
         found.pop(key, None)
     return found | {key: value for key, value in before.items() if value is not None}
-
-
-def scan_pages(
-    txn: Reader,
-    start: bytes,
-    end: bytes,
-    *,
-    reverse: bool,
-    keys_only: bool,
-    paging: BatchSize,
-    own: FrozenWrites | None = None,
-) -> Pages:
-    """Like `txn.scan`, but return the source of its pages. With `own`, it sees no later writes."""
-    if own is not None and isinstance(txn, AsyncTransaction):
-        return TransactionScan(
-            txn._life, txn._wait, own, txn._scan_reader, start, end, None, reverse, keys_only, paging
-        )
-    return txn._scan(start, end, None, reverse, keys_only, paging)
 
 
 # --- writing ----------------------------------------------------------------------------------------------------------

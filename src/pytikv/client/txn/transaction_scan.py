@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from pytikv.client.arguments import check_count, check_range
 from pytikv.client.pages import BatchSize, Pages, Pair, paging_of
 from pytikv.client.txn import engine
-from pytikv.client.txn.buffer import FrozenWrites, WriteBuffer
+from pytikv.client.txn.buffer import WriteBuffer
 from pytikv.client.txn.lifecycle import Lifecycle
 from pytikv.client.txn.reads.merged_scan import MergedScan
 
@@ -24,7 +24,7 @@ class TransactionScan:
         self,
         life: Lifecycle,
         wait: Callable[[], Awaitable[None]],
-        buffer: WriteBuffer | FrozenWrites,
+        buffer: WriteBuffer,
         reader: Callable[[], Awaitable[engine.SnapshotReader]],
         start: bytes | None,
         end: bytes | None,

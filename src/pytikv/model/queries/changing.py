@@ -53,7 +53,7 @@ class BulkChange(Generic[R]):
 
     async def run(self, db: AsyncTransactionClient, batch: int, on_progress: OnProgress | None) -> Progress:
         """Change all rows, in transactions of up to `batch` rows."""
-        steps = Steps(db, batch)
+        steps = Steps(db, batch, causal=True)
         changed = 0
         while True:
             # A step may be repeated, so nothing is remembered of it before it has committed.

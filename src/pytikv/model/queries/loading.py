@@ -13,7 +13,7 @@ import dataclasses
 import functools
 import itertools
 import types
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, Generic, TypeVar, cast
 
 from pytikv.client.txn.access import Reader, batch_get_as_of, reads_newest
@@ -21,7 +21,7 @@ from pytikv.client.txn.buffer import FrozenWrites
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.errors import RowError
 from pytikv.model.queries.plans import Plan
-from pytikv.model.queries.shortcuts import Needs
+from pytikv.model.queries.shortcuts import Needs, needed_groups
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import is_expired, time_of
 from pytikv.model.storage.entry_pages import EntryPage
@@ -51,11 +51,24 @@ class Loaded:
 
 
 class Loader(Generic[R]):
-    """Loads the rows of one query. `own` are the writes of its transaction before the query; None for a snapshot."""
+    """Loads the rows of one query.
 
-    __slots__ = ("_firsts", "_needs", "_own", "_plan", "_read", "_rows", "_txn")
+    `own` are the writes of its transaction before the query; None for a snapshot. `at_hand` has the groups that were
+    read together with their main values.
+    """
 
-    def __init__(self, txn: Reader, rows: Rows[R], plan: Plan, needs: Needs, own: FrozenWrites | None) -> None:
+    __slots__ = ("_at_hand", "_firsts", "_needs", "_own", "_plan", "_read", "_rows", "_txn")
+
+    def __init__(
+        self,
+        txn: Reader,
+        rows: Rows[R],
+        plan: Plan,
+        needs: Needs,
+        own: FrozenWrites | None,
+        at_hand: Mapping[bytes, bytes | None],
+    ) -> None:
+        self._at_hand = at_hand
         self._txn = txn
         self._rows = rows
         self._plan = plan
@@ -91,8 +104,7 @@ class Loader(Generic[R]):
 
     async def _fields(self, pairs: Sequence[Found], fields: Sequence[str]) -> Loaded:
         """Decode some fields, and read only the groups that have them."""
-        groups = [group for group in self._rows.groups_of(fields) if group is not None]
-        values = await self._with_groups(pairs, groups)
+        values = await self._with_groups(pairs)
         dicts = await self._rows.fields_of(
             self._txn, self._read, lambda at: self._encoded_key(pairs[at]), values, fields, has_main=True
         )
@@ -118,18 +130,20 @@ class Loader(Generic[R]):
         txn, rows = self._txn, self._rows
         if not rows.schema.groups:
             return rows.records_of(txn, pairs)
-        values = await self._with_groups(pairs, list(rows.schema.groups))
+        values = await self._with_groups(pairs)
         return [rows.record(txn, key, of_row) for (key, _), of_row in zip(pairs, values, strict=True)]
 
-    async def _with_groups(self, pairs: Sequence[Found], groups: Sequence[str]) -> list[list[bytes]]:
-        """Return the values of each row: the main one, which was read already, and those of some groups."""
+    async def _with_groups(self, pairs: Sequence[Found]) -> list[list[bytes]]:
+        """Return the values of each row: the main one, which was read already, and those of the needed groups."""
+        groups = needed_groups(self._rows, self._needs)
         if not groups or not pairs:
             return [[value] for _, value in pairs]
         group_key = self._rows.layout.group_key
         places = [[group_key(key, group) for group in groups] for key in map(self._encoded_key, pairs)]
-        held = await self._read([place for of_row in places for place in of_row])
+        unread = [place for of_row in places for place in of_row if place not in self._at_hand]
+        held = await self._read(unread) if unread else self._at_hand
         return [
-            [main, *(held[place] for place in of_row if place in held)]
+            [main, *(value for place in of_row if (value := held.get(place, self._at_hand.get(place))) is not None)]
             for (_, main), of_row in zip(pairs, places, strict=True)
         ]
 

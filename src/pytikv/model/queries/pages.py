@@ -1,8 +1,8 @@
-"""Run a plan and return its rows in pages. Nothing is read before it is needed.
+"""Run a plan and return its rows in pages. Nothing is read before the first page is requested.
 
 Each page goes through four steps:
 
-1. `ranges` scans the next stored pairs: rows, or entries of an index.
+1. `ranges` reads the next stored pairs: rows, or entries of an index.
 2. `loading` turns them into rows, and reads only what `shortcuts` asks for.
 3. The filters drop the rows that the ranges could not exclude.
 4. The rows get the form that the caller wants, and are counted against the limit.
@@ -23,9 +23,9 @@ from pytikv.model.queries.conditions import AllOf, RowValues
 from pytikv.model.queries.loading import Loaded, Loader
 from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.query import Query
-from pytikv.model.queries.ranges import FIRST_PAGE, StoredPages
+from pytikv.model.queries.ranges import FIRST_PAGE, KeysAlong, StoredPages
 from pytikv.model.queries.readiness import usable_plan
-from pytikv.model.queries.shortcuts import Needs, may_drop_rows, needs_of
+from pytikv.model.queries.shortcuts import Needs, may_drop_rows, needed_groups, needs_of
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.walk import Found
 
@@ -199,10 +199,21 @@ class RowPages(Generic[R]):
         self.needs = needs_of(rows, self.plan, self._query, trusts_entries=not has_locked_writes)
         self._may_drop_rows = may_drop_rows(rows, self.plan, self._query)
         keys_only = is_counting and self.needs.keys_only
-        stored = StoredPages(txn, self.plan, self._after, self._paging(), keys_only=keys_only)
-        self._loader = Loader(txn, rows, self.plan, self.needs, stored.own)
+        # Each range has a first page, and the rows of all these are fetched together.
+        ranges = len(self.plan.ignored or self.plan.spans)
+        self._size = max(self._size, min(FIRST_PAGE * ranges, _MAX_FETCHED, self._left or _MAX_FETCHED))
+        along = None if keys_only else self._groups_along()
+        stored = StoredPages(txn, self.plan, self._after, self._paging(), keys_only=keys_only, along=along)
+        self._loader = Loader(txn, rows, self.plan, self.needs, stored.own, stored.read_along)
         self._stored = stored
         return stored
+
+    def _groups_along(self) -> KeysAlong | None:
+        """Return the function that gives the keys of the groups that are needed with a row's main value, if any."""
+        if self.plan.index is not None or not self.schema.groups:
+            return None
+        layout, groups = self._rows.layout, needed_groups(self._rows, self.needs)
+        return lambda row_key: [layout.group_key(layout.encoded_of_row(row_key), group) for group in groups]
 
     def _paging(self) -> Paging:
         if self._left is None:

@@ -68,6 +68,12 @@ class AccessPath:
         """The path's name, for messages."""
         return "the key" if self.index is None else f"index {self.index.name!r}"
 
+    @property
+    def finds_single_keys(self) -> bool:
+        """Whether the query has values for all parts of the key or of a unique index."""
+        is_unique = self.index is None or self.index.is_unique
+        return is_unique and self.served == len(self.parts) and not self.ends_in_range
+
 
 def choose_path(layout: Layout, records: Records[R], shape: Shape) -> AccessPath:
     """Return the best path for a query. Raises RowError if there is none, and says what would help."""
@@ -161,9 +167,7 @@ class _Choice(Generic[R]):
         return None
 
     def _has_one_row(self, path: AccessPath) -> bool:
-        is_unique = path.index is None or path.index.is_unique
-        is_served = path.served == len(path.parts)
-        return is_unique and is_served and all(self._kinds[part.field] in ("value", "number") for part in path.parts)
+        return path.finds_single_keys and all(self._kinds[part.field] in ("value", "number") for part in path.parts)
 
     def _direction(self, path: AccessPath, merged: int) -> bool | None:
         """Tell whether a path must be read backward to give the order. None: it does not give the order."""

@@ -12,7 +12,8 @@ from __future__ import annotations
 import contextlib
 import functools
 import itertools
-from collections.abc import Iterator, Mapping
+import math
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, Generic, TypeVar
 
 from pytikv.model.errors import RowError
@@ -23,14 +24,17 @@ from pytikv.model.queries.plans import IndexFacts, Plan
 from pytikv.model.queries.query import Query
 from pytikv.model.queries.searches import FILTER, Kind, Search, searches_of
 from pytikv.model.records.scalars import SCALARS
-from pytikv.model.storage.layout import Layout, Range
+from pytikv.model.storage.layout import Layout, Range, Span
 from pytikv.model.storage.table_schema import MAX_SHARDS, IndexSchema
 
-__all__ = ["MAX_RANGES", "MAX_SHAPES", "Planner"]
+__all__ = ["MAX_COMBINATIONS", "MAX_RANGES", "MAX_SHAPES", "Planner"]
 
 R = TypeVar("R")
 
 MAX_RANGES: Final = 1024
+"""The most ranges that a query scans. Single keys do not count."""
+MAX_COMBINATIONS: Final = 65_536
+"""The most single keys that several lists of values may give together. One list may have any length."""
 MAX_SHAPES: Final = 256
 """The number of shapes of queries whose paths a table remembers."""
 _KEPT_BY_KEYS: Final = frozenset({type(None), *(scalar.cls for scalar in SCALARS if scalar.is_kept_by_keys)})
@@ -42,9 +46,10 @@ class _TooManyRanges(RowError):
 
 
 class Planner(Generic[R]):
-    """Plans the queries of one table. Threads may share it."""
+    """Plans the queries of one table. Threads may share it. Without `has_points`, single keys are ranges too."""
 
-    def __init__(self, layout: Layout, types: FieldTypes[R]) -> None:
+    def __init__(self, layout: Layout, types: FieldTypes[R], *, has_points: bool = True) -> None:
+        self._has_points = has_points
         self._layout = layout
         self._types = types
         self._records = types.records
@@ -80,6 +85,11 @@ class Planner(Generic[R]):
     def plans_for_cursor(self, query: Query, best: Plan) -> Iterator[Plan]:
         """Yield the plans that the first page of a query may have had, the most likely one first."""
         yield from _with_fewer_indexes(best)
+        if self._has_points:
+            # Earlier versions turned a long list of keys into a filter.
+            earlier_planner = Planner(self._layout, self._types, has_points=False)
+            with contextlib.suppress(RowError):
+                yield from earlier_planner.plans_for_cursor(query, earlier_planner.plan(query))
         # Earlier versions searched a number only in its own class, and used indexes that lack the rows with None.
         searches = searches_of(query.conditions, self._types, trusts_types=True)
         shape = self._shape(query, searches)
@@ -110,12 +120,12 @@ class Planner(Generic[R]):
             for condition in search.replaces:
                 filters.pop(condition, None)
 
-        ranges = self._ranges(path, served)
+        ranges, points = self._ranges(path, served)
         is_reversed = query.reverse != path.is_backward
-        spans = [self._layout.spans(name, low, high) for low, high in sorted(ranges, reverse=is_reversed)]
+        spans = [self._spans(name, one, points) for one in sorted(ranges, reverse=is_reversed)]
         ignored = {}
         if path.merged and len(ranges) > 1:
-            if sum(map(len, spans)) > MAX_SHARDS:
+            if len(points) < len(ranges) and sum(map(len, spans)) > MAX_SHARDS:
                 text = (
                     f"would merge more than {MAX_SHARDS} ranges of shards for order_by: pass fewer values, or scan=True"
                 )
@@ -124,9 +134,15 @@ class Planner(Generic[R]):
             ignored = {low: ranges[low, high] for low, high in sorted(ranges)}
 
         plan = Plan(path.index, spans, list(filters), is_reversed, self._facts[name], ignored, query.conditions)
+        plan.points = points
+        if len(ranges) <= MAX_RANGES:
+            plan.point_shards = self._layout.schema.shards or 1
         if shape.named is None and name is not None:
             plan.without = functools.partial(self._without, query, shape, searches)
         return plan
+
+    def _spans(self, index: str | None, one: Range, points: frozenset[bytes]) -> list[Span]:
+        return [self._layout.point(index, *one)] if one[0] in points else self._layout.spans(index, *one)
 
     def _choose(self, shape: Shape) -> AccessPath:
         if len(self._paths) >= MAX_SHAPES:
@@ -142,26 +158,39 @@ class Planner(Generic[R]):
         except RowError:
             return None
 
-    def _ranges(self, path: AccessPath, served: list[Search]) -> dict[Range, int]:
-        """Return the ranges of some searches, each with the length of its values in the merged parts."""
+    def _ranges(self, path: AccessPath, served: list[Search]) -> tuple[dict[Range, int], frozenset[bytes]]:
+        """Return the ranges of some searches, each with the length of its merged values, and `Plan.points`."""
         layout, index, parts, what = self._layout, path.index, path.parts, path.name
-        equal = served[:-1] if path.ends_in_range else served
+        lists = [search.values for search in (served[:-1] if path.ends_in_range else served)]
+        has_points = self._has_points and path.finds_single_keys
+        if has_points and len(lists) > 1:
+            self._limit_combinations(path, lists)
         ranges: dict[Range, int] = {}
-        for count, values in enumerate(itertools.product(*[search.values for search in equal])):
+        points: set[bytes] = set()
+        for count, values in enumerate(itertools.product(*lists)):
             if self._is_text and None in values:
                 continue  # None has no text, so no key has it
             if path.ends_in_range:
                 found = self._last_ranges(path, values, served[-1])
             else:
                 found = [layout.equals(index, parts, values, what)]
-            if count >= MAX_RANGES or len(ranges) + len(found) > MAX_RANGES:
+            # Any number of rows may have None in a unique index.
+            if has_points and (index is None or None not in values):
+                points.add(found[0][0])
+            elif (count >= MAX_RANGES and not has_points) or len(ranges) - len(points) + len(found) > MAX_RANGES:
                 text = f"would need more than {MAX_RANGES} ranges for this query: pass fewer values, or scan=True"
                 raise self._too_many(path, text)
             merged = values[: path.merged]
             ignored = len(layout.equals(index, parts, merged, what)[0]) if merged else 0
             for one in found:
                 ranges[one] = ignored
-        return ranges
+        return ranges, frozenset(points)
+
+    def _limit_combinations(self, path: AccessPath, lists: Sequence[Sequence[object]]) -> None:
+        sizes = list(map(len, lists))
+        if math.prod(sizes) > max(MAX_COMBINATIONS, *sizes):
+            text = f"would combine its lists to more than {MAX_COMBINATIONS} keys: pass fewer values, or scan=True"
+            raise self._too_many(path, text)
 
     def _too_many(self, path: AccessPath, text: str) -> _TooManyRanges:
         error = self._records.error(text)

@@ -42,6 +42,10 @@ class Plan:
     """If lists of values are merged: for the start of each range, the length of the values that the order ignores."""
     conditions: Sequence[Condition] = ()
     """All conditions of the query, also those that the ranges meet."""
+    points: frozenset[bytes] = frozenset()
+    """The starts of the ranges that hold no other key than their start. Each has a single span, even with shards."""
+    point_shards: int = 1
+    """How often `identity` has the range of a point. The cursors of earlier versions have it for each shard."""
     without: Callable[[frozenset[str]], Plan | None] = dataclasses.field(default=lambda _: None, compare=False)
     """Returns the best plan without some indexes, or None if the query needs one of them."""
     _ranges: list[Range] | None = dataclasses.field(default=None, compare=False)
@@ -74,7 +78,10 @@ class Plan:
 
     def identity(self, *, by_name: bool = False) -> str:
         """Return a text that identifies the query in every process, for cursors. `by_name`: as version 0.1 did."""
-        ranges = [[(span.start, span.end) for span in group] for group in self.spans]
+        ranges = [
+            [(start, end) for _, start, end in group for _ in range(self.point_shards if start in self.points else 1)]
+            for group in self.spans
+        ]
         filters = [(next(iter(one.subjects())).field, one.identity()) for one in self.filters] if self.filters else []
         if len(filters) > 1:
             filters.sort(key=lambda pair: (pair[0], repr(pair[1])))
@@ -103,20 +110,34 @@ class Plan:
         """Return the sort key of a position in ascending order: the bytes that the order uses, and the ignored ones."""
         if not self.ignored:
             return position, b""
-        cut = self.ignored.get(self._start_of(position) or b"", 0)
+        cut = self.ignored_at(position)
         return position[cut:], position[:cut]
 
-    def following(self, position: bytes | None) -> list[list[tuple[Span, int]]]:
-        """Return the parts of the ranges that follow a position, each with the number of bytes that the order ignores.
+    def ignored_at(self, position: bytes) -> int:
+        """Return the number of bytes of a position that the order ignores."""
+        return self.ignored.get(self._start_of(position) or b"", 0) if self.ignored else 0
 
-        None is the beginning.
-        """
-        groups = [[(span, self.ignored.get(span.start, 0)) for span in group] for group in self.spans]
-        if position is None:
-            return groups
+    def following(self, position: bytes | None) -> list[list[Span]]:
+        """Return the groups of ranges that follow a position, in the order of the query. None is the beginning."""
+        groups = self.spans if position is None else self._after(position)
+        if self.ignored and groups and all(span.start in self.points for span in groups[0]):
+            # The order of single keys is known before they are read.
+            return [[span] for span in sorted(groups[0], key=lambda span: self.rank(span.start), reverse=self.reverse)]
+        return groups
+
+    def _after(self, position: bytes) -> list[list[Span]]:
+        def is_left(group: list[Span]) -> bool:
+            return group[0].start < position if self.reverse else group[0].end > position
+
+        at = 0 if self.ignored else bisect.bisect_left(self.spans, True, key=is_left)
         rank = self.rank(position)
-        groups = [[(self._following(span, cut, *rank), cut) for span, cut in group] for group in groups]
-        return [rest for group in groups if (rest := [one for one in group if one[0].start < one[0].end])]
+        reached = []
+        for span in self.spans[at] if at < len(self.spans) else ():
+            rest = self._following(span, self.ignored.get(span.start, 0), *rank)
+            if rest.start < rest.end and (rest.start == span.start or span.start not in self.points):
+                reached.append(rest)
+        later = self.spans[at + 1 :]
+        return [reached, *later] if reached else later
 
     def _following(self, span: Span, cut: int, used: bytes, ignored: bytes) -> Span:
         own = span.start[:cut]

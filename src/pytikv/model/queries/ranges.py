@@ -1,148 +1,196 @@
 """Read the stored pairs of a plan's ranges, in the order of the query.
 
-Each range is a scan of the client, whose pages begin small and grow (`client.pages.Paging`). The ranges of a group (one
-for each shard, or for each value of a list) are read in parallel and merged.
+The ranges are opened in *waves*, whose requests leave together. Ranges that are single keys are one batch get, and each
+other range is a scan. The first wave has about as many ranges as the query needs rows, and later waves grow unless
+their pairs are large. When a scan needs another page, the scans that will soon need one fetch theirs too.
 
-All scans see the writes that the transaction had made when the query began. Otherwise a loop that updates its rows
+All reads see the writes that the transaction had made when the query began. Otherwise a loop that updates its rows
 would meet them again in a later range.
 """
 
 from __future__ import annotations
 
-import heapq
-from collections.abc import Sequence
+import collections
+import itertools
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
-from pytikv.client.pages import Pages, Paging
-from pytikv.client.resilience.admission import gather_parts
-from pytikv.client.txn.access import Reader, backend_of, scan_pages, writes_so_far
-from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.client.pages import LARGE_PAGE_BYTES, Paging
+from pytikv.client.txn.access import ParallelReads, Reader, reads_single_keys
+from pytikv.model.queries.merging import OpenGroup, OpenRange
 from pytikv.model.queries.plans import Plan
 from pytikv.model.storage.layout import Span
 from pytikv.model.storage.walk import Found
 
-__all__ = ["FIRST_PAGE", "StoredPages"]
+__all__ = ["FIRST_PAGE", "KeysAlong", "StoredPages"]
 
 FIRST_PAGE: Final = 32
-"""The pairs that a query requests first, unless it knows how many it needs."""
-_MERGED_PAGE: Final = 512
+"""The pairs that a query requests first from a range, unless it knows how many it needs."""
+_FIRST_KEYS: Final = 1024
+_MAX_KEYS: Final = 4096
+_FIRST_SCANS_OF_ROWS: Final = 64
+"""Rows may be large, unlike entries, so a first wave has fewer scans of them."""
+_MAX_SCANS: Final = 512
+_GROWTH: Final = 4
+_EARLY_PAIRS: Final = 4096
+"""Ranges whose turn has not come fetch no more pages once they hold so many pairs together."""
+_EARLY_PAIRS_OF_RANGE: Final = 256
+
+KeysAlong = Callable[[bytes], Sequence[bytes]]
+"""Returns the other keys that will be needed if a key exists."""
 
 
-class _Range:
-    """Reads one range page by page. `ignored`: the number of bytes after the head that the order ignores."""
+class _Keys:
+    """Single keys as a scan of one page. The values of the keys `along` them are put into `extra`."""
 
-    __slots__ = ("_at", "_cut", "_end", "_head_size", "_is_done", "_page", "_pages")
+    def __init__(
+        self, reads: ParallelReads, keys: list[bytes], along: KeysAlong | None, extra: dict[bytes, bytes | None]
+    ) -> None:
+        self._reads = reads
+        self._keys = keys
+        self._others = [] if along is None else [other for key in keys for other in along(key)]
+        self._extra = extra
+        self.is_done = False
 
-    def __init__(self, pages: Pages, span: Span, ignored: int) -> None:
-        self._pages = pages
-        self._head_size = len(span.head)
-        self._cut = self._head_size + ignored
-        self._page: Sequence[Found] = []
-        self._at = self._end = 0
-        self._is_done = False
-
-    @property
-    def is_done(self) -> bool:
-        """Whether it is known without a request that no pair is left."""
-        return self._at == self._end and (self._is_done or self._pages.is_done)
-
-    async def has_more(self) -> bool:
-        """Tell whether a pair is left. Fetch a page if necessary."""
-        if self._at == self._end and not self.is_done:
-            self._page, self._at = await self._pages.next_page(), 0
-            self._end = len(self._page)
-            self._is_done = not self._end
-        return self._at < self._end
-
-    def rank(self) -> tuple[bytes, bytes]:
-        """Return `Plan.rank` of the next pair."""
-        if not self._at:
-            # A merge takes single pairs, which is quickest from a list.
-            self._page = list(self._page)
-        key = self._page[self._at][0]
-        return key[self._cut :], key[self._head_size : self._cut]
-
-    def take(self, most: int | None) -> Sequence[Found]:
-        """Remove and return up to `most` pairs of the current page."""
-        page, at = self._page, self._at
-        taken = page if most is None and not at else page[at : None if most is None else at + most]
-        self._at += len(taken)
-        return taken
-
-
-class _Head:
-    """A range in the heap of a merge, sorted by its next pair in either direction."""
-
-    __slots__ = ("rank", "reverse", "source")
-
-    def __init__(self, source: _Range, reverse: bool) -> None:
-        self.source = source
-        self.rank = source.rank()
-        self.reverse = reverse
-
-    def __lt__(self, other: _Head) -> bool:
-        return self.rank > other.rank if self.reverse else self.rank < other.rank
+    async def next_page(self) -> Sequence[Found]:
+        found = await self._reads.get(self._keys + self._others)
+        self._extra.update((key, found.get(key)) for key in self._others)
+        self.is_done = True
+        return [(key, found[key]) for key in self._keys if key in found]
 
 
 class StoredPages:
     """The rows or index entries of a plan that follow the position `after`, as they are stored."""
 
-    def __init__(self, txn: Reader, plan: Plan, after: bytes | None, paging: Paging, *, keys_only: bool) -> None:
-        self.own = writes_so_far(txn)
+    def __init__(
+        self, txn: Reader, plan: Plan, after: bytes | None, paging: Paging, *, keys_only: bool, along: KeysAlong | None
+    ) -> None:
+        self._reads = ParallelReads(txn)
+        self.own = self._reads.own
         """The transaction's writes before the query. None for a snapshot."""
-        self._txn = txn
-        self._reverse = plan.reverse
+        self._extra: dict[bytes, bytes | None] = {}
+        self.read_along: Mapping[bytes, bytes | None] = self._extra
+        """What the last wave has read for `along`. None: the key does not exist."""
+        self._plan = plan
         self._paging = paging
         self._keys_only = keys_only
-        self._groups = plan.following(after)[::-1]
-        self._heads: list[_Head] = []
-        self._only: _Range | None = None
+        self._along = along
+        # Such a snapshot has no fixed moment, so it refuses the scans of a query, whatever their ranges are.
+        self._points = frozenset[bytes]() if reads_single_keys(txn) else plan.points
+        self._waiting = plan.following(after)[::-1]
+        self._open: collections.deque[OpenGroup] = collections.deque()
+
+        first = paging.first
+        self._most_keys = _FIRST_KEYS if paging.wanted is None else first + min(first, FIRST_PAGE)
+        are_small = keys_only or plan.index is not None
+        shards = len(self._waiting[-1]) if self._waiting else 1
+        self._most_scans = min(first * shards, _MAX_SCANS if are_small else _FIRST_SCANS_OF_ROWS)
 
     @property
     def is_done(self) -> bool:
         """Whether it is known without a request that no pair is left."""
-        return not self._heads and not self._groups and (self._only is None or self._only.is_done)
+        return not self._waiting and all(group.is_done for group in self._open)
 
     async def next_page(self, most: int | None) -> Sequence[Found]:
-        """Return up to `most` pairs (None: a page of the scan). There are none only at the end."""
-        while True:
-            if self._heads:
-                return await self._merged(most or _MERGED_PAGE)
-            if self._only is not None and await self._only.has_more():
-                return self._only.take(most)
-            if not self._groups:
-                return []
-            await self._begin(self._groups.pop())
-
-    async def _begin(self, group: list[tuple[Span, int]]) -> None:
-        """Start the scans of a group."""
-        txn, paging = self._txn, self._paging
-        if len(group) > 1:
-            share = max(min(paging.first, FIRST_PAGE), 2 * paging.first // len(group))
-            paging = paging._replace(first=share).shared_by(len(group))
-        ranges = []
-        for span, ignored in group:
-            start, end = span.head + span.start, span.head + span.end
-            pages = scan_pages(
-                txn, start, end, reverse=self._reverse, keys_only=self._keys_only, paging=paging, own=self.own
-            )
-            ranges.append(_Range(pages, span, ignored))
-        self._only = ranges[0] if len(ranges) == 1 else None
-        if self._only is None:
-            if isinstance(txn, AsyncSnapshot):  # a transaction, unlike a snapshot, allows one reader at a time
-                await gather_parts(backend_of(txn).rt, *(one.has_more() for one in ranges))
-            self._heads = [_Head(one, self._reverse) for one in ranges if await one.has_more()]
-            heapq.heapify(self._heads)
-
-    async def _merged(self, most: int) -> list[Found]:
-        heads = self._heads
-        found: list[Found] = []
-        while heads and len(found) < most:
-            head = heads[0]
-            found += head.source.take(1)
-            if await head.source.has_more():
-                head.rank = head.source.rank()
-                heapq.heapreplace(heads, head)
+        """Return up to `most` pairs (None: all that are there). There are none only at the end."""
+        while not (found := self._take(most)):
+            if self._open:
+                await self._fetch_more(most)
+            elif self._waiting:
+                await self._open_wave()
             else:
-                heapq.heappop(heads)
+                break
+        # A merge stops at the end of the shortest page, and each result may cost a request for its rows.
+        while most is not None and len(found) < most and self._open and self._open[0].is_merged:
+            await self._fetch_more(most - len(found))
+            found = [*found, *self._take(most - len(found))]
         return found
+
+    def _take(self, most: int | None) -> Sequence[Found]:
+        """Remove and return up to `most` pairs that need no request."""
+        parts = []
+        while self._open and most != 0:
+            group = self._open[0]
+            if taken := group.take(most):
+                parts.append(taken)
+                most = None if most is None else most - len(taken)
+            if not group.is_done:
+                break
+            self._open.popleft()
+        return parts[0] if len(parts) == 1 else list(itertools.chain(*parts))
+
+    # --- waves --------------------------------------------------------------------------------------------------------
+
+    async def _open_wave(self) -> None:
+        """Open the next ranges, and fetch their first pages."""
+        self._extra.clear()
+        wave = self._next_wave()
+        for are_keys, run in itertools.groupby(wave, self._is_key):
+            if are_keys:
+                keys = [span.head + span.start for (span,) in run]
+                self._open.append(OpenGroup([OpenRange(_Keys(self._reads, keys, self._along, self._extra))]))
+            else:
+                self._open += [self._scans(group, len(wave), is_first=group is wave[0]) for group in run]
+
+        ranges = [one for group in self._open for one in group.ranges]
+        await self._reads.run([one.fetch for one in ranges])
+        if self._waiting:
+            growth = min(_GROWTH, LARGE_PAGE_BYTES / max(1, sum(one.held_bytes() for one in ranges)))
+            self._most_keys = max(1, min(_MAX_KEYS, int(self._most_keys * growth)))
+            self._most_scans = max(1, min(_MAX_SCANS, int(self._most_scans * growth)))
+
+    def _is_key(self, group: Sequence[Span]) -> bool:
+        return len(group) == 1 and group[0].start in self._points
+
+    def _next_wave(self) -> list[list[Span]]:
+        """Remove and return the next groups of ranges, at least one."""
+        wave = []
+        keys = scans = 0
+        while self._waiting and keys < self._most_keys and scans < self._most_scans:
+            wave.append(group := self._waiting.pop())
+            if self._is_key(group):
+                keys += 1
+            else:
+                scans += len(group)
+        return wave
+
+    def _scans(self, group: Sequence[Span], groups: int, *, is_first: bool) -> OpenGroup:
+        """Return the scans of one of so many groups in a wave."""
+        plan, paging = self._plan, self._paging
+        # The first group may have all rows that a query with a limit needs.
+        if groups > 1 and not (is_first and paging.wanted is not None):
+            paging = _share(paging, groups)
+        if len(group) > 1:
+            paging = _share(paging, len(group)).shared_by(len(group))
+        ranges = []
+        for span in group:
+            start, end = span.head + span.start, span.head + span.end
+            pages = self._reads.scan(start, end, reverse=plan.reverse, keys_only=self._keys_only, paging=paging)
+            ranges.append(OpenRange(pages, len(span.head), plan.ignored_at(span.start)))
+        return OpenGroup(ranges, reverse=plan.reverse)
+
+    # --- further pages ------------------------------------------------------------------------------------------------
+
+    async def _fetch_more(self, most: int | None) -> None:
+        """Fetch the pages that the first open group needs, together with those that will be needed soon."""
+        due = self._open[0].running_low()
+        if len(self._open) > 1:
+            due += self._early(_EARLY_PAIRS if most is None or self._paging.wanted is None else most)
+        await self._reads.run([one.fetch for one in due])
+
+    def _early(self, pairs: int) -> list[OpenRange]:
+        """Return the ranges of later groups that fetch a page now, as far as the next `pairs` pairs may reach."""
+        due = []
+        size = 0
+        for group in itertools.islice(self._open, 1, None):
+            pairs -= sum(one.held for one in group.ranges)
+            size += sum(one.held_bytes() for one in group.ranges)
+            if pairs <= 0 or size >= LARGE_PAGE_BYTES:
+                break
+            due += [one for one in group.ranges if one.can_fetch and one.held < _EARLY_PAIRS_OF_RANGE]
+        return due
+
+
+def _share(paging: Paging, parts: int) -> Paging:
+    """Return the paging for each of some scans that fetch a first page together. Their pairs are not spread evenly."""
+    return paging._replace(first=max(min(paging.first, FIRST_PAGE), 2 * paging.first // parts))

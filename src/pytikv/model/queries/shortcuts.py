@@ -12,7 +12,7 @@ from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.query import Query
 from pytikv.model.rows.by_key import Rows
 
-__all__ = ["Needs", "may_drop_rows", "needs_of"]
+__all__ = ["Needs", "may_drop_rows", "needed_groups", "needs_of"]
 
 R = TypeVar("R")
 
@@ -59,6 +59,13 @@ def needs_of(rows: Rows[R], plan: Plan, query: Query, *, trusts_entries: bool = 
     if index.where is not None or rows.layout.is_computed(index):
         return _RECORDS
     return Needs(_unique(fields + index.fields))
+
+
+def needed_groups(rows: Rows[R], needs: Needs) -> list[str]:
+    """Return the groups that have the needed fields."""
+    if needs.fields is None:
+        return list(rows.schema.groups)
+    return [group for group in rows.groups_of(needs.fields) if group is not None]
 
 
 def may_drop_rows(rows: Rows[R], plan: Plan, query: Query) -> bool:

@@ -28,7 +28,11 @@ async def row_by(txn: Reader, rows: Rows[R], types: FieldTypes[R], fields: Mappi
         return await rows.get(txn, _key(rows, fields))
 
     index = await _unique_index(txn, rows, fields)
-    for entry_key in _entry_keys(rows, types, index, fields):
+    entry_keys = _entry_keys(rows, types, index, fields)
+    if len(entry_keys) > 1 and not reads_newest(txn):
+        # Usually only one of them exists.
+        entry_keys = list(await txn.batch_get(entry_keys))
+    for entry_key in entry_keys:
         value = await txn.get(entry_key)
         if reads_newest(txn):
             # The index may have been dropped meanwhile.

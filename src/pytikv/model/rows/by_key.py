@@ -8,6 +8,7 @@ Threads and tasks can share a table. `dispatch` lets the calls in one transactio
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, TypeVar
@@ -22,7 +23,7 @@ from pytikv.model.rows.changes import NewRow
 from pytikv.model.rows.ids import replacement_refused
 from pytikv.model.rows.numbered import NumberedRows
 from pytikv.model.rows.reads import Reader
-from pytikv.model.rows.writes import Write, read_to_write
+from pytikv.model.rows.writes import SURELY_STORABLE, Write, read_to_write
 from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.stored_rows import StoredRow
 
@@ -89,10 +90,7 @@ class Rows(NumberedRows[R]):
             if not write_at_once(txn, writes):
                 await write_all(txn, writes)
             return False
-        wanted = [row.row_key for row in rows]
-        for row in rows:
-            wanted += [one.key for one in row.entries if one.is_exclusive or txn.is_pessimistic]
-        seen = await read_to_write(txn, wanted)
+        seen = await read_to_write(txn, self.keys_to_read(txn, rows))
         write = self._write(txn, self, duty, seen)
         try:
             return await write.put(rows, must_be_new=must_be_new)
@@ -134,9 +132,34 @@ class Rows(NumberedRows[R]):
         self.check_changes(changes)
         encoded = self.layout.encoded(key)
         places = self.stored.places(encoded)
-        seen = await read_to_write(txn, places)
+        seen = await self._read_to_update(txn, places, changes)
         found = await self._update_seen(txn, [encoded], [places], seen, changes, 0, counts=True)
         return found[0].record if found else None
+
+    async def _read_to_update(
+        self, txn: AsyncTransaction, places: Sequence[bytes], changes: Mapping[str, Any]
+    ) -> dict[bytes, bytes]:
+        """Return the values of a row. The same request has the unique entries that the changes alone determine.
+
+        The transaction remembers these for the write. A pessimistic one would lock them even if there is no row, so it
+        reads them later.
+        """
+        claimed = [] if txn.is_pessimistic else self._unique_keys(changes)
+        seen = await read_to_write(txn, [*places, *claimed])
+        for key in claimed:
+            seen.pop(key, None)
+        return seen
+
+    def _unique_keys(self, fields: Mapping[str, Any]) -> list[bytes]:
+        """Return the keys of the unique entries that a row with these fields will probably have."""
+        keys = []
+        for index in self.schema.indexes.values():
+            if index.is_unique and index.each is None and all(fields.get(name) is not None for name in index.fields):
+                # The check of the changed record reports a value that does not fit.
+                with contextlib.suppress(RowError):
+                    values = [self.records.key_converter(name)(fields[name]) for name in index.fields]
+                    keys.append(self.layout.unique_key(index, values))
+        return [key for key in keys if len(key) <= SURELY_STORABLE]
 
     def check_changes(self, changes: Mapping[str, Any]) -> None:
         """Raise RowError if an update names an unknown field, or the revision."""

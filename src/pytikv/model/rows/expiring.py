@@ -275,7 +275,7 @@ class ExpiringRows(Rows[R]):
         self.check_changes(changes)
         encoded = self.layout.encoded(key)
         places = self.stored.places(encoded)
-        seen = await read_to_write(txn, places)
+        seen = await self._read_to_update(txn, places, changes)
         await self.catalog.require_table(txn)
         values = [seen[place] for place in places if place in seen]
         if places[0] not in seen or is_expired(self._until(places[0], values), await time_of(txn)):

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from pytikv.calls.current import end_of_call
 from pytikv.client.connections.shared_loads import SharedLoads
-from pytikv.client.txn.access import run_alone, shared_service
+from pytikv.client.txn.access import now_ts, run_alone, shared_service
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, StorageError
@@ -74,6 +74,8 @@ class IdBlocks:
                 if block.next < block.end:
                     return
             begin, end = await self._reserve(backend, self._first, max(self._size, count - len(ids)))
+            # A write of a table commits above its client's timestamps. So no snapshot has a row but not its block.
+            await now_ts(backend)
             with self._lock:
                 block.next, block.end = begin, end
                 ids.extend(block.take(count - len(ids)))
@@ -111,7 +113,7 @@ class IdBlocks:
 
         for _ in range(_LOST_COMMITS):
             try:
-                return await run_alone(backend, take)
+                return await run_alone(backend, take, causal=True)
             except CommitUndetermined:
                 continue  # the block may have been reserved, so it is skipped
-        return await run_alone(backend, take)
+        return await run_alone(backend, take, causal=True)

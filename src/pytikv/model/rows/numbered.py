@@ -39,6 +39,29 @@ class NumberedRows(NewRows[R]):
         assert self.ids is not None
         return (await self.ids.take(backend, 1))[0]
 
+    def keys_to_read(self, txn: AsyncTransaction, rows: Sequence[NewRow[R]]) -> list[bytes]:
+        """Return the keys that a write of prepared rows reads, or in a pessimistic transaction locks."""
+        keys = [row.row_key for row in rows]
+        is_pessimistic = txn.is_pessimistic
+        for row in rows:
+            keys += [entry.key for entry in row.entries if entry.is_exclusive or is_pessimistic]
+        if self.schema.groups and self._judges_whole_records:
+            keys += [place for row in rows for place in self.stored.places(row.encoded_key)[1:]]
+        return keys
+
+    @property
+    def _judges_whole_records(self) -> bool:
+        """Whether the main value of a stored row is not enough to tell its entries or its revision."""
+        return self.records.runs_code or (self.revisions is not None and not self.has_exact_fields)
+
+    async def _replaced(self, txn: AsyncTransaction, rows: Sequence[NewRow[R]]) -> dict[bytes, bytes]:
+        """Return the stored main values at the keys of prepared rows.
+
+        The request has all keys that their write will read. The transaction remembers them, so the write sends none.
+        """
+        seen = await read_to_write(txn, self.keys_to_read(txn, rows))
+        return {row.row_key: seen[row.row_key] for row in rows if row.row_key in seen}
+
     async def _with_free_ids(self, txn: AsyncTransaction, ids: Ids[R], records: Sequence[R]) -> list[NewRow[R]]:
         """Prepare rows. Records without an id get one that no stored row and no other record has."""
         rows = {at: self.given_row(record) for at, record in enumerate(records) if not ids.is_missing(record)}
@@ -47,8 +70,7 @@ class NumberedRows(NewRows[R]):
         while waiting := [at for at in range(len(records)) if at not in rows]:
             numbers = await ids.take(backend, len(waiting))
             tried = {at: self.given_row(ids.filled(records[at], id)) for at, id in zip(waiting, numbers, strict=True)}
-            # The write reads these keys anyway, and the transaction remembers them.
-            stored = await read_to_write(txn, [row.row_key for row in tried.values()])
+            stored = await self._replaced(txn, [*tried.values(), *rows.values()])
             rows |= {at: row for at, row in tried.items() if row.row_key not in stored and row.row_key not in given}
             if len(rows) < len(records):
                 # Rows were stored with their own ids. Growing strides get past any number of them in a few steps.
@@ -59,7 +81,7 @@ class NumberedRows(NewRows[R]):
     async def _refuse_taken_ids(self, txn: AsyncTransaction, rows: Sequence[NewRow[R]]) -> None:
         """Raise RowExists if a stored row has a new id. A batch has returned that id, so it cannot change."""
         new = {row.row_key: row for row in rows if row.has_new_id}
-        if new and (taken := await read_to_write(txn, list(new))):
+        if new and (taken := new.keys() & await self._replaced(txn, rows)):
             row = new[min(taken)]
             raise RowExists(
                 f"table {self.schema.name!r} already has a row with the new id {shown(row.key[-1])}: move its sequence "
@@ -71,7 +93,8 @@ class NumberedRows(NewRows[R]):
     async def _refuse_unset_keys(self, txn: AsyncTransaction, rows: Sequence[NewRow[R]]) -> None:
         """Raise RowError if a row with an `unset_field` would replace a stored row, or another one of `rows`."""
         unset = [row for row in rows if row.unset_field]
-        seen = await read_to_write(txn, [row.row_key for row in unset])
+        stored = await self._replaced(txn, rows)
+        seen = {row.row_key: stored[row.row_key] for row in unset if row.row_key in stored}
         taken = seen.keys() - await self.expired_to_write(txn, seen)
         for row in unset:
             if row.row_key in taken:
@@ -82,7 +105,7 @@ class NumberedRows(NewRows[R]):
         self, txn: AsyncTransaction, revisions: Revisions[R], rows: Sequence[NewRow[R]], must_be_new: bool
     ) -> list[NewRow[R]]:
         """Compare rows with the stored ones, and return them with revisions above those. Raises StaleRow."""
-        seen = await read_to_write(txn, [row.row_key for row in rows])
+        seen = await self._replaced(txn, rows)
         expired = await self.expired_to_write(txn, seen)
         revised = []
         written: dict[bytes, int] = {}

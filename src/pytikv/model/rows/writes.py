@@ -30,9 +30,9 @@ from pytikv.model.rows.new_rows import MAX_KEY, NewRows
 from pytikv.model.storage.layout import Entry, given_key
 from pytikv.model.storage.stored_rows import StoredRow
 
-__all__ = ["Write", "read_to_write", "violation"]
+__all__ = ["SURELY_STORABLE", "Write", "read_to_write", "violation"]
 
-_SURELY_STORABLE: Final = 7000
+SURELY_STORABLE: Final = 7000
 """The length of a key that stays below TiKV's default `max-key-size` of 8 KiB when it is encoded."""
 
 
@@ -51,6 +51,10 @@ def violation(table: str, entry: Entry) -> UniqueViolation:
         value=entry.values,
         key=entry.key,
     )
+
+
+def _written_keys(planned: Sequence[Changes]) -> list[bytes]:
+    return [key for changes in planned for key in (*changes.deletes, *changes.puts)]
 
 
 class Write:
@@ -83,7 +87,10 @@ class Write:
         before = await self._entries(old)
         planned = [replacing(before[row.row_key], row) for row in rows]
         if claimed := [entry.key for changes in planned for entry in changes.exclusive]:
-            self._seen.update(await self._read(claimed))
+            # A pessimistic transaction would lock the other entries with a request of their own.
+            others = _written_keys(planned) if self._txn.is_pessimistic else ()
+            found = await self._read([*claimed, *others])
+            self._seen.update((key, found[key]) for key in claimed if key in found)
         await self._apply(planned)
 
     async def delete(self, old: Sequence[StoredRow]) -> None:
@@ -164,7 +171,7 @@ class Write:
 
         Only a row that is older than an index can have such an entry.
         """
-        if not (long := {one.key for held in entries.values() for one in held if len(one.key) > _SURELY_STORABLE}):
+        if not (long := {one.key for held in entries.values() for one in held if len(one.key) > SURELY_STORABLE}):
             return
         keys = [key for key in long if len(key) <= MAX_KEY]
         for reader in (self._txn, snapshot_at(backend_of(self._txn), None)) if keys else ():

@@ -243,6 +243,11 @@ class Layout:
         head = self._rows_head if index is None else self._index_heads[index]
         return [Span(head + shard, start, end) for shard in self._shards or [b""]]
 
+    def point(self, index: str | None, start: bytes, end: bytes) -> Span:
+        """Like `spans`, for the range of a whole key or a unique entry. Only one shard can have it."""
+        head = self._rows_head if index is None else self._index_heads[index]
+        return Span(head + self._shard(start), start, end)
+
     def ranges(self, index: str | None) -> list[Range]:
         """Return the stored keys, one range per shard, of all rows (`index` is None) or all entries of an index."""
         return [(span.head + span.start, span.head + span.end) for span in self.spans(index, b"", b"\xff")]

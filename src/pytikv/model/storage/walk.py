@@ -76,10 +76,12 @@ class Steps:
 
     With `locks`, a step that has conflicts is retried with half as many rows, so that one busy row does not hold up the
     others. A single row gets a pessimistic transaction, in which the step must lock it and use its newest value. Such a
-    step succeeds however busy the row is. Without `locks`, conflicts are retried as in `db.run`.
+    step succeeds however busy the row is. Without `locks`, conflicts are retried as in `db.run`. `causal` is the
+    option of the transactions.
     """
 
-    def __init__(self, db: AsyncTransactionClient, batch: int, *, locks: bool = True) -> None:
+    def __init__(self, db: AsyncTransactionClient, batch: int, *, locks: bool = True, causal: bool = False) -> None:
+        self._causal = causal
         self._db = db
         self._batch = check_count("batch", batch, low=1, high=10_240)
         self._locks = locks
@@ -91,7 +93,7 @@ class Steps:
         size = min(self._fitting, self._batch, most or self._batch)
         while True:
             try:
-                return await repeatable(self._db, self._attempt, work, size, **self._options(size))
+                return await repeatable(self._db, self._attempt, work, size, causal=self._causal, **self._options(size))
             except StepTooLarge as error:
                 size = self._fitting = self._scaled(size, error.size_bytes)
             except TransactionTooLarge:

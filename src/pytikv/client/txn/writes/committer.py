@@ -25,6 +25,7 @@ Sources: client-go txnkv/transaction/2pc.go, commit.go, txn.go.
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Collection, Sequence
 from types import CoroutineType
 from typing import Any, Final, NamedTuple, Protocol
@@ -229,6 +230,9 @@ class Committer:
             if not options.causal or options.commit_wait_until is not None:
                 # Above a new timestamp, so that transactions that begin after the commit read at a later timestamp.
                 terms.min_commit_ts = await later_timestamp(backend, options, call) + 1
+            elif self._conditions:
+                # A condition may have been checked after start_ts, and says nothing about the time before that.
+                terms.min_commit_ts = await backend.low_resolution_timestamp(math.inf, call.backoffer.deadline) + 1
             self._let_stores_commit()
         if len(self._plan.mutations) >= options.presplit_keys:
             await presplit(backend, self._plan, options, call)

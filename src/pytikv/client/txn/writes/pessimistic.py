@@ -13,8 +13,9 @@ are found early. Queues are ordered by start_ts, so repeating a request loses no
 raises KeyLocked at once, unless the owner is dead. When the time is over, the call raises LockTimeout.
 
 *A key that is already locked* is never locked again. A lock can be lost while its transaction runs, because TiKV keeps
-locks in the leader's memory. A second request would take a new lock above what others wrote in between. If something
-about such a key is unknown, the key is read at the timestamp of its lock. The commit detects a lost lock.
+locks in the leader's memory. A second request would take a new lock above what others wrote in between. The values
+that came with locks are remembered. If something else about such a key is unknown, the key is read at the timestamp of
+its lock. The commit detects a lost lock.
 
 *A failed call* leaves the transaction unchanged. Its locks are released in the background, up to the current
 for_update_ts. The next call uses a higher for_update_ts, which that release does not affect. If the transaction was
@@ -54,7 +55,7 @@ from pytikv.client.txn.key_errors import key_error, locks_met, refused_entry
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.plan import MANAGED_TTL_MS
-from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
+from pytikv.client.txn.reads.snapshot_reader import CACHE_BYTES, SnapshotReader
 from pytikv.client.txn.writes.cleanup import release_locks
 from pytikv.client.txn.writes.heartbeat import Beat, Heartbeats
 from pytikv.errors import (
@@ -146,6 +147,9 @@ class PessimisticLocks:
         """The for_update_ts of locks in force-lock mode, by user key."""
         self._locked_at: dict[bytes, int] = {}
         """The timestamp at which each lock was granted, by user key. No version is newer while the lock is held."""
+        self._values: dict[bytes, bytes] = {}
+        """The stored values of locked user keys, as far as they were read and fit into `CACHE_BYTES`."""
+        self._cache_left = CACHE_BYTES if options.cache else 0
         self._in_doubt: dict[bytes, None] = {}
         """User keys of calls without a response. In force-lock mode, the store may have locked them at any later
         for_update_ts, so only the end of the transaction can release them for sure. Also the missing keys of
@@ -197,6 +201,8 @@ class PessimisticLocks:
                 continue
             if flags & LOCKED_ABSENT or (flags & LOCKED_EXISTS and not wish.returns_values):
                 found[key] = Found(bool(flags & LOCKED_EXISTS))
+            elif key in self._values:
+                found[key] = Found(True, self._values[key])
             else:
                 unknown.setdefault(self._locked_at[key], []).append(key)
         for ts, some in unknown.items():
@@ -209,7 +215,15 @@ class PessimisticLocks:
         values = await SnapshotReader(self._backend, locked_at, self._options.read_options()).batch_get(keys)
         for key in keys:
             self._buffer.mark(key, add=LOCKED_EXISTS if key in values else LOCKED_ABSENT)
+        for key, value in values.items():
+            self._keep(key, value)
         return {key: Found(key in values, values.get(key, b"")) for key in keys}
+
+    def _keep(self, key: bytes, value: bytes) -> None:
+        """Remember the value of a locked key, if there is room."""
+        if len(value) < self._cache_left:
+            self._cache_left -= len(value)
+            self._values[key] = value
 
     async def _lock_some(self, keys: Sequence[bytes], wish: LockWish, call: Call) -> dict[bytes, Found]:
         codec = self._backend.codec
@@ -257,6 +271,8 @@ class PessimisticLocks:
                 self._in_doubt[key] = None
                 return
             flags |= LOCKED_EXISTS if found.exists else LOCKED_ABSENT
+            if found.exists and wish.returns_values:
+                self._keep(key, found.value)
         elif wish.must_not_exist:
             flags |= LOCKED_ABSENT
         self._buffer.mark(key, add=flags)

@@ -1,0 +1,67 @@
+"""Scans and reads of keys that run at the same time, in a snapshot or a transaction. For the queries of tables.
+
+A transaction runs one operation at a time. So these reads take no turn of their own: `run` takes one for all that it
+runs together. They see the writes that the transaction had made when the `ParallelReads` was created.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from typing import Any
+
+from pytikv.client.pages import Pages, Paging
+from pytikv.client.txn import engine
+from pytikv.client.txn.buffer import FrozenWrites
+from pytikv.client.txn.reads.merged_scan import MergedScan
+from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.client.txn.transaction import AsyncTransaction
+
+__all__ = ["ParallelReads"]
+
+
+class ParallelReads:
+    """The reads of one query. Call `get`, and `next_page` of a scan, only in a job of `run`."""
+
+    __slots__ = ("_txn", "own")
+
+    def __init__(self, txn: AsyncTransaction | AsyncSnapshot) -> None:
+        self._txn = txn
+        self.own = FrozenWrites(txn._buffer) if isinstance(txn, AsyncTransaction) else None
+        """The transaction's writes before the query. None for a snapshot."""
+
+    async def run(self, jobs: Sequence[Callable[[], Coroutine[Any, Any, object]]]) -> None:
+        """Run jobs, up to `batch_concurrency` at once. The first failure cancels the others and is raised."""
+        txn = self._txn
+        rt, limit = txn._backend.rt, txn._backend.config.batch_concurrency
+        if isinstance(txn, AsyncSnapshot):
+            await engine.run_bounded(rt, jobs, limit)
+            return
+        if not txn._life.token:
+            await txn._wait()
+        with txn._life:
+            await engine.run_bounded(rt, jobs, limit)
+
+    def scan(self, start: bytes, end: bytes, *, reverse: bool, keys_only: bool, paging: Paging) -> Pages:
+        """Return a scan of `[start, end)`. Nothing is sent before its first page."""
+        txn = self._txn
+        if isinstance(txn, AsyncSnapshot):
+            return txn._scan(start, end, None, reverse, keys_only, paging)
+        stored = engine.SnapshotScan(
+            txn._scan_reader, start, end, reverse=reverse, keys_only=keys_only, batch_size=paging
+        )
+        if not self.own:
+            return stored
+        own = self.own.view(start, end, reverse=reverse)
+        return MergedScan(stored, own, reverse=reverse, keys_only=keys_only, limit=None, page_size=paging.first)
+
+    async def get(self, keys: Sequence[bytes]) -> Mapping[bytes, bytes]:
+        """Return the pairs of those keys that exist. The keys are distinct."""
+        txn, own = self._txn, self.own
+        if isinstance(txn, AsyncSnapshot):
+            return await txn.batch_get(keys)
+        reader = await txn._scan_reader()
+        if not own:
+            return await reader.batch_get(keys)
+        written = {key: own.value(key) for key in keys if key in own}
+        stored = await reader.batch_get([key for key in keys if key not in written])
+        return stored | {key: value for key, value in written.items() if value is not None}

@@ -1,0 +1,152 @@
+"""Lists of values give the rows of a plain list, however their keys and ranges are divided into waves."""
+
+from __future__ import annotations
+
+import dataclasses
+import random
+
+import pytest
+
+from pytikv.errors import InvalidArgument
+from pytikv.model import Desc, RowError, Table
+from pytikv.model.queries import planner, ranges
+from pytikv.model.queries.planner import Planner
+
+
+@dataclasses.dataclass
+class Item:
+    shop: int
+    id: int
+    code: int | None
+    kind: int
+    note: str = ""
+
+
+ITEMS = [
+    Item(shop, id, None if id % 7 == 0 else 100 * shop + id, id % 5, f"n{id}") for shop in (1, 2) for id in range(40)
+]
+OPTIONS = {"plain": {}, "shards and groups": {"shards": 3, "groups": {"rest": ["note"]}}}
+
+
+def new_table(db, prefix, **options):
+    table = Table("item", Item, key=("shop", "id"), unique=["code"], index=["kind"], prefix=prefix, **options)
+    table.put_many(db, ITEMS)
+    return table
+
+
+@pytest.fixture(scope="module", params=OPTIONS)
+def items(request, db, new_prefix):
+    return new_table(db, new_prefix(), **OPTIONS[request.param])
+
+
+def by_key(item):
+    return item.shop, item.id
+
+
+def drawn_query(c, rng):
+    """Return the conditions and options of a query, the test for its rows, and their sort key."""
+    ids, codes = rng.sample(range(60), rng.randint(0, 30)), rng.sample(range(100, 240), 40)
+    kinds = rng.sample(range(8), 4)
+    keys = (c.shop.in_([1, 2, 3]), c.id.in_(ids))
+    return rng.choice(
+        [
+            (keys, {}, lambda item: item.id in ids, by_key),
+            (keys, {"order_by": "id"}, lambda item: item.id in ids, lambda item: (item.id, item.shop)),
+            ((c.code.in_(codes),), {}, lambda item: item.code in codes, lambda item: item.code),
+            (
+                (c.code.in_([None, *codes]),),
+                {},
+                lambda item: item.code in [None, *codes],
+                lambda item: (item.code or 0, by_key(item)),
+            ),
+            ((c.kind.in_(kinds),), {}, lambda item: item.kind in kinds, lambda item: (item.kind, by_key(item))),
+            ((c.kind.in_(kinds),), {"order_by": ("shop", "id")}, lambda item: item.kind in kinds, by_key),
+        ]
+    )
+
+
+def all_pages(table, reader, conditions, options, limit):
+    rows, cursor = table.page(reader, *conditions, limit=limit, **options)
+    while cursor:
+        more, cursor = table.page(reader, *conditions, limit=limit, cursor=cursor, **options)
+        rows += more
+    return rows
+
+
+@pytest.mark.parametrize("is_small", [False, True], ids=["usual waves", "small waves"])
+def test_every_way_to_read_gives_the_same_rows(db, items, monkeypatch, is_small):
+    if is_small:
+        for name in ("FIRST_PAGE", "_FIRST_KEYS", "_MAX_KEYS", "_MAX_SCANS", "_EARLY_PAIRS"):
+            monkeypatch.setattr(ranges, name, 3)
+        monkeypatch.setattr("pytikv.model.queries.pages.FIRST_PAGE", 2)
+    rng, txn = random.Random(is_small), db.begin()
+    added = Item(3, 5, 150, 7)
+    items.insert(txn, added)
+    items.delete(txn, (1, 3))
+    in_txn = [added, *(item for item in ITEMS if by_key(item) != (1, 3))]
+    for _ in range(18):
+        reader, stored = rng.choice([(db, ITEMS), (txn, in_txn)])
+        conditions, options, is_wanted, order = drawn_query(items.c, rng)
+        options = options | {"reverse": rng.random() < 0.5}
+        wanted = sorted(filter(is_wanted, stored), key=order, reverse=options["reverse"])
+        limit = rng.randint(3, 20)
+        assert list(items.query(reader, *conditions, **options)) == wanted
+        assert list(items.query(reader, *conditions, limit=limit, **options)) == wanted[:limit]
+        assert list(items.query(reader, *conditions, fields=["note"], **options)) == [{"note": i.note} for i in wanted]
+        assert items.count(reader, *conditions, **options) == len(wanted)
+        assert all_pages(items, reader, conditions, options, limit) == wanted
+    txn.rollback()
+
+
+def test_a_loop_over_keys_does_not_see_its_own_writes(db, items, monkeypatch):
+    monkeypatch.setattr(ranges, "_FIRST_KEYS", 1)
+    txn = db.begin()
+    items.update(txn, (1, 4), note="before")
+    seen = []
+    for item in items.query(txn, shop=1, id=[1, 2, 3, 4, 50]):
+        seen.append((item.id, item.note))
+        items.put_many(txn, [Item(1, id, None, 0, "during") for id in (3, 4, 50)])
+        items.delete(txn, (1, 2))
+    assert seen == [(1, "n1"), (2, "n2"), (3, "n3"), (4, "before")]
+    txn.rollback()
+
+
+def test_a_list_on_the_key_or_a_unique_index_may_have_any_length(db, items):
+    c = items.c
+    found = items.explain(db, c.shop == 2, c.id.in_(range(30, 1100)))
+    assert (found.rows_read, found.rows_returned) == (10, 10)
+    assert items.count(db, c.code.in_([None, *range(200, 1300)])) == 40 + 6
+    first = items.first(db, c.shop.in_([1, 2]), c.id.in_(range(1100)), order_by=Desc("id"))
+    assert by_key(first) == (2, 39)
+
+
+def test_rows_of_a_long_list_are_changed_in_steps(db, new_prefix):
+    table = new_table(db, new_prefix(), shards=2)
+    wanted = (table.c.shop == 1, table.c.id.in_(range(0, 2200, 2)))
+    assert table.update_where(db, {"note": "even"}, *wanted, batch=7).changed == 20
+    assert table.count(db, note="even", scan=True) == 20
+    assert table.delete_where(db, *wanted, batch=7).changed == 20
+    assert table.count(db) == 60
+
+
+def test_too_many_combinations_of_lists_become_a_filter(items):
+    assert items.explain(shop=list(range(300)), id=list(range(300))).endswith("of the key, filtered by id")
+    with pytest.raises(RowError, match=f"more than {planner.MAX_COMBINATIONS} keys"):
+        items.explain(shop=list(range(2000)), id=list(range(2000)))
+
+
+def test_cursors_pass_between_this_version_and_those_that_scanned_single_keys(db, items, monkeypatch):
+    def page(ids, **options):
+        return items.page(db, shop=1, id=ids, limit=2, **options)
+
+    short, long = [1, 2, 3, 4], list(range(1100))
+    with monkeypatch.context() as patch:
+        patch.setattr(items.queries, "planner", Planner(items.rows.layout, items.queries.types, has_points=False))
+        of_short, of_long = page(short).cursor, page(long).cursor
+    assert page(short).cursor == of_short
+    assert [item.id for item in page(long, cursor=of_long).rows] == [2, 3]
+
+
+def test_readers_that_cannot_scan_cannot_query_keys_either(db, items):
+    with pytest.raises(InvalidArgument, match="reads single keys only"):
+        items.first(db.snapshot(2**64 - 1), shop=1, id=1)

@@ -1,0 +1,106 @@
+"""Calls that are given the client save timestamps, and stay linearizable under faults."""
+
+from __future__ import annotations
+
+import itertools
+
+import pytest
+
+from pytikv.model import Sequence, Table
+from pytikv.testing.history import Kind, Status
+from pytikv.testing.linearizability import NotLinearizable
+from tests.model.test_round_trips import User, simulate
+from tests.support.model_simulation import Work, run
+from tests.support.one_line_calls import OneLineCalls
+
+
+class Registers(Work):
+    operations = 20
+
+    def __init__(self):
+        self.calls = OneLineCalls(rows=3)
+        self.borders = tuple(self.calls.borders())
+        self._processes = itertools.count()
+
+    async def client(self, db, name, rt, rng):
+        process = next(self._processes)
+        for _ in range(self.operations):
+            await self.calls.call(db, process, rng)
+            await rt.sleep(rng.random() * 0.05)
+
+    async def finish(self, db):
+        await self.calls.judge(db)
+
+
+@pytest.mark.long(after=2)
+@pytest.mark.parametrize("seed", range(24))
+def test_histories_under_faults_are_linearizable(seed):
+    work = Registers()
+    faults = run(seed, work, gc=False, clients=4)
+    assert faults
+    assert work.calls.writes()
+    assert any(op.kind is Kind.GET and op.status is Status.OK and op.read for op in work.calls.history)
+
+
+def test_the_judge_notices_reads_of_the_past():
+    class Stale(OneLineCalls):
+        async def _get(self, db, process, cell):
+            await self._read(process, cell, self.table.get(self.snapshot, cell.id))
+
+    async def work(db, rt):
+        calls = Stale(rows=1)
+        calls.snapshot = await db.snapshot()
+        for _ in range(30):
+            await calls.call(db, 0, rt.rng)
+        with pytest.raises(NotLinearizable):
+            await calls.judge(db)
+
+    simulate(work)
+
+
+@pytest.mark.parametrize("has_ids", [False, True])
+def test_a_write_commits_after_the_catalog_and_the_ids_that_it_relies_on(has_ids):
+    """Both are written after its start_ts. Another store would know nothing of that, so the request must say it."""
+    users = Table("user", User, key="id", index=["city"], ids=Sequence("user"), prefix=b"relies%d" % has_ids)
+
+    async def work(db, rt):
+        send, prewrites = db._backend.send, []
+
+        async def noting(rpc, region, request, *rest):
+            response = await send(rpc, region, request, *rest)
+            if rpc.name == "KvPrewrite":
+                prewrites.append((request, response))
+            return response
+
+        if has_ids:
+            await users.put(db, User(0, None, 0))
+        db._backend.send = noting
+        await users.insert(db, User(None if has_ids else 1, None, 0))
+        return prewrites
+
+    *before, (write, _) = simulate(work)
+    assert write.start_version < max(response.one_pc_commit_ts for _, response in before) < write.min_commit_ts
+
+
+def test_run_and_begin_keep_their_second_timestamp():
+    users = Table("user", User, key="id", prefix=b"second")
+
+    async def work(db, rt):
+        await users.put(db, User(0, None, 0))
+        timestamp, counts = db._backend.timestamp, []
+
+        def counting(deadline):
+            counts[-1] += 1
+            return timestamp(deadline)
+
+        async def in_a_block():
+            async with db.begin() as txn:
+                await users.put(txn, User(3, None, 0))
+
+        db._backend.timestamp = counting
+        for call in (users.put(db, User(1, None, 0)), db.run(users.put, User(2, None, 0)), in_a_block()):
+            counts.append(0)
+            await call
+        return counts
+
+    assert simulate(work) == [1, 2, 2]

@@ -1,0 +1,285 @@
+"""The round trips that the calls of a table wait for, one after the other.
+
+The real client talks to the real server in the simulation. Every message takes the same virtual time and nothing else
+takes any, so the length of a call is exactly its number of trips.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+
+import pytest
+
+from pytikv import AsyncTransactionClient
+from pytikv.model import Index, Sequence, Table
+from pytikv.model.storage.tuples import encode
+from pytikv.server.config import ServeConfig
+from pytikv.server.serve import Server
+from pytikv.testing.sim import Link, World
+from pytikv.tools.simulation.disk import Disk
+
+TRIP_S = 0.0002
+ROWS = 200
+CITIES = 100
+
+
+@dataclasses.dataclass
+class User:
+    id: int | None
+    email: str | None
+    city: int
+    visits: int = 0
+    photo: bytes = b""
+    until: datetime.datetime | None = None
+    revision: int = 0
+
+
+KINDS = {
+    "plain": {},
+    "text keys": {"keys": "text"},
+    "shards": {"shards": 4},
+    "groups": {"groups": {"photo": ["photo"]}},
+    "expiry": {"expires": "until"},
+    "revisions": {"revision": "revision"},
+    "everything": {"shards": 4, "groups": {"photo": ["photo"]}, "expires": "until", "revision": "revision"},
+}
+
+
+def simulate(work, **options):
+    """Return the result of `work(db, rt)`, with a client of a new server."""
+    with World(1, link=Link(TRIP_S / 2, TRIP_S / 2)) as world:
+        there, here = world.process("server"), world.process("main")
+        there.blocking_max_s = 0.0
+        addresses = {"pd_addr": "server:2379", "addr": "server:20160", "status_addr": "server:20180"}
+        config = ServeConfig(**addresses, api_version="2", insecure=True)
+        server = Server(there, config, engine=Disk())
+        there.spawn(server.start(), name="server")
+
+        async def main():
+            await here.sleep(0.1)
+            async with await AsyncTransactionClient._open(
+                here, "tikv://server:2379", {"api_version": 2, **options}
+            ) as db:
+                return await work(db, here)
+
+        return world.run(main(), 600)
+
+
+async def trips_of(rt, call):
+    # Earlier commits may still be removing their locks.
+    await rt.sleep(5 * TRIP_S)
+    began = rt.now()
+    await call
+    return round((rt.now() - began) / TRIP_S, 2)
+
+
+async def filled(db, kind, rows=ROWS, cities=CITIES):
+    """Return a table whose rows, groups and indexes are in different regions."""
+    users = Table(
+        "user", User, key="id", unique=["email"], index=["city"], ids=Sequence("user"), prefix=kind.encode(),
+        **KINDS[kind],
+    )  # fmt: skip
+    await db.split([users.schema.prefix + encode(("user", part)) for part in ("city", "email", 0, 1)])
+    await users.put_many(db, [User(None, f"u{id}", id % cities) for id in range(1, rows + 1)])
+    # The next block of ids is reserved now, and the first query compares the declaration with the catalog.
+    await users.insert(db, User(None, None, cities))
+    assert await users.count(db, city=1)
+    return users
+
+
+async def rows_of(query, count):
+    assert len([row async for row in query]) == count
+
+
+def everyday_calls(db, users, seventh):
+    c, keys, cities = users.c, range(1, ROWS, 2), range(0, CITIES, 5)
+    emails = [f"u{id}" for id in keys]
+
+    async def three_inserts(txn):
+        for name in "abc":
+            await users.insert(txn, User(None, name, 1))
+
+    async def visit(txn):
+        user = await users.get_for_update(txn, 5)
+        await users.put(txn, dataclasses.replace(user, visits=user.visits + 1))
+
+    async def query_after_a_write(txn):
+        await txn.put(b"other", b"1")
+        await rows_of(users.query(txn, c.city.in_(cities)), 40)
+        await txn.rollback()
+
+    return {
+        "get": lambda: users.get(db, 5),
+        "get of fields": lambda: users.get(db, 5, fields=["city"]),
+        "exists": lambda: users.exists(db, 5),
+        "get_many": lambda: users.get_many(db, keys),
+        "by": lambda: users.by(db, email="u5"),
+        "page by an index": lambda: users.page(db, c.email >= "u", limit=25),
+        "query of keys": lambda: rows_of(users.query(db, c.id.in_(keys)), 100),
+        "query of unique values": lambda: rows_of(users.query(db, c.email.in_(emails)), 100),
+        "query of other values": lambda: rows_of(users.query(db, c.city.in_(cities)), 40),
+        "the same in a transaction": lambda: db.run(query_after_a_write),
+        "count of keys": lambda: users.count(db, c.id.in_(keys)),
+        "count of other values": lambda: users.count(db, c.city.in_(cities)),
+        "page of keys": lambda: users.page(db, c.id.in_(keys), limit=25),
+        "page of other values": lambda: users.page(db, c.city.in_(cities), limit=25),
+        "insert": lambda: users.insert(db, User(None, "new", 1)),
+        "insert_many": lambda: users.insert_many(db, [User(None, f"n{n}", 1) for n in range(10)]),
+        "put": lambda: users.put(db, dataclasses.replace(seventh, email="seven", city=8)),
+        "update": lambda: users.update(db, 5, visits=1),
+        "update of a unique field": lambda: users.update(db, 9, email="nine"),
+        "delete": lambda: users.delete(db, 2),
+        "three inserts in run": lambda: db.run(three_inserts),
+        "pessimistic read and put": lambda: db.run(visit, pessimistic=True),
+        "pessimistic update": lambda: db.run(lambda txn: users.update(txn, 4, email="four", city=3), pessimistic=True),
+        "update_where of keys": lambda: users.update_where(db, {"visits": 2}, c.id.in_(range(1, 40))),
+        "delete_where of other values": lambda: users.delete_where(db, c.city.in_(range(50, 60))),
+    }
+
+
+TRIPS = {
+    "get": 1,
+    "get of fields": 1,
+    "exists": 1,
+    "get_many": 2,
+    "by": 3,
+    "page by an index": 3,
+    "query of keys": 2,
+    "query of unique values": 3,
+    "query of other values": 3,
+    "the same in a transaction": 3,
+    "count of keys": 2,
+    "count of other values": 2,
+    "page of keys": 2,
+    "page of other values": 3,
+    "insert": 3,
+    "insert_many": 3,
+    "put": 3,
+    "update": 3,
+    "update of a unique field": 3,
+    "delete": 3,
+    "three inserts in run": 6,
+    "pessimistic read and put": 5,
+    "pessimistic update": 5,
+    "update_where of keys": 3,
+    "delete_where of other values": 5,
+}
+# Several pairs need one moment, and expiry needs the time. Only the rows say whether they are expired.
+WITH_A_TIMESTAMP = {"get": 2, "get of fields": 2, "exists": 2}
+# A transaction's first lock goes alone, and `update_where` reads the groups only of the rows that it has found.
+WITH_GROUPS = {"pessimistic read and put": 6, "pessimistic update": 6}
+EXCEPTIONS = {
+    "groups": WITH_A_TIMESTAMP | WITH_GROUPS | {"update_where of keys": 4},
+    "expiry": WITH_A_TIMESTAMP | {"count of other values": 3},
+    "everything": WITH_A_TIMESTAMP | WITH_GROUPS | {"count of other values": 3},
+}
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_the_trips_of_everyday_calls(kind):
+    async def work(db, rt):
+        users = await filled(db, kind)
+        calls = everyday_calls(db, users, await users.get(db, 7))
+        return {name: await trips_of(rt, call()) for name, call in calls.items()}
+
+    assert simulate(work) == TRIPS | EXCEPTIONS.get(kind, {})
+
+
+@pytest.mark.parametrize("kind", ["plain", "shards"])
+def test_ranges_fetch_their_further_pages_together(kind):
+    async def work(db, rt):
+        users = await filled(db, kind, rows=600, cities=3)
+        return await trips_of(rt, users.count(db, users.c.city.in_(range(3))))
+
+    assert simulate(work) <= 4
+
+
+def test_the_shards_of_a_table_fetch_their_pages_together_in_a_transaction():
+    async def work(db, rt):
+        users = Table("user", User, key="id", shards=16, prefix=b"sixteen")
+        await users.put_many(db, [User(id, None, 0) for id in range(1500)])
+        async with db.begin() as txn:
+            return await trips_of(rt, rows_of(users.query(txn), 1500))
+
+    assert simulate(work) <= 4
+
+
+@pytest.mark.parametrize("field", ["id", "email"])
+def test_a_long_list_of_keys_is_read_in_few_pieces(field):
+    async def work(db, rt):
+        users = await filled(db, "shards")
+        values = range(5000) if field == "id" else [f"u{id}" for id in range(5000)]
+        return await trips_of(rt, rows_of(users.query(db, users.c[field].in_(values)), ROWS + (field == "id")))
+
+    assert simulate(work) == (3 if field == "id" else 5)
+
+
+def counted_scans(db):
+    """Return a list that gets, for each scan that the client sends, the number of scans that are running with it."""
+    scan, counts, running = db._backend.scan, [], []
+
+    async def counting(*args):
+        running.append(None)
+        counts.append(len(running))
+        try:
+            return await scan(*args)
+        finally:
+            running.pop()
+
+    db._backend.scan = counting
+    return counts
+
+
+def test_a_limit_spares_the_later_ranges_and_empty_ones_take_few_trips():
+    async def work(db, rt):
+        users = await filled(db, "plain", rows=2, cities=2)
+        scans = counted_scans(db)
+        assert (await users.first(db, users.c.city.in_(range(1000)))).city == 0
+        assert scans == [1]
+        return await trips_of(rt, users.first(db, users.c.city.in_(range(-199, 1))))
+
+    assert simulate(work) <= 7
+
+
+def test_no_more_scans_run_at_once_than_batch_concurrency_allows():
+    async def work(db, rt):
+        users = await filled(db, "shards")
+        scans = counted_scans(db)
+        assert await users.count(db, users.c.city.in_(range(30))) == 60
+        return len(scans), max(scans)
+
+    assert simulate(work, batch_concurrency=8) == (120, 8)
+
+
+def test_the_scans_of_either_client_run_at_once(remote_driver):
+    users = Table("user", User, key="id", index=[Index("city")], prefix=b"twins")
+    db = remote_driver.db
+    remote_driver.do(users.put_many(db, [User(id, None, id) for id in range(20)]))
+    assert remote_driver.do(users.count(db, city=1)) == 1
+    scans = counted_scans(getattr(db, "_core", db))
+    txn = remote_driver.begin()
+    for reader in (db, txn):
+        scans.clear()
+        assert len(remote_driver.rows(users.query(reader, users.c.city.in_(range(0, 20, 2))))) == 10
+        assert max(scans) == 10
+    remote_driver.do(txn.rollback())
+
+
+@pytest.mark.parametrize("options", [{"replica_read": "follower"}, {"hedge_after_ms": 50}])
+def test_get_takes_a_timestamp_if_a_follower_may_answer(options):
+    async def work(db, rt):
+        users = await filled(db, "plain", rows=2)
+        return await trips_of(rt, users.get(db, 1))
+
+    assert simulate(work, **options) == 2
+
+
+def test_get_takes_a_timestamp_while_its_client_watches():
+    async def work(db, rt):
+        users = await filled(db, "plain", rows=2)
+        async with users.watch(db):
+            during = await trips_of(rt, users.get(db, 1))
+        return during, await trips_of(rt, users.get(db, 1))
+
+    assert simulate(work) == (2, 1)
