@@ -40,8 +40,9 @@ class Row:
 ROWS = (
     Row("raw get", "raw_get", 300),
     Row("raw put", "raw_put", 300),
-    Row("1PC", "1pc", 100),
-    Row("2PC over two regions", "2pc", 50),
+    Row("begin and one get", "get", 100, goal=1.0),
+    Row("1PC", "1pc", 100, goal=1.0),
+    Row("2PC over two regions", "2pc", 50, goal=1.0),
     Row("1,000 keys in a transaction", "large", 3),
     Row("64 raw gets in flight", "raw_in_flight", 1280),
     Row("64 transactions in flight", "txns_in_flight", 320, goal=1.0, delay_ms=5, on_tikv=1.25),

@@ -51,6 +51,7 @@ ROWS = {
     "transactions": (
         Row("snapshot `batch_get` of 100 keys", "batch_get", 20),
         Row("snapshot scan, pairs", "scan", 1, items=100_000),
+        Row("transaction that reads 1 key", "get", 50),
         Row("transaction of 1 key", "1pc", 30),
         Row("transaction over two regions, 2PC", "2pc", 20),
         Row("transaction of 1,000 keys", "large", 2),
@@ -93,7 +94,7 @@ def _cells(row: Row, ours: Entry, theirs: Entry) -> list[str]:
     ratios = harness.ratios(ours, theirs)
     low, high = harness.quartiles(ratios)
     times = [_figure(statistics.median(entry.seconds), row.items) for entry in (ours, theirs)]
-    cpu = [_duration(statistics.median(entry.cpu_seconds) / (row.items or 1)) for entry in (ours, theirs)]
+    cpu = [duration(statistics.median(entry.cpu_seconds) / (row.items or 1)) for entry in (ours, theirs)]
     return [row.title, *times, f"{statistics.median(ratios):.2f} ({low:.2f}–{high:.2f})", " / ".join(cpu)]
 
 
@@ -107,14 +108,14 @@ def tables(target: str, rows: int, rounds: int) -> Iterator[list[str]]:
         embedded = table_rates.measure(f"embedded://{folder}", rows, rounds)
     for title, cost in on_tikv.items():
         times = [_figure(costs[title].seconds, cost.is_rate) for costs in (on_tikv, served, embedded)]
-        yield [title, times[0], _duration(cost.cpu_seconds), *times[1:]]
+        yield [title, times[0], duration(cost.cpu_seconds), *times[1:]]
 
 
 def _figure(seconds: float, items: int) -> str:
-    return f"{_two_digits(items / seconds)}/s" if items else _duration(seconds)
+    return f"{_two_digits(items / seconds)}/s" if items else duration(seconds)
 
 
-def _duration(seconds: float) -> str:
+def duration(seconds: float) -> str:
     return f"{_two_digits(seconds * 1e3)} ms" if seconds >= 1e-3 else f"{_two_digits(seconds * 1e6)} µs"
 
 
@@ -122,13 +123,13 @@ def _two_digits(number: float) -> str:
     return f"{float(f'{number:.2g}'):,.0f}" if number >= 9.95 else f"{number:#.2g}"
 
 
-def _print_row(cells: Sequence[str]) -> None:
+def print_row(cells: Sequence[str]) -> None:
     print(f"| {' | '.join(cells)} |", flush=True)
 
 
-def _print_head(*titles: str) -> None:
+def print_head(*titles: str) -> None:
     print()
-    _print_row(["", *titles])
+    print_row(["", *titles])
     print("|---" * (len(titles) + 1) + "|")
 
 
@@ -151,23 +152,23 @@ def _arguments() -> argparse.Namespace:
     return given
 
 
-def _about(facts: Mapping[str, object]) -> str:
+def about(facts: Mapping[str, object]) -> str:
     return ", ".join(f"{name} {value}" for name, value in facts.items())
 
 
 def main() -> None:
     given = _arguments()
-    print(_about({"commit": harness.commit(), **harness.machine(), "load": harness.load()}))
+    print(about({"commit": harness.commit(), **harness.machine(), "load": harness.load()}))
     if compared := [part for part in ROWS if part in given.parts]:
-        _print_head("pytikv", "client-go", "pytikv's time ÷ client-go's", "client CPU, pytikv / client-go")
+        print_head("pytikv", "client-go", "pytikv's time ÷ client-go's", "client CPU, pytikv / client-go")
     for part in compared:
         with cluster(given.target) as url:
             for cells in compare(url, part, given.turns):
-                _print_row(cells)
+                print_row(cells)
     if "tables" in given.parts:
-        _print_head("TiKV", "client CPU", "`pytikv serve`", "embedded")
+        print_head("TiKV", "client CPU", "`pytikv serve`", "embedded")
         for cells in tables(given.target, given.rows, given.rounds):
-            _print_row(cells)
+            print_row(cells)
 
 
 if __name__ == "__main__":

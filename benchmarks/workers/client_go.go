@@ -79,6 +79,18 @@ func (c clients) rawBatchGet(i int) error {
 	return checked(err, len(found) == batchKeys && bytes.Equal(found[batchKeys-1], value))
 }
 
+func (c clients) get(i int) error {
+	txn, err := c.db.Begin()
+	if err != nil {
+		return err
+	}
+	found, err := txn.Get(ctx, keys[i%keyCount])
+	if err == nil {
+		err = txn.Commit(ctx)
+	}
+	return checked(err, bytes.Equal(found, value))
+}
+
 func (c clients) batchGet(i int) error {
 	txn, err := c.db.Begin()
 	if err != nil {
@@ -200,6 +212,7 @@ func main() {
 		"raw_batch_get":  oneByOne(c.rawBatchGet),
 		"raw_scan":       oneByOne(c.rawScan),
 		"raw_in_flight":  manyInFlight(c.rawGet),
+		"get":            oneByOne(c.get),
 		"1pc":            oneByOne(c.onePhase),
 		"2pc":            oneByOne(c.twoPhases),
 		"large":          oneByOne(c.large),

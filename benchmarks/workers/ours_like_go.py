@@ -37,6 +37,10 @@ def cases(url: str) -> dict[str, loop.Case]:
     def raw_get(i: int) -> None:
         assert raw.get(KEYS[i % loop.KEY_COUNT]) == VALUE
 
+    def get(i: int) -> None:
+        with db.begin() as txn:
+            assert txn.get(KEYS[i % loop.KEY_COUNT]) == VALUE
+
     def write(keys: Iterable[bytes], **options: Any) -> None:
         with db.begin(**options) as txn:
             for key in keys:
@@ -52,6 +56,7 @@ def cases(url: str) -> dict[str, loop.Case]:
         "raw_put": lambda i: raw.put(KEYS[i % loop.KEY_COUNT], VALUE),
         "raw_batch_get": lambda i: _batch_get(raw, _part(i, loop.BATCH)),
         "raw_scan": lambda _: _scan(raw),
+        "get": get,
         "1pc": lambda i: write(_part(i, 1)),
         "2pc": two_phases,
         "large": lambda i: write(_part(i, loop.TXN_KEYS)),

@@ -55,7 +55,7 @@ async def play(cluster, calls):
 
 def test_one_line_calls_are_linearizable(real_binaries, record_property):
     calls = OneLineCalls(rows=4)
-    with LocalCluster(3, 2, real_binaries, timeout=PATIENCE_S) as cluster:
+    with LocalCluster(3, 1, real_binaries, timeout=PATIENCE_S) as cluster:
         asyncio.run(play(cluster, calls))
         assert cluster.watch() == []
     record_property("outcomes", dict(Counter(operation.status.value for operation in calls.history)))

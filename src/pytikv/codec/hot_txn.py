@@ -18,12 +18,20 @@ _NOT_FOUND: Final = b"\x20\x01"  # field 4, true
 _DETAILS: Final = 0x32  # field 6, a message
 _NEED_COMMIT_TS: Final = b"\x20\x01"  # field 4, true
 _DETAILS_MAX: Final = 4096
+_LOW_BITS: Final = 28
+"""Four bytes of a varint. The bits of a timestamp above these change only once a second."""
+_LOW_PART: Final = 1 << _LOW_BITS
+_high_part: Final = lru_cache(maxsize=16)(varint)
 
 
 @lru_cache(maxsize=256)
 def _version(version: int) -> bytes:
     # Field 3. Cached, because all reads of a transaction use one version.
-    return b"\x18" + varint(version) if version else b""
+    if version < _LOW_PART:
+        return b"\x18" + varint(version) if version else b""
+    low = version & (_LOW_PART - 1)
+    head = (0x18, low & 127 | 128, low >> 7 & 127 | 128, low >> 14 & 127 | 128, low >> 21 | 128)
+    return bytes(head) + _high_part(version >> _LOW_BITS)
 
 
 def encode_get(key: bytes, version: int, need_commit_ts: bool = False) -> bytes:

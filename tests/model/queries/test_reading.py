@@ -78,7 +78,8 @@ def test_covering_indexes_serve_queries_without_reading_rows(store: Any) -> None
                 assert list(one) == fields
                 if "name" in one or "id" in one:
                     assert one == {field: getattr(stored, field) for field in fields}
-            assert set(node.names()) == {"KvScan"}, conditions
+            assert node.names() == ["KvScan" if "kind" in conditions else "KvBatchGet"] * len(node.steps), conditions
+            assert "kind" in conditions or len(node.steps) == 1
             assert table.explain(fields=fields, **conditions).endswith("; entries alone are read")
         node.steps.clear()
         assert await table.count(snapshot, kind="a", price=(600.0, None)) == 150

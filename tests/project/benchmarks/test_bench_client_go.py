@@ -21,6 +21,7 @@ pytestmark = [
 COMMANDS = {
     "raw_get": {"RawGet": 2},
     "raw_put": {"RawPut": 2},
+    "get": {"KvGet": 2, "KvPrewrite": 0},
     "1pc": {"KvPrewrite": 2, "KvCommit": 0},
     "raw_in_flight": {"RawGet": 2},
     "txns_in_flight": {"KvPrewrite": 2, "KvCommit": 0},

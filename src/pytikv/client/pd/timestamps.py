@@ -201,8 +201,8 @@ class TsoClient:
         if response.count != count:
             raise ServerError(f"PD returned {response.count} timestamps instead of {count}")
         stamp = response.timestamp
-        physical, logical = stamp.physical, stamp.logical
-        before_last = (count - 1) << stamp.suffix_bits
+        physical, logical, step = stamp.physical, stamp.logical, 1 << stamp.suffix_bits
+        before_last = (count - 1) * step
         if physical <= 0 or logical < before_last:
             raise ServerError("PD returned an invalid timestamp")
         last = Timestamp((physical << LOGICAL_BITS) + logical)
@@ -213,5 +213,4 @@ class TsoClient:
             )
         self._last = last
         self._low = (last, self._rt.now())
-        step = 1 << stamp.suffix_bits
         return [last] if count == 2 else list(map(Timestamp, range(first + step, last + 1, 2 * step)))

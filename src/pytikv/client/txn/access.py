@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable, Container, Coroutine, Mapping, 
 from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 
 from pytikv.calls.current import end_of_call
+from pytikv.client.txn import engine
 from pytikv.client.txn.attempts import NOT_GIVEN, Attempts, TakesFields, refuse_fields_as_options
 from pytikv.client.txn.backend import WATCHES, TxnBackend, shared_service
 from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
@@ -182,7 +183,10 @@ def latest_reader(db: AsyncTransactionClient) -> AsyncSnapshot:
     # A follower may be ahead of its leader. A watch relies on reads to push running commits above its start.
     if config.replica_read != "leader" or config.hedge_after_ms is not None or backend.shared.get(WATCHES):
         return db.snapshot()
-    return db.snapshot(MAX_TIMESTAMP)
+    snapshot = db.snapshot(MAX_TIMESTAMP)
+    # There is no timestamp to fetch, to check or to report.
+    snapshot._reader, snapshot._last_ts = engine.SnapshotReader(backend, MAX_TIMESTAMP, snapshot._options), None
+    return snapshot
 
 
 def reads_before(txn: Reader, backend: object, ts: int) -> bool:

@@ -20,7 +20,7 @@ from pytikv.client.txn.admin.blocking import Administration
 from pytikv.client.txn.attempts import NOT_GIVEN, Attempts, refuse_fields_as_options, shows_none
 from pytikv.client.txn.blocking_snapshot import Snapshot
 from pytikv.client.txn.blocking_transaction import Transaction
-from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.client import AsyncTransactionClient, options_of
 from pytikv.client.txn.options import TxnOptions, txn_options
 from pytikv.client.txn.record_batches import BatchWriter
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -100,9 +100,9 @@ class TransactionClient(Administration[AsyncTransactionClient]):
         Otherwise call its `commit` or `rollback`. `options` are the fields of `TxnOptions`. Raises WrongType,
         InvalidArgument, and ConnectionFailed, DeadlineExceeded or ServerError if PD gives no timestamp.
         """
-        core = self._core.begin(pessimistic, **options)
-        self._rt.run(core._begin())
-        return Transaction(core, self._rt)
+        rt, core = self._rt, self._core._transaction(options_of(pessimistic, options))
+        rt.run(core._begin())
+        return Transaction(core, rt)
 
     # By hand: `fn` is a plain function.
     @shows_none

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping
 from types import TracebackType
 from typing import TypeVar
 
+from pytikv.client.txn.lifecycle import OPEN
 from pytikv.client.txn.reads.scans import Scans
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.client.txn.writes.savepoint import Savepoint
@@ -41,10 +42,12 @@ class Transaction(Scans[AsyncTransaction]):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
+        core = self._core
         try:
-            self._rt.run(self._core.__aexit__(kind, error, traceback))
+            commits = error is None and core._life.state is OPEN
+            self._rt.run(core.commit() if commits else core.__aexit__(kind, error, traceback))
         except ClientClosed:
-            self._core._end_unsent()
+            core._end_unsent()
             if error is None:
                 raise
 

@@ -42,6 +42,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 _Self = TypeVar("_Self", bound="AsyncTransactionClient")
+_DEFAULT_OPTIONS = txn_options({})
 
 
 async def _open_with_engine(rt: Runtime, target: Target, config: ClientConfig) -> TxnBackend:
@@ -113,7 +114,10 @@ class AsyncTransactionClient(AsyncAdministration):
         Otherwise await the transaction, and call its `commit` or `rollback`. `options` are the fields of `TxnOptions`.
         Raises WrongType, InvalidArgument. The timestamp is fetched when the transaction is entered or awaited.
         """
-        txn = self._factories.transaction(self._backend, _options(pessimistic, options))
+        return self._transaction(options_of(pessimistic, options))
+
+    def _transaction(self, options: TxnOptions) -> AsyncTransaction:
+        txn = self._factories.transaction(self._backend, options)
         txn._connection = self._connection
         return txn
 
@@ -139,7 +143,7 @@ class AsyncTransactionClient(AsyncAdministration):
         if options or pessimistic or attempts is not NOT_GIVEN:
             refuse_fields_as_options(fn, options, attempts=attempts, pessimistic=pessimistic or NOT_GIVEN)
         attempts = None if attempts is NOT_GIVEN else attempts
-        wanted = _options(pessimistic, options)
+        wanted = options_of(pessimistic, options)
         return await self._run(fn, args, self._attempts(attempts, wanted), lambda: wanted)
 
     def _attempts(self, limit: int | None, options: TxnOptions) -> Attempts:
@@ -164,7 +168,7 @@ class AsyncTransactionClient(AsyncAdministration):
         Put everything inside the `async with` block. If you leave the block with `return` or `break` and the commit
         fails, the error is raised, not retried. Otherwise like `run`.
         """
-        wanted = _options(pessimistic, options)
+        wanted = options_of(pessimistic, options)
         return AsyncAttempts(self, wanted, self._attempts(attempts, wanted))
 
     def snapshot(self, ts: int | None = None, **options: Unpack[SnapshotOptions]) -> AsyncSnapshot:
@@ -267,8 +271,11 @@ class AsyncTransactionClient(AsyncAdministration):
         return await self._backend.safe_timestamp(self._deadline())
 
 
-def _options(pessimistic: bool, options: Mapping[str, Any]) -> TxnOptions:
-    return txn_options(options if pessimistic is False else {"pessimistic": pessimistic, **options})
+def options_of(pessimistic: bool, options: Mapping[str, Any]) -> TxnOptions:
+    """Return the options for the arguments of `begin`. Raises WrongType, InvalidArgument."""
+    if pessimistic is False:
+        return txn_options(options) if options else _DEFAULT_OPTIONS
+    return txn_options({"pessimistic": pessimistic, **options})
 
 
 class AsyncAttempts:

@@ -281,9 +281,12 @@ def prewrite_request(terms: Terms, batch: Sequence[Mutation], txn_size: int) -> 
     # Above all timestamps that the transaction used. Never 0: readers cannot push such a lock and would have to wait.
     used = terms.for_update_ts if terms.for_update_ts > terms.start_ts else terms.start_ts
     request.min_commit_ts = terms.min_commit_ts if terms.min_commit_ts > used else used + 1
-    request.max_commit_ts = terms.max_commit_ts
-    request.use_async_commit = terms.is_async_commit
-    request.try_one_pc = terms.is_one_pc
+    if terms.max_commit_ts:
+        request.max_commit_ts = terms.max_commit_ts
+    if terms.is_async_commit:
+        request.use_async_commit = True
+    if terms.is_one_pc:
+        request.try_one_pc = True
     add_mutations(request, batch)
     if terms.assertion_level:
         request.assertion_level = terms.assertion_level  # type: ignore[assignment]  # the stub knows the enum's members

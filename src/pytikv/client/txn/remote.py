@@ -185,9 +185,9 @@ class RemoteTxn(RemoteView):
     async def send(
         self, rpc: Rpc, region: Any, request: Message, call: Call, context: RequestContext = DEFAULT_CONTEXT
     ) -> Any:
-        forms = FORMS.get(rpc.name)
-        if forms is not None:
-            await fit_to_stores(request, forms, self._cluster.stores, call.backoffer.deadline)
+        for form in FORMS.get(rpc.name, ()):
+            if form.is_used(request):
+                await fit_to_stores(request, (form,), self._cluster.stores, call.backoffer.deadline)
         extra = NO_EXTRA if context is DEFAULT_CONTEXT else self._extra(context)
         return rpc.read(await self._sender.send(rpc, region, request.SerializeToString(), call, extra))
 

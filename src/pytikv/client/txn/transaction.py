@@ -53,7 +53,10 @@ from pytikv.types import Timestamp
 logger: Final = logging.getLogger("pytikv")
 
 _MAX_AGE_ERROR_S: Final = 0.1
-_NOT_APPLIED: Final = Outcome.NOT_APPLIED  # looking up a member of an enum is slow
+# Looking up a member of an enum is slow.
+_APPLIED: Final = Outcome.APPLIED
+_NOT_APPLIED: Final = Outcome.NOT_APPLIED
+_UNDETERMINED: Final = Outcome.UNDETERMINED
 _Self = TypeVar("_Self", bound="AsyncTransaction")
 
 
@@ -203,7 +206,8 @@ class AsyncTransaction(AsyncScans):
 
     async def get(self, key: bytes) -> bytes | None:
         """Return the value of `key`, or None if it does not exist."""
-        check_key(key)
+        if type(key) is not bytes:
+            check_key(key)
         if not self._life.token:
             await self._wait()
         with self._life:
@@ -546,14 +550,17 @@ class AsyncTransaction(AsyncScans):
         with self._life:
             state = FAILED
             try:
-                await self._commit()
+                if len(self._buffer) or self._pipeline is not None:
+                    await self._commit()
+                else:
+                    self._outcome = _APPLIED
                 state = COMMITTED
             finally:
                 if self._conditions:
                     for condition in self._conditions.values():
                         condition.end_commit()
                 self._end(state)
-                if self._commit_ts is not None or self._outcome is Outcome.UNDETERMINED:
+                if self._commit_ts is not None or self._outcome is _UNDETERMINED:
                     count_writes()
                 if self._locks is not None:
                     # If the client is closed, the locks expire instead.
@@ -568,14 +575,14 @@ class AsyncTransaction(AsyncScans):
                     directly = None
         if directly is not None and self._locks is None and self._pipeline is None:
             # This outcome stays if the commit is cancelled.
-            self._outcome = Outcome.UNDETERMINED
+            self._outcome = _UNDETERMINED
             try:
                 commit_ts = await directly(self._backend, self.start_ts, self._begun_s, self._buffer, self._options)
             except TikvError as error:
                 self._outcome = error.outcome
                 raise
             if commit_ts is not None:
-                self._outcome, self._commit_ts = Outcome.APPLIED, commit_ts
+                self._outcome, self._commit_ts = _APPLIED, commit_ts
                 return
             self._outcome = _NOT_APPLIED
         pipeline = self._pipeline
@@ -593,7 +600,7 @@ class AsyncTransaction(AsyncScans):
                 await engine.release_in_background(self._backend, self._locks)
             raise
         if committer is None:
-            self._outcome = Outcome.APPLIED
+            self._outcome = _APPLIED
             return
         try:
             await committer.run(call, self._conditions.values() if self._conditions else ())

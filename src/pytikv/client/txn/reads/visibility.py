@@ -49,7 +49,7 @@ class Visibility:
     @classmethod
     def of(cls, backend: TxnBackend) -> Visibility:
         """Return the instance that all views of this connection share. A backend may set its own in `shared`."""
-        return shared_service(backend, cls, cls)
+        return backend.shared.get(cls) or shared_service(backend, cls, cls)
 
     def allows(self, read_ts: int) -> bool:
         """Return True if a read at `read_ts` is surely complete. If not, call `ensure`."""
