@@ -179,9 +179,9 @@ def latest_reader(db: AsyncTransactionClient) -> AsyncSnapshot:
     The decision 0019 has the reasons.
     """
     backend = db._backend
-    config = backend.config
+    config, watches = backend.config, backend.shared.get(WATCHES)
     # A follower may be ahead of its leader. A watch relies on reads to push running commits above its start.
-    if config.replica_read != "leader" or config.hedge_after_ms is not None or backend.shared.get(WATCHES):
+    if config.replica_read != "leader" or config.hedge_after_ms is not None or watches:
         return db.snapshot()
     snapshot = db.snapshot(MAX_TIMESTAMP)
     # There is no timestamp to fetch, to check or to report.
