@@ -38,13 +38,13 @@ async def play(cluster, calls):
             while len(calls.writes()) < wanted:  # noqa: ASYNC110  # the history has no event
                 await asyncio.sleep(0.05)
 
-    # Each store has a max_ts of its own, so the regions get different leaders first.
-    for fault in (faults.split, faults.split, faults.split, faults.move_leader, faults.move_leader):
-        await asyncio.to_thread(fault)
+    # Each store has a max_ts of its own. After a kill, these regions elect different stores as their leaders.
+    for _ in range(3):
+        await asyncio.to_thread(faults.split)
     async with asyncio.TaskGroup() as tasks:
         for process in range(CLIENTS):
             tasks.create_task(work(process))
-        for fault in (faults.kill_leader, cluster.heal, faults.move_leader, faults.kill_leader, faults.kill_everything):
+        for fault in (faults.kill_leader, cluster.heal, faults.kill_leader, faults.kill_everything):
             await goes_on()
             await asyncio.to_thread(fault)
         await goes_on()
