@@ -20,7 +20,7 @@ from pytikv.client.txn.conditions import OWN_STORE, Condition
 from pytikv.client.txn.factories import PLAIN, run_retried
 from pytikv.client.txn.lifecycle import OPEN, Lifecycle
 from pytikv.client.txn.options import ReadOptions, TxnOptions, txn_options
-from pytikv.client.txn.reads.parallel import ParallelReads
+from pytikv.client.txn.parallel_reads import ParallelReads
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.client.txn.turns import wait_for_turn
