@@ -192,6 +192,31 @@ def test_gathered_calls_run_one_after_another(place, is_pessimistic):
     asyncio.run(main())
 
 
+@pytest.mark.parametrize("is_savepoint_first", [False, True])
+@pytest.mark.parametrize("other", ["row", "pair"])
+def test_a_savepoint_drops_no_write_of_a_call_that_takes_turns_with_it(place, other, is_savepoint_first):
+    async def undone(txn):
+        async with txn.savepoint() as savepoint:
+            await users.insert(txn, User(1, "ada"))
+            await users.insert(txn, User(2, "eve"))
+            savepoint.rollback()
+
+    async def main():
+        async with pytikv.AsyncTransactionClient.connect(place.url, **place.options) as db:
+            # The catalog is read now, so that the calls below wait only in the transaction.
+            await users.put(db, User(0, "first"))
+            async with db.begin(pessimistic=True) as txn:
+                write = users.insert(txn, User(3, "kim")) if other == "row" else txn.put(b"a", b"1")
+                calls = [undone(txn), write] if is_savepoint_first else [write, undone(txn)]
+                results = await asyncio.gather(*calls, return_exceptions=True)
+            errors = [result for result in results if isinstance(result, Exception)]
+            assert all(isinstance(error, InvalidArgument) and "savepoint" in str(error) for error in errors)
+            is_stored = await users.exists(db, 3) or await db.snapshot().get(b"a") is not None
+            assert is_stored == (results[calls.index(write)] not in errors)
+
+    asyncio.run(main())
+
+
 def test_a_waiting_call_can_be_cancelled_or_run_out_of_time(place):
     async def impatient(call):
         with pytikv.deadline(0.01):

@@ -23,7 +23,6 @@ from pytikv.client.txn.options import ReadOptions, TxnOptions, txn_options
 from pytikv.client.txn.parallel_reads import ParallelReads
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.client.txn.turns import wait_for_turn
 from pytikv.observe.telemetry import Telemetry
 from pytikv.rt.caller import CallerRuntime
 from pytikv.types import MAX_TIMESTAMP
@@ -253,7 +252,7 @@ async def in_turn(txn: AsyncTransaction, call: Coroutine[Any, Any, T]) -> T:
         calls = txn._calls = Lifecycle(OPEN)
     elif not calls.token:
         try:
-            await wait_for_turn(calls, txn._backend.rt)
+            await txn._wait(calls)
         except BaseException:
             call.close()
             raise

@@ -53,6 +53,10 @@ from pytikv.types import Timestamp
 logger: Final = logging.getLogger("pytikv")
 
 _MAX_AGE_ERROR_S: Final = 0.1
+_SHARED_SAVEPOINT: Final = (
+    "another operation of this transaction is still running: await it first. Calls cannot overlap a savepoint or each "
+    "other inside one, because its rollback would undo the writes of all tasks"
+)
 # Looking up a member of an enum is slow.
 _APPLIED: Final = Outcome.APPLIED
 _NOT_APPLIED: Final = Outcome.NOT_APPLIED
@@ -189,18 +193,20 @@ class AsyncTransaction(AsyncScans):
     def _deadline(self) -> float:
         return end_of_call(self._backend.rt.now(), self._backend.config)
 
-    def _wait(self) -> Coroutine[Any, Any, None]:
-        """Wait for the operations that other tasks have started."""
-        return wait_for_turn(self._life, self._backend.rt)
+    def _wait(self, turns: Lifecycle | None = None) -> Coroutine[Any, Any, None]:
+        """Wait for the operations that other tasks have started, or for their calls in `turns`."""
+        if self._buffer.stages:
+            raise InvalidArgument(_SHARED_SAVEPOINT)
+        return wait_for_turn(turns or self._life, self._backend.rt)
 
     async def _wait_for_all(self) -> None:
-        """Like `_wait`, and also for the calls of tables, which take several operations."""
+        """Wait for the calls of tables, which take several operations, and for all other operations."""
         if self._calls is not None and not self._calls.token:
             await wait_for_turn(self._calls, self._backend.rt)
             with self._calls:
                 pass  # this passes the turn on
         if not self._life.token:
-            await self._wait()
+            await wait_for_turn(self._life, self._backend.rt)
 
     # --- reading ------------------------------------------------------------------------------------------------------
 
@@ -415,6 +421,8 @@ class AsyncTransaction(AsyncScans):
             raise InvalidArgument(f"the transaction {self._life.state.value}")
         if self._pipeline is not None:
             raise InvalidArgument("a pipelined transaction has no savepoints: writes that were sent cannot be undone")
+        if not self._life.token or (self._calls is not None and not self._calls.token):
+            raise InvalidArgument(_SHARED_SAVEPOINT)
         return Savepoint(self._buffer)
 
     def assert_exists(self, key: bytes) -> None:
