@@ -3,6 +3,7 @@
 import asyncio
 import dataclasses
 import functools
+import gc
 import operator
 import pickle
 import sys
@@ -237,6 +238,19 @@ def test_a_waiting_call_can_be_cancelled_or_run_out_of_time(place):
             await txn.rollback()
 
     asyncio.run(main())
+
+
+def test_a_call_that_is_cancelled_before_it_starts_gives_no_warning(recwarn):
+    async def main():
+        async with pytikv.AsyncTransactionClient.connect("embedded://:memory:") as db, db.begin() as txn:
+            tasks = [asyncio.ensure_future(call) for call in (users.get(txn, 1), multi_get(txn, {users: [1]}))]
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+
+    asyncio.run(main())
+    gc.collect(1)
+    assert not recwarn.list
 
 
 # --- an index never changes the rows ---

@@ -112,7 +112,7 @@ def in_transaction(txn: object, work: Work[T], *args: object) -> Any:
     """Run `work`, which only reads if `txn` is not a transaction."""
     reader = reader_of(txn)
     if isinstance(reader, AsyncTransaction):
-        return in_turn(reader, work(reader, *args))
+        return in_turn(reader, work, reader, *args)
     if isinstance(reader, AsyncSnapshot):
         return work(reader, *args)
     core, rt, _ = unwrap(reader)
@@ -137,7 +137,7 @@ def reading(table: TableSchema, operation: str, txn: object, work: Work[T], *arg
         core, rt, is_recorded = unwrap(txn)
         return rt.run(recorded(table, operation, core, work, *args) if is_recorded else work(core, *args))
     if isinstance(txn, AsyncTransaction):
-        return in_turn(txn, recorded(table, operation, txn, work, *args) if is_observed(txn) else work(txn, *args))
+        return in_turn(txn, recorded, table, operation, txn, work, *args)
     if isinstance(txn, AsyncSnapshot):
         return recorded(table, operation, txn, work, *args) if is_observed(txn) else work(txn, *args)
     return reading(table, operation, reader_of(txn), work, *args)

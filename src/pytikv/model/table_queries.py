@@ -394,6 +394,6 @@ def _iterate_blocking(txn: BlockingReader, pages: RowPages[R]) -> Iterator[objec
 async def _iterate_async(pages: RowPages[R]) -> AsyncIterator[object]:
     next_page = page_source(pages, "query", pages.next_page)
     txn = pages.txn
-    while page := await (in_turn(txn, next_page()) if isinstance(txn, AsyncTransaction) else next_page()):
+    while page := await (in_turn(txn, next_page) if isinstance(txn, AsyncTransaction) else next_page()):
         for row in page:
             yield row

@@ -242,8 +242,8 @@ def has_written(txn: AsyncTransaction, key: bytes) -> bool:
     return txn._buffer.written(key) is not None
 
 
-async def in_turn(txn: AsyncTransaction, call: Coroutine[Any, Any, T]) -> T:
-    """Await a call after those that other tasks have started in this way. The call itself must not use this.
+async def in_turn(txn: AsyncTransaction, call: Callable[..., Awaitable[T]], *args: object) -> T:
+    """Await `call(*args)` after the calls that other tasks have started in this way. It must not use this itself.
 
     A call of a table reads and then writes. If two of them overlapped, both could find a unique value free.
     """
@@ -251,14 +251,10 @@ async def in_turn(txn: AsyncTransaction, call: Coroutine[Any, Any, T]) -> T:
     if calls is None:
         calls = txn._calls = Lifecycle(OPEN)
     elif not calls.token:
-        try:
-            await txn._wait(calls)
-        except BaseException:
-            call.close()
-            raise
+        await txn._wait(calls)
     calls.token.pop()
     try:
-        return await call
+        return await call(*args)
     finally:
         calls.leave()
 
