@@ -104,3 +104,27 @@ def test_run_and_begin_keep_their_second_timestamp():
         return counts
 
     assert simulate(work) == [1, 2, 2]
+
+
+@pytest.mark.parametrize("read", ["get", "exists", "get_many"])
+def test_a_commit_that_a_read_misses_sorts_after_the_earlier_timestamps(read):
+    """Otherwise a watch from such a timestamp would miss the commit too."""
+    users = Table("user", User, key="id", prefix=b"missed")
+
+    async def work(db, rt):
+        await users.put(db, User(0, None, 0))
+        send, seen = db._backend.send, []
+
+        async def overtaken(rpc, *rest):
+            if rpc.name == "KvPrewrite":
+                seen.append(await db.current_timestamp())
+                seen.append(await getattr(users, read)(db, [1] if read == "get_many" else 1))
+            return await send(rpc, *rest)
+
+        db._backend.send = overtaken
+        await users.put(db, User(1, None, 0))
+        earlier_ts, found = seen
+        assert found in (None, False, [None])
+        assert not await users.exists(db.snapshot(earlier_ts), 1)
+
+    simulate(work)

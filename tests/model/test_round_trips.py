@@ -139,9 +139,9 @@ def everyday_calls(db, users, seventh):
 
 
 TRIPS = {
-    "get": 1,
-    "get of fields": 1,
-    "exists": 1,
+    "get": 2,
+    "get of fields": 2,
+    "exists": 2,
     "get_many": 2,
     "by": 3,
     "page by an index": 3,
@@ -165,14 +165,13 @@ TRIPS = {
     "update_where of keys": 3,
     "delete_where of other values": 5,
 }
-# Several pairs need one moment, and expiry needs the time. Only the rows say whether they are expired.
-WITH_A_TIMESTAMP = {"get": 2, "get of fields": 2, "exists": 2}
 # A transaction's first lock goes alone, and `update_where` reads the groups only of the rows that it has found.
 WITH_GROUPS = {"pessimistic read and put": 6, "pessimistic update": 6}
 EXCEPTIONS = {
-    "groups": WITH_A_TIMESTAMP | WITH_GROUPS | {"update_where of keys": 4},
-    "expiry": WITH_A_TIMESTAMP | {"count of other values": 3},
-    "everything": WITH_A_TIMESTAMP | WITH_GROUPS | {"count of other values": 3},
+    "groups": WITH_GROUPS | {"update_where of keys": 4},
+    # Only the rows say whether they are expired.
+    "expiry": {"count of other values": 3},
+    "everything": WITH_GROUPS | {"count of other values": 3},
 }
 
 
@@ -264,22 +263,3 @@ def test_the_scans_of_either_client_run_at_once(remote_driver):
         assert len(remote_driver.rows(users.query(reader, users.c.city.in_(range(0, 20, 2))))) == 10
         assert max(scans) == 10
     remote_driver.do(txn.rollback())
-
-
-@pytest.mark.parametrize("options", [{"replica_read": "follower"}, {"hedge_after_ms": 50}])
-def test_get_takes_a_timestamp_if_a_follower_may_answer(options):
-    async def work(db, rt):
-        users = await filled(db, "plain", rows=2)
-        return await trips_of(rt, users.get(db, 1))
-
-    assert simulate(work, **options) == 2
-
-
-def test_get_takes_a_timestamp_while_its_client_watches():
-    async def work(db, rt):
-        users = await filled(db, "plain", rows=2)
-        async with users.watch(db):
-            during = await trips_of(rt, users.get(db, 1))
-        return during, await trips_of(rt, users.get(db, 1))
-
-    assert simulate(work) == (2, 1)

@@ -7,7 +7,7 @@ methods give them their types.
 Tasks may share an asynchronous transaction. Its calls then run one after another, each as a whole.
 
 A client can stand in for a transaction. A read then gets a new snapshot, and a write its own transaction with retries.
-Both save a timestamp where they can; the decision 0019 has the argument.
+A write saves a timestamp; the decision 0019 has the argument.
 
 The functions that take a table and the name of an operation also record it for metrics, traces and logs (see
 `observe.tables`). While nothing observes the client, they only check a flag.
@@ -19,16 +19,7 @@ from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Final, TypeVar
 
 from pytikv.calls.outcome import counted
-from pytikv.client.txn.access import (
-    core_of,
-    in_turn,
-    is_observed,
-    latest_reader,
-    record_call,
-    runtime_of,
-    telemetry_of,
-    unwrap,
-)
+from pytikv.client.txn.access import core_of, in_turn, is_observed, record_call, runtime_of, telemetry_of, unwrap
 from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
@@ -53,7 +44,6 @@ __all__ = [
     "on_whole_table",
     "reader_of",
     "reading",
-    "reading_pair",
     "recorded",
     "recorded_in_client",
     "refuse_client",
@@ -141,15 +131,6 @@ def reading(table: TableSchema, operation: str, txn: object, work: Work[T], *arg
     if isinstance(txn, AsyncSnapshot):
         return recorded(table, operation, txn, work, *args) if is_observed(txn) else work(txn, *args)
     return reading(table, operation, reader_of(txn), work, *args)
-
-
-def reading_pair(table: TableSchema, operation: str, txn: object, work: Work[T], *args: object) -> Any:
-    """Like `reading`, for `work` that reads one key once. A client needs no timestamp for that."""
-    if isinstance(txn, TransactionClient):
-        return runtime_of(txn).run(recorded(table, operation, latest_reader(core_of(txn)), work, *args))
-    return reading(
-        table, operation, latest_reader(txn) if isinstance(txn, AsyncTransactionClient) else txn, work, *args
-    )
 
 
 def writing(table: TableSchema, operation: str, txn: object, work: Work[T], *args: object) -> Any:

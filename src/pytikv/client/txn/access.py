@@ -10,9 +10,8 @@ from collections.abc import Awaitable, Callable, Container, Coroutine, Mapping, 
 from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 
 from pytikv.calls.current import end_of_call
-from pytikv.client.txn import engine
 from pytikv.client.txn.attempts import NOT_GIVEN, Attempts, TakesFields, refuse_fields_as_options
-from pytikv.client.txn.backend import WATCHES, TxnBackend, shared_service
+from pytikv.client.txn.backend import TxnBackend, shared_service
 from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.buffer import FrozenWrites
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -47,7 +46,6 @@ __all__ = [
     "has_written",
     "in_turn",
     "is_observed",
-    "latest_reader",
     "now_ts",
     "own_store",
     "read_ts",
@@ -170,22 +168,6 @@ def reads_newest(txn: Reader) -> bool:
 def reads_single_keys(txn: Reader) -> bool:
     """Tell whether this is a snapshot of the latest values, which refuses scans and batches."""
     return isinstance(txn, AsyncSnapshot) and txn._ts == MAX_TIMESTAMP
-
-
-def latest_reader(db: AsyncTransactionClient) -> AsyncSnapshot:
-    """Return a snapshot for one read of one key, at the present. It saves the timestamp where that is safe.
-
-    The decision 0019 has the reasons.
-    """
-    backend = db._backend
-    config, watches = backend.config, backend.shared.get(WATCHES)
-    # A follower may be ahead of its leader. A watch relies on reads to push running commits above its start.
-    if config.replica_read != "leader" or config.hedge_after_ms is not None or watches:
-        return db.snapshot()
-    snapshot = db.snapshot(MAX_TIMESTAMP)
-    # There is no timestamp to fetch, to check or to report.
-    snapshot._reader, snapshot._last_ts = engine.SnapshotReader(backend, MAX_TIMESTAMP, snapshot._options), None
-    return snapshot
 
 
 def reads_before(txn: Reader, backend: object, ts: int) -> bool:

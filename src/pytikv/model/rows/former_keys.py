@@ -48,10 +48,6 @@ def rows_class(schema: TableSchema, records: Records[R]) -> type[Rows[R]]:
 class _FormerKeys(Rows[R]):
     """Looks for a row under its former key first. That takes a read only if the conversion changes the key."""
 
-    @functools.cached_property
-    def reads_one_pair(self) -> bool:
-        return False
-
     def _former(self, values: Sequence[Any], encoded: bytes) -> bytes | None:
         """Return the encoded form of unconverted values, or None if that is the converted key `encoded`."""
         try:

@@ -52,11 +52,6 @@ class RowReads(Generic[R]):
         self._head = codec.head
         """How the values of this version begin. With text keys, values have no version."""
 
-    @functools.cached_property
-    def reads_one_pair(self) -> bool:
-        """Whether one read of one key tells all about a row. With expiry, the time of the read matters too."""
-        return not self.schema.groups and self.schema.expires is None
-
     async def get(self, txn: Reader, key: Any) -> R | None:
         """Return the row, or None."""
         encoded = self.layout.encoded(key)
