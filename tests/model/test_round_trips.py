@@ -160,13 +160,13 @@ TRIPS = {
     "update of a unique field": 3,
     "delete": 3,
     "three inserts in run": 6,
-    "pessimistic read and put": 5,
+    "pessimistic read and put": 4,
     "pessimistic update": 5,
     "update_where of keys": 3,
     "delete_where of other values": 5,
 }
 # A transaction's first lock goes alone, and `update_where` reads the groups only of the rows that it has found.
-WITH_GROUPS = {"pessimistic read and put": 6, "pessimistic update": 6}
+WITH_GROUPS = {"pessimistic read and put": 5, "pessimistic update": 6}
 EXCEPTIONS = {
     "groups": WITH_GROUPS | {"update_where of keys": 4},
     # Only the rows say whether they are expired.

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from pytikv.client.txn.access import has_written
 from pytikv.model import Table
 from pytikv.model.storage.tuples import encode
 from pytikv.testing.sim import World
@@ -66,10 +67,9 @@ def test_a_change_without_unique_values_reads_once(table: Table[Any]) -> None:
     assert sent in (["KvGet", "KvPrewrite"], ["KvBatchGet", "KvPrewrite"])
 
 
-def test_a_pessimistic_insert_locks_all_at_once(table: Table[Any]) -> None:
+def test_a_pessimistic_insert_locks_the_row_and_then_all_other_keys(table: Table[Any]) -> None:
     sent = requests(table, lambda txn: table.insert(txn, new(table, 2)[0]), pessimistic=True)
-    # The transaction locks its first key separately, and the values of groups when they are written.
-    assert sent.count("KvPessimisticLock") == (3 if table.schema.groups else 2)
+    assert sent.count("KvPessimisticLock") == 2
     assert sent.count("KvPrewrite") == 1
 
 
@@ -85,3 +85,33 @@ def test_reads_are_one_request(table: Table[Any]) -> None:
 def test_a_table_without_indexes_is_written_without_reading() -> None:
     plain = Table("plain", make_table("dataclass", prefix=b"other").cls, key="id", prefix=PREFIX)
     assert requests(plain, lambda txn: plain.put(txn, plain.cls(1))) == ["KvPrewrite"]
+
+
+async def _edit(table: Table[Any], txn: Any) -> None:
+    await table.put(txn, await table.get_for_update(txn, 1))
+
+
+CHANGES = {
+    "put": lambda table, txn: table.put(txn, table.cls(id=1, email="other", age=7)),
+    "put_many": lambda table, txn: table.put_many(txn, [table.cls(id=1, email="one", age=7)]),
+    "update": lambda table, txn: table.update(txn, 1, email="other", age=7),
+    "delete": lambda table, txn: table.delete(txn, 1),
+    "get_for_update and put": _edit,
+}
+
+
+@pytest.mark.parametrize("change", CHANGES)
+def test_a_pessimistic_write_locks_the_row_before_the_entries_that_it_changes(table: Table[Any], change: str) -> None:
+    """With any other order, two transactions that change the same single row can deadlock."""
+    layout = table.rows.layout
+    places = table.rows.stored.places(layout.encoded(1))
+
+    async def work(txn: Any) -> None:
+        await CHANGES[change](table, txn)
+        node = txn._backend
+        sent = node.requests("KvPessimisticLock")
+        locked = [[node.codec.decode_key(one.key) for one in request.mutations] for request in sent]
+        assert locked[0] == places[:1]
+        assert all(key in places or has_written(txn, key) for keys in locked for key in keys)
+
+    requests(table, work, borders=3, pessimistic=True)

@@ -40,11 +40,12 @@ class NumberedRows(NewRows[R]):
         return (await self.ids.take(backend, 1))[0]
 
     def keys_to_read(self, txn: AsyncTransaction, rows: Sequence[NewRow[R]]) -> list[bytes]:
-        """Return the keys that a write of prepared rows reads, or in a pessimistic transaction locks."""
+        """Return the keys that a write of prepared rows reads first, or in a pessimistic transaction locks first."""
         keys = [row.row_key for row in rows]
-        is_pessimistic = txn.is_pessimistic
+        if txn.is_pessimistic:
+            return keys
         for row in rows:
-            keys += [entry.key for entry in row.entries if entry.is_exclusive or is_pessimistic]
+            keys += [entry.key for entry in row.entries if entry.is_exclusive]
         if self.schema.groups and self._judges_whole_records:
             keys += [place for row in rows for place in self.stored.places(row.encoded_key)[1:]]
         return keys
@@ -57,7 +58,7 @@ class NumberedRows(NewRows[R]):
     async def _replaced(self, txn: AsyncTransaction, rows: Sequence[NewRow[R]]) -> dict[bytes, bytes]:
         """Return the stored main values at the keys of prepared rows.
 
-        The request has all keys that their write will read. The transaction remembers them, so the write sends none.
+        The request has all `keys_to_read`. The transaction remembers them, so the write does not ask again.
         """
         seen = await read_to_write(txn, self.keys_to_read(txn, rows))
         return {row.row_key: seen[row.row_key] for row in rows if row.row_key in seen}

@@ -1,7 +1,8 @@
 """Write and delete rows together with their index entries.
 
 A write first reads the row and the unique entries that it will have, in one request. This shows which entries to delete
-and which unique values are taken. In a pessimistic transaction the read also locks.
+and which unique values are taken. A pessimistic transaction locks the row first, and then only the entries that change.
+Otherwise two transactions that change the same row could deadlock.
 
 All writes of a call are computed before the first one is made. If a record is refused, the transaction stays as it was,
 except for locks of a pessimistic one.
@@ -71,7 +72,7 @@ class Write:
         self._seen = seen
 
     async def put(self, rows: Sequence[NewRow[Any]], *, must_be_new: bool) -> bool:
-        """Write rows whose keys and unique entries were read. Return whether that removed index entries."""
+        """Write rows whose `keys_to_read` were read. Return whether that removed index entries."""
         seen = self._seen
         if must_be_new:
             self._refuse_existing(rows, seen)
@@ -79,6 +80,8 @@ class Write:
         old = [StoredRow(r.key, r.encoded_key, r.row_key, (seen[r.row_key],)) for r in last if r.row_key in seen]
         before = await self._entries(old) if old else {}
         planned = [replacing(before.get(row.row_key, ()), row) for row in last]
+        if self._txn.is_pessimistic:
+            await self._read_claimed(planned)
         await self._apply(planned)
         return any(changes.deletes for changes in planned)
 
@@ -86,12 +89,16 @@ class Write:
         """Replace rows that were read by changed ones."""
         before = await self._entries(old)
         planned = [replacing(before[row.row_key], row) for row in rows]
+        await self._read_claimed(planned)
+        await self._apply(planned)
+
+    async def _read_claimed(self, planned: Sequence[Changes]) -> None:
+        """Add the unique entries that are new to their rows to `seen`, if they exist."""
         if claimed := [entry.key for changes in planned for entry in changes.exclusive]:
             # A pessimistic transaction would lock the other entries with a request of their own.
             others = _written_keys(planned) if self._txn.is_pessimistic else ()
             found = await self._read([*claimed, *others])
             self._seen.update((key, found[key]) for key in claimed if key in found)
-        await self._apply(planned)
 
     async def delete(self, old: Sequence[StoredRow]) -> None:
         """Delete rows that were read."""
