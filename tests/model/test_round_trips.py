@@ -211,7 +211,7 @@ def test_a_long_list_of_keys_is_read_in_few_pieces(field):
         values = range(5000) if field == "id" else [f"u{id}" for id in range(5000)]
         return await trips_of(rt, rows_of(users.query(db, users.c[field].in_(values)), ROWS + (field == "id")))
 
-    assert simulate(work) == (3 if field == "id" else 5)
+    assert simulate(work) == (4 if field == "id" else 7)
 
 
 def counted_scans(db):

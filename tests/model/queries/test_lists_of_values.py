@@ -150,3 +150,27 @@ def test_cursors_pass_between_this_version_and_those_that_scanned_single_keys(db
 def test_readers_that_cannot_scan_cannot_query_keys_either(db, items):
     with pytest.raises(InvalidArgument, match="reads single keys only"):
         items.first(db.snapshot(2**64 - 1), shop=1, id=1)
+
+
+@dataclasses.dataclass
+class Document:
+    id: int
+    body: str
+
+
+@pytest.mark.parametrize("groups", [None, {"body": ["body"]}])
+def test_large_rows_of_a_list_are_read_in_small_waves(db, new_prefix, monkeypatch, groups):
+    documents = Table("document", Document, key="id", groups=groups, prefix=new_prefix())
+    documents.put_many(db, [Document(id, "x" * 1000) for id in range(60)])
+    get, sizes = ranges.ParallelReads.get, []
+
+    async def measuring(self, keys):
+        found = await get(self, keys)
+        sizes.append(sum(map(len, found.values())))
+        return found
+
+    monkeypatch.setattr(ranges.ParallelReads, "get", measuring)
+    monkeypatch.setattr(ranges, "_FIRST_KEYS", 4)
+    monkeypatch.setattr(ranges, "LARGE_PAGE_BYTES", 8000)
+    assert len(list(documents.query(db, documents.c.id.in_(range(60))))) == 60
+    assert 4000 < max(sizes) <= 8100

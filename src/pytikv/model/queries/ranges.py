@@ -26,7 +26,7 @@ __all__ = ["FIRST_PAGE", "KeysAlong", "StoredPages"]
 
 FIRST_PAGE: Final = 32
 """The pairs that a query requests first from a range, unless it knows how many it needs."""
-_FIRST_KEYS: Final = 1024
+_FIRST_KEYS: Final = 512
 _MAX_KEYS: Final = 4096
 _FIRST_SCANS_OF_ROWS: Final = 64
 """Rows may be large, unlike entries, so a first wave has fewer scans of them."""
@@ -135,7 +135,8 @@ class StoredPages:
         ranges = [one for group in self._open for one in group.ranges]
         await self._reads.run([one.fetch for one in ranges])
         if self._waiting:
-            growth = min(_GROWTH, LARGE_PAGE_BYTES / max(1, sum(one.held_bytes() for one in ranges)))
+            size = sum(one.held_bytes() for one in ranges) + sum(map(len, filter(None, self._extra.values())))
+            growth = min(_GROWTH, LARGE_PAGE_BYTES / max(1, size))
             self._most_keys = max(1, min(_MAX_KEYS, int(self._most_keys * growth)))
             self._most_scans = max(1, min(_MAX_SCANS, int(self._most_scans * growth)))
 
