@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import datetime
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -74,3 +75,11 @@ def test_conflicts_are_retried(db, users):
     with ThreadPoolExecutor() as pool:
         list(pool.map(change, ["city", "note"]))
     assert users.get(db, 1) == User(1, "a", "49", "49")
+
+
+@pytest.mark.parametrize("keys", ["tuple", "text"])
+@pytest.mark.parametrize("kind", ["huge", "time"])
+def test_the_early_read_of_a_unique_value_adds_no_error_to_an_update(db, keys, kind):
+    table = Table("user", User, key="id", unique=["email"], keys=keys)
+    earliest = datetime.datetime.min.replace(tzinfo=datetime.timezone(datetime.timedelta(hours=5)))
+    assert table.update(db, 1, email=10**5000 if kind == "huge" else earliest) is None

@@ -156,7 +156,7 @@ class Rows(NumberedRows[R]):
         for index in self.schema.indexes.values():
             if index.is_unique and index.each is None and all(fields.get(name) is not None for name in index.fields):
                 # The check of the changed record reports a value that does not fit.
-                with contextlib.suppress(RowError):
+                with contextlib.suppress(ValueError, OverflowError):
                     values = [self.records.key_converter(name)(fields[name]) for name in index.fields]
                     keys.append(self.layout.unique_key(index, values))
         return [key for key in keys if len(key) <= SURELY_STORABLE]
