@@ -81,6 +81,9 @@ def report_like_idle_tikv(mark: Path) -> None:
 
 
 def tikv_server(arguments: list[str]) -> int:
+    if arguments == ["--version"]:
+        sys.stdout.write("TiKV\nRelease Version:   8.5.7\n")
+        return 0
     from pytikv.server.store_server import StoreServerConfig, main_store_server
 
     parser = argparse.ArgumentParser("tikv-server", allow_abbrev=False)

@@ -13,6 +13,7 @@ from collections import Counter
 
 import pytest
 
+_LONG_TIMEOUT_S = 600
 _MARKS = {
     "long(after=0)": "a fault run, a simulation or another slow test. Without --long, only the first `after` cases run",
     "own_server(reason)": "reaches into pytikv's own store or would crash TiKV, so it does not run on real TiKV",
@@ -35,6 +36,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     wanted = {item: item not in too_long and _suits_the_servers(item, config) for item in items}
     config.hook.pytest_deselected(items=[item for item in items if not wanted[item]])
     items[:] = [item for item in items if wanted[item]]
+    for item in items:
+        # The limit is there to end a hang, so a slow machine must stay far below it.
+        if item.get_closest_marker("long") and not item.get_closest_marker("timeout"):
+            item.add_marker(pytest.mark.timeout(_LONG_TIMEOUT_S))
     if config.getoption("--pytikv-binaries"):
         items.sort(key=_api_version)
 

@@ -7,6 +7,7 @@ collection, before the engine is closed, and at the end of the test. The rules a
 If the store runs in another process, only the order and the chain of old values can be checked.
 """
 
+from pytikv.client.txn.followers import NOTE_PREFIX
 from pytikv.client.watch.watch import AsyncWatch
 from pytikv.server.engine.interface import CF_DEFAULT, CF_WRITE
 from pytikv.server.feed.subscription import Subscription
@@ -95,4 +96,8 @@ class Witness:
             self._read(engine)
         deliveries, versions = self._deliveries, self._versions
         self._deliveries, self._engines, self._versions = [], {}, None
+        if versions is None:
+            # Most writes of a follower's note are hidden from watches, so its old values form no chain.
+            for delivery in deliveries:
+                delivery.changes = [change for change in delivery.changes if not change.key.startswith(NOTE_PREFIX)]
         return [text for delivery in deliveries for text in differences(delivery, versions)]

@@ -26,6 +26,7 @@ T = TypeVar("T")
 _PATH: Final = "/pd/api/v2/keyspaces"
 _PAGE: Final = 100
 _NAME: Final = re.compile(r"[-A-Za-z0-9_]{1,64}")
+_NO_KEYSPACES: Final = "this PD cannot list or create keyspaces: that needs PD 6.6 or later"
 
 
 class Keyspace(NamedTuple):
@@ -59,6 +60,8 @@ def create_keyspace(url: str, name: str, **options: Any) -> tuple[Keyspace, bool
         status, body = await ask_pd(cluster, config, _PATH, deadline, post={"name": name})
         if status == 200:
             return _keyspace(body, Outcome.UNDETERMINED), True
+        if status == 404:
+            raise UnsupportedByServer(_NO_KEYSPACES)
         if "already exists" in str(body) and (known := await _find(cluster, config, name, deadline)):
             return known, False
         # PD may have failed after it had saved the keyspace.
@@ -100,7 +103,7 @@ async def keyspaces_of(cluster: Cluster, config: ClientConfig, deadline: float) 
         first = found[-1].id + 1 if found else 0
         status, page = await ask_pd(cluster, config, f"{_PATH}?limit={_PAGE}&page_token={first}", deadline)
         if status == 404:
-            raise UnsupportedByServer("this version of PD has no keyspaces")
+            raise UnsupportedByServer(_NO_KEYSPACES)
         if status != 200 or not isinstance(page, dict):
             raise ServerError(f"PD did not list the keyspaces: {status} {page!s:.300}")
         shown = page.get("keyspaces") or ()

@@ -1,8 +1,9 @@
 """Empty stores on real PD and TiKV, for the pytest plugin's option `--pytikv-binaries`.
 
-A cluster needs seconds to start, so tests reuse it. With API v2 each store is a new keyspace. API v1 has no keyspaces,
-so a store is a whole cluster, which is wiped afterwards. A cluster is replaced once a test has changed it for good.
-The stores of unused clusters are paused, because even an idle store takes some percent of a core.
+A cluster needs seconds to start, so tests reuse it. With API v2 each store is a new keyspace. With API v1, or a PD
+before 6.6, no keyspaces can be created, so a store is a whole cluster, which is wiped afterwards. A cluster is replaced
+once a test has changed it for good. The stores of unused clusters are paused, because even an idle store takes some
+percent of a core.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from collections.abc import Generator
 from typing import Any, Final
 
 from pytikv.client.keyspaces import create_keyspace
-from pytikv.client.regions.features import Feature
+from pytikv.client.regions.features import Feature, is_before
 from pytikv.cluster import ClusterError, LocalCluster
 from pytikv.cluster.binaries import find_binaries, version_of
 from pytikv.codec import memcomparable
@@ -59,12 +60,13 @@ class _Pooled:
     cluster: LocalCluster
     api_version: str
     stores: int
+    has_keyspaces: bool
     users: int = 0
     keyspaces: int = 0
     last_used: float = 0.0
 
     def can_serve(self, api_version: str, stores: int) -> bool:
-        has_room = self.api_version == "2" or not self.users
+        has_room = self.has_keyspaces or not self.users
         return has_room and (self.api_version, self.stores) == (api_version, stores)
 
     def pause(self) -> None:
@@ -101,14 +103,14 @@ class RealStores:
     ) -> Generator[str]:
         """Yield the URL of an empty store with API version "1", "1ttl" or "2", on a cluster of `stores` stores.
 
-        With API v1, the regions that earlier tests have split remain, unless `unsplit` is true. With
+        Without keyspaces, the regions that earlier tests have split remain, unless `unsplit` is true. With
         `any_safe_point`, an earlier test may have collected garbage in the cluster.
         """
         pooled = self._find(api_version, stores, unsplit, any_safe_point)
         pooled.users += 1
         self._stop_idle_clusters()
         try:
-            yield _new_keyspace(pooled) if api_version == "2" else pooled.cluster.url
+            yield _new_keyspace(pooled) if pooled.has_keyspaces else pooled.cluster.url
         finally:
             pooled.users -= 1
             pooled.last_used = time.monotonic()
@@ -123,7 +125,7 @@ class RealStores:
 
     def _find(self, api_version: str, stores: int, unsplit: bool, any_safe_point: bool) -> _Pooled:
         for found in [pooled for pooled in self._pool if pooled.can_serve(api_version, stores)]:
-            is_too_split = unsplit and api_version != "2" and not _borders(found.cluster) <= _FIRST_BORDERS
+            is_too_split = unsplit and not found.has_keyspaces and not _borders(found.cluster) <= _FIRST_BORDERS
             is_collected = not any_safe_point and any(_safe_points(found.cluster).values())
             if not is_too_split and not is_collected:
                 found.resume()
@@ -131,9 +133,10 @@ class RealStores:
             if not found.users:
                 self._pool.remove(found)
                 found.discard()
-        cluster = real_cluster(self.binaries, api_version, stores, is_wiped=api_version != "2")
+        has_keyspaces = api_version == "2" and not is_before(version_of(self.binaries), "6.6")
+        cluster = real_cluster(self.binaries, api_version, stores, is_wiped=not has_keyspaces)
         cluster.start()
-        self._pool.append(_Pooled(cluster, api_version, stores))
+        self._pool.append(_Pooled(cluster, api_version, stores, has_keyspaces))
         wait_for_first_splits(cluster)
         return self._pool[-1]
 
@@ -170,7 +173,7 @@ def _reset(pooled: _Pooled) -> bool:
     cluster = pooled.cluster
     if not _delete_barriers(cluster):
         return False
-    if pooled.api_version == "2":
+    if pooled.has_keyspaces:
         return pooled.keyspaces < _MAX_KEYSPACES
     if _has_raw_borders(cluster):
         return False

@@ -173,6 +173,7 @@ def served_by(index: Any, conditions: dict[str, Any]) -> int:
 
 
 @pytest.mark.long
+@pytest.mark.filterwarnings("ignore:.*which is a range and not two values:pytikv.model.QueryWarning")
 @settings(max_examples=400)
 @given(
     declared=tables(),

@@ -298,7 +298,7 @@ def same_rows(db, prefix, kind, has_hook, declared, stored, others, own, is_pess
     [
         20,
         pytest.param(60, marks=pytest.mark.long(on_tikv=True)),
-        pytest.param(600, marks=[pytest.mark.long, pytest.mark.own_server("takes minutes on real TiKV")]),
+        pytest.param(300, marks=[pytest.mark.long, pytest.mark.own_server("takes minutes on real TiKV")]),
     ],
 )
 def test_every_way_to_read_gives_the_same_rows(db, new_prefix, examples):

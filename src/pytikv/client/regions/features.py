@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 __all__ = [
     "OLDEST_TESTED",
     "Feature",
+    "is_before",
     "is_untested",
     "require_safe_watch",
     "safe_for_watch_instead",
@@ -103,9 +104,14 @@ def _serves_requests(store: CachedStore) -> bool:
     return not store.is_tombstone and not is_tiflash(store.labels)
 
 
+def is_before(version: str, line: str) -> bool:
+    """Return whether a version is older than a line of releases such as "6.5", or unknown."""
+    return _release(version) < _release(f"{line}.0")
+
+
 def is_untested(version: str) -> bool:
     """Return whether a version of TiKV is older than all tested ones, or unknown."""
-    return _release(version) < _release(f"{OLDEST_TESTED}.0")
+    return is_before(version, OLDEST_TESTED)
 
 
 def untested_versions(stores: StoreCache) -> list[str]:
