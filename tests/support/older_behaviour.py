@@ -1,18 +1,25 @@
 """What older releases of TiKV and PD do differently with the requests that they know. `older_tikv` applies it.
 
-Sources: TiKV 7.5.7 src/storage/txn/scheduler.rs and src/storage/mod.rs (scan_lock); PD 7.5.7
-pkg/schedule/scatter/region_scatterer.go; PD release-8.5 pkg/gc/safepoint.go and pkg/storage/endpoint/gc_safe_point.go.
+Sources: TiKV 7.5.7 src/storage/txn/scheduler.rs, src/storage/mod.rs (scan_lock) and components/cdc/src/delegate.rs;
+PD 7.5.7 pkg/schedule/scatter/region_scatterer.go; PD release-8.5 pkg/gc/safepoint.go and
+pkg/storage/endpoint/gc_safe_point.go.
 """
 
 from __future__ import annotations
 
 import posixpath
+import weakref
 from collections.abc import Callable
 from typing import Any
 
 from pytikv.proto import etcdserverpb_pb2 as etcd
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import pdpb_pb2 as pdpb
+from pytikv.server.engine.interface import CF_LOCK
+from pytikv.server.feed.hub import Queue
+from pytikv.server.feed.rows import CHANGING_LOCKS
+from pytikv.server.feed.subscription import Subscription
+from pytikv.server.mvcc.records import decode_lock
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import Unary
 
@@ -45,6 +52,27 @@ def scatter_route(route: Unary, pd: Any) -> Unary:
         return route.handler(data, info)
 
     return Unary(handle)
+
+
+def count_locks_of_whole_regions(monkeypatch: Any) -> None:
+    """Let the locks outside a subscription's range hold its resolved timestamp back too, as they do before 8.5."""
+    begin, add = Subscription.begin, Queue.add
+    engines = weakref.WeakKeyDictionary()
+
+    def begin_with_all_locks(subscription: Subscription, engine: Any, *more: Any) -> None:
+        engines[subscription.queue] = engine
+        begin(subscription, engine, *more)
+
+    def add_below_all_locks(queue: Queue, item: Any) -> None:
+        if isinstance(item, int) and queue.error is None and queue in engines:
+            locks = [data for _, data in engines[queue].scan(CF_LOCK, *queue.region_bounds)]
+            present = [decode_lock(data).start_ts for data in locks if data[:1] in CHANGING_LOCKS]
+            lost = [tap.lost_locks.oldest(queue.region_bounds) for tap in queue._taps]
+            item = min([item, *present, *lost])
+        add(queue, item)
+
+    monkeypatch.setattr(Subscription, "begin", begin_with_all_locks)
+    monkeypatch.setattr(Queue, "add", add_below_all_locks)
 
 
 class OldSafePoints:

@@ -126,6 +126,8 @@ class Profile:
                 routes[_SCATTER] = older_behaviour.scatter_route(routes[_SCATTER], pd)
             return routes | self.pd.routes(rt, pd)
 
+        if self._numbers < (8, 5):
+            older_behaviour.count_locks_of_whole_regions(monkeypatch)
         monkeypatch.setattr(store_host, "VERSION", self.version)
         monkeypatch.setattr(serve, "pd_routes", of_pd)
         monkeypatch.setattr(serve, "tikv_routes", lambda *arguments: self._of_store(tikv_routes(*arguments)))

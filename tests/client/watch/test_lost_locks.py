@@ -5,6 +5,7 @@ import contextlib
 import pytest
 
 import pytikv
+from pytikv.client.regions.features import Feature
 from pytikv.client.txn.writes import committer
 from pytikv.client.watch import stalls
 from tests.client.watch.conftest import QUICK, read_up_to, write
@@ -79,6 +80,7 @@ def test_an_open_watch_goes_on_after_many_retries_and_many_lost_locks(db, other_
         assert len(read_up_to(watch, write(db, {b"order_last": b"placed"}))) == 41
 
 
+@pytest.mark.needs(Feature.WATCHED_LOCKS_BY_RANGE)
 def test_the_store_counts_the_lock_for_a_later_subscription(new_place, quick, other_client, monkeypatch):
     monkeypatch.setattr(stalls, "STALL_S", 3600)
     with new_place("served v2", feed=QUICK).connect() as db:
@@ -93,6 +95,18 @@ def test_the_store_counts_the_lock_for_a_later_subscription(new_place, quick, ot
                 for _ in range(2):
                     read_up_to(other, db.current_timestamp())
                 assert (watch.poll(), watch.resume_ts) == (None, lost_ts)
+
+
+@pytest.mark.tikv(None, "7.5")
+def test_a_lock_outside_the_range_holds_a_watch_back_only_on_older_stores(db, tikv_has):
+    with db.watch(b"order_") as watch:
+        start_ts = _leave_locks(db, [b"account"])
+        commit_ts = write(db, {b"order_1": b"placed"})
+        if not tikv_has(Feature.WATCHED_LOCKS_BY_RANGE):
+            until(lambda: watch.poll() is not None or watch.lag.reason == "lock", 60)
+            assert watch.resume_ts <= start_ts
+            db.resolve_locks()
+        assert keys_up_to(watch, commit_ts) == [b"order_1"]
 
 
 @pytest.mark.parametrize("begins_later", [False, True])
