@@ -43,6 +43,8 @@ class Records(ABC, Generic[R]):
     """Whether records may have fields that the class does not declare."""
     plain_cells: frozenset[str] = frozenset()
     """The fields of an unknown type that CSV has as plain text all the same."""
+    class_defaults: frozenset[str] = frozenset()
+    """The fields that a record may lack, because Python finds their defaults in the class; see `completed`."""
 
     def __init__(self, view: ClassView, table: str) -> None:
         cls, fields = view.cls, view.fields
@@ -140,6 +142,10 @@ class Records(ABC, Generic[R]):
         field = self.fields[name]
         if value is _MISSING:
             raise self.error("is missing", name)
+        if field.constant and value is field.constant[0]:
+            # Old rows are read with the default as the class has it, such as 0 for a Decimal. They must stay writable.
+            with contextlib.suppress(RowError):
+                value = self.type_of(name).typed(value)
         if field.classes is not None and not fits(value, field.classes):
             raise self.error(f"must be {names_of(field.classes)}, not {type(value).__name__}: {shown(value)}", name)
         if type(value) is int:
@@ -278,7 +284,20 @@ class Records(ABC, Generic[R]):
         """Return a shallow copy in which one field is set. Unlike `replace`, this runs none of the class's code."""
         changed = copy.copy(record)
         object.__setattr__(changed, name, value)
+        # A cached property may have been computed from the former value.
+        for cached in _cached_properties(type(record)):
+            vars(changed).pop(cached, None)
         return changed
+
+    def completed(self, record: R) -> R:
+        """Return a record that has all `class_defaults` itself, so that they are stored.
+
+        msgspec does not set them when it decodes an old row, and then leaves them out when it encodes the record.
+        """
+        if type(record) is self.cls:
+            for name in self.class_defaults.difference(vars(record)):
+                record = self.with_field(record, name, getattr(record, name))
+        return record
 
     def _plain_values(self, record: Any, names: Iterable[str]) -> dict[str, Any]:
         """Return fields as they will be read back: an int in a float field becomes a float."""
@@ -302,6 +321,12 @@ _MISSING: Final = object()
 def _added_fields(subclass: type, base: type) -> list[str]:
     inherited = member_hints(base)
     return [name for name in member_hints(subclass) if name not in inherited]
+
+
+@per_class
+def _cached_properties(cls: type) -> list[str]:
+    members = [pair for base in cls.__mro__ for pair in vars(base).items()]
+    return [name for name, member in members if isinstance(member, functools.cached_property)]
 
 
 def require_msgspec(what: str) -> None:

@@ -81,6 +81,8 @@ class RowCodec(Framing[R]):
         The second result is the encoded record if the check has produced it, and otherwise None. `reads_back` asks
         for a decoded record in any case, for code that can see more of a record than its fields.
         """
+        if self._records.class_defaults:
+            record = self._records.completed(record)
         if (self._records.check(record) and not self.is_deep and not reads_back) or self._comparer is None:
             for name in self._json_floats:
                 value = getattr(record, name)
@@ -146,6 +148,8 @@ class RowCodec(Framing[R]):
                 f"would not come back equal: {shown(given)} would be read as {shown(back)}. Declare the exact type of "
                 "the value, or validate it before you assign it"
             )
+            if self._records.runs_code:
+                text += ". If the class computes it, make it a property"
         return self._records.error(text, name)
 
     def encode(self, record: Any, names: Iterable[str] | None = None, *, is_group: bool = False) -> bytes:

@@ -5,7 +5,8 @@ This is `==`, with these differences:
 * Records are compared field by field, whatever their own `__eq__` ignores. Only `__post_init__` of a dataclass may
   give another value to a field with `compare=False`.
 * NaN equals NaN, and two times are equal if they are the same instant, also in the hour that occurs twice.
-* A value that did not have its declared type may have been converted to it.
+* A value that did not have its declared type may have been converted to it, if that kept all its parts. Text and
+  bytes must have the same content in UTF-8.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ import enum
 import operator
 import typing
 from collections import deque
-from collections.abc import Callable, Mapping, Set
+from collections.abc import Callable, Iterable, Mapping, Set
 from typing import Any, Final, NamedTuple
 
 from pytikv.model.records.hints import (
@@ -34,6 +35,9 @@ from pytikv.model.records.hints import (
 __all__ = ["Change", "Comparer", "comparer_of", "is_kept"]
 
 _SEQUENCES: Final = (list, tuple, deque)
+_UNORDERED: Final = (*_SEQUENCES, set, frozenset)
+"""The classes that pydantic converts to a set, and a set to."""
+_BYTES: Final = (bytes, bytearray, memoryview)
 _MISSING: Final = object()
 
 
@@ -194,20 +198,77 @@ def _is_instance(value: Any, cls: type | None) -> bool:
 
 def _converted(given: Any, back: Any, hint: Any) -> bool:
     """Tell whether a conversion kept all parts of a value."""
-    kind: type = type(back)
-    if is_record(kind) and not getattr(kind, "__pydantic_root_model__", False):
-        if is_record(type(given)):
-            given = {name: getattr(given, name) for name in member_hints(type(given))}
-        if not isinstance(given, Mapping):
-            return True
-        hints = comparer_of(kind).hints
-        names = dict(zip(getattr(kind, "__struct_encode_fields__", ()), hints, strict=False))
-        named = ((str(names.get(name, name)), value) for name, value in given.items())
-        return all(is_kept(value, getattr(back, name, _MISSING), hints.get(name, Any)) for name, value in named)
+    if _has_fields(back):
+        return _converted_to_record(given, back)
+    if _has_fields(given) and isinstance(back, Mapping):
+        # A struct may leave out its defaults, so only the members that were written count.
+        fields = _field_values(given)
+        stored = getattr(given, "__struct_encode_fields__", fields)
+        given = {name: value for name, value in zip(stored, fields.values(), strict=True) if name in back}
+        back = {name: back[name] for name in given}
     for kinds in (_SEQUENCES, Mapping):
         if isinstance(given, kinds) and isinstance(back, kinds):
             return _same_parts(given, back, hint)
+    if isinstance(given, _UNORDERED) and isinstance(back, _UNORDERED):
+        return _contents(given) == _contents(back) or not any(map(_is_bytes, (*given, *back)))
+    if _is_bytes(given) or _is_bytes(back):
+        # JSON has bytes as base64, so it takes bytes and text for each other and changes their content.
+        contents = _contents([given, back])
+        return len(contents) == 1 or None in contents
     return True
+
+
+def _converted_to_record(given: Any, back: Any) -> bool:
+    if is_record(type(given)):
+        given = _field_values(given)
+    if not isinstance(given, Mapping):
+        # A validator has made the record of another form, such as a text.
+        return True
+    hints = comparer_of(type(back)).hints
+    names = dict(zip(getattr(back, "__struct_encode_fields__", ()), hints, strict=False))
+    named = ((str(names.get(name, name)), value) for name, value in given.items())
+    return all(is_kept(value, getattr(back, name, _MISSING), hints.get(name, Any)) for name, value in named)
+
+
+def _has_fields(value: Any) -> bool:
+    """Tell whether a value is a record that is stored by its fields, unlike a root model."""
+    return is_record(type(value)) and not _is_root_model(value)
+
+
+def _is_root_model(value: Any) -> bool:
+    return bool(getattr(type(value), "__pydantic_root_model__", False))
+
+
+def _field_values(record: Any) -> dict[str, Any]:
+    return {name: getattr(record, name) for name in member_hints(type(record))}
+
+
+def _unwrapped(value: Any) -> Any:
+    """Return the value that a root model or a secret holds, and the text of a path."""
+    if _is_root_model(value):
+        value = value.root
+    if hasattr(value, "get_secret_value"):
+        return value.get_secret_value()
+    if hasattr(value, "__fspath__"):
+        return value.__fspath__()
+    return value
+
+
+def _is_bytes(value: Any) -> bool:
+    return isinstance(_unwrapped(value), _BYTES)
+
+
+def _contents(values: Iterable[Any]) -> set[bytes | None]:
+    """Return the bytes of some values, with texts in UTF-8. None stands for values of other types."""
+    found: set[bytes | None] = set()
+    for value in map(_unwrapped, values):
+        if isinstance(value, str):
+            found.add(value.encode())
+        elif isinstance(value, _BYTES):
+            found.add(bytes(value))
+        else:
+            found.add(None)
+    return found
 
 
 def _same_parts(given: Any, back: Any, hint: Any) -> bool:

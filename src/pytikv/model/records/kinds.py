@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import functools
+import inspect
 import types
 import typing
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -21,6 +22,12 @@ R = TypeVar("R")
 
 class _Dataclass(Records[R]):
     kind = "dataclass"
+
+    def __init__(self, view: ClassView, table: str) -> None:
+        super().__init__(view, table)
+        # A slot or a property takes the place of the default in the class.
+        in_class = {name: inspect.getattr_static(view.cls, name) for name in self.fields if hasattr(view.cls, name)}
+        self.class_defaults = frozenset(name for name, found in in_class.items() if not hasattr(type(found), "__get__"))
 
     def values(self, record: Any, names: Iterable[str]) -> dict[str, Any]:
         return self._plain_values(record, names)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import collections
 import copy
+import datetime
 import functools
 import ipaddress
 import math
@@ -54,6 +55,11 @@ def to_plain(value: Any) -> Any:
         return str(value)
     if isinstance(value, collections.deque):
         return list(value)
+    # msgspec takes no subclass of a time, such as those of pandas, pendulum and freezegun.
+    if isinstance(value, (datetime.date, datetime.time)):
+        return value.isoformat()
+    if isinstance(value, datetime.timedelta):
+        return datetime.timedelta.__pos__(value)
     if hasattr(value, "get_secret_value"):
         return value.get_secret_value()  # pydantic's serializer writes stars
     if isinstance(value, str):

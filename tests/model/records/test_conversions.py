@@ -1,0 +1,174 @@
+"""A value of another class than the declared one is converted with all that it holds, or it is refused."""
+
+import dataclasses
+import datetime
+import decimal
+import enum
+import functools
+import pathlib
+import sys
+import uuid
+
+import msgspec
+import pydantic
+import pytest
+
+from pytikv.model import RowError, Sequence, Table
+
+# Both are valid base64, so JSON can take each for the other.
+TEXT, BYTES = "abcd", b"abcd"
+DECLARED = [str, bytes, pathlib.PurePosixPath, pydantic.SecretStr, pydantic.SecretBytes]
+LIBRARIES = ["dataclass", "struct", "model", "pydantic dataclass"]
+
+
+def class_with(library, hint):
+    fields = [("id", int), ("value", hint)]
+    if library == "struct":
+        return msgspec.defstruct("Row", fields)
+    if library == "model":
+        return pydantic.create_model("Row", **{name: (one, ...) for name, one in fields})
+    cls = dataclasses.make_dataclass("Row", fields)
+    return cls if library == "dataclass" else pydantic.dataclasses.dataclass(cls)
+
+
+def unchecked(cls, value):
+    """Return a record whose field was assigned, which no library validates."""
+    if issubclass(cls, pydantic.BaseModel):
+        return cls.model_construct(id=1, value=value)
+    if issubclass(cls, msgspec.Struct):
+        return cls(1, value)
+    record = object.__new__(cls)
+    vars(record).update(id=1, value=value)
+    return record
+
+
+def inner(hint):
+    return dataclasses.make_dataclass("Inner", [("part", hint)])
+
+
+SHAPES = {
+    "field": (lambda hint: hint, lambda value: value, lambda held: held),
+    "list": (lambda hint: list[hint], lambda value: [value], lambda held: held[0]),
+    "list for a set": (lambda hint: set[hint], lambda value: [value], lambda held: held.pop()),
+    "dict": (lambda hint: dict[str, hint], lambda value: {"a": value}, lambda held: held["a"]),
+    "dict for a record": (lambda hint: list[inner(hint)], lambda value: [{"part": value}], lambda held: held[0].part),
+    "record for a dict": (
+        lambda hint: list[dict[str, hint]],
+        lambda value: [inner(object)(value)],
+        lambda held: held[0]["part"],
+    ),
+}
+"""Each has functions that wrap a type, wrap a value, and unwrap a value."""
+
+
+def content(value):
+    value = getattr(value, "get_secret_value", lambda: value)()
+    return value if isinstance(value, bytes) else str(value).encode()
+
+
+@pytest.mark.parametrize("shape", SHAPES)
+@pytest.mark.parametrize("library", LIBRARIES)
+def test_text_and_bytes_keep_their_content_or_are_refused(db, library, shape):
+    of_hint, of_value, unwrap = SHAPES[shape]
+    kept = 0
+    with db.begin() as txn:
+        for at, hint in enumerate(DECLARED):
+            cls = class_with(library, of_hint(hint))
+            for codec in ("json", "msgpack"):
+                table = Table(f"{codec}{at}", cls, key="id", codec=codec)
+                for value in (TEXT, BYTES):
+                    try:
+                        table.put(txn, unchecked(cls, of_value(value)))
+                    except RowError:
+                        continue
+                    kept += 1
+                    assert content(unwrap(table.get(txn, 1).value)) == BYTES, (hint, codec, value)
+    # Only pydantic makes a set of a list.
+    assert kept >= 4 or shape == "list for a set"
+
+
+def test_a_record_that_becomes_a_dict_keeps_its_numbers(db):
+    cls = class_with("dataclass", list[dict])
+    table, part = Table("row", cls, key="id"), inner(float)
+    assert table.put(db, cls(1, [part(1.5)])).value == [{"part": 1.5}]
+    with pytest.raises(RowError, match="JSON cannot store NaN"):
+        table.put(db, cls(1, [part(float("nan"))]))
+
+
+@pytest.mark.parametrize("codec", ["json", "msgpack"])
+@pytest.mark.parametrize(
+    ("base", "arguments"),
+    [
+        (datetime.datetime, (2026, 1, 2, 3, 4, 5, 6, datetime.UTC)),
+        (datetime.datetime, (2026, 1, 2)),
+        (datetime.date, (2026, 1, 2)),
+        (datetime.time, (3, 4)),
+        (datetime.timedelta, (1, 2, 3)),
+        (uuid.UUID, ("0" * 32,)),
+    ],
+)
+def test_a_subclass_of_a_time_is_stored_without_pydantic(db, monkeypatch, codec, base, arguments):
+    cls = class_with("dataclass", base)
+    table = Table("row", cls, key="id", codec=codec)
+    monkeypatch.delitem(sys.modules, "pydantic_core")
+    table.put(db, cls(1, type("Frozen", (base,), {})(*arguments)))
+    assert table.get(db, 1) == cls(1, base(*arguments))
+
+
+class State(enum.Enum):
+    NEW = "new"
+
+
+@pytest.mark.parametrize("library", [dataclasses.make_dataclass, msgspec.defstruct])
+@pytest.mark.parametrize(("hint", "default"), [(decimal.Decimal, 0), (State, "new")])
+def test_a_default_of_another_class_does_not_lock_old_rows(db, library, hint, default):
+    fields = [("id", int), ("count", int), ("rev", int, 0)]
+    old = Table("row", library("Old", fields), key="id")
+    old.put_many(db, [old.cls(1, 0), old.cls(2, 0)])
+    new = Table("row", library("New", [*fields, ("added", hint, default)]), key="id", revision="rev")
+    new.update(db, 1, count=1)
+    new.put(db, new.get(db, 2))
+    assert [(type(row.added), row.added) for row in new.query(db)] == [(hint, hint(default))] * 2
+
+
+@pytest.mark.parametrize("slots", [False, True])
+@pytest.mark.parametrize("codec", ["json", "msgpack"])
+@pytest.mark.parametrize(("hint", "default"), [(str, "free"), (tuple[int, ...], (1,))])
+def test_a_put_stores_the_default_that_an_old_row_was_read_with(db, slots, codec, hint, default):
+    def release(*added):
+        cls = dataclasses.make_dataclass("Row", [("id", int), *added], slots=slots)
+        return Table("row", cls, key="id", codec=codec)
+
+    first, second, third = release(), release(("plan", hint, default)), release(("plan", hint))
+    first.put(db, first.cls(1))
+    second.put(db, second.get(db, 1))
+    assert third.get(db, 1).plan == default
+
+
+@dataclasses.dataclass
+class Page:
+    id: int | None = None
+
+    @functools.cached_property
+    def url(self):
+        return f"/{self.id}"
+
+
+def test_the_returned_record_has_nothing_cached_from_before_its_id(db):
+    given = Page()
+    assert given.url == "/None"
+    assert Table("page", Page, key="id", ids=Sequence("page")).put(db, given).url == "/1"
+
+
+@dataclasses.dataclass
+class Article:
+    id: int | None = None
+    slug: str = dataclasses.field(init=False)
+
+    def __post_init__(self):
+        self.slug = f"article-{self.id}"
+
+
+def test_a_derived_field_that_is_out_of_date_is_named_as_such(db):
+    with pytest.raises(RowError, match=r"field 'slug'.*If the class computes it, make it a property"):
+        Table("article", Article, key="id", ids=Sequence("article")).put(db, Article())
