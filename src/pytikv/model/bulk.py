@@ -49,7 +49,7 @@ from pytikv.model.batch import AsyncBatchWriter
 from pytikv.model.dispatch import recorded_in_client
 from pytikv.model.errors import read_only
 from pytikv.model.files.row_source import Numbered, OpenedRows, Reading, RowStream, row_source
-from pytikv.model.rows.ids import LoadIds
+from pytikv.model.rows.load_keys import LoadKeys
 from pytikv.model.table import ReflectedTable, Table
 from pytikv.transfer.checkpoint import Checkpoint
 from pytikv.transfer.duplicates import Duplicates
@@ -121,7 +121,9 @@ class LoadReport:
     @property
     def rows_per_second(self) -> float:
         """Number of rows written per second."""
-        return self.rows / self.seconds if self.seconds else 0.0
+        if not self.seconds:
+            return 0.0
+        return self.rows / self.seconds
 
 
 OnLoad = Callable[[LoadReport], None]
@@ -236,10 +238,14 @@ def load(
     core = core_of(db)
     # The loader cuts the waves, not the writer, because it must know the line of each refused row.
     writer = AsyncBatchWriter(core, max_items=None, max_bytes=1 << 62, concurrency=concurrency, expect_new=True)
-    state = None if checkpoint is None else Checkpoint(Path(checkpoint), f"{source.name} into table {table.name!r}")
+    state = None
+    if checkpoint is not None:
+        state = Checkpoint(Path(checkpoint), f"{source.name} into table {table.name!r}")
     wave_bytes = check_count("max_bytes", max_bytes)
     loader = _Loader(core, table, source, writer, wave_bytes, max_errors, state, split, on_progress, report)
-    return loader.run_blocking(db) if isinstance(db, TransactionClient) else loader.run()
+    if isinstance(db, TransactionClient):
+        return loader.run_blocking(db)
+    return loader.run()
 
 
 # --- the load ---------------------------------------------------------------------------------------------------------
@@ -274,8 +280,9 @@ class _Loader:
     """The row at which a wave ended, because it needs an id."""
 
     def __post_init__(self) -> None:
-        ids = self._table.rows.ids
-        self._ids = None if ids is None else LoadIds(ids, can_repeat=self._state is not None)
+        self._keys = LoadKeys(self._table.rows, can_repeat=self._state is not None)
+        self._rows: Iterator[Numbered | BadRow] = iter(())
+        """The rows of the open source that are still to be read."""
         self._began_s = backend_of(self._db).rt.now()
 
     def run_blocking(self, db: TransactionClient) -> LoadReport:
@@ -284,9 +291,9 @@ class _Loader:
             runtime_of(db).run(self._db.split(borders, scatter=True))
         with self._source.open() as opened:
             self._pass(opened, done)
-            more = self._fill(opened)
+            more = self._fill()
             while runtime_of(db).run(self._wave(opened)) and more is _MORE:
-                more = self._fill(opened)
+                more = self._fill()
         return self._end(more)
 
     async def run(self) -> LoadReport:
@@ -295,14 +302,15 @@ class _Loader:
             await self._db.split(borders, scatter=True)
         with self._source.open() as opened:
             self._pass(opened, done)
-            more = self._fill(opened)
+            more = self._fill()
             while await self._wave(opened) and more is _MORE:
-                more = self._fill(opened)
+                more = self._fill()
         return self._end(more)
 
     def _begin(self) -> tuple[int, list[bytes]]:
         """Return the number of rows that an earlier run wrote, and the keys at which to split regions."""
         done = 0 if self._state is None else self._state.load()
+        # The earlier run has split the regions before it wrote its first row.
         if not self._split or done:
             return done, []
         with self._source.open() as opened:
@@ -313,7 +321,8 @@ class _Loader:
     def _pass(self, opened: OpenedRows, done: int) -> None:
         report = self.report
         report.size_bytes = opened.size_bytes
-        self._passed = sum(1 for _ in itertools.islice(opened.rows, done))
+        self._rows = self._keys.decided(opened.rows, report.tell)
+        self._passed = sum(1 for _ in itertools.islice(self._rows, done))
         report.skipped = report.acknowledged = self._passed
 
     def _end(self, more: object) -> LoadReport:
@@ -332,18 +341,22 @@ class _Loader:
             logger.warning("the load into table %r %s", self._table.name, _shortfall(report))
         return report
 
-    def _fill(self, opened: OpenedRows) -> object:
+    def _fill(self) -> object:
         """Add rows until the wave is full. Return _MORE, or _ALL at the end of the source, or _STOP to end the load."""
         add, table, lines, writer = self._writer.add, self._table, self._lines, self._writer
-        ids, held, self._held = self._ids, self._held, []
+        keys, held, self._held = self._keys, self._held, []
         try:
-            for row in itertools.chain(held, opened.rows):
+            for row in itertools.chain(held, self._rows):
                 if not isinstance(row, BadRow):
                     try:
-                        if ids is not None and ids.must_reserve(row[1]):
-                            self._held.append(row)
-                            return _MORE
-                        lines[add(table, row[1], None if ids is None else ids.next())] = row[0]
+                        id = None
+                        if keys.is_needed:
+                            keys.check(row[1])
+                            if keys.must_reserve:
+                                self._held.append(row)
+                                return _MORE
+                            id = keys.next_id()
+                        lines[add(table, row[1], id)] = row[0]
                         self._added += 1
                     except InvalidArgument as error:
                         row = BadRow(row[0], str(error))
@@ -372,18 +385,18 @@ class _Loader:
     async def _write(self, opened: OpenedRows) -> bool:
         """Write the wave. Return False if the load must stop."""
         report = self.report
-        if self._ids is not None:
-            try:
-                await self._ids.before_wave(backend_of(self._db), map(_key_of_item, self._lines))
-            except TikvError as failure:
-                settle(failure, report.rows)
-                report.error, self._has_failed = failure, True
-                return False
+        try:
+            await self._keys.before_wave(backend_of(self._db), map(_key_of_item, self._lines))
+        except TikvError as failure:
+            settle(failure, report.rows)
+            report.error, self._has_failed = failure, True
+            return False
         result = await self._writer.flush()
         report.rows, report.seconds = result.written, backend_of(self._db).rt.now() - self._began_s
         report.done_bytes = opened.position()
         goes_on = True
         for item, error in sorted(result.errors.items(), key=lambda pair: self._lines[pair[0]]):
+            # A failure of the store ends the load. A refusal is the fault of one row.
             if error.retryable or not isinstance(error, _REFUSALS):
                 report.error = report.error or error
             else:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import itertools
 import pickle
 from concurrent.futures import ThreadPoolExecutor
 
@@ -10,6 +11,7 @@ import pytest
 
 import pytikv
 from pytikv.model import RowError, RowExists, SchemaError, Sequence, Table, bulk
+from pytikv.model.export import export
 
 
 @dataclasses.dataclass
@@ -96,6 +98,65 @@ def test_a_load_refuses_rows_that_it_could_lose_or_double(db, orders, tmp_path):
     assert "is None in only some rows" in error.reason
     (error,) = bulk.load(db, orders, [Order()], checkpoint=tmp_path / "state").errors
     assert "may write a row twice" in error.reason
+
+
+def numbered(default, key):
+    """Return a table without `ids=`, and the same one with it."""
+    cls = dataclasses.make_dataclass("Line", [("order", int), ("text", str), ("id", int | None, default)])
+    return Table("line", cls, key=key), Table("line", cls, key=key, ids=Sequence("line"))
+
+
+@pytest.mark.parametrize("source", ["rows.jsonl", "rows.csv", "query"])
+@pytest.mark.parametrize(
+    ("default", "key", "keys"),
+    [
+        (0, "id", [(1, 0), (1, 1), (1, 2)]),
+        (0, "id", [(1, -1), (1, 0)]),
+        (0, ("order", "id"), [(1, 0), (2, 0), (2, 1), (3, 0)]),
+        (None, ("order", "id"), [(1, None), (1, 1), (2, None)]),
+    ],
+)
+def test_rows_under_the_default_id_are_loaded_back(db, tmp_path, source, default, key, keys):
+    plain, with_ids = numbered(default, key)
+    table = plain if default is None else with_ids
+    rows = plain.put_many(db, [plain.cls(order, "a", id) for order, id in keys])
+    if source != "query":
+        export(db, table, tmp_path / source)
+    # The first load replaces the rows, and the second fills an empty table.
+    for options in ({}, {"checkpoint": tmp_path / "state"}):
+        report = bulk.load(db, table, iter(rows) if source == "query" else tmp_path / source, **options)
+        assert (report.is_complete, report.errors) == (True, [])
+        assert stored(db, table) == rows
+        table.truncate(db)
+
+
+@pytest.mark.parametrize("key", ["id", ("order", "id")])
+@pytest.mark.parametrize("default", [0, None])
+@pytest.mark.parametrize("has_ids", [False, True])
+def test_no_row_of_a_load_replaces_another_through_its_default_id(db, default, key, has_ids):
+    table = numbered(default, key)[has_ids]
+    for number, ids in enumerate(itertools.product([default, 7000], repeat=3)):
+        # Without `ids=`, 0 is an id like any other.
+        if ids.count(7000) > 1 or (default == 0 and not has_ids):
+            continue
+        table.truncate(db)
+        report = bulk.load(db, table, [table.cls(1, str(at), id) for at, id in enumerate(ids)], max_errors=3)
+        refused = {str(error.line - 1) for error in report.errors}
+        assert {row.text for row in stored(db, table)} == set("012") - refused, ids
+        assert bool(refused) == (number > 0 or not has_ids)
+
+
+def test_a_source_may_reuse_its_record_while_the_load_looks_ahead(db):
+    table = numbered(0, ("order", "id"))[1]
+
+    def lines():
+        line = table.cls(0, "a")
+        for line.order in range(3):
+            yield line
+
+    (note,) = bulk.load(db, table, lines()).notes
+    assert "count as new" in note
+    assert [(row.order, row.id) for row in stored(db, table)] == [(0, 1), (1, 2), (2, 3)]
 
 
 def test_the_last_field_of_a_longer_key(db):

@@ -1,9 +1,8 @@
-"""The field that `ids=` fills, also in a load, and the refusal of keys that nobody has set."""
+"""The field that `ids=` fills, and the refusal of keys that nobody has set."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import Any, Final, Generic, Protocol, TypeVar
+from typing import Any, Generic, Protocol, TypeVar
 
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.errors import WrongType
@@ -12,12 +11,9 @@ from pytikv.model.records.classes import Records
 from pytikv.model.rows.id_blocks import IdBlocks
 from pytikv.model.storage.table_schema import TableSchema
 
-__all__ = ["IdSequence", "Ids", "LoadIds", "replacement_refused", "unset_field"]
+__all__ = ["IdSequence", "Ids", "numbering_fields", "replacement_refused", "unset_field"]
 
 R = TypeVar("R")
-
-_FIRST_STOCK: Final = 256
-_MAX_STOCK: Final = 1 << 16
 
 
 class IdSequence(Protocol):
@@ -64,54 +60,20 @@ class Ids(Generic[R]):
         return self._records.with_field(record, self.field, id)
 
 
-class LoadIds(Generic[R]):
-    """The ids of one load. Either all its rows have ids, or all get them: a later row could bring a given id again.
+def numbering_fields(schema: TableSchema, records: Records[R]) -> list[str]:
+    """Return the fields of the key that would number its rows, and have the default None.
 
-    A load cannot wait while it fills a wave. So it takes ids from a stock, and ends the wave when that is empty.
+    These are the last field, and one that is called `id`. None in another field, such as the parent of a folder, is a
+    value.
     """
-
-    def __init__(self, ids: Ids[R], *, can_repeat: bool) -> None:
-        self._ids = ids
-        self._can_repeat = can_repeat
-        self._fills: bool | None = None
-        self._stock: list[int] = []
-        self._wanted = _FIRST_STOCK
-
-    def must_reserve(self, record: R) -> bool:
-        """Tell whether a record needs an id, and the stock is empty. Raises RowError if it cannot be loaded."""
-        is_missing = self._ids.is_missing(record)
-        if is_missing and self._can_repeat:
-            raise self._ids.error(
-                "is not set, but a load with a checkpoint may write a row twice: give each row its id"
-            )
-        if self._fills is None:
-            self._fills = is_missing
-        if is_missing != self._fills:
-            raise self._ids.error(
-                "is None in only some rows, or has its default: load the rows with ids first, and then the others"
-            )
-        return is_missing and not self._stock
-
-    def next(self) -> int | None:
-        """Return the id for the next record, or None if the records have their own."""
-        return self._stock.pop() if self._fills else None
-
-    async def before_wave(self, backend: TxnBackend, keys: Iterable[Any]) -> None:
-        """Fill the stock for the next wave, or move the sequence past the keys of this one."""
-        if not self._fills:
-            highest = max((key[-1] if isinstance(key, tuple) else key for key in keys), default=-1)
-            if highest >= 0:
-                await self._ids.blocks.skip(backend, highest)
-        elif not self._stock:
-            self._stock = (await self._ids.take(backend, self._wanted))[::-1]
-            self._wanted = min(4 * self._wanted, _MAX_STOCK)
+    names = schema.key_fields
+    return [name for name in names if name in (names[-1], "id") and _defaults_to_none(records, name)]
 
 
 def unset_field(schema: TableSchema, records: Records[R], key: tuple[Any, ...]) -> str:
-    """Return the field of a key that would number its rows and still has its default None, or an empty text.
+    """Return one of the `numbering_fields` that is None in a key, or an empty text.
 
-    That is the last field, or one that is called `id`. None in another field, such as the parent of a folder, is a
-    value. Raises RowError if no field of the key is set.
+    Raises RowError if no field of the key is set.
     """
     names = schema.key_fields
     unset = [name for name, value in zip(names, key, strict=True) if value is None and _defaults_to_none(records, name)]
@@ -121,7 +83,7 @@ def unset_field(schema: TableSchema, records: Records[R], key: tuple[Any, ...]) 
             f"the table with ids=Sequence({schema.name!r})",
             names[-1],
         )
-    return next((name for name in unset if name in (names[-1], "id")), "")
+    return next((name for name in unset if name in numbering_fields(schema, records)), "")
 
 
 def _defaults_to_none(records: Records[R], name: str) -> bool:

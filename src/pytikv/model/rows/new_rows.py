@@ -55,7 +55,10 @@ class NewRows(RowReads[R]):
             row = self.new_row(self.revisions.changed(record, max(revision, 1) if replaces else revision + 1))
             row.revision = None if replaces else revision
         if None in row.key:
-            row.unset_field = unset_field(self.schema, self.records, row.key)
+            unset = unset_field(self.schema, self.records, row.key)
+            # A load must take back the rows of an export, so it guards such keys itself; see `load_keys`.
+            if not replaces:
+                row.unset_field = unset
         return row
 
     def _as_encoded(self, duty: Duty, rows: Sequence[NewRow[R]]) -> Sequence[NewRow[R]]:

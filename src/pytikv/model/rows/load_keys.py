@@ -1,0 +1,166 @@
+"""Decide which rows of a load get ids, and keep rows whose keys nobody has set from replacing each other.
+
+Either all rows of a load have ids, or all get them: a later row could bring a given id again. The default of the id's
+field, such as 0, can be both. An export has it as the id of one row, and new records all have it. So the first rows
+decide.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, Final, Generic, TypeVar
+
+from pytikv.client.txn.backend import TxnBackend
+from pytikv.model.errors import RowError
+from pytikv.model.files.columns import Numbered
+from pytikv.model.rows.ids import Ids, numbering_fields, replacement_refused
+from pytikv.model.rows.new_rows import NewRows
+from pytikv.transfer.csv_rows import BadRow
+from pytikv.transfer.duplicates import Duplicates
+
+__all__ = ["LoadKeys"]
+
+R = TypeVar("R")
+
+_FIRST_STOCK: Final = 256
+_MAX_STOCK: Final = 1 << 16
+_LOOK_AHEAD: Final = 1000
+"""If this many rows at the start all have the default id, they count as new."""
+
+
+class LoadKeys(Generic[R]):
+    """The keys of one load. `can_repeat`: it has a checkpoint, so it may write rows again.
+
+    A load cannot wait while it fills a wave. So it takes ids from a stock, and ends the wave when that is empty.
+    """
+
+    def __init__(self, rows: NewRows[R], *, can_repeat: bool) -> None:
+        self._rows = rows
+        self._records = rows.records
+        self._ids = rows.ids
+        self._can_repeat = can_repeat
+        self._numbering = numbering_fields(rows.schema, rows.records)
+        self._unset_keys = Duplicates()
+        self._stock: list[int] = []
+        self._wanted = _FIRST_STOCK
+        self.fills = False
+        """Whether the rows get their ids from the sequence. It is known once `decided` has yielded a record."""
+        self.is_needed = self._ids is not None or bool(self._numbering)
+        """Whether any row needs a look."""
+
+    def decided(self, source: Iterator[Numbered | BadRow], note: Callable[[str], None]) -> Iterator[Numbered | BadRow]:
+        """Yield the rows of a source. Before the first record, look far enough to decide whether the load `fills`."""
+        if self._ids is not None:
+            for row in source:
+                if self._is_record(row):
+                    yield from self._first_rows(self._ids, itertools.chain([row], source), note)
+                    break
+                yield row
+        yield from source
+
+    def _is_record(self, row: Numbered | BadRow) -> bool:
+        return not isinstance(row, BadRow) and isinstance(row[1], self._records.cls)
+
+    def _first_rows(
+        self, ids: Ids[R], source: Iterator[Numbered | BadRow], note: Callable[[str], None]
+    ) -> list[Numbered | BadRow]:
+        """Set `fills`, and return the rows that were read for that."""
+        first: list[Numbered | BadRow] = []
+        keys: list[tuple[Any, ...]] = []
+        for row in itertools.islice(source, _LOOK_AHEAD):
+            if not self._is_record(row):
+                first.append(row)
+                continue
+            record: Any = row[1]
+            self.fills = ids.is_missing(record)
+            # An id of its own and None are clear. So is a second row with one key, which no export has.
+            if not self.fills or self._records.get(record, ids.field) is None or self._key_of(record) in keys:
+                return [*first, row]
+            keys.append(self._key_of(record))
+            first.append(self._copied(row[0], record))
+        note(f"{ids.field!r} has its default in all of the first rows, so the rows count as new and get other ids")
+        return first
+
+    def _copied(self, line: int, record: R) -> Numbered | BadRow:
+        """Return a row with a copy of its record, because the source may change the record for its next row."""
+        try:
+            return line, self._rows.codec.settled(record, reads_back=True)[0]
+        except RowError:
+            # The record may become valid with its id. Otherwise the load reports it when it is written.
+            return line, record
+
+    def _key_of(self, record: R) -> tuple[Any, ...]:
+        return tuple([getattr(record, name, None) for name in self._rows.schema.key_fields])
+
+    def check(self, record: R) -> None:
+        """Raise RowError if a record does not fit the others, or would replace one of them through an unset key."""
+        # A record of another class is refused when it is encoded.
+        if not isinstance(record, self._records.cls):
+            return
+        if self._ids is None:
+            self._check_unset_key(record)
+        elif self.fills:
+            self._check_new(record)
+        else:
+            self._check_given(record)
+
+    def _check_unset_key(self, record: R) -> None:
+        unset = [name for name in self._numbering if self._records.get(record, name) is None]
+        if unset and self._is_repeated(record):
+            raise replacement_refused(self._records, unset[0], "would")
+
+    def _check_new(self, record: R) -> None:
+        assert self._ids is not None
+        if not self._ids.is_missing(record):
+            raise self._mixed()
+        if self._can_repeat:
+            raise self._ids.error(
+                "is not set, but a load with a checkpoint may write a row twice: give each row its id"
+            )
+
+    def _check_given(self, record: R) -> None:
+        assert self._ids is not None
+        if not self._ids.is_missing(record):
+            return
+        if self._records.get(record, self._ids.field) is None or self._is_repeated(record):
+            raise self._mixed()
+
+    def _is_repeated(self, record: R) -> bool:
+        """Note an unset key, and tell whether an earlier row had it."""
+        before = self._unset_keys.count
+        self._unset_keys.add([repr(self._rows.layout.key_of(record))], 1)
+        return self._unset_keys.count > before
+
+    def _mixed(self) -> RowError:
+        text = "is None in only some rows, or has its default: load the rows with ids first, and then the others"
+        return self._records.error(text, self._rows.schema.key_fields[-1])
+
+    @property
+    def must_reserve(self) -> bool:
+        """Whether the next record needs an id, and the stock is empty."""
+        return self.fills and not self._stock
+
+    def next_id(self) -> int | None:
+        """Return the id for the next record, or None if the records have their own."""
+        if self.fills:
+            return self._stock.pop()
+        return None
+
+    async def before_wave(self, backend: TxnBackend, keys: Iterable[Any]) -> None:
+        """Fill the stock for the next wave, or move the sequence past the keys of this one."""
+        if self._ids is None:
+            return
+        if not self.fills:
+            highest = max(map(_last_part, keys), default=-1)
+            if highest >= 0:
+                await self._ids.blocks.skip(backend, highest)
+        elif not self._stock:
+            self._stock = (await self._ids.take(backend, self._wanted))[::-1]
+            self._wanted = min(4 * self._wanted, _MAX_STOCK)
+
+
+def _last_part(key: Any) -> int:
+    if isinstance(key, tuple):
+        return int(key[-1])
+    return int(key)
