@@ -2,17 +2,32 @@
 
 import asyncio
 import dataclasses
+import enum
 import functools
 import operator
 import pickle
 import sys
+import typing
 import uuid
+import warnings
 
 import pytest
+from google.protobuf import descriptor_pb2
 
 import pytikv
 from pytikv.errors import DeadlineExceeded, InvalidArgument, KeyLocked, WriteConflict, WrongType
-from pytikv.model import Index, Not, QueryWarning, RowError, RowExists, Sequence, Table, UniqueViolation
+from pytikv.model import (
+    Index,
+    Not,
+    Prefix,
+    QueryWarning,
+    RowError,
+    RowExists,
+    SchemaError,
+    Sequence,
+    Table,
+    UniqueViolation,
+)
 from pytikv.model.batch import multi_get
 from pytikv.model.queries.conditions import MAX_DEPTH
 
@@ -227,6 +242,46 @@ def test_none_is_about_the_field_with_and_without_an_index_over_its_elements(db,
     assert found[0] == found[1] != []
 
 
+class Colour(enum.Enum):
+    RED = "red"
+
+
+@pytest.mark.parametrize("hint", [typing.Any, str | list[str]], ids=["Any", "union"])
+@pytest.mark.parametrize(
+    "given", ["a", "z", ["a", "z"], ["a", None], None, Not("a"), Prefix("a"), ("a", None)], ids=repr
+)
+def test_a_keyword_warns_exactly_where_an_index_over_elements_would_change_its_rows(db, hint, given):
+    cls = dataclasses.make_dataclass("Post", [("id", int), ("tags", hint | None)])
+    found = []
+    with warnings.catch_warnings(record=True, action="always", category=QueryWarning) as caught:
+        for name, index in (("indexed", [Index("tags", each="tags")]), ("bare", [])):
+            caught.clear()
+            table = Table(name, cls, key="id", index=index)
+            table.put_many(db, [cls(id, tags) for id, tags in enumerate([None, [], ["a", "b"], ["b"]])])
+            found.append({post.id for post in table.query(db, tags=given, scan=True)})
+    assert bool(caught) == (found[0] != found[1])
+    assert all("c.tags.contains" in str(one.message) for one in caught)
+
+
+def test_a_keyword_on_a_repeated_field_of_a_message_warns(db):
+    files = Table("file", descriptor_pb2.FileDescriptorProto, key="name")
+    files.put(db, files.cls(name="a", dependency=["b"]))
+    with pytest.warns(QueryWarning, match="compares the whole value"):
+        assert files.count(db, dependency="b", scan=True) == 0
+    assert files.count(db, files.c.dependency.contains("b"), scan=True) == 1
+
+
+@pytest.mark.parametrize("index", [[], [Index("colours", each="colours")]], ids=["bare", "indexed"])
+@pytest.mark.parametrize("wanted", [Colour.RED, "red"])
+def test_contains_finds_an_enum_in_an_untyped_property(db, index, wanted):
+    colours = property(lambda _: [Colour.RED])
+    table = Table(
+        "flag", dataclasses.make_dataclass("Flag", [("id", int)], namespace={"colours": colours}), key="id", index=index
+    )
+    table.put(db, table.cls(1))
+    assert table.count(db, table.c.colours.contains(wanted), scan=True) == 1
+
+
 @pytest.mark.parametrize("fields", [None, ["id", "deleted"]])
 @pytest.mark.parametrize("is_pessimistic", [False, True])
 @pytest.mark.parametrize("index", [None, "email", "tags", "live"])
@@ -273,6 +328,33 @@ def test_a_pair_of_names_is_a_range_with_a_warning(db, pair):
     with pytest.warns(QueryWarning, match=r"a range and not two values: write c\.\w+\.in_") as caught:
         assert users.delete_where(db, scan=True, **pair).changed == 1
     assert caught[0].filename == __file__
+
+
+@pytest.mark.parametrize("given", [[], set(), Not([])], ids=repr)
+def test_an_empty_list_for_a_list_field_is_unclear(db, given):
+    users.put(db, User(1, "ada", tags=[]))
+    with pytest.warns(QueryWarning, match=r"a choice of no values.*c\.tags == \[\]") as caught:
+        assert users.count(db, tags=given, scan=True) == isinstance(given, Not)
+    assert caught[0].filename == __file__
+    with pytest.raises(RowError, match="nothing was changed"):
+        users.delete_where(db, id=(0, 9), tags=given)
+    assert users.count(db, users.c.tags == [], scan=True) == 1
+    assert users.count(db, email=[]) == 0
+
+
+@pytest.mark.parametrize(
+    ("options", "advice"),
+    [
+        ({"key": ["id", "email"]}, r"the key is a list: write a tuple, \('id', 'email'\)"),
+        ({"index": [["id", "email"]]}, "an index is a list: write a tuple"),
+        ({"index": [Index("email", where=users.c.id > 0)]}, "where= must be a function of a record"),
+        ({"index": [Index("email", covering="name")]}, "contains 'name', but"),
+        ({"groups": ["tags"]}, "groups must be a dict"),
+    ],
+)
+def test_a_declaration_in_the_form_of_another_library_says_what_to_write(options, advice):
+    with pytest.raises(SchemaError, match=advice):
+        Table("other", User, **{"key": "id", **options})
 
 
 @pytest.mark.parametrize("option", ["unique", "index"])

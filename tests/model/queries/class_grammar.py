@@ -49,7 +49,7 @@ KINDS = [
     Kind("Decimal", [Decimal(-1), Decimal(0), Decimal("1.50")], "Decimal(1)", [("Decimal", "max({}, 0)")]),
     Kind("str", ["", "A", "a", "ab"], "'a'", [("str", "{}.upper()"), ("int | None", "len({}) or None")]),
     Kind("UUID", [uuid.UUID(int=1), uuid.UUID(int=2)], "UUID(int=1)", [("int", "{}.int")]),
-    Kind("Level", list(Level), "Level.LOW", [("str", "{}")]),
+    Kind("Level", list(Level), "Level.LOW", [("str", "{}"), ("Any", "[{}]")]),
     Kind(
         "datetime",
         TIMES,
@@ -79,7 +79,7 @@ HEAD = """
 import dataclasses
 from datetime import date, datetime, timedelta
 from decimal import Decimal
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeVar
 from uuid import UUID
 import msgspec, pydantic
 T = TypeVar("T")
@@ -158,7 +158,7 @@ def draw_class(rng, monkeypatch):
         result, expression = rng.choice(kind.properties)
         computed = f"None if self.{name} is None else {expression.format('self.' + name)}"
         methods += ["@property", f"def p{at}(self) -> {result} | None: return {computed}"]
-        (drawn.lists if result.startswith("list") else drawn.indexable).append(f"p{at}")
+        (drawn.lists if expression.startswith("[") else drawn.indexable).append(f"p{at}")
         if kind.hint == "str" and rng.random() < 0.5:
             methods += _hook(library, name)
 

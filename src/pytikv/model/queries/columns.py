@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Final, Generic, NoReturn, TypeVar
 
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
-from pytikv.model.queries.conditions import Condition, Contains, HasElement, StartsWith, between, one_of
+from pytikv.model.queries.conditions import Condition
+from pytikv.model.queries.leaves import Contains, HasElement, StartsWith, between, one_of
 from pytikv.model.records.classes import Records
 from pytikv.model.records.values import Subject, ValueType, names_of
 from pytikv.model.storage.table_schema import TableSchema

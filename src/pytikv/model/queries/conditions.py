@@ -1,7 +1,4 @@
-"""Conditions as immutable values, and whether a row meets them. No I/O.
-
-`columns` makes them from expressions, and `keywords` from keyword arguments. Both convert the values first, so all
-values here are `comparable` and have the type of their field.
+"""Conditions as immutable values, and how `&`, `|` and `~` combine them. `leaves` has those on one field. No I/O.
 
 A condition means what the same Python expression means on a record, except that None is neither less nor greater than
 a value. So `~(c.age < 18)` finds the rows without an age, and `c.age >= 18` does not. The same goes for a text and a
@@ -10,48 +7,22 @@ number in one field, which an index keeps apart.
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
-import datetime
-import decimal
 import functools
-import operator
 from abc import abstractmethod
-from collections.abc import Callable, Collection, Container, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, NoReturn, cast
 
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.model.errors import shown
-from pytikv.model.queries.values import is_nan
 from pytikv.model.records.values import Subject, comparable
 
-__all__ = [
-    "MAX_DEPTH",
-    "AllOf",
-    "AnyOf",
-    "Between",
-    "Condition",
-    "Contains",
-    "HasElement",
-    "Leaf",
-    "Negation",
-    "OneOf",
-    "Read",
-    "RowValues",
-    "StartsWith",
-    "between",
-    "one_of",
-    "too_deep",
-]
+__all__ = ["MAX_DEPTH", "AllOf", "AnyOf", "Condition", "Negation", "Read", "RowValues", "too_deep"]
 
 Read = Callable[[str], object]
 """Returns the value of a field in one row."""
 
 MAX_DEPTH: Final = 200
 """How deeply `&`, `|` and `~` may be nested in each other. A chain of one operator counts once."""
-
-_BELOW: Final = cast("dict[bool, Callable[[object, object], bool]]", {False: operator.lt, True: operator.le})
-"""The comparison with a bound, by whether the range includes the bound."""
 
 
 # Not an ABC, because that would slow down every `isinstance` of the planner.
@@ -80,15 +51,24 @@ class Condition:
         """Return the form that the planner works on, in which each chain of `&` or `|` is one condition."""
         return self
 
+    def list_subject(self) -> Subject | None:
+        """Return the field if `|` makes one list of this condition and others of its class on that field."""
+        return None
+
+    @classmethod
+    def of_chain(cls, terms: Sequence[Condition], depth: int) -> Condition:
+        """Return the one condition of this class that a chain of terms stands for."""
+        raise NotImplementedError
+
     def __and__(self, other: Condition) -> Condition:
         return _Joined(self, _operand(other), AllOf)
 
     def __or__(self, other: Condition) -> Condition:
         # Values of one field become one list, which an index can search.
-        form = _list_form(self)
-        if form is not None and form == _list_form(_operand(other)):
-            return _Joined(self, other, *form)
-        return _Joined(self, _operand(other), AnyOf)
+        subject, other = self.list_subject(), _operand(other)
+        if subject is not None and subject == other.list_subject() and _kind(self) is _kind(other):
+            return _Joined(self, other, _kind(self), subject)
+        return _Joined(self, other, AnyOf)
 
     def __invert__(self) -> Condition:
         inner = self.resolved()
@@ -153,204 +133,6 @@ class RowValues:
         return self._elements[field]
 
 
-# --- conditions on one value ------------------------------------------------------------------------------------------
-
-
-@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
-class Leaf(Condition):
-    """A condition on the value of one field."""
-
-    subject: Subject
-
-    @abstractmethod
-    def accepts(self, value: object) -> bool:
-        """Tell whether a `comparable` value meets the condition."""
-
-    def matches(self, read: Read) -> bool:
-        """See `Condition`."""
-        return self.accepts(comparable(read(self.subject.field)))
-
-    def subjects(self) -> Iterable[Subject]:
-        """See `Condition`."""
-        return (self.subject,)
-
-
-@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
-class OneOf(Leaf):
-    """The value equals one of `values`."""
-
-    values: Collection[object]
-
-    def accepts(self, value: object) -> bool:
-        """See `Leaf`."""
-        try:
-            return value in self.values
-        except TypeError:  # it has no hash
-            return value in tuple(self.values)
-
-    def constant(self) -> bool | None:
-        """See `Condition`."""
-        if self.values:
-            return None
-        return False
-
-    def identity(self) -> object:
-        """See `Condition`. It is that of the keyword form, so a program can change the form and keep its cursors."""
-        texts = sorted(map(_text, self.values))
-        if len(texts) == 1:
-            return texts[0]
-        return texts
-
-    def __repr__(self) -> str:
-        texts = sorted(map(_text, self.values))
-        if len(texts) == 1:
-            return f"c.{self.subject.field} == {texts[0]}"
-        return f"c.{self.subject.field}.in_([{', '.join(texts)}])"
-
-
-def one_of(subject: Subject, values: Iterable[object]) -> OneOf:
-    """Return the condition that a field equals one of some values."""
-    kept = tuple([value for value in values if not is_nan(value)])
-    if len(kept) < 2:
-        return OneOf(subject, kept)
-    try:
-        return OneOf(subject, frozenset(kept))
-    except TypeError:
-        return OneOf(subject, kept)
-
-
-def _text(value: object) -> str:
-    # The order of a set differs from process to process.
-    if isinstance(value, (set, frozenset)):
-        return "{" + ", ".join(sorted(map(_text, value))) + "}"
-    return repr(value)
-
-
-@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
-class Between(Leaf):
-    """The value is in a range. None is no bound. Without any bound, all values are in it, and so is None."""
-
-    low: object
-    high: object
-    includes_low: bool = True
-    includes_high: bool = False
-
-    def accepts(self, value: object) -> bool:
-        """See `Leaf`."""
-        low, high = self.low, self.high
-        if value is None:
-            return low is None and high is None
-        try:
-            if low is not None and not _BELOW[self.includes_low](low, value):
-                return False
-            return high is None or _BELOW[self.includes_high](value, high)
-        except decimal.InvalidOperation:  # NaN, for which floats return False
-            return False
-        except TypeError as error:
-            self._refuse_incomparable(value, error)
-            return False
-
-    def _refuse_incomparable(self, value: object, error: TypeError) -> None:
-        """Raise RowError unless a value is of another class than the bounds, and so is simply not in the range."""
-        bound = self.high if self.low is None else self.low
-        text = f"has the value {shown(value)}, not comparable with {shown(bound)}"
-        if isinstance(value, datetime.datetime) and isinstance(bound, datetime.datetime):
-            raise self.subject.error(f"{text}: give both a time zone, or neither") from error
-        if type(value) is type(bound):
-            raise self.subject.error(text) from error
-
-    def constant(self) -> bool | None:
-        """See `Condition`."""
-        if self.low is None and self.high is None:
-            return True
-        return None
-
-    def __repr__(self) -> str:
-        name = f"c.{self.subject.field}"
-        low = f"{name} {'>=' if self.includes_low else '>'} {self.low!r}"
-        high = f"{name} {'<=' if self.includes_high else '<'} {self.high!r}"
-        if self.high is None:
-            return low
-        if self.low is None:
-            return high
-        return f"({low}) & ({high})"
-
-
-def between(
-    subject: Subject, low: object, high: object, *, includes_low: bool = True, includes_high: bool = False
-) -> Leaf:
-    """Return the condition that a field is in a range."""
-    if is_nan(low) or is_nan(high):
-        return OneOf(subject, ())
-    return Between(subject, low, high, includes_low, includes_high)
-
-
-@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
-class StartsWith(Leaf):
-    """The value is a str or bytes that begins with `text`."""
-
-    text: str | bytes
-
-    def accepts(self, value: object) -> bool:
-        """See `Leaf`."""
-        if isinstance(self.text, str):
-            return isinstance(value, str) and value.startswith(self.text)
-        return isinstance(value, bytes) and value.startswith(self.text)
-
-    def __repr__(self) -> str:
-        return f"c.{self.subject.field}.startswith({self.text!r})"
-
-
-@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
-class Contains(Leaf):
-    """`part in value`, for a text or a field of unknown type."""
-
-    part: object
-
-    def accepts(self, value: object) -> bool:
-        """See `Leaf`."""
-        try:
-            return value is not None and self.part in cast("Container[object]", value)
-        except TypeError as error:
-            raise self.subject.error(
-                f"has the value {shown(value)}, which cannot contain {shown(self.part)}"
-            ) from error
-
-    def __repr__(self) -> str:
-        return f"c.{self.subject.field}.contains({self.part!r})"
-
-
-@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
-class HasElement(Leaf):
-    """The value is a collection, and one of its elements meets `inner`."""
-
-    inner: Condition
-
-    def matches(self, read: Read) -> bool:
-        """See `Condition`."""
-        if isinstance(read, RowValues) and isinstance(self.inner, OneOf):
-            elements = read.elements(self.subject.field)
-            # A value without a hash is searched element by element.
-            with contextlib.suppress(TypeError):
-                if elements is not None:
-                    return not elements.isdisjoint(self.inner.values)
-        return Leaf.matches(self, read)
-
-    def accepts(self, value: object) -> bool:
-        """See `Leaf`."""
-        if value is None:
-            return False
-        if not isinstance(value, Iterable):
-            raise self.subject.error(f"has the value {shown(value)}, which has no elements")
-        return any(self.inner.matches({self.subject.field: element}.__getitem__) for element in value)
-
-    def __repr__(self) -> str:
-        name = f"c.{self.subject.field}"
-        if not isinstance(self.inner, OneOf) or not self.inner.values:
-            return f"any({self.inner!r})"
-        return " | ".join(f"{name}.contains({value})" for value in sorted(map(_text, self.inner.values)))
-
-
 # --- combinations -----------------------------------------------------------------------------------------------------
 
 
@@ -389,7 +171,12 @@ class _Combination(Condition):
         for part in self.parts:
             yield from part.subjects()
 
+    @classmethod
+    def of_chain(cls, terms: Sequence[Condition], depth: int) -> Condition:
+        return cls(tuple(terms), depth)
+
     def _constant(self, decisive: bool) -> bool | None:
+        """`decisive` is the result of one part that makes the others irrelevant."""
         results = {part.constant() for part in self.parts}
         if decisive in results:
             return decisive
@@ -449,8 +236,7 @@ class _Joined(Condition):
     ) -> None:
         self.sides = (left, right)
         self.kind = kind
-        self.subject = subject
-        """The field of a `OneOf` or `HasElement`."""
+        self._subject = subject
         self.depth: int = _checked_depth(max(self._depth_with(left), self._depth_with(right)))
 
     def _depth_with(self, side: Condition) -> int:
@@ -464,16 +250,10 @@ class _Joined(Condition):
 
     @functools.cached_property
     def _whole(self) -> Condition:
-        terms = self._terms()
-        if self.kind is AllOf:
-            return AllOf(tuple(terms), self.depth)
-        if self.kind is AnyOf:
-            return AnyOf(tuple(terms), self.depth)
-        assert self.subject is not None
-        if self.kind is OneOf:
-            return one_of(self.subject, [value for term in cast("list[OneOf]", terms) for value in term.values])
-        inner = functools.reduce(operator.or_, [term.inner for term in cast("list[HasElement]", terms)])
-        return HasElement(self.subject, inner.resolved())
+        return self.kind.of_chain(self._terms(), self.depth)
+
+    def list_subject(self) -> Subject | None:
+        return self._subject
 
     def _terms(self) -> list[Condition]:
         """Return the terms from left to right. A chain is as deep as it is long, so this cannot use recursion."""
@@ -516,10 +296,3 @@ def _kind(condition: Condition) -> type[Condition]:
     if isinstance(condition, _Joined):
         return condition.kind
     return type(condition)
-
-
-def _list_form(condition: Condition) -> tuple[type[Condition], Subject] | None:
-    """Return the class and the field of a condition that `|` merges with others of the same form, or None."""
-    if isinstance(condition, (OneOf, HasElement, _Joined)) and condition.subject is not None:
-        return _kind(condition), condition.subject
-    return None

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from pytikv.model.queries.conditions import AllOf, AnyOf, Between, Condition, Negation, OneOf, StartsWith
+from pytikv.model.queries.conditions import AllOf, AnyOf, Condition, Negation
+from pytikv.model.queries.leaves import Between, OneOf, StartsWith
 from pytikv.model.queries.paths import AccessPath
 from pytikv.model.queries.values import equal_numbers, wider_bounds
 from pytikv.model.records.values import ValueType

@@ -10,41 +10,46 @@
 
 If an index has the field as its `each`, the keyword is about elements: at least one of them must meet it, whichever
 index is used. With `Not`, none of them may. None and `(None, None)` are about the field itself, as they are without the
-index.
+index. Without such an index the keyword is about the whole value. If the field's type allows both meanings, a row for
+which they differ causes a `QueryWarning`.
 """
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import datetime
 import decimal
 import uuid
-from collections.abc import Iterable
+import warnings
+from collections.abc import Collection, Iterable
 from typing import Final, TypeVar, cast
 
 from pytikv.errors import WrongType
-from pytikv.model.errors import shown
+from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.columns import FieldTypes, checked_text, converted
-from pytikv.model.queries.conditions import (
-    MAX_DEPTH,
-    AnyOf,
-    Condition,
-    HasElement,
-    Leaf,
-    OneOf,
-    Read,
-    StartsWith,
-    between,
-    one_of,
-    too_deep,
-)
+from pytikv.model.queries.conditions import MAX_DEPTH, AnyOf, Condition, Read, too_deep
+from pytikv.model.queries.leaves import HasElement, Leaf, OneOf, StartsWith, between, one_of
 from pytikv.model.records.values import Subject, ValueType, comparable
 
-__all__ = ["Keyword", "Not", "Prefix", "has_none", "is_unclear_pair", "keyword_condition"]
+__all__ = [
+    "Keyword",
+    "Not",
+    "Prefix",
+    "QueryWarning",
+    "has_none",
+    "is_unclear_empty",
+    "is_unclear_pair",
+    "keyword_condition",
+]
 
 R = TypeVar("R")
 
 _LISTS: Final = (list, set, frozenset)
+
+
+class QueryWarning(UserWarning):
+    """A keyword of a query may not mean what its author thinks. The message names the expression to use instead."""
 
 
 class Prefix:
@@ -106,13 +111,53 @@ class Keyword(Condition):
         return repr(self.meaning)
 
 
+@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
+class _OnWholeValue(Keyword):
+    """A keyword on a field whose type does not tell whether it holds single values or collections.
+
+    `whole` and `of_elements` are its meanings without and with an index over the elements, apart from any `Not`.
+    """
+
+    whole: Leaf
+    of_elements: Condition
+
+    def matches(self, read: Read) -> bool:
+        """See `Condition`."""
+        subject = self.whole.subject
+        value = read(subject.field)
+        read = {subject.field: value}.__getitem__
+        if self._has_wanted_element(value, read) and not self.whole.matches(read):
+            text = (
+                f"has a row with an element that fits, but the keyword {shown(self.given)} compares the whole value: "
+                f"write c.{subject.field}.contains(...) for an element, or c.{subject.field} == ... for the value"
+            )
+            warnings.warn(str(subject.error(text)), QueryWarning, stacklevel=1)
+        return self.meaning.matches(read)
+
+    def _has_wanted_element(self, value: object, read: Read) -> bool:
+        if isinstance(value, (str, bytes)) or not isinstance(value, Collection):
+            return False
+        try:
+            return self.of_elements.matches(read)
+        except RowError:
+            # The elements cannot be compared with the keyword's value, so they were not meant.
+            return False
+
+
 def keyword_condition(types: FieldTypes[R], field: str, given: object) -> Keyword:
     """Translate the value of a keyword. Raises RowError if it does not fit the type."""
     if isinstance(given, Not):
-        return Keyword(~keyword_condition(types, field, given.value).meaning, given)
+        inner = keyword_condition(types, field, given.value)
+        return dataclasses.replace(inner, meaning=~inner.meaning, given=given)
     if field in types.by_element:
         return Keyword(_of_elements(types.of(field), types.of_element(field), given), given)
-    return Keyword(_leaf(types.of(field), given), given)
+    kind = types.of(field)
+    leaf = _leaf(kind, given)
+    if kind.may_have_elements:
+        # A value that no element can have is clearly about the whole field.
+        with contextlib.suppress(RowError):
+            return _OnWholeValue(leaf, given, leaf, _of_elements(kind, types.of_element(field), given))
+    return Keyword(leaf, given)
 
 
 def _of_elements(whole: ValueType, element: ValueType, given: object) -> Condition:
@@ -181,6 +226,13 @@ def is_unclear_pair(kind: ValueType, given: object) -> bool:
         return open_ends == 0 or (open_ends == 1 and kind.allows_none)
     # Values of these classes usually name something, unlike numbers and times.
     return open_ends == 0 and kind.classes is not None and kind.may_be(str, bytes, uuid.UUID)
+
+
+def is_unclear_empty(kind: ValueType, given: object) -> bool:
+    """Tell whether a keyword is a choice of no values, but looks like the empty value of a list or set field."""
+    if isinstance(given, Not):
+        return is_unclear_empty(kind, given.value)
+    return isinstance(given, _LISTS) and not given and kind.classes is not None and kind.may_be(*_LISTS)
 
 
 def _identity(given: object) -> object:

@@ -16,17 +16,13 @@ from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.columns import Column, FieldTypes
 from pytikv.model.queries.conditions import AllOf, Condition
-from pytikv.model.queries.keywords import has_none, is_unclear_pair, keyword_condition
+from pytikv.model.queries.keywords import QueryWarning, has_none, is_unclear_empty, is_unclear_pair, keyword_condition
 from pytikv.model.storage.table_schema import Part, TableSchema
 from pytikv.model.storage.tuples import Desc
 
 __all__ = ["METHODS", "Parser", "Query", "QueryWarning"]
 
 R = TypeVar("R")
-
-
-class QueryWarning(UserWarning):
-    """A keyword of a query may not mean what its author thinks. The message names the expression to use instead."""
 
 
 class Query(NamedTuple):
@@ -167,6 +163,9 @@ class Parser(Generic[R]):
             text = f"is given {shown(given)}, which is a range and not two values: {advice}"
             # Ranges of texts have always been accepted, also by calls that change rows.
             self._unclear(name, field, text, refuses=kind.is_enumerated, frames=1)
+        elif field not in self._types.by_element and is_unclear_empty(kind, given):
+            advice = f"write c.{field} == [] for rows without elements, or c.{field}.in_(values)"
+            self._unclear(name, field, f"is given {shown(given)}, which is a choice of no values: {advice}", frames=1)
         elif field in self._types.by_element and type(None) in (kind.classes or ()) and has_none(given):
             advice = f"write c.{field} == None for that, or c.{field}.contains(None) for an element"
             self._unclear(name, field, f"is given None, which stands for the field itself: {advice}", frames=1)

@@ -6,18 +6,9 @@ from collections.abc import Iterator, Sequence
 from typing import Final, Literal, NamedTuple, TypeVar
 
 from pytikv.model.queries.columns import FieldTypes
-from pytikv.model.queries.conditions import (
-    AllOf,
-    AnyOf,
-    Between,
-    Condition,
-    HasElement,
-    Negation,
-    OneOf,
-    StartsWith,
-    one_of,
-)
+from pytikv.model.queries.conditions import AllOf, AnyOf, Condition, Negation
 from pytikv.model.queries.keywords import Keyword, Not
+from pytikv.model.queries.leaves import Between, HasElement, OneOf, StartsWith, one_of
 from pytikv.model.queries.values import equal_numbers
 from pytikv.model.records.values import ValueType
 

@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from enum import Enum
 from typing import Any, Final, NamedTuple
 
-from pytikv.model.errors import SchemaError
+from pytikv.model.errors import SchemaError, shown
 from pytikv.model.records.classes import Records
 from pytikv.model.records.hints import arms
 from pytikv.model.records.scalars import SCALARS
@@ -97,6 +97,8 @@ class Index:
     ) -> None:
         self.parts = parts
         self.unique = unique
+        if isinstance(covering, str):
+            covering = (covering,)
         self.covering = tuple(covering)
         self.where = where
         self.each = each
@@ -197,7 +199,9 @@ def table_schema(
         raise SchemaError(f"table {name!r}: prefix must be bytes, not {type(prefix).__name__}")
     key_parts = checker.parts(key, "the key", is_key=True)
     indexes = checker.indexes([(one, True) for one in index_list(unique)] + [(one, False) for one in index_list(index)])
-    by_time = None if expires is None else checker.expiry_index(expires, indexes, is_text=keys == "text")
+    by_time = None
+    if expires is not None:
+        by_time = checker.expiry_index(expires, indexes, is_text=keys == "text")
     kept = checker.groups(groups or {}, key_parts, indexes)
     grouped = {field for fields in kept.values() for field in fields}
     main = tuple(field for field in records.fields if field not in grouped)
@@ -212,7 +216,9 @@ def check_name(name: object) -> None:
 
 def index_list(specs: Iterable[Any]) -> list[Any]:
     """Return a list of indexes. A single index need not be in a list."""
-    return [specs] if isinstance(specs, (str, Desc, Index)) else list(specs)
+    if isinstance(specs, (str, Desc, Index)):
+        return [specs]
+    return list(specs)
 
 
 def warn_of_tuple(table: str, option: str, specs: object) -> None:
@@ -238,10 +244,10 @@ class _Checker:
 
     def parts(self, spec: Any, what: str, each: str | None = None, *, is_key: bool = False) -> tuple[Part, ...]:
         """Return the parts of a key or an index."""
-        listed = spec if isinstance(spec, tuple) else (spec,)
+        listed = self._listed(spec, what)
         if not listed:
             raise self.error(f"{what} needs at least one field")
-        found = tuple(Part(one.value, True) if isinstance(one, Desc) else Part(one) for one in listed)
+        found = tuple(map(_part, listed))
         for part in found:
             if is_key or self._records.part(part.field) is None:
                 self.field(part.field, what)
@@ -249,6 +255,14 @@ class _Checker:
         if len({part.field for part in found}) < len(found):
             raise self.error(f"{what} contains a field twice")
         return found
+
+    def _listed(self, spec: Any, what: str) -> tuple[Any, ...]:
+        """Return the fields of a key or an index that is given as one field or as a tuple."""
+        if isinstance(spec, list):
+            raise self.error(f"{what} is a list: write a tuple, {tuple(spec)!r}")
+        if isinstance(spec, tuple):
+            return spec
+        return (spec,)
 
     def field(self, name: Any, what: str) -> None:
         if name not in self._records.fields:
@@ -268,20 +282,24 @@ class _Checker:
     def indexes(self, specs: list[tuple[Any, bool]]) -> dict[str, IndexSchema]:
         found: dict[str, IndexSchema] = {}
         for spec, is_unique in specs:
-            one = self._index(spec if isinstance(spec, Index) else _plain(spec), is_unique)
+            one = self._index(spec, is_unique)
             if one.name in found:
                 raise self.error(f"two indexes have the name {one.name!r}")
             found[one.name] = one
         return found
 
-    def _index(self, spec: Index, is_unique: bool) -> IndexSchema:
-        fields = [one.value if isinstance(one, Desc) else one for one in spec.parts]
+    def _index(self, spec: Any, is_unique: bool) -> IndexSchema:
+        if not isinstance(spec, Index):
+            spec = Index(*self._listed(spec, "an index"))
+        fields = [_part(one).field for one in spec.parts]
         name = spec.name or "_".join(map(str, fields))
         what = f"index {name!r}"
         if not _NAME.fullmatch(name):
             raise self.error(f"{name!r} is not a valid name for an index: {_NAME_RULE}")
         if spec.each is not None and spec.each not in fields:
             raise self.error(f"{what}: each={spec.each!r} must be one of its fields")
+        if spec.where is not None and not callable(spec.where):
+            raise self.error(f"{what}: where= must be a function of a record, not {shown(spec.where)}")
         parts = self.parts(spec.parts, what, spec.each)
         for covered in spec.covering:
             self.field(covered, what)
@@ -300,8 +318,10 @@ class _Checker:
         for one in indexes.values():
             if one.parts == (Part(field),) and not one.is_unique and one.where is None:
                 return one.name
-        # The text keys of an index do not name its table.
-        name = f"{self._table}-{field}" if is_text else field
+        name = field
+        if is_text:
+            # The text keys of an index do not name its table.
+            name = f"{self._table}-{field}"
         if name in indexes:
             raise self.error(
                 f"expires={field!r} needs a plain index over this field, and another index has its name: declare "
@@ -313,6 +333,9 @@ class _Checker:
     def groups(
         self, groups: Mapping[str, Sequence[str]], key: tuple[Part, ...], indexes: Mapping[str, IndexSchema]
     ) -> dict[str, tuple[str, ...]]:
+        if not isinstance(groups, Mapping):
+            raise self.error(f"groups must be a dict of lists of fields by the group's name, not {shown(groups)}")
+        # Keys and entries are computed from the main value alone.
         bound = {part.field: "the key" for part in key}
         for one in indexes.values():
             bound.update(dict.fromkeys((*one.fields, *one.covering), f"index {one.name!r}"))
@@ -330,5 +353,7 @@ class _Checker:
         return {group: tuple(fields) for group, fields in groups.items()}
 
 
-def _plain(spec: Any) -> Index:
-    return Index(*spec) if isinstance(spec, tuple) else Index(spec)
+def _part(spec: Any) -> Part:
+    if isinstance(spec, Desc):
+        return Part(spec.value, is_descending=True)
+    return Part(spec)
