@@ -309,7 +309,9 @@ class _Loader:
 
     def _begin(self) -> tuple[int, list[bytes]]:
         """Return the number of rows that an earlier run wrote, and the keys at which to split regions."""
-        done = 0 if self._state is None else self._state.load()
+        done = 0
+        if self._state is not None:
+            done = self._state.load()
         # The earlier run has split the regions before it wrote its first row.
         if not self._split or done:
             return done, []
@@ -409,6 +411,7 @@ class _Loader:
         self._duplicates.add(map(repr, map(_key_of_item, self._lines)), self._added)
         report.duplicates, self._added = self._duplicates.count, 0
         self._lines.clear()
+        # The error must say that the load as a whole has written rows, even if its own transaction has not.
         if report.error is not None:
             settle(report.error, report.rows + is_in_doubt)
         if report.error is not None or not goes_on:

@@ -105,9 +105,10 @@ class Column:
         of_field, subject = self._type, self._type.subject
         if self._element is not None:
             return HasElement(subject, one_of(subject, (_member(self._element, part),)))
-        return Contains(
-            subject, converted(of_field, part) if of_field.classes is None else checked_text(of_field, part)
-        )
+        # Without a type, each row's value decides whether this is an element or a part of a text.
+        if of_field.classes is None:
+            return Contains(subject, converted(of_field, part))
+        return Contains(subject, checked_text(of_field, part))
 
     # Type checkers must go on reporting unknown attributes.
     if not TYPE_CHECKING:
@@ -161,9 +162,11 @@ def _member(kind: ValueType, value: object) -> object:
 
 def checked_text(kind: ValueType, text: object) -> str | bytes:
     """Return a text that is to be a part of a field. Raises RowError."""
-    if not isinstance(text, (str, bytes)) or not kind.may_be(str if isinstance(text, str) else bytes):
-        raise kind.subject.error(f"contains {names_of(kind.classes or (str, bytes))}, so it cannot be {shown(text)}")
-    return text
+    if isinstance(text, str) and kind.may_be(str):
+        return text
+    if isinstance(text, bytes) and kind.may_be(bytes):
+        return text
+    raise kind.subject.error(f"contains {names_of(kind.classes or (str, bytes))}, so it cannot be {shown(text)}")
 
 
 class FieldTypes(Generic[R]):
@@ -199,13 +202,18 @@ class FieldTypes(Generic[R]):
 
     def searched(self, name: str) -> ValueType:
         """Return the type of the values that an index has for a field, and that a keyword means."""
-        return self.of_element(name) if name in self.by_element else self.of(name)
+        if name in self.by_element:
+            return self.of_element(name)
+        return self.of(name)
 
     def column(self, name: str) -> Column:
         """Return the column of a field. Raises RowError."""
         kind = self.of(name)
+        # Texts and flags are collections too, but `contains` does not mean their elements.
         is_collection = kind.classes is not None and kind.may_be(Collection) and not kind.may_be(str, bytes, Enum)
-        return Column(kind, self.of_element(name) if is_collection or name in self.by_element else None)
+        if is_collection or name in self.by_element:
+            return Column(kind, self.of_element(name))
+        return Column(kind, None)
 
 
 class Columns:
@@ -226,6 +234,7 @@ class Columns:
         if name.startswith(("__", "_Columns__")):
             raise AttributeError(name)
         try:
+            # As an attribute, the column is found without this method from now on.
             found = vars(self)[name] = self.__column(name)
         except RowError as error:
             raise _NoSuchField(str(error), table=error.table) from None

@@ -39,9 +39,11 @@ def _as_class(number: object, cls: type[_Number], rounded: Callable[[_Number], i
     """Return a number of a class that is next to another number. None if that is too large, or no number."""
     if not isinstance(number, NUMBERS):
         return None
+    if cls is int and not isinstance(number, int) and not -_HUGE < number < _HUGE:
+        return None
     try:
         if cls is int:
-            return rounded(number) if -_HUGE < number < _HUGE or isinstance(number, int) else None
+            return rounded(number)
         return cls(number)
     except OverflowError:
         return None
@@ -57,10 +59,16 @@ def equal_numbers(value: object, kind: ValueType) -> list[object]:
 
 def wider_bounds(low: object, high: object, kind: ValueType) -> list[tuple[object, object, object]]:
     """Return, for each class of a loose type that a range can hold, a value of the class and two inclusive bounds."""
-    sample = high if low is None else low
+    sample = low
+    if sample is None:
+        sample = high
     if not isinstance(sample, NUMBERS):
         return [(sample, low, high)]
-    return [
-        (False, None, None) if cls is bool else (cls(0), _as_class(low, cls), _as_class(high, cls, math.ceil))
-        for cls in _number_classes(kind)
-    ]
+    found: list[tuple[object, object, object]] = []
+    for cls in _number_classes(kind):
+        if cls is bool:
+            # There are only two, so the filter can sort them out.
+            found.append((False, None, None))
+        else:
+            found.append((cls(0), _as_class(low, cls), _as_class(high, cls, math.ceil)))
+    return found

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import itertools
 import warnings
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
 from pytikv._interrupts import pass_interrupt
@@ -58,15 +58,24 @@ class RowCodec(Framing[R]):
         self.head = b"" if plain else self.frame_head
         """How an uncompressed value of this version begins."""
         self.body = body or body_of(records, codec)
-        self._whole = self.body.typed if not self.renamed and not plain else None
+        self._whole: Callable[[bytes], R] | None = None
+        # The quick decoder knows no old names, and is only given the body of a frame.
+        if not self.renamed and not plain:
+            self._whole = self.body.typed
         self._is_bare = not (plain or compress or renamed)
         """Whether a value is only the head and the body."""
-        self._encode_whole = self.body.encode_whole if self._is_bare else None
+        self._encode_whole: Callable[[Any], bytes] | None = None
+        if self._is_bare:
+            self._encode_whole = self.body.encode_whole
         self.is_deep = records.is_deep
         self._covered_head = bytes((CODECS[codec], 0))
-        self._comparer: Comparer | None = None if codec == "protobuf" else comparer_of(records.cls)
+        self._comparer: Comparer | None = None
+        # A message checks each value when it is set, so it needs no comparison.
+        if codec != "protobuf":
+            self._comparer = comparer_of(records.cls)
         floats = [name for name, field in records.fields.items() if float in (field.classes or ())]
-        self._json_floats = floats if codec == "json" else []
+        # msgspec writes null for NaN in JSON, without an error.
+        self._json_floats = [name for name in floats if codec == "json"]
         self._warn_of_unusable_fields()
 
     def _warn_of_unusable_fields(self) -> None:
@@ -92,11 +101,14 @@ class RowCodec(Framing[R]):
         try:
             back, body = self._read_back(record)
             if self._comparer.is_equal(record, back):
-                return back, self.frame_head + body if self._is_bare else None
+                if self._is_bare:
+                    return back, self.frame_head + body
+                return back, None
             change = self._comparer.change(record, back)
         except RecursionError:
             raise self._records.error("cannot store a record that is nested so deeply, or contains itself") from None
         if change is None:
+            # A value was converted, so the body must be encoded again from the result.
             return back, None
         if self._changes_again(back, change.name):
             text = (
@@ -166,7 +178,9 @@ class RowCodec(Framing[R]):
         return self.closed(self._with_old_names(self._encoded(record, names, is_group)), self.version)
 
     def _with_old_names(self, body: bytes) -> bytes:
-        return self.body.with_old_names(body, self.renamed) if self.renamed else body
+        if self.renamed:
+            return self.body.with_old_names(body, self.renamed)
+        return body
 
     def updated(
         self, stored: Sequence[bytes | None], old: R, new: R, parts: Sequence[Sequence[str]], version: int | None = None
@@ -197,7 +211,9 @@ class RowCodec(Framing[R]):
         `renamed` has the renames that only other releases declare. These releases read the old name first.
         """
         body = self.body.mirrored(self.opened(stored), self.opened(written), renamed)
-        return written if body is None else self.closed(body, self.version_of(written))
+        if body is None:
+            return written
+        return self.closed(body, self.version_of(written))
 
     def _refuse_lost_changes(self, old: R, new: R, bodies: list[bytes]) -> None:
         """Raise RowError if a change has no effect, because a validator prefers a stored member of an older form."""
@@ -227,7 +243,9 @@ class RowCodec(Framing[R]):
 
     def _culprit(self, record: Any, names: Iterable[str] | None) -> tuple[str, Any]:
         """Return the first field that cannot be encoded, and its value. The name is empty if there is none."""
-        for name in self._records.fields if names is None else names:
+        if names is None:
+            names = self._records.fields
+        for name in names:
             try:
                 self.body.encode(record, (name,), True)
             except REFUSALS:
@@ -245,7 +263,10 @@ class RowCodec(Framing[R]):
         body = value.removeprefix(self.frame_head)
         if self._whole is not None:
             try:
-                return self._whole(body if len(body) < len(value) else self.opened(value))
+                if len(body) == len(value):
+                    # The value has another version, or is compressed.
+                    body = self.opened(value)
+                return self._whole(body)
             except REFUSALS:
                 pass  # `decode` handles old fields, or raises a RowError that names the field
         return self.decode((value,))
@@ -253,8 +274,10 @@ class RowCodec(Framing[R]):
     def decode_page(self, values: Sequence[bytes], head: bytes | None = None) -> list[R] | None:
         """Decode records that each have a single value. None if one of them needs `decode`, which also names errors."""
         typed, bodies = self.body.typed, self.bodies(values, head)
+        if typed is None or bodies is None:
+            return None
         try:
-            return None if typed is None or bodies is None else list(map(typed, bodies))
+            return list(map(typed, bodies))
         except REFUSALS:
             return None
 
@@ -266,8 +289,10 @@ class RowCodec(Framing[R]):
         If the values are results of `encode_covered`, `covered` names the fields to read. The caller fills the others.
         """
         bodies = self.bodies(values, None if covered is None else self._covered_head)
+        if bodies is None:
+            return None
         try:
-            return None if bodies is None else self.body.decode_parts(bodies, names, covered or names)
+            return self.body.decode_parts(bodies, names, covered or names)
         except REFUSALS:
             return None
 
@@ -275,9 +300,13 @@ class RowCodec(Framing[R]):
         """Return the bodies of values if all are uncompressed, of this version, and without renamed fields."""
         if self.renamed:
             return None
-        head = self.head if head is None else head
+        if head is None:
+            head = self.head
         bodies = list(map(bytes.removeprefix, values, itertools.repeat(head)))
-        return bodies if sum(map(len, values)) - sum(map(len, bodies)) == len(head) * len(values) else None
+        # Comparing the total sizes shows whether each value had the head, without a loop in Python.
+        if sum(map(len, values)) - sum(map(len, bodies)) != len(head) * len(values):
+            return None
+        return bodies
 
     def decode(self, values: Iterable[bytes]) -> R:
         """Decode a record from its values, in any order. Raises RowError."""

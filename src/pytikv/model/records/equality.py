@@ -55,12 +55,15 @@ class Comparer:
     def __init__(self, cls: type) -> None:
         self.hints = member_hints(cls)
         self._is_model = is_model(cls)
-        fields = dataclasses.fields(cls) if dataclasses.is_dataclass(cls) else ()
-        unstored = unstored_fields(cls) if fields else []
+        fields: tuple[dataclasses.Field[Any], ...] = ()
+        unstored: list[str] = []
+        if dataclasses.is_dataclass(cls):
+            fields, unstored = dataclasses.fields(cls), unstored_fields(cls)
         self._private = [one.name for one in fields if one.compare and one.name in unstored]
         self._recomputed = {one.name for one in fields if not one.compare and hasattr(cls, "__post_init__")}
         for name in unstored:
             del self.hints[name]
+        # `==` would use the `__eq__` of nested records, which may ignore fields.
         self._nested = {name: hint for name, hint in self.hints.items() if _has_records(hint)}
         simple = [name for name in self.hints if name not in self._nested]
         self._simple = _getter(simple)
@@ -122,7 +125,11 @@ comparer_of: Final = per_class(Comparer)
 
 def _getter(names: list[str]) -> Callable[[Any], tuple[Any, ...]]:
     """Return a function that returns some attributes as a tuple. A single name is repeated to get a tuple."""
-    return operator.attrgetter(*names * (2 if len(names) == 1 else 1)) if names else lambda record: ()
+    if not names:
+        return lambda record: ()
+    if len(names) == 1:
+        return operator.attrgetter(names[0], names[0])
+    return operator.attrgetter(*names)
 
 
 def _has_records(hint: Any) -> bool:
@@ -285,18 +292,29 @@ def _same_parts(given: Any, back: Any, hint: Any) -> bool:
 def _arm_of(hint: Any, value: Any) -> Any:
     """Return the alternative of a type that a container belongs to, or Any if that is unclear."""
     found = [arm for arm in arms(hint) if _is_instance(value, class_of(arm))]
-    return found[0] if len(found) == 1 else Any
+    if len(found) == 1:
+        return found[0]
+    return Any
 
 
 def _element_hints(hint: Any, sequence: Any) -> list[Any]:
     arm = _arm_of(hint, sequence)
     hints = list(member_hints(arm).values()) or [one for one in typing.get_args(arm) if one is not ...]
-    return hints if len(hints) == len(sequence) else [hints[0] if len(hints) == 1 else Any] * len(sequence)
+    # A tuple has a type for each element, and a list one for all.
+    if len(hints) == len(sequence):
+        return hints
+    if len(hints) == 1:
+        return hints * len(sequence)
+    return [Any] * len(sequence)
 
 
 def _same_items(given: Mapping[Any, Any], back: Mapping[Any, Any], arm: Any) -> bool:
     named, declared = member_hints(arm), typing.get_args(arm)
-    key_hint, value_hint = declared if len(declared) == 2 and not named else (Any, Any)
+    key_hint: Any = Any
+    value_hint: Any = Any
+    # The arguments of a generic typed dict are not the types of its keys and values.
+    if len(declared) == 2 and not named:
+        key_hint, value_hint = declared
     pairs = _matched(given.keys(), back.keys(), key_hint)
     if pairs is None or (type(given) is type(back) and hasattr(given, "move_to_end") and list(given) != list(back)):
         return False
@@ -310,14 +328,18 @@ def _matched(given: Set[Any], back: Set[Any], hint: Any) -> list[tuple[Any, Any]
     equal = {one: one for one in back}
     by_text = {_text(one): one for one in back if one not in given}
     pairs = [(one, equal[one] if one in equal else by_text.pop(_text(one), _MISSING)) for one in given]
-    return pairs if all(is_kept(old, new, hint) for old, new in pairs) else None
+    if all(is_kept(old, new, hint) for old, new in pairs):
+        return pairs
+    return None
 
 
 def _text(value: Any) -> str:
     """Return a text that a value shares with its converted form."""
     if isinstance(value, datetime.datetime) and value.utcoffset() is not None:
         return str(value.timestamp())
-    return str(value.value if isinstance(value, enum.Enum) else value)
+    if isinstance(value, enum.Enum):
+        return str(value.value)
+    return str(value)
 
 
 def _same_scalars(given: Any, back: Any) -> bool:
@@ -325,8 +347,10 @@ def _same_scalars(given: Any, back: Any) -> bool:
         return back.is_nan()
     if given == back:
         return True
+    # NaN is unequal to itself, but has the same text.
     if isinstance(given, (float, complex)) and isinstance(back, (float, complex)):
         return str(given) == str(back)
+    # In the hour that occurs twice, `==` is false for times of different zones, but their difference is right.
     if isinstance(given, datetime.datetime) and isinstance(back, datetime.datetime):
         return None not in (given.utcoffset(), back.utcoffset()) and not given - back
     has_no_equality = type(given) is type(back) and not _has_equality(type(given))

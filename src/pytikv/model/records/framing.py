@@ -36,7 +36,9 @@ _idle_decompressors: Final[list[Any]] = []
 
 def codec_of(value: bytes) -> str | None:
     """Return the codec that a framed value names, or None."""
-    return _NAMES.get(value[0] & ~_COMPRESSED) if value else None
+    if value:
+        return _NAMES.get(value[0] & ~_COMPRESSED)
+    return None
 
 
 class Framing(Generic[R]):
@@ -81,15 +83,19 @@ class Framing(Generic[R]):
 
     def head_like(self, value: bytes) -> bytes | None:
         """Return how uncompressed values of the same version as this one begin, or None if it has no version."""
+        if self.is_plain:
+            return None
         try:
-            return None if self.is_plain else self.frame_head[:1] + varint(_read_varint(value, 1)[0])
+            return self.frame_head[:1] + varint(_read_varint(value, 1)[0])
         except (IndexError, ValueError):
             return None
 
     def opened(self, value: bytes) -> bytes:
         """Return the body of a value, decompressed."""
-        if self.is_plain or value.startswith(self.frame_head):
-            return value[0 if self.is_plain else len(self.frame_head) :]
+        if self.is_plain:
+            return value
+        if value.startswith(self.frame_head):
+            return value[len(self.frame_head) :]
         try:
             number = value[0] & ~_COMPRESSED
             _, at = _read_varint(value, 1)
@@ -101,7 +107,9 @@ class Framing(Generic[R]):
                 f"{self.name!r}"
             )
         body = value[at:]
-        return _decompress(body, self._records) if value[0] & _COMPRESSED else body
+        if value[0] & _COMPRESSED:
+            return _decompress(body, self._records)
+        return body
 
     def _truncated(self) -> RowError:
         return self._records.error("has a stored row that is truncated or was not written by a table")

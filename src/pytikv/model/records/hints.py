@@ -72,7 +72,9 @@ def arms(hint: Any) -> list[Any]:
         alias = getattr(hint, "__supertype__", None) or getattr(hint, "__value__", None)  # NewType; a `type` statement
         if alias is not None:
             return arms(alias)
-    return [type(None) if hint is None else hint]
+    if hint is None:
+        return [type(None)]
+    return [hint]
 
 
 def class_of(arm: Any) -> type | None:
@@ -80,7 +82,9 @@ def class_of(arm: Any) -> type | None:
     cls = typing.get_origin(arm) or arm
     if not isinstance(cls, type) or cls in (Any, object):
         return None
-    return dict if _is_typed_dict(cls) else cls
+    if _is_typed_dict(cls):
+        return dict
+    return cls
 
 
 def is_model(cls: Any) -> bool:
@@ -147,8 +151,9 @@ def member_hints(arm: Any, resolve: Callable[[Any], dict[str, Any]] = resolved_h
 def aliases_of(cls: Any) -> dict[str, str]:
     """Return the other names of a record's fields, each with its field: pydantic's aliases, msgspec's stored names."""
     pairs = list(zip(getattr(cls, "__struct_encode_fields__", ()), getattr(cls, "__struct_fields__", ()), strict=True))
-    for name, info in cls.model_fields.items() if is_model(cls) else ():
-        pairs += [(alias, name) for alias in getattr(info.validation_alias, "choices", [info.validation_alias])]
+    if is_model(cls):
+        for name, info in cls.model_fields.items():
+            pairs += [(alias, name) for alias in getattr(info.validation_alias, "choices", [info.validation_alias])]
     return {alias: name for alias, name in pairs if isinstance(alias, str) and alias != name}
 
 
@@ -198,6 +203,8 @@ def reachable(hint: Any) -> Iterator[Any]:
             continue
         seen.append(arm)
         yield arm
-        inner = () if typing.get_origin(arm) is typing.Literal else typing.get_args(arm)
-        for part in (*inner, *member_hints(arm).values()):
+        # The arguments of a literal are values, not types.
+        if typing.get_origin(arm) is typing.Literal:
+            continue
+        for part in (*typing.get_args(arm), *member_hints(arm).values()):
             waiting += arms(part)

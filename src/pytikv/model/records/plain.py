@@ -116,7 +116,9 @@ class Plain:
             return cls(found)
         if hasattr(cls, "__get_pydantic_core_schema__"):
             return self._pydantic_reader(hint)(found)
-        return cls(found) if cls is not None and issubclass(cls, str) and isinstance(found, str) else found
+        if cls is not None and issubclass(cls, str) and isinstance(found, str):
+            return cls(found)
+        return found
 
     def convert(self, found: Any, hint: Any, *, strict: bool = True) -> Any:
         """Convert a value that is decoded, or partly so, to a type."""
@@ -139,7 +141,10 @@ def _rebuilt(value: Any, order: Callable[[Any], Any] | None, number: Callable[[f
         if isinstance(part, float):
             return number(part)
         if isinstance(part, Mapping):
-            keys = part if order is None or isinstance(part, collections.OrderedDict) else sorted(part, key=order)
+            keys = list(part)
+            # The order of an OrderedDict is part of its value.
+            if order is not None and not isinstance(part, collections.OrderedDict):
+                keys.sort(key=order)
             return {key: visit(part[key]) for key in keys}
         if isinstance(part, (set, frozenset)) and order is not None:
             return sorted(map(visit, part), key=order)
@@ -180,7 +185,9 @@ def never_stored(owner: type, name: str, hint: Any, *, is_json: bool) -> str:
             if any(key in (bool, type(None), tuple, frozenset) or is_record(key) for key in keys):
                 return f"the keys of {arm}"
     found = _foreign(owner, name, hint, set())
-    return f"values of type {found}" if found else ""
+    if found:
+        return f"values of type {found}"
+    return ""
 
 
 def _foreign(owner: Any, name: str, hint: Any, seen: set[Any]) -> str:
@@ -206,5 +213,7 @@ def _custom_classes(info: Any, seen: set[int]) -> typing.Iterator[type]:
         yield info.cls
     elif isinstance(info, (tuple, msgspec.inspect.Type, msgspec.inspect.Field)) and id(info) not in seen:
         seen.add(id(info))
-        for part in info if isinstance(info, tuple) else msgspec.structs.astuple(info):
+        if not isinstance(info, tuple):
+            info = msgspec.structs.astuple(info)
+        for part in info:
             yield from _custom_classes(part, seen)

@@ -32,8 +32,10 @@ def reviver(hint: Any, is_json: bool, of_model: OfModel) -> Convert | None:
     made = functools.cache(lambda at: _arm_reviver(choices[at], is_json, of_model))
 
     def revive(found: Any) -> Any:
-        at = 0 if len(choices) == 1 else _best_arm(choices, found)
-        return found if found is None or at is None else made(at)(found)
+        at = _best_arm(choices, found)
+        if found is None or at is None:
+            return found
+        return made(at)(found)
 
     return revive
 
@@ -55,7 +57,9 @@ def _is_own_text(arm: Any) -> bool:
 
 def _as_own_text(cls: Any, found: Any) -> Any:
     try:
-        return cls(found) if type(found) is str else found
+        if type(found) is str:
+            return cls(found)
+        return found
     except TypeError:
         return found  # the class takes other arguments, so the field's validator must make it
 
@@ -64,11 +68,15 @@ def _choices(arm: Any) -> Collection[Any]:
     """Return the values of a literal or an enum."""
     if typing.get_origin(arm) is typing.Literal:
         return typing.get_args(arm)
-    return list(arm) if _is_a(arm, enum.Enum) else ()
+    if _is_a(arm, enum.Enum):
+        return list(arm)
+    return ()
 
 
 def _stored(choice: Any) -> Any:
-    return choice.value if isinstance(choice, enum.Enum) else choice
+    if isinstance(choice, enum.Enum):
+        return choice.value
+    return choice
 
 
 def _is_misread(arm: Any, is_json: bool) -> bool:
@@ -102,7 +110,10 @@ def _arm_reviver(arm: Any, is_json: bool, of_model: OfModel) -> Convert:
         return functools.partial(with_members, members)
     parts = list(members.values()) or [part(one) for one in args if one is not ...] or [_unchanged]
     if _is_a(arm, Mapping):
-        keys = _numbered_keys(args[0]) if args and is_json else {}
+        keys: dict[str, Any] = {}
+        # JSON has all keys as text.
+        if args and is_json:
+            keys = _numbered_keys(args[0])
         return functools.partial(_with_items, lambda key: keys[key] if key in keys else parts[0](key), parts[-1])
     if hasattr(cls, "get_secret_value"):
         return parts[0]
@@ -115,7 +126,9 @@ def _unchanged(found: Any) -> Any:
 
 def _from_base64(found: Any) -> Any:
     try:
-        return base64.b64decode(found, validate=True) if isinstance(found, str) else found
+        if isinstance(found, str):
+            return base64.b64decode(found, validate=True)
+        return found
     except ValueError:
         raise ValueError("write bytes in base64") from None
 
@@ -128,7 +141,9 @@ def with_members(revivers: Mapping[str, Convert], found: Any) -> Any:
 
 
 def _with_items(key: Convert, value: Convert, found: Any) -> Any:
-    return {key(name): value(one) for name, one in found.items()} if type(found) is dict else found
+    if type(found) is dict:
+        return {key(name): value(one) for name, one in found.items()}
+    return found
 
 
 def _with_elements(parts: list[Convert], found: Any) -> Any:
@@ -139,15 +154,23 @@ def _with_elements(parts: list[Convert], found: Any) -> Any:
 
 def _best_arm(choices: list[Any], found: Any) -> int | None:
     """Return the position of the alternative that a decoded value most likely belongs to, or None."""
+    if len(choices) == 1:
+        return 0
     scores = [_likeness(arm, found) for arm in choices]
-    return scores.index(max(scores)) if max(scores) > 0 else None
+    if max(scores) > 0:
+        return scores.index(max(scores))
+    return None
 
 
 def _likeness(arm: Any, found: Any) -> float:
     if _choices(arm):
-        return 3 if found in map(_stored, _choices(arm)) else 0
+        # A listed value is the strongest sign.
+        return 3 * (found in map(_stored, _choices(arm)))
     if isinstance(found, str):
-        return 2 if class_of(arm) in (str, None) or _is_own_text(arm) else _is_bytes(arm) and len(found) % 4 == 0
+        if class_of(arm) in (str, None) or _is_own_text(arm):
+            return 2
+        # Base64 comes in groups of four characters.
+        return _is_bytes(arm) and len(found) % 4 == 0
     if isinstance(found, (list, tuple)):
         return _is_a(arm, Collection) and not _is_a(arm, Mapping) and not _is_a(arm, str) and not _is_bytes(arm)
     if not isinstance(found, dict):

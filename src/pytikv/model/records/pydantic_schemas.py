@@ -70,7 +70,7 @@ def traits_of(schema: Schema) -> Traits:
     instances = [node for node in nodes if node["type"] in _INSTANCES and not _is_text(node)]
     foreign = [_INSTANCES[node["type"]] or node["cls"].__name__ for node in instances]
     is_encoded = is_json or is_base64 or has_serializer or (has_validator and bool(own))
-    return Traits(is_json, has_validator, has_serializer, is_encoded, foreign[0] if foreign else "")
+    return Traits(is_json, has_validator, has_serializer, is_encoded, next(iter(foreign), ""))
 
 
 def nodes_of(part: Any) -> Iterator[Schema]:

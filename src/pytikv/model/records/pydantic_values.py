@@ -64,7 +64,9 @@ class ModelForm:
 
     def foreign_class(self, name: str) -> str:
         """Return the name of a class in a field that pydantic accepts only as instances. Empty: there is none."""
-        return "" if self.is_custom(name) else self._traits[name].foreign_class
+        if self.is_custom(name):
+            return ""
+        return self._traits[name].foreign_class
 
     # --- writing ------------------------------------------------------------------------------------------------------
 
@@ -75,7 +77,9 @@ class ModelForm:
         values = self.values(record, self._hints, to_plain)
         if self._cls.__pydantic_root_model__:
             return values["root"]
-        return {**record.__pydantic_extra__, **values} if record.__pydantic_extra__ else values
+        if record.__pydantic_extra__:
+            return {**record.__pydantic_extra__, **values}
+        return values
 
     def reshaped(self, record: Any, to_plain: Convert) -> dict[str, Any] | None:
         """Return what the model's serializer writes, if that has a shape of its own and is read back as the record."""
@@ -86,7 +90,9 @@ class ModelForm:
             if form.keys() <= self._hints.keys() or form.keys() >= self._hints.keys():
                 return None
             found = self.revived(msgspec.to_builtins(form, enc_hook=to_plain), True)
-            return form if is_kept(record, self.validate(found, **BY_NAME)) else None
+            if is_kept(record, self.validate(found, **BY_NAME)):
+                return form
+            return None
         except Exception:  # the program's serializer and validators may raise anything
             pass_interrupt()
             return None
@@ -112,7 +118,10 @@ class ModelForm:
     def _chosen(self, record: Any, name: str, to_plain: Convert) -> Any:
         """Return the first form of an encoded field that is read back as the field's value."""
         value = record.__dict__[name]
-        model = record if isinstance(record, self._cls) else self._cls.model_construct(**vars(record))
+        model = record
+        # An update passes an object with only some fields, but the serializers need a model.
+        if not isinstance(record, self._cls):
+            model = self._cls.model_construct(**vars(record))
         serialized = self._serialized(model, name, "python")
         for form in serialized:
             if self._reads_alone(form, name, value, to_plain) or self._reads_in_record(model, name, to_plain):
@@ -176,7 +185,9 @@ class ModelForm:
         """Prepare a decoded model for validation."""
         revivers = self.revivers(is_json)
         if self._cls.__pydantic_root_model__:
-            return revivers["root"](found) if revivers else found
+            if revivers:
+                return revivers["root"](found)
+            return found
         return with_members(revivers, found)
 
     def read_field(self, name: str, found: Any, *, is_json: bool) -> Any:
@@ -193,7 +204,9 @@ class ModelForm:
         """Like `read_field`, for many values of a field that is not encoded."""
         revive = self.revivers(is_json).get(name)
         (validate,) = self._validators.get(name) or self._field_validators(name)
-        return list(map(validate, found if revive is None else map(revive, found)))
+        if revive is None:
+            return list(map(validate, found))
+        return list(map(validate, map(revive, found)))
 
     def refusing_field(self, found: Mapping[str, Any], is_json: bool) -> str:
         """Return the first field of a decoded model whose own validators raise, or an empty text."""
@@ -245,7 +258,9 @@ def _validator_of(cls: Any) -> Callable[..., Any]:
             found = {aliases.get(name, name): value for name, value in found.items()}
         if isinstance(found, dict) and needs_object:
             found = types.SimpleNamespace(**found)
-        return validate(found, strict=strict) if "strict" in parameters else validate(found)
+        if "strict" in parameters:
+            return validate(found, strict=strict)
+        return validate(found)
 
     return adapted
 
@@ -259,4 +274,6 @@ def pydantic_reader(hint: Any, is_json: bool) -> Convert:
     import pydantic
 
     validate, revive = pydantic.TypeAdapter(hint).validate_python, reviver(hint, is_json, _of_model)
-    return lambda found: validate(found if revive is None else revive(found), **BY_NAME)
+    if revive is None:
+        return functools.partial(validate, **BY_NAME)
+    return lambda found: validate(revive(found), **BY_NAME)

@@ -50,10 +50,14 @@ class NewRows(RowReads[R]):
         """
         if self.revisions is None:
             row = self.new_row(record)
+        elif replaces:
+            # The write raises this revision further if the stored row has reached it.
+            row = self.new_row(self.revisions.changed(record, max(self.revisions.of(record), 1)))
+            row.revision = None
         else:
             revision = self.revisions.of(record)
-            row = self.new_row(self.revisions.changed(record, max(revision, 1) if replaces else revision + 1))
-            row.revision = None if replaces else revision
+            row = self.new_row(self.revisions.changed(record, revision + 1))
+            row.revision = revision
         if None in row.key:
             unset = unset_field(self.schema, self.records, row.key)
             # A load must take back the rows of an export, so it guards such keys itself; see `load_keys`.
@@ -93,6 +97,7 @@ class NewRows(RowReads[R]):
         for entry in entries:
             puts[entry.key] = entry.value
             size += len(entry.key) + len(entry.value)
+        # No key can be too long if all keys and values together are not.
         if size > MAX_KEY:
             self.check_lengths(key, row_key, entries)
         return NewRow(record, key, encoded, row_key, puts, entries, size)
@@ -171,7 +176,10 @@ class NewRows(RowReads[R]):
         # If this class would have stored the same bytes, the row has nothing else to keep.
         if len(values) > 1 or values[0] != self.codec.encode(old):
             row.puts.update(self._merged(places, values, old, row.record, version))
-        return row, old if values is stored else None
+        if values is not stored:
+            # An upgrade or a correction has made this record, so it does not tell which entries the row has.
+            return row, None
+        return row, old
 
     def _merged(
         self, places: Sequence[bytes], values: list[bytes | None], old: R, new: R, version: int

@@ -62,8 +62,12 @@ def _text_class(records: Records[Any], field: str, *, is_each: bool = False) -> 
     (only,) = found
     if issubclass(only, enum.Enum):
         kinds = {type(member.value) for member in only}
-        return only if kinds in ({int}, {str}) else None
-    return only if only in _FORMS else None
+        if kinds in ({int}, {str}):
+            return only
+        return None
+    if only in _FORMS:
+        return only
+    return None
 
 
 def overlap(one: str, other: str) -> bool:
@@ -118,7 +122,11 @@ class TextLayout(Layout):
     def _joined(self, parts: tuple[Part, ...], values: Sequence[Any], what: str, *, is_end: bool) -> bytes:
         """Return the text of values. `is_end`: no other part follows."""
         texts = [self._text(part, value, what) for part, value in zip(parts, values, strict=False)]
-        for part, text in zip(parts, texts if not is_end else texts[:-1], strict=False):
+        followed = texts
+        if is_end:
+            # Nothing can be mistaken for a part after the last one.
+            followed = texts[:-1]
+        for part, text in zip(parts, followed, strict=False):
             if "_" in text:
                 raise self._records.error(
                     f"cannot be {shown(text)} in {what}: with text keys, only the last part can contain '_'",
@@ -131,7 +139,9 @@ class TextLayout(Layout):
             raise self._records.error(text) from None
 
     def _text(self, part: Part, value: Any, what: str) -> str:
-        plain = value.value if isinstance(value, enum.Enum) else value
+        plain = value
+        if isinstance(value, enum.Enum):
+            plain = value.value
         for kind, form in _FORMS.items():
             if type(plain) is kind or (kind is not int and isinstance(plain, kind)):
                 try:
@@ -218,7 +228,9 @@ class TextLayout(Layout):
         self, index: IndexSchema, record: Any, values: tuple[Any, ...], encoded_key: bytes, key: tuple[Any, ...]
     ) -> Entry:
         text = self._joined(index.parts, values, f"index {index.name!r}", is_end=index.is_unique)
-        where = self._index_heads[index.name] + (text if index.is_unique else text + b"_" + encoded_key)
+        where = self._index_heads[index.name] + text
+        if not index.is_unique:
+            where += b"_" + encoded_key
         return Entry(where, encoded_key, index.name, values, index.is_unique)
 
     def read_entry(self, index: IndexSchema, key: bytes, value: bytes) -> tuple[tuple[Any, ...], bytes | None]:
@@ -226,8 +238,10 @@ class TextLayout(Layout):
         if not index.is_unique:
             (text,) = self._entry_texts(index, key)[1]
             return self._key_of_text(text.encode()), None
-        is_text = _text_class(self._records, self.schema.key[0].field) is str
-        return self._key_of_text(value if is_text else value.removeprefix(self._rows_head)), None
+        # Other programs store the whole key of the row. A key that is a str could begin like that itself.
+        if _text_class(self._records, self.schema.key[0].field) is not str:
+            value = value.removeprefix(self._rows_head)
+        return self._key_of_text(value), None
 
     def entry_parts(self, index: IndexSchema, key: bytes) -> tuple[tuple[Any, ...], tuple[Any, ...]]:
         """Implements `Layout.entry_parts`."""
@@ -235,9 +249,12 @@ class TextLayout(Layout):
         return self._values_of(index.parts, texts, index.each), named
 
     def _entry_texts(self, index: IndexSchema, key: bytes) -> tuple[list[str], tuple[str, ...]]:
-        parts = index.parts if index.is_unique else (*index.parts, Part("", False))
-        texts = self._split(key[len(self._index_heads[index.name]) :], parts)
-        return texts[: len(index.parts)], () if index.is_unique else (texts[-1],)
+        tail = key[len(self._index_heads[index.name]) :]
+        if index.is_unique:
+            return self._split(tail, index.parts), ()
+        # The row's key follows the values, as one more part.
+        texts = self._split(tail, (*index.parts, Part("")))
+        return texts[: len(index.parts)], (texts[-1],)
 
     # --- ranges -------------------------------------------------------------------------------------------------------
 
@@ -254,7 +271,10 @@ class TextLayout(Layout):
 
     def _is_last(self, index: IndexSchema | None, part: Part) -> bool:
         """Tell whether no other part follows."""
-        return part == (self.schema.key if index is None else index.parts)[-1] and (index is None or index.is_unique)
+        if index is None:
+            return part == self.schema.key[-1]
+        # In other indexes, the row's key follows.
+        return index.is_unique and part == index.parts[-1]
 
     def equals(self, index: IndexSchema | None, parts: tuple[Part, ...], values: Sequence[Any], what: str) -> Range:
         """Implements `Layout.equals`."""
@@ -262,7 +282,9 @@ class TextLayout(Layout):
             return b"", _END
         is_end = self._is_last(index, parts[len(values) - 1])
         text = self._joined(parts, values, what, is_end=is_end)
-        return (text, text + b"\0") if is_end else (text + b"_", text + b"_" + _END)
+        if is_end:
+            return (text, text + b"\0")
+        return (text + b"_", text + b"_" + _END)
 
     def between(
         self, index: IndexSchema | None, parts: tuple[Part, ...], before: Sequence[Any], low: Any, high: Any, what: str
@@ -271,7 +293,9 @@ class TextLayout(Layout):
         start, end = self.equals(index, parts, before, what)
         if low is not None:
             start = self._joined(parts, [*before, low], what, is_end=True)
-        return start, end if high is None else self._joined(parts, [*before, high], what, is_end=True)
+        if high is not None:
+            end = self._joined(parts, [*before, high], what, is_end=True)
+        return start, end
 
     def beginning(
         self, index: IndexSchema | None, parts: tuple[Part, ...], before: Sequence[Any], text: Any, what: str

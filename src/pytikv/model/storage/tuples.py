@@ -52,7 +52,7 @@ __all__ = ["PART_SIZES", "Desc", "decode", "encode", "encode_int", "part_ends", 
 
 _INVERT: Final = bytes(range(255, -1, -1))
 _BYTES, _STR, _NESTED, _ZERO, _FLOAT, _DECIMAL = 1, 2, 5, 0x14, 0x21, 0x42
-_SMALL: Final = tuple(b"\x14" if n == 0 else b"\x15" + bytes((n,)) for n in range(256))
+_SMALL: Final = (b"\x14", *(b"\x15" + bytes((n,)) for n in range(1, 256)))
 _POSITIVE: Final = tuple(bytes((_ZERO + size,)) for size in range(9))
 _LONGEST: Final = 255
 _MAX_DEPTH: Final = 32
@@ -157,19 +157,27 @@ def encode_int(part: int) -> bytes:
         body = part.to_bytes(size)
         if size <= 8:
             return _POSITIVE[size] + body
-        return (b"\x1d" + bytes((size,)) if size <= _LONGEST else b"\x1e" + size.to_bytes(4, "big")) + body
+        if size <= _LONGEST:
+            return b"\x1d" + bytes((size,)) + body
+        return b"\x1e" + size.to_bytes(4, "big") + body
+    # A negative number sorts lower the larger it is, so its bytes and its size are inverted.
     body = (part + (1 << 8 * size) - 1).to_bytes(size, "big")
     if size <= 8:
         return bytes((_ZERO - size,)) + body
-    head = b"\x0b" + bytes((size ^ 0xFF,)) if size <= _LONGEST else b"\x0a" + (size ^ 0xFFFFFFFF).to_bytes(4, "big")
-    return head + body
+    if size <= _LONGEST:
+        return b"\x0b" + bytes((size ^ 0xFF,)) + body
+    return b"\x0a" + (size ^ 0xFFFFFFFF).to_bytes(4, "big") + body
 
 
 def _encode_float(part: float) -> bytes:
     if part != part:
         raise InvalidArgument("a key cannot contain NaN, which has no order")
+    # Adding zero turns -0.0 into 0.0.
     bits = int.from_bytes(_float.pack(part + 0.0), "big")
-    return b"\x21" + _int64.pack(bits ^ (0xFFFFFFFFFFFFFFFF if bits >> 63 else 1 << 63))
+    if bits >> 63:
+        # The bits of a negative number grow as the number falls.
+        return b"\x21" + _int64.pack(bits ^ 0xFFFFFFFFFFFFFFFF)
+    return b"\x21" + _int64.pack(bits ^ (1 << 63))
 
 
 def _encode_decimal(part: decimal.Decimal) -> bytes:
@@ -182,7 +190,9 @@ def _encode_decimal(part: decimal.Decimal) -> bytes:
     if part.is_nan():
         raise InvalidArgument("a key cannot contain NaN, which has no order")
     if part.is_infinite():
-        return b"\x42\x00" if part < 0 else b"\x42\x04"
+        if part < 0:
+            return b"\x42\x00"
+        return b"\x42\x04"
     if not part:
         return b"\x42\x02"
     sign, digits, exponent = part.as_tuple()
@@ -190,7 +200,9 @@ def _encode_decimal(part: decimal.Decimal) -> bytes:
     kept = bytes(digits).lstrip(b"\0")
     exponent += len(kept)
     body = encode_int(exponent) + bytes(digit + 1 for digit in kept.rstrip(b"\0")) + b"\0"
-    return b"\x42\x01" + body.translate(_INVERT) if sign else b"\x42\x03" + body
+    if sign:
+        return b"\x42\x01" + body.translate(_INVERT)
+    return b"\x42\x03" + body
 
 
 _ENCODERS: Final[dict[type, Callable[[Any], bytes]]] = {
@@ -251,7 +263,9 @@ def _decode_part(data: bytes, at: int, depth: int, end: bytes = b"\0") -> tuple[
         return _decode_int(code, data, at)
     if code in (_BYTES, _STR):
         body, at = _take_text(data, at, end)
-        return (body if code == _BYTES else body.decode()), at
+        if code == _BYTES:
+            return body, at
+        return body.decode(), at
     if code == _NESTED:
         return _decode_nested(data, at, depth + 1, end)
     if code == _DECIMAL:
@@ -300,18 +314,28 @@ def _decode_nested(data: bytes, at: int, depth: int, end: bytes) -> tuple[Any, i
 
 def _decode_int(code: int, data: bytes, at: int) -> tuple[int, int]:
     if code in (0x0A, 0x1E):
-        size, at = int.from_bytes(_take(data, at, 4), "big") ^ (0xFFFFFFFF if code == 0x0A else 0), at + 4
+        size, at = int.from_bytes(_take(data, at, 4), "big"), at + 4
+        if code < _ZERO:
+            size ^= 0xFFFFFFFF
     elif code in (0x0B, 0x1D):
-        size, at = data[at] ^ (0xFF if code == 0x0B else 0), at + 1
+        size, at = data[at], at + 1
+        if code < _ZERO:
+            size ^= 0xFF
     else:
         size = abs(code - _ZERO)
     number = int.from_bytes(_take(data, at, size), "big")
-    return (number if code >= _ZERO else number - (1 << 8 * size) + 1), at + size
+    if code < _ZERO:
+        number -= (1 << 8 * size) - 1
+    return number, at + size
 
 
 def _decode_float(body: bytes) -> float:
     bits = int.from_bytes(body, "big")
-    bits ^= 1 << 63 if bits >> 63 else 0xFFFFFFFFFFFFFFFF
+    # In a key, the first bit is set for positive numbers.
+    if bits >> 63:
+        bits ^= 1 << 63
+    else:
+        bits ^= 0xFFFFFFFFFFFFFFFF
     return float(_float.unpack(_int64.pack(bits))[0])
 
 
@@ -322,7 +346,9 @@ def _decode_decimal(data: bytes, at: int) -> tuple[decimal.Decimal, int]:
         return _DECIMAL_CONSTANTS[sign], at
     if sign not in (1, 3):
         raise ValueError("a Decimal has an unknown sign")
-    body = data[at:].translate(_INVERT) if sign == 1 else data[at:]
+    body = data[at:]
+    if sign == 1:
+        body = body.translate(_INVERT)
     exponent, start = _decode_int(body[0], body, 1)
     end = body.index(b"\0", start)
     digits = tuple(byte - 1 for byte in body[start:end])
