@@ -298,8 +298,9 @@ class _Checker:
             raise self.error(f"{name!r} is not a valid name for an index: {_NAME_RULE}")
         if spec.each is not None and spec.each not in fields:
             raise self.error(f"{what}: each={spec.each!r} must be one of its fields")
-        if spec.where is not None and not callable(spec.where):
-            raise self.error(f"{what}: where= must be a function of a record, not {shown(spec.where)}")
+        where: object = spec.where
+        if where is not None and not callable(where):
+            raise self.error(f"{what}: where= must be a function of a record, not {shown(where)}")
         parts = self.parts(spec.parts, what, spec.each)
         for covered in spec.covering:
             self.field(covered, what)
