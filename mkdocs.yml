@@ -101,6 +101,7 @@ nav:
       - Supported versions: reference/versions.md
       - Performance: reference/performance.md
       - Table format: reference/table-format.md
+      - Table changes: reference/table-changes.md
   - Design:
       - Source overview: design/overview.md
       - A raw request: design/request-path.md

@@ -29,7 +29,7 @@ def fill(db, table, count=20, **values):
 
 
 def listed(steps):
-    return [(step.action, step.name) for step in steps]
+    return [(step.action, step.name) for step in steps if step.action != "describe"]
 
 
 def contents(db):
@@ -123,10 +123,10 @@ def test_the_sample_has_the_first_and_the_last_rows(db, odd, is_sampled, shards)
     fill(db, old, 3000, size=1)
     db.run(old.put, old.cls(odd, "Oslo", "large"))
     new = release(("size", int), shards=shards)
-    (step,) = plan(db, [new], sample=2500 if is_sampled else 100)
+    step, _ = plan(db, [new], sample=2500 if is_sampled else 100)
     assert ("do not fit the type" if is_sampled else "its type was int | str") in step.reason
     for sample in (None, 10_000):
-        (step,) = plan(db, [new], sample=sample)
+        step, _ = plan(db, [new], sample=sample)
         assert step.reason.startswith("1 of 3,000 rows read")
 
 

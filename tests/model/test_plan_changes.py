@@ -20,6 +20,8 @@ from pytikv.model.description.differences import COMPARED, differences
 from pytikv.model.description.misreads import misreads
 from pytikv.model.description.stored_form import description_key
 from pytikv.model.description.value import Description, FieldDescription
+from tests.model.catalog.test_memory import OF_THE_PAST
+from tests.model.description.test_meanings import OF_MEANINGS
 from tests.support.table_changes import (
     BASE,
     CENTS,
@@ -33,8 +35,12 @@ from tests.support.table_changes import (
     releases,
 )
 
-GUIDE = pathlib.Path(__file__).parents[2] / "docs/howto/change-a-table.md"
-NOT_DESCRIBED = (Change.VALIDATOR_CHANGED, Change.CONVERTED_IN_PLACE, Change.SECRET_CHANGED)
+GUIDE = pathlib.Path(__file__).parents[2] / "docs/reference/table-changes.md"
+NOT_DESCRIBED = (
+    *(Change.VALIDATOR_CHANGED, Change.CONVERTED_IN_PLACE, Change.SECRET_CHANGED, Change.DEFAULT_UNUSED),
+    *(Change.INDEX_CHANGED, Change.INDEX_ABANDONED, Change.RENAME_REMOVED, Change.UPGRADE_REMOVED),
+)
+"""The changes that two descriptions alone do not show."""
 
 
 @pytest.fixture(autouse=True)
@@ -49,7 +55,7 @@ def deployed(db, table):
 
 
 def listed(steps):
-    return [(step.action, step.name) for step in steps]
+    return [(step.action, step.name) for step in steps if step.action != "describe"]
 
 
 def changes(old, new):
@@ -85,7 +91,8 @@ def test_every_argument_of_a_declaration_is_judged():
 
 def test_every_part_of_a_description_is_compared():
     assert {one.name for one in dataclasses.fields(Description)} == COMPARED
-    assert FieldDescription._fields == ("name", "stored_name", "schema", "is_required", "default", "number")
+    judged = ("name", "stored_name", "schema", "is_required", "default", "number", "may_be_absent", "code")
+    assert FieldDescription._fields == judged
 
 
 def test_a_part_that_nobody_has_judged_is_unsafe():
@@ -94,14 +101,16 @@ def test_a_part_that_nobody_has_judged_is_unsafe():
     assert [one.change for one in differences(old, dataclasses.replace(old, tier=1))] == [Change.OTHER]
 
 
-def test_the_guide_lists_every_kind_of_change():
-    rows = re.findall(r"^\| \[?([^]|]+?)(?:]\(\S+\))? \| (safe|note|unsafe) \|", GUIDE.read_text(), re.MULTILINE)
-    assert rows == [(change.title, change.verdict) for change in Change]
+def test_the_reference_lists_every_kind_of_change():
+    row = r"^\| \[?([^]|]+?)(?:]\(\S+\))? \| (safe|note|unsafe) \| ?(\w*) \|"
+    assert re.findall(row, GUIDE.read_text(), re.MULTILINE) == [
+        (change.title, change.verdict, "" if change.verdict == "safe" else change.when) for change in Change
+    ]
 
 
 def test_every_kind_of_change_has_an_example():
     tested_below = {Change.NUMBER_CHANGED, Change.EXTRAS_CHANGED, Change.OTHER}
-    assert {example.change for example in EXAMPLES} | tested_below == set(Change)
+    assert {example.change for example in EXAMPLES} | tested_below | OF_MEANINGS | OF_THE_PAST == set(Change)
 
 
 @pytest.mark.parametrize("example", EXAMPLES, ids=lambda example: example.change.name.lower())
@@ -110,7 +119,8 @@ def test_plan_gives_the_verdict_of_the_list(db, example):
     assert example.change in (*NOT_DESCRIBED, *(change for change, _ in changes(old, new)))
     deployed(db, old)
     assert plan(db, [old]) == []
-    assert {step.action for step in plan(db, [new])} & {"unsafe", "note"} == {example.change.verdict} - {"safe"}
+    actions = {step.action for step in plan(db, [new])}
+    assert next((one for one in ("unsafe", "note") if one in actions), "safe") == example.change.verdict
 
 
 # --- fields -----------------------------------------------------------------------------------------------------------
@@ -148,10 +158,10 @@ def test_another_library_or_container_is_no_change():
 def test_a_forgotten_rename_gets_a_note_until_it_is_applied(db):
     deployed(db, declared([BASE]))
     new = declared([BASE, {"fields": MOBILE["fields"]}])
-    (step,) = plan(db, [new])
+    step, describe = plan(db, [new])
     assert (step.action, step.name) == ("note", "mobile")
     assert "renamed={'phone': 'mobile'}" in step.reason
-    assert apply(db, [new]) == plan(db, [new]) == []
+    assert (apply(db, [new]), plan(db, [new])) == ([describe], [])
 
 
 def test_apply_logs_a_change_that_is_unsafe_only_for_the_release_before(db, caplog):
@@ -197,7 +207,6 @@ def test_apply_refuses_a_declaration_that_would_misread(db):
 def test_a_higher_version_is_not_held_to_the_types_of_a_lower_one(db):
     binary, grouped = field("text", bytes, b""), field("notes", str, "") | {"groups": {"cold": ["notes"]}}
     deployed(db, declared([BASE]))
-    # A write does not store this description, because it has a new group.
     upgrading = declared([BASE, binary, grouped, {"version": 2, "upgrade": {1: lambda row: row | {"text": "YQ=="}}}])
     upgrading.migrate(db)
 
@@ -215,14 +224,14 @@ def test_a_higher_version_is_not_held_to_the_types_of_a_lower_one(db):
     ("first", "removal", "reason"),
     [
         (MOBILE, {"renamed": {"phone": None}}, "only under its old name 'phone'"),
-        (CENTS | field("cents", int, 0), {"upgrade": None}, "still need an upgrade"),
+        (CENTS | field("cents", int, 0), {"upgrade": None}, r"needs upgrade\[1\] of an earlier release"),
     ],
 )
 def test_a_rename_or_an_upgrade_stays_while_rows_need_it(db, first, removal, reason):
     old, new = deployed(db, declared([BASE])), declared([BASE, first, {"version": 2}])
     apply(db, [new])
     last = declared([BASE, first, {"version": 2}, removal])
-    assert plan(db, [last]) == []
+    assert listed(plan(db, [last])) == []
     old.put(db, first_rows(old)[0])
     with pytest.raises(SchemaError, match=f"1 of 2 rows read .*{reason}"):
         apply(db, [last])
@@ -231,7 +240,7 @@ def test_a_rename_or_an_upgrade_stays_while_rows_need_it(db, first, removal, rea
 def test_a_move_into_a_group_is_found_without_a_description(db):
     deployed(db, declared([BASE]))
     db.run(lambda txn: txn.delete(description_key("item", b"", "tuple")))
-    (step,) = plan(db, [declared([BASE, TEXT])])
+    step, _ = plan(db, [declared([BASE, TEXT])])
     assert str(step).startswith("unsafe item.text: moves into the group 'text': stop all programs")
 
 
@@ -243,7 +252,7 @@ def test_a_lacking_group_is_found_without_a_description(db):
         del row["rows"]["groups"]
         row.pop("description")
         txn.put(table.rows.catalog.key, json.dumps(row).encode())
-    assert plan(db, [table]) == []
+    assert listed(plan(db, [table])) == []
     with pytest.raises(SchemaError, match=r"item\.text: is stored in the group 'text', which is not declared"):
         apply(db, [declared([BASE])])
 
@@ -251,7 +260,7 @@ def test_a_lacking_group_is_found_without_a_description(db):
 def test_an_index_that_cannot_hold_the_stored_values_is_unsafe(db):
     old = deployed(db, declared([BASE]))
     old.update(db, 1, until=datetime.datetime(2024, 5, 1))
-    (unsafe, build) = plan(db, [declared([BASE, index("until")])])
+    unsafe, _, build = plan(db, [declared([BASE, index("until")])])
     assert listed([unsafe, build]) == [("unsafe", "until"), ("build", "until")]
     assert "1 of 2 rows read have a value that this index cannot hold" in unsafe.reason
 

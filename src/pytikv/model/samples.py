@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.errors import shown
 from pytikv.model.regions import table_parts
 from pytikv.model.storage.layout import given_key
@@ -15,44 +16,56 @@ from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.walk import Found, batches
 from pytikv.model.table import Table
 
-__all__ = ["Tally", "sample_pages", "shown_key"]
+__all__ = ["Sample", "Tally", "shown_key"]
 
 _PAGE: Final = 1024
 _MAX_PARTS: Final = 64
 
 
-async def sample_pages(
-    db: AsyncTransactionClient, table: Table[Any], size: int | None
-) -> AsyncIterator[tuple[AsyncSnapshot, Sequence[StoredRow]]]:
-    """Iterate over pages of about `size` rows in all, or of all rows. Each row has all its values."""
-    stored = table.rows.stored
-    pages = batches(db, table.rows.layout.ranges(None), _PAGE) if size is None else _ends_of_parts(db, table, size)
-    async for snapshot, found in pages:
-        yield snapshot, await stored.whole(snapshot.batch_get, [stored.at(*pair) for pair in found])
+class Sample:
+    """About `size` rows of a table, or all rows if that is None."""
 
+    def __init__(self, db: AsyncTransactionClient, table: Table[Any], size: int | None) -> None:
+        self._db = db
+        self._table = table
+        self._size = size
+        self.has_all_rows = True
+        """Whether the pages have left out no row."""
 
-async def _ends_of_parts(
-    db: AsyncTransactionClient, table: Table[Any], size: int
-) -> AsyncIterator[tuple[AsyncSnapshot, list[Found]]]:
-    """Read the first and the last rows of regions all over the table. If keys ascend, they cover all ages."""
-    parts = await table_parts(db, table, None)
-    chosen = parts[:: -(-len(parts) // _MAX_PARTS)]
-    for number, part in enumerate(chosen):
-        # If a part has too few rows, the later parts make up for it.
-        each = max(1, size // (2 * (len(chosen) - number)))
-        low, high = part.head + part.start, part.head + part.end
-        for reverse in (False, True):
-            wanted = each
-            while wanted:
-                snapshot, limit = await db.snapshot(), min(wanted, _PAGE)
-                found = [
-                    pair async for pair in snapshot.scan(low, high, limit=limit, reverse=reverse, batch_size=limit)
-                ]
+    async def pages(self) -> AsyncIterator[tuple[AsyncSnapshot, Sequence[StoredRow]]]:
+        """Iterate over pages of rows. Each row has all its values."""
+        stored, ranges = self._table.rows.stored, self._table.rows.layout.ranges(None)
+        pages = batches(self._db, ranges, _PAGE) if self._size is None else self._ends_of_parts(self._size)
+        async for snapshot, found in pages:
+            yield snapshot, await stored.whole(snapshot.batch_get, [stored.at(*pair) for pair in found])
+
+    async def _ends_of_parts(self, size: int) -> AsyncIterator[tuple[AsyncSnapshot, list[Found]]]:
+        """Read the first and the last rows of regions all over the table. If keys ascend, they cover all ages."""
+        parts = await table_parts(self._db, self._table, None)
+        chosen = parts[:: -(-len(parts) // _MAX_PARTS)]
+        self.has_all_rows = len(chosen) == len(parts)
+        for number, part in enumerate(chosen):
+            # If a part has too few rows, the later parts make up for it.
+            each = max(1, size // (2 * (len(chosen) - number)))
+            async for snapshot, found in self._ends(part.head + part.start, part.head + part.end, each):
                 yield snapshot, found
                 size -= len(found)
-                wanted = wanted - limit if len(found) == limit else 0
-                if found:
-                    low, high = (low, found[-1][0]) if reverse else (found[-1][0] + b"\0", high)
+
+    async def _ends(self, low: bytes, high: bytes, each: int) -> AsyncIterator[tuple[AsyncSnapshot, list[Found]]]:
+        for reverse in (False, True):
+            for done in range(0, each, _PAGE):
+                snapshot, limit = await self._db.snapshot(), min(each - done, _PAGE)
+                rows = snapshot.scan(low, high, limit=limit, reverse=reverse, batch_size=limit)
+                found = [pair async for pair in rows]
+                yield snapshot, found
+                if len(found) < limit:
+                    return
+                if reverse:
+                    high = found[-1][0]
+                else:
+                    low = found[-1][0] + b"\0"
+        if not await is_empty(await self._db.snapshot(), [(low, high)]):
+            self.has_all_rows = False
 
 
 class Tally:

@@ -178,7 +178,7 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
         if revision is not None:
             self.rows.revisions = Revisions.declared(revision, self.schema, records)
         sequence = None if ids is None else ids.blocks.name
-        options: dict[str, Any] = {"compress": bool(compress), "upgrades": tuple(upgrade or ())}
+        options: dict[str, Any] = {"compress": bool(compress), "upgrades": dict(upgrade or {})}
         self.rows.catalog.comparisons.describe = describer(
             self.schema, records, row_codec, revision=revision, ids=sequence, **options
         )

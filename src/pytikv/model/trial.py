@@ -4,13 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import datetime
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import Any, Final
 
 from pytikv.client.txn.snapshot import AsyncSnapshot
-from pytikv.errors import InvalidArgument
-from pytikv.model.description.field_differences import same_fields
-from pytikv.model.description.value import Description
 from pytikv.model.errors import RowError
 from pytikv.model.rows.expiry import is_expired
 from pytikv.model.samples import Tally, shown_key
@@ -20,12 +17,11 @@ from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.upgrades import plain_fields
 from pytikv.model.table import Table
 
-__all__ = ["History", "Trial"]
+__all__ = ["Trial", "Upgraded", "row_text"]
 
 _MAX_UNIQUE_VALUES: Final = 1_000_000
-_GROUP_VALUES: Final = 64
 
-_Upgraded = tuple[StoredRow, Sequence[bytes]]
+Upgraded = tuple[StoredRow, Sequence[bytes]]
 """A row, and its values after an upgrade if one is due."""
 
 
@@ -49,10 +45,15 @@ class Trial:
         unbuilt = [index for name, index in table.schema.indexes.items() if name not in ready]
         used = {field for index in unbuilt for field in (*index.fields, *index.covering)}
         self._watched = used if table.rows.records.runs_code else set()
+        self.has_older_rows = False
+        self.upgraded_indexes: set[str] = set()
+        """The ready indexes in which an upgrade changes the entries of some row."""
+        upgrades = table.upgrades
+        self._at_risk = {name for name in ready if upgrades and upgrades.may_change(table.schema.indexes[name])}
         self.has_damage = False
         """Whether a value is too damaged to tell its version."""
 
-    async def look(self, snapshot: AsyncSnapshot, rows: Sequence[StoredRow]) -> list[_Upgraded]:
+    async def look(self, snapshot: AsyncSnapshot, rows: Sequence[StoredRow]) -> list[Upgraded]:
         """Check rows that were read from a snapshot with all their values. Return those that can be read."""
         readable = []
         self.seen += len(rows)
@@ -62,6 +63,7 @@ class Trial:
                 continue
             upgraded, record = read
             readable.append((row, upgraded))
+            self._note_version(row)
             if self._watched and not self._rows.stored.is_old(row.values[0]):
                 self._note_changed_fields(row, record)
             for name in self._rows.schema.indexes:
@@ -73,7 +75,7 @@ class Trial:
         there = await snapshot.batch_get(keys) if keys else {}
         for row, name, values in wanted:
             if any(self._differs(snapshot, row, name, (key, there.get(key)), value) for key, value in values.items()):
-                self.wrong_entries.add(name, "have other entries than the table computes", _row(row))
+                self.wrong_entries.add(name, "have other entries than the table computes", row_text(row))
         return readable
 
     def _read(self, row: StoredRow) -> tuple[Sequence[bytes], Any] | None:
@@ -85,12 +87,21 @@ class Trial:
             key = layout.key_of(record)
             if layout.encoded_key(key) == row.encoded_key:
                 return values, record
-            self.misfits.add("", "get another key when they are read", f"{_row(row)} gets {shown_key(key)}")
+            self.misfits.add("", "get another key when they are read", f"{row_text(row)} gets {shown_key(key)}")
         except RowError as error:
             example = str(stored.named(error, row.row_key))
             for fault in list(self._unfit_fields(row)) or [(error.field, "cannot be read", example)]:
                 self.misfits.add(*fault)
         return None
+
+    def _note_version(self, row: StoredRow) -> None:
+        codec = self._rows.codec
+        if not codec.is_plain and codec.version_of(row.values[0]) < codec.version:
+            self.has_older_rows = True
+        if open_ones := self._at_risk - self.upgraded_indexes:
+            # An index that cannot hold the row is counted with the entries.
+            with contextlib.suppress(RowError):
+                self.upgraded_indexes |= self._rows.stored.changed_by_upgrade(row, open_ones)
 
     def _note_changed_fields(self, row: StoredRow, record: Any) -> None:
         codec, records = self._rows.codec, self._rows.records
@@ -173,92 +184,11 @@ class Trial:
         for name, field in self._rows.records.fields.items():
             try:
                 if not codec.stored_fields(values, (name,)) and field.default is None:
-                    yield name, "lack this field, which has no default", _row(row)
+                    yield name, "lack this field, which has no default", row_text(row)
             except RowError as error:
                 yield name, "do not fit the type of this field", str(stored.named(error, row.row_key))
 
 
-class History:
-    """Compares rows with the release before, which has the description `before`. None: the store has none."""
-
-    def __init__(self, table: Table[Any], before: Description | None, misfits: Tally) -> None:
-        declared = table.description
-        self._rows = table.rows
-        self._before = before
-        self._misfits = misfits
-        self._shared: list[str] = []
-        self._lost_upgrades: list[int] = []
-        self._lost_names: dict[str, str] = {}
-        if before is not None:
-            self._shared = [new.name for _, new in same_fields(before, declared)]
-            self._lost_upgrades = [
-                old for old in before.upgrades if old not in declared.upgrades and old < table.version
-            ]
-            kept = {field.stored_name for field in declared.fields.values()}
-            names = {old: before.fields[new].stored_name for old, new in before.renamed.items()}
-            self._lost_names = {old: new for old, new in names.items() if new in kept and old not in declared.renamed}
-        self._in_main: set[str] = set()
-        self._in_groups: set[str] = set()
-        self.converted = Tally()
-        """The rows in which a new upgrade changes a field that the release before has too."""
-
-    def look(self, rows: Iterable[_Upgraded]) -> None:
-        """Check the rows that a `Trial` could read."""
-        for row, upgraded in rows:
-            # A class may store its records as something other than a map of fields.
-            with contextlib.suppress(RowError):
-                self._look_at(row, upgraded)
-
-    def _look_at(self, row: StoredRow, upgraded: Sequence[bytes]) -> None:
-        codec, records = self._rows.codec, self._rows.records
-        if self._before is None:
-            if self._rows.schema.groups:
-                self._in_main.update(self._values(row.values[:1]))
-                self._in_groups.update(self._values(row.values[1:]))
-            return
-        version = codec.version_of(row.values[0])
-        if any(version <= old for old in self._lost_upgrades):
-            self._misfits.add("", "still need an upgrade that is no longer declared", _row(row))
-        plain = plain_fields(codec, records, row.values) if self._lost_names else {}
-        for old, new in self._lost_names.items():
-            if old in plain and (new not in plain or plain[new] != plain[old]):
-                fault = f"have this field's value only under its old name {old!r}"
-                self._misfits.add(codec.body.present_name(new), fault, _row(row))
-        if self._rows.stored.is_old(row.values[0]) and version > max(self._before.upgrades, default=-1):
-            stored, converted = self._values(row.values), self._values(upgraded)
-            for name in self._shared:
-                if name in stored and repr(stored[name]) != repr(converted.get(name)):
-                    self.converted.add(name, "get another value, which the release before may misread", _row(row))
-
-    def _values(self, values: Sequence[bytes]) -> dict[str, Any]:
-        """Return the stored fields by their names in the class, without regard to their declared types."""
-        codec, records = self._rows.codec, self._rows.records
-        if records.kind == "protobuf":
-            return {field.name: value for field, value in codec.decode(values).ListFields()}
-        return plain_fields(codec, records, values, by_field=True)
-
-    async def lost_fields(self, snapshot: AsyncSnapshot) -> dict[str, str]:
-        """Return the fields that the first rows have only in a group that is not declared, each with the group."""
-        layout, lost = self._rows.layout, dict[str, str]()
-        if self._before is not None or self._rows.schema.is_text:
-            return lost
-        async for key, value in snapshot.scan(*layout.group_range(), limit=_GROUP_VALUES):
-            with contextlib.suppress(RowError, InvalidArgument):
-                row_key, group = layout.row_of_group(key)
-                if group not in self._rows.schema.groups and (main := await snapshot.get(row_key)):
-                    fields = self._values([value]).keys() - self._values([main]).keys()
-                    lost |= dict.fromkeys(sorted(fields & self._rows.records.fields.keys()), group)
-        return lost
-
-    def moved_fields(self) -> list[tuple[str, str]]:
-        """Return the fields that no row has in their group yet, each with the group. Only without a description."""
-        return [
-            (field, group)
-            for group, fields in self._rows.schema.groups.items()
-            for field in fields
-            if field in self._in_main and field not in self._in_groups
-        ]
-
-
-def _row(row: StoredRow) -> str:
+def row_text(row: StoredRow) -> str:
+    """Name a row in a message."""
     return f"the row {shown_key(row.key)}"

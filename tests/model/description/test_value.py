@@ -9,6 +9,7 @@ import pydantic
 import pytest
 
 from pytikv.model import Desc, Index, SchemaError, Sequence, Table
+from pytikv.model.description.fingerprints import fingerprint
 from pytikv.model.description.stored_form import decode, digest_of, encode
 from pytikv.proto import metapb_pb2
 from tests.model.description.classes import FIELDS, KINDS
@@ -79,7 +80,7 @@ def test_the_stored_form_has_every_option():
                 "shop": {"type": "string"},
                 "id": {"anyOf": [{"type": "integer"}, {"type": "null"}]},
                 "until": {"anyOf": [{"type": "string", "format": "date-time"}, {"type": "null"}], "default": None},
-                "token": {"type": "string", "format": "uuid"},
+                "token": {"type": "string", "format": "uuid", "x-field-code": {"factory": fingerprint(uuid.uuid4)}},
                 "tags": {"type": "array", "items": {"type": "string"}, "default": []},
                 "photo": {"type": "string", "contentEncoding": "base64", "default": "/w=="},
                 "rev": {"type": "integer", "default": 0},
@@ -98,6 +99,12 @@ def test_the_stored_form_has_every_option():
         "expires": "until",
         "revision": "rev",
         "ids": "order",
+        "code": {
+            "index initial": fingerprint([Order.initial.fget]),
+            "index tags": fingerprint([bool]),
+            "upgrade 1": fingerprint(dict),
+        },
+        "meanings": True,
         "digest": digest_of(description),
     }
 

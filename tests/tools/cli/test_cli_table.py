@@ -372,11 +372,34 @@ def test_plan_and_apply(loaded: Run, tables: str) -> None:
     option = later(tables, 'index=["age", ', 'index=["born", ')
     done = loaded("table", "plan", "--json", *option)
     assert done.code == 1
-    assert [(step["action"], step["name"]) for step in done.json_lines()] == [("build", "born"), ("drop", "age")]
+    steps = [(step["action"], step["name"], step["when"]) for step in done.json_lines()]
+    assert steps == [("describe", "", "after"), ("build", "born", "before"), ("drop", "age", "later")]
     done = loaded("table", "apply", *option)
-    assert (done.code, done.out) == (0, "build user.born: 10 rows seen, 10 written\n")
+    assert (done.code, done.out) == (0, "build user.born: 10 rows seen, 10 written\ndescribe user: stored\n")
     assert loaded("table", "apply", *option).out == "no migration or build is due\n"
     assert loaded("table", "plan", *option).out.startswith("drop user.age: ")
+
+
+def test_plan_fails_only_on_the_chosen_steps(loaded: Run, tables: str) -> None:
+    option = later(tables, '    HIGH = "high"\n', '    HIGH = "high"\n    TOP = "top"\n')
+
+    def plan(*words: str) -> Any:
+        return loaded("table", "plan", *option, *words)
+
+    assert [plan("--fail-on", level).code for level in ("unsafe", "note", "any")] == [1, 1, 1]
+    accepted = ("--accept", "user.level")
+    assert [plan("--fail-on", level, *accepted).code for level in ("unsafe", "note", "any")] == [0, 0, 1]
+    done = plan(*accepted, "--accept", "user", "--accept", "user.other")
+    assert (done.code, done.out.splitlines()[0].endswith("[before the deployment] (accepted)")) == (0, True)
+    assert "--accept user.other has no effect" in done.err
+    assert plan("--fail-on", "unsafe", "--accept", "user").code == 1
+    assert [step["accepted"] for step in plan("--json", *accepted).json_lines()] == [True, False]
+    assert plan("--fail-on", "all").code == 2
+
+
+def test_a_note_fails_plan_unless_only_unsafe_steps_do(loaded: Run, tables: str) -> None:
+    option = later(tables, '    HIGH = "high"\n', '    TOP = "high"\n')
+    assert [loaded("table", "plan", *option, "--fail-on", level).code for level in ("unsafe", "note")] == [0, 1]
 
 
 def test_put_and_delete_repair_rows_that_do_not_fit(loaded: Run, tables: str) -> None:
@@ -398,7 +421,7 @@ def test_put_and_delete_repair_rows_that_do_not_fit(loaded: Run, tables: str) ->
     assert loaded("table", "check", "user", *option).code == 0
     # The change itself stays unsafe, because the earlier release may still write the removed value.
     plan = loaded("table", "plan", *option).out
-    assert plan.startswith("unsafe user.level: its type was")
+    assert plan.startswith("unsafe user.level: no longer has HIGH")
     assert "do not fit" not in plan
 
 

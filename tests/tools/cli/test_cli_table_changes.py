@@ -118,6 +118,16 @@ def test_drop_frees_the_name_for_a_declaration_that_does_not_fit_the_rows(shop, 
     assert shop("table", "query", "user", "email=a", "--count").out == "1\n"
 
 
+def test_a_table_whose_class_is_gone_can_be_dropped(shop):
+    without = {"env": {"PYTIKV_TABLES": ""}}
+    assert shop("table", "drop", "user", "--yes", "--json", **without).json() == {"table": "user", "deleted": 5}
+    # A namesake under a prefix is not searched for.
+    assert shop("table", "drop", "text", "--yes", **without).code == 1
+    assert shop("table", "drop", "text", "--yes", "--prefix", "app/", **without).code == 0
+    assert [line.split()[0] for line in shop("table", "ls", **without).out.splitlines()] == ["user2"]
+    assert "the store has no table 'user'" in shop("table", "drop", "user", "--yes", **without).err
+
+
 def test_a_watch_sees_each_row_of_a_dropped_table_deleted(db):
     people = Table("person", Person, key="id", groups={"mail": ["email"]})
     people.put_many(db, [Person(1, "a"), Person(2, "b")])

@@ -57,6 +57,7 @@ class Columns:
         self._key = key
         self._texts = TextRows(records)
         self._types = types or {}
+        self._may_lose_members = fields is None and records.kind == "reflected"
         self._usual = dict(self._class_type(name) for name in self._types if name not in records.fields)
         names = list(dict.fromkeys(records.fields if fields is None else fields))
         if not names:
@@ -115,6 +116,8 @@ class Columns:
 
     def batch(self, rows: Sequence[Any]) -> Any:
         """Return the batch of some rows. Raises RowError for a value that does not fit its column."""
+        for row in rows if self._may_lose_members else ():
+            self._texts.refuse_extras(row)
         cells = (
             dict(zip(self._texts.header, zip(*map(self._cells, rows), strict=True), strict=False))
             if self._has_texts
@@ -138,7 +141,7 @@ class Columns:
 
     def _cells(self, record: Any) -> list[str | None]:
         try:
-            return self._texts.to_cells(record)
+            return self._texts.to_cells(record, is_whole=False)
         except RowError as error:
             key = self._key_of(record)
             raise RowError(

@@ -1,7 +1,10 @@
-"""Compare a declaration with the stored description, and store the declaration's if that is due.
+"""Compare a declaration with the stored description, before a program reads or writes.
 
 The catalog row has the digest of the stored description. What was found out is kept by that digest, so a program reads
 the description only when another release has changed it.
+
+Only `apply` replaces a description, unless it is of no use: it belongs to an empty table that was declared otherwise,
+or the rows disprove it. Any other writer only adds to the table's `memory`.
 """
 
 from __future__ import annotations
@@ -13,14 +16,13 @@ from typing import Any
 from pytikv.client.txn.access import snapshot_at
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.model.catalog.descriptions import note_digest, read_stored, run_repeatable, write_description
+from pytikv.model.catalog.descriptions import note_writer, read_stored, run_repeatable, write_description
 from pytikv.model.catalog.leases import View
 from pytikv.model.catalog.misread_rows import MisreadRows
-from pytikv.model.catalog.row import catalog_key
+from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.description.misreads import Misread, misreads
 from pytikv.model.description.stored_form import Stored, digest_of
-from pytikv.model.description.succession import is_other_table, is_successor
 from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.layout import Layout
@@ -37,12 +39,14 @@ class Comparisons:
 
     def __init__(self, layout: Layout, stored: StoredRows[Any]) -> None:
         self._ranges = layout.everything()
+        self._catalog_key = layout.catalog_key
         self.rows = MisreadRows(layout, stored)
-        self._misreads: dict[str, list[Misread]] = {"": []}
+        self._stored: dict[str, Description | None] = {"": None}
+        self._misreads: dict[tuple[str, frozenset[int]], list[Misread]] = {}
         self._confirmed: tuple[View | None, Misread | None] = (None, None)
         """The last view for which the rows were asked, and their answer."""
-        self.settled: set[str] = set()
-        """The digests of the descriptions that the declaration's writers leave as they are."""
+        self.settled: bytes | None = None
+        """The last value of the catalog row that needed nothing from the declaration's writers."""
 
     @functools.cached_property
     def declared(self) -> Description:
@@ -55,59 +59,86 @@ class Comparisons:
 
     async def misread(self, backend: TxnBackend, view: View) -> Misread | None:
         """Return why the declaration would misread the rows of the table that a view describes, or None."""
-        if not (found := await self._possible(backend, view.row.description)):
+        if not (found := await self._possible(backend, view.row)):
             return None
         last = self._confirmed
         if last[0] is not view:
             last = self._confirmed = (view, await self.rows.confirmed(snapshot_at(backend, None), found))
         return last[1]
 
-    async def _possible(self, backend: TxnBackend, digest: str) -> list[Misread]:
-        """Return how the declaration would misread rows that have the description with this digest."""
-        if digest in self._misreads:
-            return self._misreads[digest]
-        if digest == self._digest:
-            return self._misreads.setdefault(digest, [])
+    async def _possible(self, backend: TxnBackend, row: CatalogRow) -> list[Misread]:
+        """Return how the declaration would misread rows that have the description of a catalog row."""
+        known = (row.description, row.memory.upgrades)
+        if known in self._misreads:
+            return self._misreads[known]
+        stored = await self.stored(backend, row)
+        found: list[Misread] = []
+        if stored is not None and stored is not self.declared:
+            found = misreads(stored, self.declared, row.memory.upgrades)
+        if row.description in self._stored:
+            self._misreads[known] = found
+        return found
+
+    async def stored(self, backend: TxnBackend, row: CatalogRow) -> Description | None:
+        """Return the description of a catalog row, or a newer one. None: there is none that can be decoded."""
+        digest = row.description
+        if digest in self._stored:
+            return self._stored[digest]
         declared = self.declared
+        if digest == self._digest:
+            return self._stored.setdefault(digest, declared)
         try:
             stored = await read_stored(snapshot_at(backend, None), declared.name, declared.prefix, declared.keys)
         except SchemaError:
             stored = None  # programs do not depend on the description, and `plan` reports the damage
-        found = [] if stored is None else misreads(stored.description, declared)
+        found = None if stored is None else stored.description
         # The description may have been replaced since the catalog row was read.
         if stored is None or stored.digest == digest:
-            self._misreads[digest] = found
+            self._stored[digest] = found
         return found
 
-    async def settle(self, backend: TxnBackend, digest: str) -> bool:
-        """Before a write, store the declaration's description if it is due. Return whether the store was asked."""
-        if digest == self._digest:
-            self.settled.add(digest)
-        if digest in self.settled:
+    async def settle(self, backend: TxnBackend, view: View) -> bool:
+        """Before a write, store the description or note the writer, if that is due. Return whether it was."""
+        if view.value == self.settled or await self._is_noted(backend, view.row):
+            self.settled = view.value
             return False
-        kept = await run_repeatable(backend, self._offer) or digest
-        if kept and not await self._possible(backend, kept):
-            self.settled.add(kept)
+        self.settled = await run_repeatable(backend, self._offer)
         return True
 
-    async def _offer(self, txn: AsyncTransaction) -> str:
-        """Return the digest of the description that the table now has, or nothing if that cannot be decoded."""
+    async def _is_noted(self, backend: TxnBackend, row: CatalogRow) -> bool:
+        stored, declared = await self.stored(backend, row), self.declared
+        if stored is declared:
+            return True
+        if stored is None or _is_other_table(stored, declared) or await self._possible(backend, row):
+            return False
+        return row.memory.after_write(stored, declared) == row.memory
+
+    async def _offer(self, txn: AsyncTransaction) -> bytes | None:
+        """Store the description or note the writer, and return the value of the catalog row."""
         declared = self.declared
         try:
             stored = await read_stored(txn, declared.name, declared.prefix, declared.keys)
         except SchemaError:
-            return ""
+            return await txn.get(self._catalog_key)
         if stored is None and (misread := await self.rows.of_codec(txn, declared.codec)):
             raise SchemaError(misread.text(declared.name))
         if stored is not None and await self._stays(txn, stored):
-            # The digest may be missing, because the first releases drop it when they write the catalog row.
-            return await note_digest(txn, catalog_key(declared.name, declared.prefix, declared.keys), stored.digest)
-        return await write_description(txn, declared, stored)
+            await note_writer(txn, declared, stored)
+        else:
+            await write_description(txn, declared, stored)
+        return await txn.get(self._catalog_key)
 
     async def _stays(self, txn: AsyncTransaction, stored: Stored) -> bool:
         old, declared = stored.description, self.declared
-        if found := misreads(old, declared):
+        row = CatalogRow.decode(await txn.get(self._catalog_key))
+        found = misreads(old, declared, row.memory.upgrades)
+        # That an upgrade converts a field does not make the description of the release before wrong.
+        if found := [one for one in found if one.moved is None]:
             return await self.rows.confirmed(txn, found) is not None
-        if is_other_table(old, declared):
-            return not await is_empty(txn, self._ranges)
-        return not is_successor(stored, declared)
+        return not _is_other_table(old, declared) or not await is_empty(txn, self._ranges)
+
+
+def _is_other_table(stored: Description, declared: Description) -> bool:
+    """Tell whether two descriptions differ in how rows are found or encoded, as if only the name were the same."""
+    key = [(declared.renamed.get(part.field, part.field), part.is_descending) for part in stored.key]
+    return (key, stored.shards, stored.codec) != (list(declared.key), declared.shards, declared.codec)

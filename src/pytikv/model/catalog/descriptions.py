@@ -16,13 +16,14 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.row import CatalogRow, catalog_key
+from pytikv.model.description.memory import Memory
 from pytikv.model.description.stored_form import Stored, decode, description_key, digest_of, encode
 from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
 
 __all__ = [
     "delete_description",
-    "note_digest",
+    "note_writer",
     "read_description",
     "read_stored",
     "run_repeatable",
@@ -56,24 +57,35 @@ async def read_description(reader: Reader, name: str, prefix: bytes = b"", keys:
     return None if stored is None else stored.description
 
 
-async def write_description(txn: AsyncTransaction, description: Description, stored: Stored | None) -> str:
-    """Let a description replace the `stored` one, and return its digest. The catalog row gets it too, if it exists."""
+async def write_description(txn: AsyncTransaction, description: Description, stored: Stored | None) -> None:
+    """Let a description replace the `stored` one. The catalog row remembers what that would forget."""
     place, digest = (description.name, description.prefix, description.keys), digest_of(description)
     if stored is None:
         await txn.put(description_key(*place), encode(description))
-    elif stored.digest != digest:
+    elif not stored.is_of(description):
         earlier = [one for one in (*stored.earlier, stored.digest) if one != digest]
         await txn.put(description_key(*place), encode(description, earlier[-_MAX_EARLIER:]))
-    return await note_digest(txn, catalog_key(*place), digest)
+    old = None if stored is None else stored.description
+    await _note(txn, catalog_key(*place), digest, lambda memory: memory.after_storing(old, description))
 
 
-async def note_digest(txn: AsyncTransaction, key: bytes, digest: str) -> str:
-    """Put the digest of the stored description into the catalog row at `key`, if there is one. Return the digest."""
+async def note_writer(txn: AsyncTransaction, writer: Description, stored: Stored) -> None:
+    """Let the catalog row remember a program that writes the table, and leaves the description as it is."""
+    key = catalog_key(writer.name, writer.prefix, writer.keys)
+    # The digest may be missing, because the first releases drop it when they write the catalog row.
+    await _note(txn, key, stored.digest, lambda memory: memory.after_write(stored.description, writer))
+
+
+async def _note(txn: AsyncTransaction, key: bytes, digest: str, remember: Callable[[Memory], Memory]) -> None:
+    """Put the digest of the stored description and a new memory into the catalog row at `key`, if there is one."""
     value = await txn.get(key)
-    if value is not None and (row := CatalogRow.decode(value)).description != digest:
-        row.description = digest
+    if value is None:
+        return
+    row = CatalogRow.decode(value)
+    memory = remember(row.memory)
+    if (row.description, row.memory) != (digest, memory):
+        row.description, row.memory = digest, memory
         await txn.put(key, row.encode())
-    return digest
 
 
 async def save_description(backend: TxnBackend, description: Description) -> bool:
@@ -88,7 +100,8 @@ async def save_description(backend: TxnBackend, description: Description) -> boo
             stored = await read_stored(txn, *place)
         except SchemaError:
             stored = None
-        return await write_description(txn, description, stored) != (stored and stored.digest)
+        await write_description(txn, description, stored)
+        return stored is None or not stored.is_of(description)
 
     try:
         return await run_repeatable(backend, save)

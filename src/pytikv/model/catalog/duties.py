@@ -14,13 +14,15 @@ from typing import Any, NamedTuple
 
 from pytikv.model.catalog import groups
 from pytikv.model.catalog.index_forms import Form, described_index, difference, index_form, names_of, row_form, widened
-from pytikv.model.catalog.row import BUILDING, MISSING, READY, CatalogRow, marked_version
+from pytikv.model.catalog.row import BUILDING, MISSING, READY, CatalogRow, marked_version, version_mark
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
+from pytikv.model.records.renames import stored_renames, to_fields
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.table_schema import IndexSchema
 from pytikv.model.storage.text_layout import check_text
+from pytikv.model.storage.upgrades import Upgrades
 
 __all__ = ["Declaration", "Duty", "IndexStatus"]
 
@@ -60,6 +62,8 @@ class Duty(NamedTuple):
     """The declared groups that the writer must announce before it writes; see `groups`."""
     other_groups: frozenset[str]
     """The groups that only other releases declare. Their values must be deleted with a row."""
+    unchecked: frozenset[str]
+    """The declared unique indexes that are not built, so that a write may repeat the value of another row."""
 
     def covers(self, later: Duty) -> bool:
         """Tell whether writes that were made for this duty also fulfil a later one."""
@@ -91,24 +95,45 @@ class Declaration:
             name: index_form(schema, one, records, codec.renamed) for name, one in schema.indexes.items()
         }
         self.stored_names = {records.wire_names.get(name, name) for name in records.fields}
-        self.renamed = {old: records.wire_names.get(new, new) for old, new in codec.renamed.items()}
+        self.renamed = stored_renames(codec.renamed, records.wire_names)
         self._records = records
         self._codec = codec
 
-    def _has_field(self, name: str) -> bool:
-        return self._records.part(name) is not None
+    def renames(self, row: CatalogRow) -> dict[str, str]:
+        """Return the old names that any release has declared for the fields of this class, each with its field."""
+        fields = {self._records.wire_names.get(name, name): name for name in self._records.fields}
+        return {old: fields[new] for old, new in to_fields(row.renamed | self.renamed, fields).items()}
+
+    def _difference(self, row: CatalogRow, stored: Form, declared: Form) -> str:
+        # The class may keep the old name of a field as a property.
+        def has_field(name: str) -> bool:
+            return self._records.part(name) is not None and name not in self.renames(row)
+
+        return difference(stored, declared, has_field, row.renamed)
+
+    def refusing(self, own: Upgrades | None, lost: frozenset[int]) -> Upgrades | None:
+        """Return the table's `own` upgrades, so that they refuse the rows which need one of the `lost` versions."""
+        if not lost:
+            return own
+        return (own or Upgrades({}, self.schema, self._records, self._codec)).refusing(max(lost))
+
+    @property
+    def marks(self) -> list[str]:
+        """The version marks that a finished migration has built."""
+        versions = () if self.schema.is_text else sorted({self.upgrades_to, self.version} - {0})
+        return list(map(version_mark, versions))
 
     def moved(self, row: CatalogRow) -> str:
         """Describe why the rows are not where this declaration expects them. Empty if no difference is known."""
         if not row.rows:
             return ""
-        change = difference(row.rows, self.rows, self._has_field, row.renamed)
+        change = self._difference(row, row.rows, self.rows)
         return change or groups.lacking_group(row.rows, self.groups, self._all_names)
 
     def change(self, row: CatalogRow, name: str) -> str:
         """Describe the difference between a declared index and its stored entries. Empty if none is known."""
         held, declared = row.forms.get(name), self.forms.get(name)
-        return difference(held, declared, self._has_field, row.renamed) if held and declared else ""
+        return self._difference(row, held, declared) if held and declared else ""
 
     def state(self, row: CatalogRow, name: str) -> str:
         """Return READY, BUILDING or MISSING. An index is missing if its entries are for another declaration."""
@@ -164,7 +189,7 @@ class Declaration:
                 if self.version < version:
                     blocked[name] = f"its version is {self.version}"
             elif name not in self.forms or self.change(row, name):
-                found = self._described(name, row.forms.get(name))
+                found = self._described(name, row)
                 if isinstance(found, str):
                     blocked[name] = found
                 else:
@@ -181,14 +206,25 @@ class Declaration:
         leaves_notes = any(self.version < int(version) for version in row.noted)
         new_groups = groups.unsettled(row.rows, self.groups)
         other_groups = frozenset(row.rows.get("groups", {}).keys() - self.groups.keys())
-        moved = self.moved(row)
+        unchecked = frozenset(name for name, index in self.schema.indexes.items() if index.is_unique).difference(usable)
         return Duty(
-            layout, live, ready, usable, unsettled, blocked, moved, renamed, leaves_notes, new_groups, other_groups
+            layout,
+            live,
+            ready,
+            usable,
+            unsettled,
+            blocked,
+            self.moved(row),
+            renamed,
+            leaves_notes,
+            new_groups,
+            other_groups,
+            unchecked,
         )
 
-    def _described(self, name: str, form: Form | None) -> IndexSchema | str:
+    def _described(self, name: str, row: CatalogRow) -> IndexSchema | str:
         """Return the index of a stored form, or the reason why this class cannot maintain it."""
-        found = described_index(name, form, self.schema, self._records, self._codec.renamed)
+        found = described_index(name, row.forms.get(name), self.schema, self._records, self.renames(row))
         if self.schema.is_text and not isinstance(found, str):
             try:
                 check_text(dataclasses.replace(self.schema, indexes={name: found}), self._records)

@@ -6,7 +6,7 @@ rows and of each index, to compare them with later declarations.
 
 A field of another name is taken for the same one if the class does not have the old name any more, and if the two have
 a stored name or a protobuf number in common where these are known: it was renamed. The condition of a partial index is
-unknown, so only the sample of `plan` notices a change of it.
+unknown here, so only `plan` notices a change of it.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from typing import Any, Final
 from pytikv.model.records.classes import Records
 from pytikv.model.records.fields import classes_of, is_flat
 from pytikv.model.records.hints import arms, class_of
+from pytikv.model.records.renames import names_for
 from pytikv.model.records.scalars import SCALARS
 from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema
 
@@ -59,7 +60,7 @@ def index_form(schema: TableSchema, index: IndexSchema, records: Records[Any], r
 
 def names_of(field: str, records: Records[Any], renamed: Mapping[str, str]) -> list[str]:
     """Return all names by which a declaration knows a field. For protobuf, one is its number, such as `#3`."""
-    names = {field, records.wire_names.get(field, field), *(old for old, new in renamed.items() if new == field)}
+    names = {records.wire_names.get(field, field), *names_for(field, renamed)}
     if records.kind == "protobuf":
         names.add(f"#{_message_field(records, field).number}")
     return sorted(names)

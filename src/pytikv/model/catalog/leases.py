@@ -100,6 +100,8 @@ class Leases:
         """What `upgrade_proofs` has found out, for each declaration."""
         self.doubted: set[str] = set()
         """The indexes with a wrong entry that was logged."""
+        self.unchecked: frozenset[str] = frozenset()
+        """The unique indexes that were logged as not built."""
 
     @staticmethod
     def of(backend: TxnBackend, key: bytes) -> Leases:

@@ -20,6 +20,7 @@ import json
 from typing import Any, Final
 
 from pytikv.model.catalog.index_forms import Form
+from pytikv.model.description.memory import Memory
 from pytikv.model.storage import tuples
 
 __all__ = ["BUILDING", "LEAVING", "MISSING", "READY", "CatalogRow", "catalog_key", "marked_version", "version_mark"]
@@ -63,6 +64,7 @@ class CatalogRow:
             on all writers do, or 0 if that is not known yet.
         foreign: The indexes whose text keys belong to the table that this one is a copy of, each with its name.
         description: The digest of the stored description (see `descriptions`), or empty.
+        memory: What the table remembers of its releases.
         unknown: Members that a later release wrote.
     """
 
@@ -78,6 +80,7 @@ class CatalogRow:
     noted: dict[str, int] = dataclasses.field(default_factory=dict)
     foreign: dict[str, str] = dataclasses.field(default_factory=dict)
     description: str = ""
+    memory: Memory = dataclasses.field(default_factory=Memory)
     unknown: dict[str, Any] = dataclasses.field(default_factory=dict)
 
     @staticmethod
@@ -89,7 +92,8 @@ class CatalogRow:
         work = {name: bytes.fromhex(at) for name, at in held.pop("work", {}).items()}
         names = ("since", "rows", "forms", "began", "outdated", "upgraded", "renamed", "noted", "foreign")
         others = {name: held.pop(name, {}) for name in names}
-        return CatalogRow(indexes, work, **others, description=held.pop("description", ""), unknown=held)
+        description, memory = held.pop("description", ""), Memory.decode(held.pop("memory", {}))
+        return CatalogRow(indexes, work, **others, description=description, memory=memory, unknown=held)
 
     def encode(self) -> bytes:
         """Return the value to store."""
@@ -110,6 +114,7 @@ class CatalogRow:
             "noted": self.noted,
             "foreign": self.foreign,
             "description": self.description,
+            "memory": self.memory.encode(),
         }
         return json.dumps(held | {name: one for name, one in optional.items() if one} | self.unknown).encode()
 

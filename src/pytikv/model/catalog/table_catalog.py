@@ -8,8 +8,9 @@ An index is right, or a query that needs it raises SchemaError. Three parts ensu
   maintain. Its commit checks the catalog again if the view has run out (`_Guard`).
 * Whoever changes the row waits for the views of others to run out (`transitions`).
 
-No read or write passes if the declaration would misread the rows. The catalog row is read outside the caller's
-transaction, at most about once in a lease for each connection, so it causes no conflicts.
+No read or write passes if the declaration would misread the rows, and no row is read that needs an upgrade which the
+declaration has lost. The catalog row is read outside the caller's transaction, at most about once in a lease for each
+connection, so it causes no conflicts.
 """
 
 from __future__ import annotations
@@ -61,6 +62,9 @@ class Catalog:
         self._readable: tuple[Callable[[], object], Leases, int, int] = (lambda: None, Leases(b""), 0, 0)
         """The backend of the last read, its leases, and `until` and `generation` of the view that allowed it."""
         self._proofs = UpgradeProofs(declaration, stored)
+        self._stored = stored
+        self._declared_upgrades = stored.upgrades
+        self._lost_upgrades: frozenset[int] = frozenset()
         names = (sorted(declaration.stored_names), declaration.renamed)
         self._identity = repr(
             (declaration.rows, declaration.forms, declaration.version, declaration.upgrades_to, names)
@@ -85,7 +89,22 @@ class Catalog:
 
     async def _fits(self, backend: TxnBackend, view: View) -> bool:
         """Tell whether the declaration finds and understands the rows that a view describes."""
+        await self.learn_upgrades(backend, view.row)
         return not self.duty_of(view).moved and not await self.comparisons.misread(backend, view)
+
+    async def learn_upgrades(self, backend: TxnBackend, row: CatalogRow) -> None:
+        """Let reads refuse the rows that need an upgrade which an earlier release had, and this one has not."""
+        if not self.declaration.version:
+            return
+        stored, own = await self.comparisons.stored(backend, row), self._declared_upgrades
+        # Earlier versions of pytikv noted the upgrades only in the description.
+        known = row.memory.upgrades.union(() if stored is None else stored.upgrades)
+        lost = frozenset(old for old in known if old < self.declaration.version and not (own and own.has(old)))
+        if lost != self._lost_upgrades:
+            self._lost_upgrades = lost
+            self._stored.upgrades = self.declaration.refusing(own, lost)
+            # The table may be used with several stores, each with its own past.
+            self._readable = (lambda: None, Leases(b""), 0, 0)
 
     async def _refuse_misfit(self, backend: TxnBackend, view: View) -> None:
         """Raise SchemaError if the declaration would misread the table. An empty table takes any declaration."""
@@ -143,13 +162,16 @@ class Catalog:
         view, (value, duty) = leases.cached(txn.start_ts), self._last
         if view is None or value is None or view.value != value or duty.blocked or duty.moved or duty.new_groups:
             return None
-        if view.row.description not in self.comparisons.settled:
+        if value != self.comparisons.settled or (duty.unchecked and duty.unchecked != leases.unchecked):
             return None
         conditions[self] = _Guard(self, backend, leases, view, duty)
         return duty
 
-    async def duty(self, txn: AsyncTransaction) -> Duty:
-        """Return what the writes of a transaction must maintain. It commits only if that is still enough."""
+    async def duty(self, txn: AsyncTransaction, *, is_upkeep: bool = False) -> Duty:
+        """Return what the writes of a transaction must maintain. It commits only if that is still enough.
+
+        `is_upkeep`: the transaction only rewrites rows, so it gets no warning about unique indexes.
+        """
         if (duty := self.known_duty(txn)) is not None:
             return duty
         backend = backend_of(txn)
@@ -157,13 +179,26 @@ class Catalog:
         if self.duty_of(view).new_groups:
             await Transitions(self.declaration, backend).add_groups()
             view = await self.load(backend)
-        if await self.comparisons.settle(backend, view.row.description):
+        if await self.comparisons.settle(backend, view):
             view = await self.load(backend)
         while (duty := self.duty_of(view)).blocked:
             await Transitions(self.declaration, backend).retire(lambda row: self.declaration.duty(row).blocked)
             view = await self.load(backend)
-        conditions_of(txn)[self] = _Guard(self, backend, Leases.of(backend, self.key), view, duty)
+        leases = Leases.of(backend, self.key)
+        if not is_upkeep:
+            self._warn_of_unchecked(leases, duty)
+        conditions_of(txn)[self] = _Guard(self, backend, leases, view, duty)
         return duty
+
+    def _warn_of_unchecked(self, leases: Leases, duty: Duty) -> None:
+        for name in sorted(duty.unchecked - leases.unchecked):
+            logger.warning(
+                "the unique index %r of table %r is not built, so a write can repeat the value of an older row: run "
+                "pytikv table apply",
+                name,
+                self._schema.name,
+            )
+        leases.unchecked = duty.unchecked
 
     async def read(self, txn: AsyncTransaction) -> CatalogRow:
         """Read the row in a transaction. A pessimistic transaction locks it."""

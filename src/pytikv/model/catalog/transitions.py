@@ -16,7 +16,7 @@ from pytikv.errors import CommitUndetermined, TransactionAborted, WriteConflict
 from pytikv.model.catalog import groups
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.leases import Leases, is_alone, lease
-from pytikv.model.catalog.row import BUILDING, LEAVING, MISSING, READY, CatalogRow, marked_version, version_mark
+from pytikv.model.catalog.row import BUILDING, LEAVING, MISSING, READY, CatalogRow, marked_version
 
 __all__ = ["Transitions", "is_empty"]
 
@@ -80,8 +80,8 @@ class Transitions:
         declaration.note(row)
         if has_no_rows or declaration.schema.is_text:  # programs that wrote text keys have kept their indexes
             row.indexes = dict.fromkeys(declaration.forms, READY)
-        if has_no_rows and declaration.upgrades_to:
-            row.indexes[version_mark(declaration.upgrades_to)] = READY
+        if has_no_rows:
+            row.indexes |= dict.fromkeys(declaration.marks, READY)
         return row
 
     async def introduce(self) -> None:

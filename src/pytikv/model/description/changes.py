@@ -1,7 +1,7 @@
 """The kinds of change between two releases of a table, and which of them are known to be safe. No I/O.
 
 A change is *safe* if both releases can run at once and after a rollback, and neither reads a wrong value. Whatever is
-not listed as safe is unsafe. docs/howto/change-a-table.md has the same list.
+not listed as safe is unsafe. docs/reference/table-changes.md has the same list.
 """
 
 from __future__ import annotations
@@ -10,40 +10,72 @@ import enum
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-__all__ = ["ARGUMENTS", "Change", "Difference"]
+__all__ = ["AFTER", "ARGUMENTS", "BEFORE", "LATER", "STOPPED", "TIMES", "Change", "Difference"]
+
+BEFORE: Final = "before"
+AFTER: Final = "after"
+LATER: Final = "later"
+STOPPED: Final = "stopped"
+TIMES: Final = {
+    BEFORE: "before the deployment",
+    AFTER: "after the deployment",
+    LATER: "in a later release",
+    STOPPED: "with the old release stopped",
+}
+"""When a step can be due, each with its words in the output of `plan`."""
 
 
 class Change(enum.Enum):
-    """A kind of change. `verdict` is "safe", or the action of the step that `plan` lists: "note" or "unsafe"."""
+    """A kind of change. `verdict` is "safe", or the action of the step that `plan` lists: "note" or "unsafe".
+
+    `when` says when that step is due.
+    """
 
     FIELD_ADDED = "add a field with a default or an upgrade", "safe"
     REQUIRED_ADDED = "add a field without either", "unsafe"
+    COMPUTED_ADDED = "add a field with a computed default, and keep the version", "note"
+    NAME_REUSED = "add a field with a retired or former name", "unsafe"
+    VALUES_FOUND = "add a field that rows already have", "note"
     FIELD_REMOVED = "remove a field that has a default", "safe"
-    REQUIRED_REMOVED = "remove a field that has none", "unsafe"
-    FIELD_REPLACED = "remove a field and add another", "note"
+    REQUIRED_REMOVED = "remove a field that has none", "unsafe", LATER
+    FIELD_REPLACED = "remove a field and add another of a fitting type", "note"
+    FIELD_FORBIDDEN = "add or remove a field of a nested record that forbids extra fields", "unsafe", LATER
     FIELD_RENAMED = "rename a field", "safe"
-    RENAME_REMOVED = "remove a rename", "safe"
+    RENAME_REMOVED = "remove a rename when all rows have the new name", "safe"
+    RENAME_NEEDED = "remove a rename earlier", "unsafe", LATER
     NUMBER_CHANGED = "change the number of a protobuf field", "unsafe"
     TYPE_CHANGED = "change a type", "unsafe"
-    REQUIRED_CHANGED = "add or remove a default", "safe"
-    DEFAULT_CHANGED = "change a default", "unsafe"
+    LIMIT_CHANGED = "change a constraint", "unsafe"
+    MEMBER_ADDED = "append a member to an enumeration", "unsafe"
+    MEMBER_REMOVED = "remove a member", "unsafe"
+    MEMBER_RENAMED = "rename a member that is stored as a text, or keep the old name as an alias", "note"
+    MEMBER_REPLACED = "give a stored number or position a new name", "unsafe"
+    MEMBERS_MOVED = "give a stored value or position to another member or field", "unsafe"
+    DEFAULT_ADDED = "add a default", "safe"
+    DEFAULT_UNUSED = "change or remove a default when all rows store the field", "safe"
+    DEFAULT_CHANGED = "change a default earlier", "unsafe", LATER
+    DEFAULT_REMOVED = "remove a default earlier", "note", LATER
+    ABSENCE_CHANGED = "require a field that the other release may leave out", "unsafe"
     EXTRAS_CHANGED = "allow or forbid extra fields", "safe"
-    VALIDATOR_CHANGED = "change code that computes indexed values", "unsafe"
+    CODE_CHANGED = "change anything that has a fingerprint", "note"
+    VALIDATOR_CHANGED = "change code that computes indexed values", "unsafe", STOPPED
     VERSION_RAISED = "raise the version", "safe"
     VERSION_LOWERED = "lower the version", "note"
     UPGRADE_ADDED = "convert into a new field", "safe"
-    CONVERTED_IN_PLACE = "convert a field in place", "unsafe"
-    UPGRADE_REMOVED = "remove an upgrade", "safe"
+    CONVERTED_IN_PLACE = "convert a field in place", "unsafe", STOPPED
+    UPGRADE_REMOVED = "remove an upgrade that no row needs", "safe"
+    UPGRADE_NEEDED = "remove an upgrade earlier", "unsafe", LATER
     INDEX_ADDED = "add an index", "safe"
-    INDEX_CHANGED = "change an index", "safe"
-    INDEX_REMOVED = "remove an index", "safe"
+    INDEX_CHANGED = "change an index or its name", "unsafe", STOPPED
+    INDEX_REMOVED = "remove an index over fields that stay", "safe"
+    INDEX_ABANDONED = "remove an index that the new release cannot maintain", "unsafe", LATER
     GROUP_CHANGED = "add or remove a group with its fields", "safe"
-    FIELD_MOVED = "move a field into or out of a group", "unsafe"
+    FIELD_MOVED = "move a field into or out of a group", "unsafe", STOPPED
     EXPIRY_CHANGED = "add or remove expiry", "safe"
-    EXPIRY_MOVED = "expire by another field", "unsafe"
+    EXPIRY_MOVED = "expire by another field", "unsafe", LATER
     REVISION_ADDED = "add a revision", "safe"
     REVISION_REMOVED = "remove the revision", "note"
-    REVISION_MOVED = "count revisions in another field", "unsafe"
+    REVISION_MOVED = "count revisions in another field", "unsafe", STOPPED
     IDS_CHANGED = "add or remove a sequence of ids", "safe"
     IDS_MOVED = "take ids from another sequence", "note"
     COMPRESSION_CHANGED = "turn compression on or off", "safe"
@@ -52,11 +84,13 @@ class Change(enum.Enum):
     KEY_CHANGED = "change the key", "unsafe"
     SHARDS_CHANGED = "change the shards", "unsafe"
     PLACE_CHANGED = "change the name, the prefix or the style of keys", "unsafe"
+    APPLY_SKIPPED = "follow a release that has written rows and never run apply", "note"
     OTHER = "anything else", "unsafe"
 
-    def __init__(self, title: str, verdict: str) -> None:
+    def __init__(self, title: str, verdict: str, when: str = BEFORE) -> None:
         self.title = title
         self.verdict = verdict
+        self.when = when
 
 
 class Difference(NamedTuple):

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Mapping
 from typing import Any
 
+from pytikv.model.description.fingerprints import fingerprint
 from pytikv.model.description.value import Description, IndexDescription
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
+from pytikv.model.records.fields import property_of
 from pytikv.model.storage.table_schema import TableSchema
+from pytikv.model.storage.upgrades import Upgrade, UpgradeFunction
 
 __all__ = ["describer"]
 
@@ -19,7 +22,7 @@ def describer(
     codec: RowCodec[Any],
     *,
     compress: bool,
-    upgrades: Iterable[int],
+    upgrades: Mapping[int, UpgradeFunction],
     revision: str | None,
     ids: str | None,
 ) -> Callable[[], Description]:
@@ -45,8 +48,29 @@ def describer(
         renamed=codec.renamed,
         revision=revision,
         ids=ids,
+        changes={
+            str(version): tuple(sorted(one.changes))
+            for version, one in sorted(upgrades.items())
+            if isinstance(one, Upgrade)
+        },
+        code=_code(schema, records, upgrades),
         **fields(),
     )
+
+
+def _code(schema: TableSchema, records: Records[Any], upgrades: Mapping[int, UpgradeFunction]) -> dict[str, str]:
+    """Return the fingerprints of the functions in a declaration."""
+    code = {}
+    for version, upgrade in upgrades.items():
+        code[f"upgrade {version}"] = fingerprint(upgrade.function if isinstance(upgrade, Upgrade) else upgrade)
+    for name, index in schema.indexes.items():
+        properties = [property_of(records.cls, field) for field in index.fields if field not in records.fields]
+        functions = [found[1] for found in properties if found is not None]
+        if index.where is not None:
+            functions.append(index.where)
+        if functions:
+            code[f"index {name}"] = fingerprint(functions, records.cls)
+    return code
 
 
 def _properties(schema: TableSchema, records: Records[Any]) -> dict[str, Any]:
@@ -61,9 +85,11 @@ def _of_class(schema: TableSchema, records: Records[Any]) -> Callable[[], dict[s
 
     def members() -> dict[str, Any]:
         types = ClassTypes(records.cls)
+        fields, class_words = types.of_table(records.view)
         return {
-            "fields": {field.name: field for field in types.fields(records.cls)},
-            "properties": {name: types.schema(hint) for name, hint in _properties(schema, records).items()},
+            "fields": {field.name: field for field in fields},
+            "class_words": class_words,
+            "properties": {name: types.of_property(hint) for name, hint in _properties(schema, records).items()},
             "definitions": types.definitions,
         }
 

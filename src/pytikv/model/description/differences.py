@@ -7,17 +7,21 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from pytikv.model.description.changes import Change, Difference
-from pytikv.model.description.field_differences import FieldComparison, same_fields
+from pytikv.model.description.evidence import Evidence
+from pytikv.model.description.field_differences import field_differences
+from pytikv.model.description.fingerprints import changed_labels
+from pytikv.model.description.matching import Matching
 from pytikv.model.description.value import Description
 from pytikv.model.storage.table_schema import Part
 
-__all__ = ["COMPARED", "GROUP_MOVE", "differences"]
+__all__ = ["COMPARED", "GROUP_MOVE", "changed_index_code", "differences", "stopped_queries"]
 
 COMPARED: Final = frozenset(
     {
         *("name", "prefix", "keys", "key", "shards", "codec", "compress", "version", "upgrades", "renamed"),
         *("fields", "definitions", "message", "descriptor", "has_extras", "groups"),
         *("indexes", "properties", "expires", "revision", "ids"),
+        *("class_words", "changes", "code", "has_meanings"),
     }
 )
 """The attributes of a description that this module judges. A difference in any other is unsafe."""
@@ -29,15 +33,23 @@ GROUP_MOVE: Final = (
 _COPY: Final = "copy the rows to a table with another name"
 
 
-def differences(stored: Description, declared: Description) -> list[Difference]:
+_NEW_NAME: Final = "declare the new form under another name beside the old one, and remove that in a later release"
+_NO_EVIDENCE: Final = Evidence()
+
+
+def differences(stored: Description, declared: Description, evidence: Evidence = _NO_EVIDENCE) -> list[Difference]:
     """Return all differences between the description of the release before and a declared one."""
-    names = {old.name: new.name for old, new in same_fields(stored, declared)}
+    matching = Matching(stored, declared)
+    names = {old.name: new.name for old, new in matching.top.pairs}
     return [
         *_of_storage(stored, declared, names),
-        *FieldComparison(stored, declared).differences(),
-        *_of_history(stored, declared),
+        *field_differences(matching, evidence),
+        *_of_versions(stored, declared),
+        *_of_upgrades(stored, declared, evidence),
+        *_of_renames(stored, declared, names, evidence),
         *_of_groups(stored, declared, names),
-        *_of_indexes(stored, declared),
+        *_of_indexes(stored, declared, names, evidence),
+        *stopped_queries(stored, declared, evidence),
         *_of_expiry(stored.expires, declared.expires, names),
         *_of_revision(stored.revision, declared.revision, names),
         *_of_ids(stored.ids, declared.ids),
@@ -68,21 +80,53 @@ def _key_text(parts: Sequence[Part]) -> str:
     return ", ".join(f"Desc({part.field})" if part.is_descending else part.field for part in parts)
 
 
-def _of_history(stored: Description, declared: Description) -> Iterator[Difference]:
+def _of_versions(stored: Description, declared: Description) -> Iterator[Difference]:
     if declared.version > stored.version:
         yield Difference(Change.VERSION_RAISED)
     if declared.version < stored.version:
         reason = f"the store has version {stored.version}, and version {declared.version} does not convert rows back"
         yield Difference(Change.VERSION_LOWERED, "", reason)
+
+
+def _of_upgrades(stored: Description, declared: Description, evidence: Evidence) -> Iterator[Difference]:
     if set(declared.upgrades) - set(stored.upgrades):
         yield Difference(Change.UPGRADE_ADDED)
-    if set(stored.upgrades) - set(declared.upgrades):
-        yield Difference(Change.UPGRADE_REMOVED)
-    for old in sorted(stored.renamed.keys() | declared.renamed.keys()):
-        if old not in declared.renamed:
-            yield Difference(Change.RENAME_REMOVED, stored.renamed[old])
-        elif old not in stored.renamed and old not in {field.stored_name for field in stored.fields.values()}:
-            yield Difference(Change.FIELD_RENAMED, declared.renamed[old])
+    known = {*stored.upgrades, *evidence.memory.upgrades}
+    for version in sorted(known - set(declared.upgrades)):
+        if version < declared.version and evidence.oldest_version <= version and not evidence.has_all_rows:
+            reason = (
+                f"upgrade[{version}] is gone, and rows outside the sample may still need it. They would be refused: "
+                "keep it until apply has run with all older releases stopped"
+            )
+            yield Difference(Change.UPGRADE_NEEDED, "", reason)
+        elif version in stored.upgrades:
+            yield Difference(Change.UPGRADE_REMOVED)
+    for label in changed_labels(stored.code, declared.code):
+        if label.startswith("upgrade ") and label in stored.code and label in declared.code:
+            reason = f"the code of {label} has changed, and the rows that it has converted keep their values"
+            yield Difference(Change.CODE_CHANGED, "", reason)
+
+
+def _of_renames(
+    stored: Description, declared: Description, names: dict[str, str], evidence: Evidence
+) -> Iterator[Difference]:
+    stored_names = {field.stored_name for field in stored.fields.values()}
+    for old, field in declared.renamed.items():
+        if old not in stored.renamed and old not in stored_names:
+            yield Difference(Change.FIELD_RENAMED, field)
+    for old, field in stored.renamed.items():
+        kept = declared.fields.get(names.get(field, ""))
+        if old in declared.renamed or kept is None:
+            continue
+        # A rollback reads the old name.
+        if evidence.has_all_rows or evidence.is_rewritten or kept.stored_name == old:
+            yield Difference(Change.RENAME_REMOVED, kept.name)
+        else:
+            reason = (
+                f"rows outside the sample may have its value only under the old name {old!r}: first raise the version "
+                "and run apply, or let plan read all rows"
+            )
+            yield Difference(Change.RENAME_NEEDED, kept.name, reason)
 
 
 def _of_groups(stored: Description, declared: Description, names: dict[str, str]) -> Iterator[Difference]:
@@ -95,18 +139,58 @@ def _of_groups(stored: Description, declared: Description, names: dict[str, str]
         yield Difference(Change.GROUP_CHANGED, group)
 
 
-def _of_indexes(stored: Description, declared: Description) -> Iterator[Difference]:
-    """These are safe because the catalog refuses the queries that an index cannot answer."""
+def _of_indexes(
+    stored: Description, declared: Description, names: dict[str, str], evidence: Evidence
+) -> Iterator[Difference]:
+    removed = [index for name, index in stored.indexes.items() if name not in declared.indexes]
+    for index in removed:
+        yield Difference(Change.INDEX_REMOVED, index.name)
     for name, index in declared.indexes.items():
-        if name not in stored.indexes:
-            yield Difference(Change.INDEX_ADDED, name)
-        elif index != stored.indexes[name] or any(
-            stored.properties.get(part.field) != declared.properties.get(part.field) for part in index.parts
-        ):
-            yield Difference(Change.INDEX_CHANGED, name)
-    for name in stored.indexes:
-        if name not in declared.indexes:
-            yield Difference(Change.INDEX_REMOVED, name)
+        if name in stored.indexes:
+            continue
+        yield Difference(Change.INDEX_ADDED, name)
+        first = index.parts[0].field
+        replaced = [one.name for one in removed if names.get(one.parts[0].field, one.parts[0].field) == first]
+        has_other = any(one.parts[0].field == first for one in declared.indexes.values() if one.name in stored.indexes)
+        if replaced and name in evidence.unbuilt and not has_other:
+            reason = (
+                f"replaces the index {replaced[0]!r}, so this release's queries fail until it is built: keep the name "
+                f"with Index(..., name={replaced[0]!r}), or declare both indexes for one release"
+            )
+            yield Difference(Change.INDEX_CHANGED, name, reason)
+    for name in changed_index_code(stored, declared):
+        reason = f"its condition or property has changed, so queries miss rows of the other release: {_NEW_NAME}"
+        yield Difference(Change.VALIDATOR_CHANGED, name, reason)
+
+
+def changed_index_code(stored: Description, declared: Description) -> list[str]:
+    """Return the indexes that both releases compute with code, and not with the same."""
+    labels = [label for label in changed_labels(stored.code, declared.code) if label.startswith("index ")]
+    return [label.removeprefix("index ") for label in labels if label in stored.code and label in declared.code]
+
+
+def stopped_queries(stored: Description | None, declared: Description, evidence: Evidence) -> Iterator[Difference]:
+    """Yield the indexes that one of the releases could not use, as the catalog shows them."""
+    for name, change in evidence.changed.items():
+        if stored is None or _index_form(stored, name) != _index_form(declared, name):
+            reason = f"its declaration changed ({change}), so only one release at a time can query it: {_NEW_NAME}"
+            yield Difference(Change.INDEX_CHANGED, name, reason)
+    for name, why in evidence.blocked.items():
+        if name not in declared.indexes and (stored is None or name in stored.indexes):
+            reason = (
+                f"this release cannot maintain the index ({why}), so its first write stops the queries of the release "
+                "before. First deploy one that does not query it"
+            )
+            yield Difference(Change.INDEX_ABANDONED, name, reason)
+
+
+def _index_form(description: Description, name: str) -> object:
+    """Return an index with the types of its parts, without what an earlier version of pytikv did not describe."""
+    index = description.indexes.get(name)
+    if index is None:
+        return None
+    types = {name: field.schema for name, field in description.fields.items()} | dict(description.properties)
+    return index, [description.type_text(types.get(part.field, {})) for part in index.parts]
 
 
 def _of_expiry(old: str | None, new: str | None, names: dict[str, str]) -> Iterator[Difference]:

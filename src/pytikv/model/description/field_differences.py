@@ -1,171 +1,285 @@
-"""Compare the fields of two descriptions, with their types and nested records. No I/O."""
+"""Judge the differences between the records, fields and types that `matching` has paired. No I/O."""
 
 from __future__ import annotations
 
-import json
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterator
 from typing import Any, Final
 
 from pytikv.model.description.changes import Change, Difference
-from pytikv.model.description.field_types import Schema
-from pytikv.model.description.stored_form import fields_in
+from pytikv.model.description.evidence import Evidence
+from pytikv.model.description.field_types import CLASS, CODE, LIMITS, NULL, RANK, Schema, scalar_in
+from pytikv.model.description.fingerprints import changed_labels
+from pytikv.model.description.matching import TOP, FieldMatch, Matching, RecordMatch, arms_of
+from pytikv.model.description.members import member_differences
+from pytikv.model.description.misreads import declared_changes, swapped_names
 from pytikv.model.description.value import Description, FieldDescription
 
-__all__ = ["FieldComparison", "FieldPair", "has_upgrade", "same_fields"]
+__all__ = ["field_differences"]
 
-FieldPair = tuple[FieldDescription, FieldDescription]
-"""One field, as it is stored and as it is declared."""
-
-_INNER: Final = ("items", "additionalProperties", "x-keys")
-_ONLY_IN_PYTHON: Final = ("x-tuple",)
+_OF_DEFAULT: Final = ("default", "factory")
+_STORE_FIRST: Final = "first raise the version and run apply with the old default, or let plan read all rows"
 
 
-def has_upgrade(earlier: Description, later: Description) -> bool:
-    """Tell whether the later release converts the rows that the earlier one writes."""
-    return any(version >= earlier.version for version in later.upgrades)
+def field_differences(matching: Matching, evidence: Evidence) -> list[Difference]:
+    """Return all differences of the fields, at any depth."""
+    judge = _Judge(matching, evidence)
+    found = [one for field in matching.fields for one in judge.of_field(field)]
+    found += [one for record in matching.records for one in judge.of_record(record)]
+    return list(dict.fromkeys(found))
 
 
-def same_fields(stored: Description, declared: Description) -> list[FieldPair]:
-    """Return the fields that both descriptions have, under any name."""
-    old_names = _old_names(stored) | _old_names(declared)
-    return _pairs(stored.fields.values(), declared.fields.values(), old_names)
+class _Judge:
+    def __init__(self, matching: Matching, evidence: Evidence) -> None:
+        self._stored = stored = matching.stored
+        self._declared = declared = matching.declared
+        self._evidence = evidence
+        self._unshared = {field.stored_name for one in matching.records for field in (*one.added, *one.removed)}
 
+        listed, has_bare_function = declared_changes(stored, declared)
+        self._converted = listed.union(evidence.converted or ())
+        """The fields of the class that an upgrade is known to change."""
+        self._may_convert_any = has_bare_function and evidence.converted is None
 
-def _old_names(description: Description) -> dict[str, str]:
-    return {old: description.fields[new].stored_name for old, new in description.renamed.items()}
+    # --- records ------------------------------------------------------------------------------------------------------
 
-
-def _pairs(
-    stored: Iterable[FieldDescription], declared: Iterable[FieldDescription], old_names: Mapping[str, str]
-) -> list[FieldPair]:
-    """Match fields by their numbers or stored names, and the remaining ones by renames."""
-    left = {field.number or field.stored_name: field for field in stored}
-    pairs, unmatched = [], []
-    for new in declared:
-        if old := left.pop(new.number or new.stored_name, None):
-            pairs.append((old, new))
-        elif not new.number:
-            unmatched.append(new)
-    by_new_name = {old_names.get(field.stored_name, field.stored_name): field for field in left.values()}
-    renamed = {old_names.get(field.stored_name, field.stored_name): field for field in unmatched}
-    return pairs + [(by_new_name[name], new) for name, new in renamed.items() if name in by_new_name]
-
-
-class FieldComparison:
-    """One comparison of the fields of two descriptions."""
-
-    def __init__(self, stored: Description, declared: Description) -> None:
-        self._stored = stored
-        self._declared = declared
-        self._seen: set[tuple[int, int]] = set()
-
-    def differences(self) -> Iterator[Difference]:
-        """Yield all differences of the fields."""
-        stored, declared = self._stored, self._declared
-        return self._of_records("", stored.fields.values(), declared.fields.values(), same_fields(stored, declared))
-
-    def _of_records(
-        self,
-        path: str,
-        stored: Iterable[FieldDescription],
-        declared: Iterable[FieldDescription],
-        pairs: list[FieldPair],
-    ) -> Iterator[Difference]:
-        kept, known = {old.name for old, _ in pairs}, {new.name for _, new in pairs}
-        removed = {field.name: field for field in stored if field.name not in kept}
-        added = [field for field in declared if field.name not in known]
-        for old, new in pairs:
-            yield from self._of_field(path + new.name, old, new)
-        for field in removed.values():
-            yield _removed(path + field.name, field)
-        for field in added:
-            if field.number and field.name in removed:
-                reason = f"its number was {removed[field.name].number}, so the stored values are not found"
-                yield Difference(Change.NUMBER_CHANGED, path + field.name, reason)
+    def of_record(self, record: RecordMatch) -> Iterator[Difference]:
+        renumbered = {field.name for field in record.added if field.number} & {one.name for one in record.removed}
+        for field in record.removed:
+            yield self._removed(record, field)
+        for field in record.added:
+            if field.name in renumbered:
+                reason = "has another number than before, so the stored values are not found"
+                yield Difference(Change.NUMBER_CHANGED, record.name_of(field), reason)
             else:
-                yield from self._added(path, field, list(removed.values()))
+                yield from self._added(record, field)
+        if record.is_ambiguous and (record.added or record.removed):
+            reason = f"{record.new_name} has other fields, so a stored value may be read as another class of the union"
+            yield Difference(Change.CODE_CHANGED, record.name, reason)
+        if self._stored.has_meanings:
+            yield from self._of_settings(record)
 
-    def _added(self, path: str, field: FieldDescription, removed: list[FieldDescription]) -> Iterator[Difference]:
-        name, is_converted = path + field.name, has_upgrade(self._stored, self._declared)
-        if field.is_required and not is_converted:
+    def _of_settings(self, record: RecordMatch) -> Iterator[Difference]:
+        old, new = record.old, record.new
+        yield from _of_code(record.name, old.get(CODE, {}), new.get(CODE, {}))
+        if old.get("x-tag") != new.get("x-tag"):
+            reason = f"the tag of its class was {old.get('x-tag')} and is now {new.get('x-tag')}, which reads check"
+            yield Difference(Change.TYPE_CHANGED, record.name, reason)
+        if old.get("additionalProperties") == new.get("additionalProperties"):
+            return
+        retired = self._evidence.memory.retired.get(record.old_name, frozenset())
+        has_others = old.get("additionalProperties") or retired - {field.identity for field in record.new_fields}
+        if (_forbids(new) and has_others) or (_forbids(old) and new.get("additionalProperties")):
+            reason = "one release forbids extra fields, and the rows of another may have some"
+            yield Difference(Change.FIELD_FORBIDDEN, record.name, reason)
+        else:
+            yield Difference(Change.EXTRAS_CHANGED, record.name)
+
+    def _removed(self, record: RecordMatch, field: FieldDescription) -> Difference:
+        name = record.name_of(field)
+        if field.is_required:
+            reason = "is gone, and the release before cannot read rows without it: first deploy a default for it"
+            return Difference(Change.REQUIRED_REMOVED, name, reason)
+        if _forbids(record.new):
+            reason = f"is gone, and {record.new_name} forbids extra fields, so rows that have it cannot be read"
+            return Difference(Change.FIELD_FORBIDDEN, name, reason)
+        return Difference(Change.FIELD_REMOVED, name)
+
+    def _added(self, record: RecordMatch, field: FieldDescription) -> Iterator[Difference]:
+        name, evidence = record.name_of(field), self._evidence
+        is_converted = record.path_of(field)[0] in self._converted
+        hint = "" if is_converted else self._rename_hint(record, field)
+        if field.is_required and not is_converted and not self._may_convert_any:
             reason = "is new and has no default, so the rows that the release before writes cannot be read"
-            yield Difference(Change.REQUIRED_ADDED, name, reason)
+            yield Difference(Change.REQUIRED_ADDED, name, f"{reason}. {hint}" if hint else reason)
             return
         yield Difference(Change.FIELD_ADDED, name)
-        if removed and not is_converted:
-            old = next((one for one in removed if one.schema == field.schema), removed[0]).stored_name
-            advice = f"declare renamed={{{old!r}: {field.name!r}}}"
-            if field.number or path:
-                advice = "keep its number" if field.number else "convert the rows with an upgrade"
-            reason = f"is new, and {path + old!r} is gone. If it was renamed, {advice}, or its values are lost"
-            yield Difference(Change.FIELD_REPLACED, name, reason)
+        if hint:
+            yield Difference(Change.FIELD_REPLACED, name, f"is new. {hint}")
+        if _forbids(record.old):
+            reason = "is new, and the release before forbids extra fields here: first deploy one that ignores them"
+            yield Difference(Change.FIELD_FORBIDDEN, name, reason)
 
-    def _of_field(self, name: str, old: FieldDescription, new: FieldDescription) -> Iterator[Difference]:
-        if (old.name, old.stored_name) != (new.name, new.stored_name):
+        is_known = field.identity in evidence.memory.undescribed.get(record.old_name, ())
+        if reused := self._reused(record, field, ()):
+            yield reused
+        elif (record.new_name, field.stored_name) in evidence.present and not is_known:
+            reason = "is new, but stored rows already have values under this name, and this release reads them"
+            yield Difference(Change.VALUES_FOUND, name, reason)
+        is_raised = self._declared.version > self._stored.version
+        if "factory" in field.code and evidence.has_rows and not is_raised:
+            reason = "has a computed default, which old rows get anew at each read: raise the version to store it"
+            yield Difference(Change.COMPUTED_ADDED, name, reason)
+
+    def _rename_hint(self, record: RecordMatch, field: FieldDescription) -> str:
+        """Return a sentence about a removed field that a new one may continue, or an empty text."""
+        removed = [one for one in record.removed if record.path or one.name not in self._converted]
+        fitting = [one for one in removed if _fits(one.schema, field.schema)]
+        if not fitting:
+            return ""
+        old = next((one for one in fitting if one.schema == field.schema), fitting[0])
+        if field.number:
+            advice = "keep its number"
+        elif record.path:
+            advice = "convert the rows with an upgrade"
+        else:
+            advice = f"declare renamed={{{old.stored_name!r}: {field.name!r}}}"
+        return f"If it was {record.name_of(old)!r}, which is gone, {advice}, or its values are lost"
+
+    def _reused(self, record: RecordMatch, field: FieldDescription, own: Collection[str]) -> Difference | None:
+        """Return a difference if a field reads a retired name, other than those that are its `own`."""
+        retired = set(self._evidence.memory.retired.get(record.old_name, ()))
+        names = [field.identity]
+        if record.old_name == TOP:
+            retired.update(self._stored.renamed)
+            # A program notes its renames before its description is stored.
+            old_names = [old for old, new in self._declared.renamed.items() if new == field.name]
+            names += [old for old in old_names if old not in self._evidence.former_names or old in self._stored.renamed]
+        for name in names:
+            if name in retired and name not in own:
+                reason = f"another field was stored as {name!r}, and this one would get its values: do not use it again"
+                return Difference(Change.NAME_REUSED, record.name_of(field), reason)
+        return None
+
+    # --- fields -------------------------------------------------------------------------------------------------------
+
+    def of_field(self, field: FieldMatch) -> Iterator[Difference]:
+        old, new, name = field.old, field.new, field.name
+        if swap := swapped_names(field):
+            yield Difference(Change.MEMBERS_MOVED, name, f"would get the values of another field ({swap})")
+        elif (old.name, old.stored_name) != (new.name, new.stored_name):
             yield Difference(Change.FIELD_RENAMED, name)
-        nested: list[tuple[Schema, Schema]] = []
-        if not self._is_same_type(old.schema, new.schema, nested):
+        own = [old.identity, *(former for former, now in self._stored.renamed.items() if now == old.name)]
+        if reused := self._reused(field.record, new, own):
+            yield reused
+
+        of_members = [
+            one for pair in field.arms for one in member_differences(name, *pair, knows_names=self._stored.has_meanings)
+        ]
+        yield from of_members
+        if any(one.change is Change.MEMBERS_MOVED for one in of_members):
+            return
+        if field.unmatched:
             types = f"its type was {_type_text(self._stored, old)} and is now {_type_text(self._declared, new)}"
             yield Difference(Change.TYPE_CHANGED, name, f"{types}, so one release may not read what the other writes")
             return
-        if old.is_required != new.is_required:
-            yield Difference(Change.REQUIRED_CHANGED, name)
-        elif old.default != new.default:
-            defaults = f"its default was {_default_text(old)} and is now {_default_text(new)}"
-            yield Difference(Change.DEFAULT_CHANGED, name, f"{defaults}, which changes the rows that lack the field")
-        for one, other in nested:
-            # A record may contain itself.
-            if (id(one), id(other)) not in self._seen:
-                self._seen.add((id(one), id(other)))
-                before, after = fields_in(one), fields_in(other)
-                yield from self._of_records(f"{name}.", before, after, _pairs(before, after, {}))
+        yield from self._of_default(field)
+        if self._stored.has_meanings:
+            yield from _of_code(name, _without_default(old), _without_default(new))
+            for pair in field.arms:
+                yield from _of_words(name, *pair)
 
-    def _is_same_type(self, old: Schema, new: Schema, nested: list[tuple[Schema, Schema]]) -> bool:
-        """Tell whether two types allow the same values, apart from the records within. Add these to `nested`."""
-        before = sorted(self._stored.alternatives(old), key=_outline)
-        after = sorted(self._declared.alternatives(new), key=_outline)
-        if list(map(_outline, before)) != list(map(_outline, after)):
-            return False
-        for one, other in zip(before, after, strict=True):
-            if "properties" in one:
-                nested.append((one, other))
-            elif (id(one), id(other)) not in self._seen:
-                self._seen.add((id(one), id(other)))
-                pairs = zip(_inner_types(one), _inner_types(other), strict=True)
-                is_same = all(self._is_same_type(*pair, nested) for pair in pairs)
-                self._seen.remove((id(one), id(other)))
-                if not is_same:
-                    return False
+    def _of_default(self, field: FieldMatch) -> Iterator[Difference]:
+        old, new, name = field.old, field.new, field.name
+        is_absent_for_other = (old.is_required and new.may_be_absent) or (new.is_required and old.may_be_absent)
+        if is_absent_for_other and self._stored.has_meanings:
+            reason = "one release leaves it out of some rows, and the other cannot read rows without it"
+            yield Difference(Change.ABSENCE_CHANGED, name, reason)
+        elif old.is_required:
+            if not new.is_required:
+                yield Difference(Change.DEFAULT_ADDED, name)
+        elif new.is_required or not self._is_same_default(old, new):
+            yield self._of_other_default(field)
+
+    def _of_other_default(self, field: FieldMatch) -> Difference:
+        old, new, name = field.old, field.new, field.name
+        defaults = f"its default was {_default_text(old)} and is now {_default_text(new)}"
+        if old.may_be_absent or new.may_be_absent or new.number:
+            return Difference(Change.DEFAULT_CHANGED, name, f"{defaults}, and rows are written without the field")
+        if self._evidence.all_rows_store(field.record.new_name, new.stored_name):
+            return Difference(Change.DEFAULT_UNUSED, name)
+        if not new.is_required:
+            reason = f"{defaults}, which changes the rows that lack the field: {_STORE_FIRST}"
+            return Difference(Change.DEFAULT_CHANGED, name, reason)
+        if not self._stored.has_meanings and not old.default:
+            # Earlier versions of pytikv took `pydantic.Field()` in a dataclass for a default.
+            return Difference(Change.DEFAULT_UNUSED, name)
+        reason = f"has no default any more, so rows that lack the field cannot be read: {_STORE_FIRST}"
+        return Difference(Change.DEFAULT_REMOVED, name, reason)
+
+    def _is_same_default(self, old: FieldDescription, new: FieldDescription) -> bool:
+        if old.default and new.default:
+            return self._is_same_value(old.default[0], new.default[0])
+        if not self._stored.has_meanings:
+            # Earlier versions of pytikv described fewer defaults.
+            return not old.default
+        return old.default == new.default and not {*changed_labels(old.code, new.code)} & {*_OF_DEFAULT}
+
+    def _is_same_value(self, old: Any, new: Any) -> bool:
+        """Compare two defaults. If they contain a record, a field that comes or goes there is judged on its own."""
+        if isinstance(old, dict) and isinstance(new, dict):
+            is_alike = self._unshared >= old.keys() ^ new.keys()
+            return is_alike and all(self._is_same_value(old[name], new[name]) for name in old.keys() & new.keys())
+        if isinstance(old, list) and isinstance(new, list):
+            return len(old) == len(new) and all(map(self._is_same_value, old, new))
+        return bool(old == new)
+
+
+def _forbids(record: Schema) -> bool:
+    return record.get("additionalProperties") is False
+
+
+def _without_default(field: FieldDescription) -> dict[str, str]:
+    return {label: one for label, one in field.code.items() if label not in _OF_DEFAULT}
+
+
+def _of_words(name: str, old: Schema, new: Schema) -> Iterator[Difference]:
+    if old.get(LIMITS) != new.get(LIMITS):
+        limits = f"its constraints were {_limits_text(old)} and are now {_limits_text(new)}"
+        yield Difference(Change.LIMIT_CHANGED, name, f"{limits}, so one release may not read what the other writes")
+    if old.get(RANK) != new.get(RANK):
+        reason = "its union has another order, so a stored value may be read as another of its types"
+        yield Difference(Change.CODE_CHANGED, name, reason)
+    yield from _of_code(name, old.get(CODE, {}), new.get(CODE, {}))
+
+
+def _of_code(name: str, old: Any, new: Any) -> Iterator[Difference]:
+    if labels := changed_labels(old, new):
+        reason = (
+            f"has changed in a way that plan cannot judge ({', '.join(labels)}): check that rows are read as before"
+        )
+        yield Difference(Change.CODE_CHANGED, name, reason)
+
+
+def _fits(old: Schema, new: Schema) -> bool:
+    """Tell whether a type can read some values of another, besides None and empty lists."""
+    pairs = [(one, other) for one in arms_of(old) for other in arms_of(new) if NULL not in (one, other)]
+    return any(_arm_fits(one, other) for one, other in pairs)
+
+
+def _arm_fits(old: Schema, new: Schema) -> bool:
+    before, after = _stored_as(old), _stored_as(new)
+    if "any" in (before, after):
         return True
+    if before == after == "array" and "items" in old and "items" in new:
+        return _fits(old["items"], new["items"])
+    if "enum" in old and "enum" in new:
+        return any(value in new["enum"] for value in old["enum"])
+    return before == after or (before, after) == ("int", "float")
 
 
-def _removed(name: str, field: FieldDescription) -> Difference:
-    if not field.is_required:
-        return Difference(Change.FIELD_REMOVED, name)
-    reason = "is gone, and the release before cannot read rows without it: first deploy a default for it"
-    return Difference(Change.REQUIRED_REMOVED, name, reason)
-
-
-def _inner_types(arm: Schema) -> list[Schema]:
-    return [*(arm[word] for word in _INNER if word in arm), *arm.get("prefixItems", ())]
-
-
-def _outline(arm: Schema) -> str:
-    """Return what identifies one alternative of a type, without the types within it."""
-    if "properties" in arm:
-        # The records of a union differ by a tag.
-        tags = [field.schema["enum"] for field in fields_in(arm) if len(field.schema.get("enum", ())) == 1]
-        return f"record {tags[:1]}"
-    outline: dict[str, Any] = {word: value for word, value in arm.items() if word not in _ONLY_IN_PYTHON}
-    outline |= {word: True for word in _INNER if word in arm}
-    outline["prefixItems"] = len(arm.get("prefixItems", ()))
-    outline["enum"] = sorted(map(repr, arm.get("enum", ())))
-    return json.dumps(outline, sort_keys=True)
+def _stored_as(arm: Schema) -> str:
+    if "$ref" in arm:
+        return "object"
+    if "enum" in arm:
+        return type(arm["enum"][0]).__name__
+    scalar = scalar_in(arm)
+    return scalar.name if scalar else str(arm.get("type", "any"))
 
 
 def _type_text(description: Description, field: FieldDescription) -> str:
-    return str(field.schema.get("x-protobuf") or description.type_text(field.schema))
+    named = [
+        str(arm.get("x-protobuf") or arm.get(CLASS) or description.type_text(arm)) for arm in arms_of(field.schema)
+    ]
+    return " | ".join(named)
+
+
+def _limits_text(arm: Schema) -> str:
+    return ", ".join(f"{name}={value!r}" for name, value in arm.get(LIMITS, {}).items()) or "none"
 
 
 def _default_text(field: FieldDescription) -> str:
-    return repr(field.default[0]) if field.default else "computed"
+    if field.default:
+        return repr(field.default[0])
+    if "factory" in field.code:
+        return f"computed (fingerprint {field.code['factory'][-6:]})"
+    return "not described"

@@ -8,6 +8,8 @@
 {"type": "array", "prefixItems": [...]}           a tuple of fixed length
 {"type": "object", "additionalProperties": ...}   a dict; "x-keys" has the type of keys that are no str
 {"$ref": "#/$defs/Address"}                       a record, defined with "properties" and "required"
+
+The members that begin with "x-" say what stored values mean; see the constants below.
 """
 
 from __future__ import annotations
@@ -18,12 +20,42 @@ from typing import Any, Final
 
 from pytikv.model.records.scalars import SCALARS, Scalar
 
-__all__ = ["NULL", "REFERENCE", "Schema", "alternatives", "scalar_in", "type_text", "union"]
+__all__ = [
+    "CLASS",
+    "CODE",
+    "DECLARED",
+    "LIMITS",
+    "MEMBERS",
+    "NULL",
+    "RANK",
+    "REFERENCE",
+    "Schema",
+    "alternatives",
+    "ranked",
+    "record_name",
+    "scalar_in",
+    "type_text",
+    "union",
+    "with_words",
+]
 
 Schema = Mapping[str, Any]
 
 NULL: Final[Schema] = {"type": "null"}
 REFERENCE: Final = "#/$defs/"
+
+MEMBERS: Final = "x-members"
+"""The stored value of each member of an enumeration, or the position of each field of a record that is a list."""
+LIMITS: Final = "x-limits"
+"""The constraints, by the names that pydantic and msgspec give them."""
+CLASS: Final = "x-class"
+"""The name of a library's class that the other members do not identify, such as a path."""
+CODE: Final = "x-code"
+"""Fingerprints by their labels; see `fingerprints`."""
+DECLARED: Final = "x-declared"
+"""The declared type of a value whose stored form only the class knows."""
+RANK: Final = "x-rank"
+"""The position among those alternatives of a union that are stored alike."""
 
 _TELLING: Final = ("type", "format", "contentEncoding")
 
@@ -37,10 +69,41 @@ def union(arms: list[Schema]) -> Schema:
     return ordered[0] if len(ordered) == 1 else {"anyOf": ordered}
 
 
+def ranked(arms: list[Schema]) -> list[Schema]:
+    """Note the order of the alternatives that are stored alike, because it decides which of them a value gets."""
+    distinct = list({json.dumps(arm, sort_keys=True): arm for arm in arms}.values())
+    forms = list(map(_stored_form, distinct))
+    found: list[Schema] = []
+    for at, (arm, form) in enumerate(zip(distinct, forms, strict=True)):
+        is_ambiguous = bool(form) and forms.count(form) > 1
+        found.append({**arm, RANK: forms[:at].count(form)} if is_ambiguous else arm)
+    return found
+
+
+def _stored_form(arm: Schema) -> str:
+    if "$ref" in arm:
+        return "object"
+    if MEMBERS in arm and "enum" in arm:
+        return "string" if isinstance(arm["enum"][0], str) else "integer"
+    return str(arm.get("type", "")).replace("null", "")
+
+
+def with_words(schema: Schema, words: Mapping[str, Any]) -> Schema:
+    """Return a type with further members, each a dict, in all its alternatives except None."""
+    if "anyOf" in schema:
+        return {"anyOf": [arm if arm == NULL else with_words(arm, words) for arm in schema["anyOf"]]}
+    return {**schema, **{word: {**schema.get(word, {}), **held} for word, held in words.items() if held}}
+
+
+def record_name(arm: Schema) -> str:
+    """Return the name of the definition that an alternative refers to, or an empty text."""
+    return str(arm.get("$ref", "")).removeprefix(REFERENCE)
+
+
 def alternatives(schema: Schema, definitions: Mapping[str, Schema]) -> list[Schema]:
     """Return the alternatives of a type, with the definition in place of each reference."""
     if "$ref" in schema:
-        return [definitions.get(schema["$ref"].removeprefix(REFERENCE), {})]
+        return [definitions.get(record_name(schema), {})]
     if "anyOf" in schema:
         return [arm for part in schema["anyOf"] for arm in alternatives(part, definitions)]
     return [schema]
@@ -59,7 +122,7 @@ def type_text(schema: Schema) -> str:
     'list[UUID] | None'
     """
     if "$ref" in schema:
-        return str(schema["$ref"]).removeprefix(REFERENCE)
+        return record_name(schema)
     if "anyOf" in schema:
         return " | ".join(map(type_text, schema["anyOf"]))
     if "enum" in schema:
@@ -69,8 +132,10 @@ def type_text(schema: Schema) -> str:
     if schema.get("type") == "object":
         keys = schema.get("x-keys", {"type": "string"})
         return f"dict[{type_text(keys)}, {type_text(schema.get('additionalProperties', {}))}]"
+    if schema.get("type") == "null":
+        return "None"
     scalar = scalar_in(schema)
-    return "None" if schema.get("type") == "null" else scalar.name if scalar else "Any"
+    return scalar.name if scalar else "Any"
 
 
 def _array_text(schema: Schema) -> str:

@@ -6,8 +6,8 @@ from typing import Any
 
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
-from pytikv.model.description.field_types import NULL, REFERENCE, Schema, union
-from pytikv.model.description.stored_form import object_schema
+from pytikv.model.description.field_types import MEMBERS, NULL, REFERENCE, Schema, union
+from pytikv.model.description.stored_form import checksum, object_schema
 from pytikv.model.description.value import FieldDescription
 from pytikv.model.records.scalars import BY_CLASS
 
@@ -22,7 +22,20 @@ class MessageTypes:
 
     def fields(self, message: Any) -> list[FieldDescription]:
         """Describe the fields of a message's descriptor."""
-        return [FieldDescription(one.name, one.name, self._schema(one), number=one.number) for one in message.fields]
+        return list(map(self._field, message.fields))
+
+    def _field(self, field: Any) -> FieldDescription:
+        code = {}
+        if field.has_default_value:
+            code["default"] = checksum(repr(field.default_value).encode())
+        # Setting a field clears the others of its oneof. An optional field is alone in one.
+        if field.containing_oneof is not None and len(field.containing_oneof.fields) > 1:
+            code["oneof"] = checksum(repr(sorted(one.number for one in field.containing_oneof.fields)).encode())
+        is_required = field.is_required if hasattr(field, "is_required") else field.label == field.LABEL_REQUIRED
+        if is_required:
+            code["required"] = "yes"
+        schema = self._schema(field)
+        return FieldDescription(field.name, field.name, schema, number=field.number, code=code)
 
     def _schema(self, field: Any) -> Schema:
         entry = field.message_type
@@ -38,7 +51,10 @@ class MessageTypes:
             classes = {field.TYPE_BYTES: bytes, field.TYPE_STRING: str, field.TYPE_BOOL: bool}
             classes |= {field.TYPE_DOUBLE: float, field.TYPE_FLOAT: float}
             wire_type = descriptor_pb2.FieldDescriptorProto.Type.Name(field.type).removeprefix("TYPE_").lower()
-            return {**BY_CLASS[classes.get(field.type, int)].schema, "x-protobuf": wire_type}
+            schema: dict[str, Any] = {**BY_CLASS[classes.get(field.type, int)].schema, "x-protobuf": wire_type}
+            if field.enum_type is not None:
+                schema[MEMBERS] = {one.name: one.number for one in field.enum_type.values}
+            return schema
         name = field.message_type.full_name
         if name not in self.definitions:
             self.definitions[name] = {}  # takes the name, since the message may contain itself

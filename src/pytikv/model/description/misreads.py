@@ -7,17 +7,19 @@ what decides about keys and groups (`Declaration.moved`), and the rows may dispr
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import Final, NamedTuple
+from collections.abc import Collection, Iterator
+from typing import Any, Final, NamedTuple
 
-from pytikv.model.description.field_differences import has_upgrade, same_fields
 from pytikv.model.description.field_types import NULL, Schema, scalar_in
+from pytikv.model.description.matching import FieldMatch, Matching, has_upgrade
+from pytikv.model.description.members import moves
 from pytikv.model.description.value import Description
 
-__all__ = ["Misread", "misreads", "other_codec"]
+__all__ = ["Misread", "declared_changes", "misreads", "other_codec", "swapped_names"]
 
 _COPY: Final = "declare it as before, or give the new table another name or prefix and copy the rows"
 _RAISE: Final = "declare it as before. If the stored values do have the declared types, raise the table's version"
+_CONVERT: Final = "declare it as before, or raise the version and convert the field with Upgrade(..., changes=[...])"
 _APPLY: Final = ". If the field has no values, run pytikv table apply"
 
 _WIRE_FORMS: Final = {
@@ -35,10 +37,17 @@ class Misread(NamedTuple):
 
     reason: str
     advice: str
-    field: str = ""
-    """The field that changes between text and bytes, which look alike in JSON. Otherwise empty."""
+    path: tuple[str, ...] = ()
+    """The field whose stored values may disprove it; see `FieldMatch.path`. Empty: only an empty table does."""
+    moved: tuple[Any, ...] | None = None
+    """The values that have another meaning, unless a bare upgrade function converts them. Empty: all values have.
+
+    None: the field changes between text and bytes, which look alike in JSON.
+    """
     is_described_as_bytes: bool = False
     is_codec: bool = False
+    name: str = ""
+    """The field for a step of `plan`."""
 
     def text(self, table: str) -> str:
         """Return the message of the error."""
@@ -50,29 +59,73 @@ def other_codec(stored: str, declared: str) -> Misread:
     return Misread(f"codec: {stored}, now {declared}", _COPY, is_codec=True)
 
 
-def misreads(stored: Description, declared: Description) -> list[Misread]:
-    """Return why a program with the `declared` description would misread rows that have the `stored` one."""
+def misreads(stored: Description, declared: Description, upgrades: Collection[int] = ()) -> list[Misread]:
+    """Return why a program with the `declared` description would misread rows that have the `stored` one.
+
+    `upgrades` has the versions for which any release has had an upgrade.
+    """
     if stored.shards != declared.shards:
         return [Misread(f"shards: {stored.shards or 'none'}, now {declared.shards or 'none'}", _COPY)]
     if stored.codec != declared.codec:
         return [other_codec(stored.codec, declared.codec)]
-    if has_upgrade(stored, declared) != has_upgrade(declared, stored):
-        return []  # an upgrade may convert anything
-    if declared.version > stored.version:
-        return []  # a release in between may have converted the rows, without storing its description
-    return list(_of_fields(stored, declared))
+    matching, found = Matching(stored, declared), []
+
+    # A release in between may have converted the rows, without storing its description.
+    if not any(stored.version <= old < declared.version and old not in declared.upgrades for old in upgrades):
+        found += _of_members(matching)
+    is_converted = has_upgrade(stored, declared) != has_upgrade(declared, stored)
+    if not is_converted and declared.version <= stored.version:
+        found += _of_types(matching)
+    return found
 
 
-def _of_fields(stored: Description, declared: Description) -> Iterator[Misread]:
-    for old, new in same_fields(stored, declared):
-        if new.number and old.name != new.name and old.name in declared.fields and new.name in stored.fields:
-            yield Misread(f"number {new.number}: the field {old.name}, now {new.name}", _RAISE)
-        before, after = _stored_form(stored, old.schema), _stored_form(declared, new.schema)
-        if before and after and before != after:
-            reason = f"type of {new.name}: {before}, now {after}"
-            yield (
-                Misread(reason, _RAISE) if new.number else Misread(reason, _RAISE + _APPLY, new.name, before == "bytes")
-            )
+def declared_changes(stored: Description, declared: Description) -> tuple[frozenset[str], bool]:
+    """Return the fields that upgrades declare to change in the stored rows, and whether one declares nothing."""
+    versions = [str(version) for version in declared.upgrades if version >= stored.version]
+    fields = {field.stored_name: name for name, field in declared.fields.items()} | dict(declared.renamed)
+    names = frozenset(fields.get(name, name) for version in versions for name in declared.changes.get(version, ()))
+    return names, any(version not in declared.changes for version in versions)
+
+
+def swapped_names(field: FieldMatch) -> str:
+    """Describe a field that has the stored name or number of another one, or return an empty text."""
+    old, new, record = field.old, field.new, field.record
+    has_old = any(one.name == old.name for one in record.new_fields)
+    had_new = any(one.name == new.name for one in record.old_fields)
+    if old.name == new.name or not has_old or not had_new:
+        return ""
+    place = f"number {new.number}" if new.number else f"stored name {new.stored_name!r}"
+    return f"{place}: the field {record.name_of(old)}, now {field.name}"
+
+
+def _of_members(matching: Matching) -> Iterator[Misread]:
+    converted, has_bare_function = declared_changes(matching.stored, matching.declared)
+    for field in matching.fields:
+        moved = [move for pair in field.arms for move in moves(*pair)]
+        if not moved or field.path[0] in converted:
+            continue
+        reason = f"{field.name}: {moved[0].text}"
+        if not has_bare_function:
+            yield Misread(reason, _CONVERT, name=field.name)
+        elif all("enum" in new for old, new in field.arms if moves(old, new)):
+            yield Misread(reason, _CONVERT, field.path, tuple(move.value for move in moved), name=field.name)
+        else:
+            yield Misread(reason, _CONVERT, field.path, (), name=field.name)
+
+
+def _of_types(matching: Matching) -> Iterator[Misread]:
+    for field in matching.fields:
+        if swap := swapped_names(field):
+            yield Misread(swap, _RAISE, name=field.name)
+        before = _stored_form(matching.stored, field.old.schema)
+        after = _stored_form(matching.declared, field.new.schema)
+        if not before or not after or before == after:
+            continue
+        reason = f"type of {field.name}: {before}, now {after}"
+        if field.new.number:
+            yield Misread(reason, _RAISE, name=field.name)
+        else:
+            yield Misread(reason, _RAISE + _APPLY, field.path, is_described_as_bytes=before == "bytes", name=field.name)
 
 
 def _stored_form(description: Description, schema: Schema) -> str:

@@ -18,20 +18,28 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.storage.table_schema import Part
 from pytikv.model.storage.tuples import encode as encode_tuple
 
-__all__ = ["Stored", "decode", "description_key", "digest_of", "encode", "fields_in", "object_schema"]
+__all__ = ["Stored", "checksum", "decode", "description_key", "digest_of", "encode", "fields_in", "object_schema"]
 
 FORMAT: Final = 1
 
 _DESCRIPTION: Final = 5
-_OF_FIELD: Final = ("default", "x-name", "x-number")
+_OF_FIELD: Final = ("default", "x-name", "x-number", "x-absent", "x-field-code")
+_OF_RECORD: Final = ("type", "properties", "required", "additionalProperties", "$defs")
 
 
 class Stored(NamedTuple):
-    """A stored description, with its digest and the digests of those that it replaced, the latest last."""
+    """A stored description, with its digest and the digests of those that it replaced, the latest last.
+
+    Programs with an earlier version of pytikv would store one of those again if it were not listed.
+    """
 
     description: Description
     digest: str
     earlier: tuple[str, ...] = ()
+
+    def is_of(self, declared: Description) -> bool:
+        """Tell whether this is the description of a declaration, so that storing that would change nothing."""
+        return self.description.has_meanings and self.digest == digest_of(declared)
 
 
 def description_key(name: str, prefix: bytes, keys: str) -> bytes:
@@ -42,7 +50,11 @@ def description_key(name: str, prefix: bytes, keys: str) -> bytes:
 
 def digest_of(description: Description) -> str:
     """Return 16 hex digits that identify a description."""
-    data = _json(_members(description))
+    return checksum(_json(_members(description)))
+
+
+def checksum(data: bytes) -> str:
+    """Return 16 hex digits that identify some bytes."""
     # Two checksums are enough against chance, and a hash of hashlib would load OpenSSL during a program's first write.
     return f"{zlib.crc32(data):08x}{zlib.crc32(data[::-1]):08x}"
 
@@ -59,6 +71,7 @@ def object_schema(fields: Iterable[FieldDescription]) -> dict[str, Any]:
             member["x-name"] = field.name
         if field.number:
             member["x-number"] = field.number
+        member |= _given({"x-absent": field.may_be_absent, "x-field-code": dict(field.code)})
         if field.is_required:
             required.append(field.stored_name)
     return {"type": "object", "properties": members, "required": required}
@@ -75,6 +88,8 @@ def fields_in(record: Schema) -> list[FieldDescription]:
             name in required,
             (member["default"],) if "default" in member else (),
             member.get("x-number", 0),
+            bool(member.get("x-absent")),
+            member.get("x-field-code", {}),
         )
         for name, member in record["properties"].items()
     ]
@@ -82,7 +97,9 @@ def fields_in(record: Schema) -> list[FieldDescription]:
 
 def encode(description: Description, earlier: Sequence[str] = ()) -> bytes:
     """Return the value to store. `earlier` has the digests of the descriptions that it replaces."""
-    return _json(_members(description) | _given({"digest": digest_of(description), "earlier": earlier}))
+    # The digest leaves `meanings` out, so that all versions of pytikv have the same one for a plain class.
+    others = {"meanings": description.has_meanings, "digest": digest_of(description), "earlier": earlier}
+    return _json(_members(description) | _given(others))
 
 
 def _json(members: dict[str, Any]) -> bytes:
@@ -100,7 +117,7 @@ def _members(one: Description) -> dict[str, Any]:
         "compress": one.compress,
         "version": one.version,
         "upgrades": one.upgrades,
-        "fields": fields | _given({"$defs": dict(one.definitions)}),
+        "fields": fields | dict(one.class_words) | _given({"$defs": dict(one.definitions)}),
         "properties": dict(one.properties),
         "indexes": {name: _index_form(index) for name, index in sorted(one.indexes.items())},
         "groups": dict(one.groups),
@@ -110,6 +127,8 @@ def _members(one: Description) -> dict[str, Any]:
         "ids": one.ids,
         "message": one.message,
         "descriptor": base64.b64encode(one.descriptor).decode(),
+        "changes": dict(one.changes),
+        "code": dict(sorted(one.code.items())),
     }
     return _given(held)
 
@@ -148,6 +167,10 @@ def _description(held: Any, name: str, prefix: bytes, keys: str) -> Description:
         ids=held.get("ids"),
         message=held.get("message", ""),
         descriptor=base64.b64decode(held.get("descriptor", "")),
+        class_words={word: one for word, one in held["fields"].items() if word not in _OF_RECORD},
+        changes={version: tuple(fields) for version, fields in held.get("changes", {}).items()},
+        code=dict(held.get("code", {})),
+        has_meanings=bool(held.get("meanings")),
     )
 
 

@@ -1,7 +1,7 @@
 """The description of a table as an immutable value. No I/O.
 
 It comes from a declaration (`declared`) or from the store (`stored_form`). Types are JSON Schemas (`field_types`).
-Functions cannot be described, so it says only that an index has a condition, or that a version has an upgrade.
+Functions cannot be described, so it has their `fingerprints`.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from pytikv.model.description.field_types import Schema, alternatives, type_text
+from pytikv.model.records.renames import stored_renames
 from pytikv.model.storage.table_schema import Part
 
 __all__ = ["Description", "FieldDescription", "IndexDescription"]
@@ -28,6 +29,15 @@ class FieldDescription(NamedTuple):
     """The default as the codec JSON stores it. Empty if there is none, or if a function computes it."""
     number: int = 0
     """The number of a protobuf field."""
+    may_be_absent: bool = False
+    """Whether this release writes rows without the field, as for a key of a typed dict that is not required."""
+    code: Mapping[str, str] = {}
+    """The fingerprints of its validators, and of a "default" or "factory" that is not described."""
+
+    @property
+    def identity(self) -> str:
+        """What finds the field in a stored value: its stored name, or its protobuf number as in `#3`."""
+        return f"#{self.number}" if self.number else self.stored_name
 
 
 class IndexDescription(NamedTuple):
@@ -73,6 +83,19 @@ class Description:
     """The full name of a protobuf message."""
     descriptor: bytes = b""
     """A `FileDescriptorSet` with that message and all that it uses."""
+    class_words: Schema = dataclasses.field(default_factory=dict)
+    """The further members of the schema of a row: the fingerprints of the class, and the tag of a struct."""
+    changes: Mapping[str, tuple[str, ...]] = dataclasses.field(default_factory=dict)
+    """The fields that each `Upgrade` may change, by its version as a text."""
+    code: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    """The fingerprints of the upgrades ("upgrade 1"), and of the conditions and properties of indexes ("index age")."""
+    has_meanings: bool = True
+    """False if an earlier version of pytikv stored it, without names of members, constraints and fingerprints."""
+
+    @property
+    def renames(self) -> dict[str, str]:
+        """Like `renamed`, with the stored names of the fields."""
+        return stored_renames(self.renamed, {name: field.stored_name for name, field in self.fields.items()})
 
     def alternatives(self, schema: Schema) -> list[Schema]:
         """Return the alternatives of one of the table's types. None of them is a union or a reference."""

@@ -322,8 +322,18 @@ class TextRows(Generic[R]):
         found: dict[str, Any] = json.loads(self.to_json(record) if self._model is None else self._by_field(record))
         return found
 
-    def to_cells(self, record: R) -> list[str | None]:
-        """Return the CSV cells of a record, in the order of `header`."""
+    def refuse_extras(self, record: R) -> None:
+        """Raise RowError if a reflected row has a member for which the `header` has no place."""
+        if not self.records.has_extras and (names := list(self.records.extras(record))):
+            raise self.records.error(
+                f"has a stored field {names[0]!r} that its description lacks, so it has no column: run pytikv table "
+                "apply with the newest classes, or use the format jsonl"
+            )
+
+    def to_cells(self, record: R, *, is_whole: bool = True) -> list[str | None]:
+        """Return the CSV cells of a record, in the order of `header`. `is_whole`: none of its members may be lost."""
+        if is_whole:
+            self.refuse_extras(record)
         held = self.to_builtins(record)
         cells = [
             _json(held[name]) if name in self.ambiguous and name in held else _cell(held.get(name))

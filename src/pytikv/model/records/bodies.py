@@ -13,6 +13,7 @@ from google.protobuf.message import DecodeError, EncodeError, Message
 from pytikv.model.errors import SchemaError, explained
 from pytikv.model.records.classes import Field, Records
 from pytikv.model.records.hints import is_pydantic_dataclass, member_hints
+from pytikv.model.records.renames import resolved, stored_renames, with_old_names
 
 __all__ = ["REFUSALS", "Body", "body_of"]
 
@@ -245,8 +246,7 @@ class _MapBody(Body[R]):
         return self._join(self._with_old_names(self._raw(body), renamed))
 
     def _with_old_names(self, members: dict[str, Any], renamed: Mapping[str, str]) -> dict[str, Any]:
-        wires = {old: self._wire_names.get(new, new) for old, new in renamed.items()}
-        return members | {old: members[wire] for old, wire in wires.items() if wire in members}
+        return with_old_names(members, stored_renames(renamed, self._wire_names))
 
     def updated(
         self, stored: Sequence[bytes | None], before: list[bytes], after: list[bytes], renamed: Mapping[str, str]
@@ -279,13 +279,9 @@ class _MapBody(Body[R]):
     def _merge(self, bodies: list[bytes], renamed: Mapping[str, str]) -> dict[str, Any]:
         """Return the undecoded fields of all bodies by their current stored names."""
         merged: dict[str, Any] = {}
+        renames = stored_renames(renamed, self._wire_names)
         for body in bodies:
-            members = self._raw(body)
-            # Programs that know a new name write all names. So if the values differ, the oldest name has the newest.
-            for old in reversed(list(renamed)):
-                if old in members:
-                    members[self._wire_names.get(renamed[old], renamed[old])] = members.pop(old)
-            merged.update(members)
+            merged.update(resolved(self._raw(body), renames))
         return merged
 
     def decode_fields(self, bodies: list[bytes], renamed: Mapping[str, str], names: Iterable[str]) -> dict[str, Any]:

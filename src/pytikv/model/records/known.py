@@ -21,7 +21,7 @@ from pytikv.model.records.hints import class_of, is_pydantic_dataclass, is_recor
 from pytikv.model.records.pydantic_schemas import nodes_of
 from pytikv.model.records.scalars import BY_CLASS
 
-__all__ = ["has_plain_defaults", "runs_code"]
+__all__ = ["has_plain_defaults", "is_read_method", "is_read_setting", "runs_code"]
 
 
 def _names(text: str) -> frozenset[str]:
@@ -187,15 +187,23 @@ def _is_known_record(cls: Any) -> bool:
 
 
 def _has_known_methods(cls: type) -> bool:
-    allowed = _METHODS
-    parameters = vars(cls).get("__dataclass_params__")
-    if parameters is not None and parameters.frozen:
-        allowed |= {"__setattr__"}
-    for name, member in vars(cls).items():
-        if name.startswith("__") and name.endswith("__") and name not in allowed and inspect.isroutine(member):
-            return False
+    return not any(is_read_method(cls, name) for name in vars(cls))
+
+
+def is_read_method(cls: type, name: str) -> bool:
+    """Tell whether a member that a class defines itself is a special method that a read may call."""
     # msgspec calls a `__post_init__` of any kind.
-    return "__post_init__" not in vars(cls)
+    if name == "__post_init__":
+        return True
+    parameters = vars(cls).get("__dataclass_params__")
+    if name in _METHODS or (name == "__setattr__" and parameters is not None and parameters.frozen):
+        return False
+    return name.startswith("__") and name.endswith("__") and inspect.isroutine(vars(cls)[name])
+
+
+def is_read_setting(name: str) -> bool:
+    """Tell whether a setting of a pydantic model may change how its values are read."""
+    return name not in _CONFIG
 
 
 def _is_descriptor(cls: type, name: str) -> bool:

@@ -2,7 +2,8 @@
 
 A program of another release may have stored members that this class does not have, at any depth. So an update compares
 three encodings: the *stored* one, the record *before* the change as this class encodes it, and the record *after* it.
-Whatever is the same before and after keeps its stored bytes.
+Whatever is the same before and after keeps its stored bytes. At any depth, a record also gets the fields that it lacks,
+so that a computed default has one value from then on.
 
 Members of maps are matched by name. An element of a list is recognized if it is unchanged, or if it is a record and no
 other element has the same first field, such as an `id`. Its position says nothing: the element there may be a new one.
@@ -49,16 +50,32 @@ class Merger:
         }
 
     def _value(self, stored: msgspec.Raw, before: msgspec.Raw, after: msgspec.Raw) -> msgspec.Raw:
-        if before == after:
-            return stored
         if before == stored:
             return after
+        if before == after:
+            return self._filled(stored, before)
         parts = [self._parts(raw) for raw in (stored, before, after)]
         if all(type(part) is dict for part in parts):
             return msgspec.Raw(self._encode(self._map(*parts)))
         if all(type(part) is list for part in parts):
             return msgspec.Raw(self._encode(self._list(*parts)))
         return after
+
+    def _filled(self, stored: msgspec.Raw, read: msgspec.Raw) -> msgspec.Raw:
+        """Return a stored value in which each record has the fields that it was `read` with."""
+        if stored == read:
+            return stored
+        held, seen = self._parts(stored), self._parts(read)
+        filled: Any = held
+        if type(held) is dict and type(seen) is dict:
+            filled = {name: self._filled(raw, seen[name]) if name in seen else raw for name, raw in held.items()}
+            # The keys of a plain map are no fields.
+            if any(seen.keys() <= shape for shape in self._shapes):
+                filled = seen | filled
+        elif type(held) is list and type(seen) is list and len(held) == len(seen):
+            pairs = zip(held, seen, strict=True)
+            filled = [self._filled(one, other) if self._agree(one, other) else one for one, other in pairs]
+        return stored if filled == held else msgspec.Raw(self._encode(filled))
 
     def _parts(self, raw: msgspec.Raw) -> Any:
         """Return the undecoded parts of a map or list, and None for other values."""
@@ -87,7 +104,7 @@ class Merger:
         known: dict[bytes, deque[msgspec.Raw]] = defaultdict(deque)
         for held, seen in zip(stored, before, strict=False):
             if self._agree(held, seen):  # the elements of a set may be in another order
-                known[bytes(seen)].append(held)
+                known[bytes(seen)].append(self._filled(held, seen))
         merged = [same.popleft() if (same := known.get(bytes(raw))) else raw for raw in after]
         held_at, seen_at, new_at = map(self._positions, (stored, before, after))
         for identity in held_at.keys() & seen_at.keys() & new_at.keys():

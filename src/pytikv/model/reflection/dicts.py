@@ -14,6 +14,7 @@ from pytikv.model.records.bodies import REFUSALS, Body
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.fields import ClassView, Field, classes_of
+from pytikv.model.records.renames import resolved
 from pytikv.model.reflection.typed_values import TypedValues, hint_of
 
 __all__ = ["BODY", "VERSION", "DictBody", "DictRecords", "Row", "dict_codec"]
@@ -23,7 +24,7 @@ Row = dict[str, Any]
 VERSION: Final = "@version"
 """The member with the version of a row that is shown as it is stored."""
 BODY: Final = "@protobuf"
-"""The member with the bytes of a message whose descriptor is unknown."""
+"""The member with the bytes of a message whose descriptor is unknown, or lacks some of its fields."""
 
 
 class DictRecords(Records[Row]):
@@ -75,7 +76,7 @@ class DictBody(Body[Row]):
         self._message: Any = description.descriptor and message_class(description.message, description.descriptor)
         values, fields = TypedValues(description.definitions), list(description.fields.values())
         self._filled, self._unfilled = (values.members(fields, fills=fills) for fills in (True, False))
-        self._renamed = {old: records.wire_names.get(new, new) for old, new in description.renamed.items()}
+        self._renamed = description.renames
 
     def encode(self, record: Any, names: Iterable[str] | None, is_group: bool) -> bytes:
         """Return nothing. Queries compute entries to compare their keys, and do not look at the covered fields."""
@@ -100,18 +101,22 @@ class DictBody(Body[Row]):
 
     def _members(self, bodies: list[bytes]) -> Row:
         if self._codec == "protobuf":
-            whole = b"".join(bodies)
-            return _of_message(self._message.FromString(whole)) if self._message else {BODY: whole}
+            return self._of_bytes(b"".join(bodies))
         library: Any = msgspec.json if self._codec == "json" else msgspec.msgpack
         merged: Row = {}
         for body in bodies:
-            members = library.decode(body, type=Row)
-            # As for a class, the oldest name has the newest value.
-            for old in reversed(self._renamed):
-                if old in members:
-                    members[self._renamed[old]] = members.pop(old)
-            merged |= members
+            merged |= resolved(library.decode(body, type=Row), self._renamed)
         return merged
+
+    def _of_bytes(self, whole: bytes) -> Row:
+        if not self._message:
+            return {BODY: whole}
+        message = self._message.FromString(whole)
+        size = message.ByteSize()
+        message.DiscardUnknownFields()
+        if message.ByteSize() < size:
+            return _of_message(message) | {BODY: whole}
+        return _of_message(message)
 
 
 def _of_message(message: Any) -> Row:

@@ -14,6 +14,7 @@ from pytikv.errors import WrongType
 from pytikv.model.catalog.descriptions import read_description
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.description.field_types import NULL, Schema, union
+from pytikv.model.description.matching import TOP
 from pytikv.model.description.value import Description, FieldDescription
 from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.records.framing import codec_of
@@ -27,6 +28,7 @@ from pytikv.model.storage.tuples import Desc, decode, encode, prefix_range
 __all__ = ["find"]
 
 _SAMPLE: Final = 256
+_ENDS: Final = 16
 _ADVICE: Final = "A write by its program, or pytikv table apply, stores the description"
 
 
@@ -50,16 +52,37 @@ async def _at(snapshot: AsyncSnapshot, place: Place) -> Reflection | None:
     value = await snapshot.get(place.catalog_key)
     catalog = CatalogRow.decode(value if is_catalog(value) else None)
     description = await read_description(snapshot, place.name, place.prefix, place.keys)
+    head = place.head if place.is_text else place.head + encode((0,))
     if description is not None and _is_current(description, catalog):
-        return Reflection(description, catalog)
+        has_others = _remembers_others(description, catalog) or await _shows_others(snapshot, head, description)
+        return Reflection(description, catalog, has_others=has_others)
     if place.is_text and not is_catalog(value):
         return None
-    head = place.head if place.is_text else place.head + encode((0,))
     pairs = [(key[len(head) :], row) async for key, row in snapshot.scan(*prefix_range(head), limit=_SAMPLE)]
     if not pairs and not is_catalog(value):
         return None
     groups = {} if place.is_text else await _groups(snapshot, place)
     return _guessed(place, catalog, pairs, groups)
+
+
+def _remembers_others(description: Description, catalog: CatalogRow) -> bool:
+    """Tell whether a release has written fields that the description lacks."""
+    memory = catalog.memory
+    known = {*(field.identity for field in description.fields.values()), *description.renamed}
+    # Nested members stay within their field, except in protobuf.
+    if description.codec == "protobuf" and {*memory.retired, *memory.undescribed} - {TOP}:
+        return True
+    return not known.issuperset([*memory.retired.get(TOP, ()), *memory.undescribed.get(TOP, ())])
+
+
+async def _shows_others(snapshot: AsyncSnapshot, head: bytes, description: Description) -> bool:
+    """Like `_remembers_others`, by the first and the last rows. Earlier versions of pytikv leave no other trace."""
+    for reverse in (False, True):
+        pairs = snapshot.scan(*prefix_range(head), limit=_ENDS, reverse=reverse)
+        rows = _decoded(description, [value async for _, value in pairs])
+        if any(row.keys() - description.fields.keys() for row in rows):
+            return True
+    return False
 
 
 def _is_current(description: Description, catalog: CatalogRow) -> bool:

@@ -35,6 +35,8 @@ class Reflection(NamedTuple):
     missing: str = ""
     seen: Mapping[str, Sequence[str]] = {}
     """Without a description: the names of the classes that the values of each field have in the first rows."""
+    has_others: bool = False
+    """Whether rows are known to have members that the description lacks."""
 
 
 def key_shape(rows: Form) -> tuple[list[bool], int]:
@@ -44,10 +46,10 @@ def key_shape(rows: Form) -> tuple[list[bool], int]:
 
 def reflected_rows(reflection: Reflection) -> Rows[Row]:
     """Return the rows of a table."""
-    description, catalog, missing, seen = reflection
-    waits_below = max(description.upgrades, default=-1) + 1
+    description, catalog, missing, seen, has_others = reflection
+    waits_below = max(catalog.memory.upgrades.union(description.upgrades), default=-1) + 1
     may_wait = waits_below > catalog.oldest_version(max(catalog.since.values(), default=0))
-    records = DictRecords(description, has_extras=description.has_extras or may_wait or bool(missing))
+    records = DictRecords(description, has_extras=description.has_extras or may_wait or has_others or bool(missing))
     records.plain_cells = frozenset(name for name, classes in seen.items() if _is_of_one_kind(classes))
     body = DictBody(description, records)
     codec, schema = dict_codec(description, records, body), _schema(reflection, records)
@@ -66,16 +68,28 @@ def _is_of_one_kind(classes: Sequence[str]) -> bool:
 
 
 def _schema(reflection: Reflection, records: DictRecords) -> TableSchema:
-    one, catalog, missing, _ = reflection
+    one, catalog, missing = reflection.description, reflection.catalog, reflection.missing
     # A later release may have added groups, which its first write has noted in the catalog row.
     groups = dict.fromkeys(catalog.rows.get("groups", ()), ()) | dict(one.groups)
     main = tuple(name for name in one.fields if one.group_of(name) is None)
-    schema = TableSchema(one.name, one.key, {}, groups, main, one.shards, one.keys == "text", one.prefix, one.expires)
+    expires = _expiry(one, catalog)
+    schema = TableSchema(one.name, one.key, {}, groups, main, one.shards, one.keys == "text", one.prefix, expires)
     if schema.is_text and missing:
         return schema  # the text of an entry depends on the type of its field
     # The forms tell what the entries are, whichever release has built them.
     found = [_index(name, form, schema, records, one.renamed) for name, form in catalog.forms.items()]
     return dataclasses.replace(schema, indexes={index.name: index for index in found if index is not None})
+
+
+def _expiry(description: Description, catalog: CatalogRow) -> str | None:
+    """Return the field by which rows are hidden, unless some release has stopped expiring rows by it."""
+    if description.expires is None or catalog.memory.ignores_expiry:
+        return None
+    over_field = [index.name for index in description.indexes.values() if index.parts[0].field == description.expires]
+    # Only a program without the expiry can have dropped its index. A copy with text keys has no indexes.
+    if catalog.rows and not any(name in catalog.indexes or name in catalog.foreign for name in over_field):
+        return None
+    return description.expires
 
 
 def _index(
@@ -165,6 +179,9 @@ class _Catalog(Catalog):
     async def _refuse_misfit(self, backend: TxnBackend, view: View) -> None:
         if not await self._fits(backend, view):
             raise SchemaError(f"table {self._schema.name!r} has another key or other groups by now: reflect it again")
+
+    async def learn_upgrades(self, backend: TxnBackend, row: CatalogRow) -> None:
+        """Do nothing. A row that waits for an upgrade is shown as it is stored."""
 
     async def doubt(self, txn: Reader, index: str) -> None:
         """Do nothing. The class may compute an entry from other values than those that are stored."""

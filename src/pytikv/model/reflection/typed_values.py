@@ -76,7 +76,13 @@ class TypedValues:
             return functools.partial(msgspec.convert, type=type(arm["enum"][0]), strict=False)
         if arm.get("type") not in ("array", "object"):
             return _refuse
-        make = self._array if arm["type"] == "array" else self._record if "properties" in arm else self._map
+        if arm["type"] == "array":
+            make = self._array
+        elif "properties" in arm:
+            make = self._record
+        else:
+            # JSON Schema calls a dict an object too, but names no properties for it.
+            make = self._map
         # The converter is made at its first use, since a record may contain itself.
         made = functools.cache(functools.partial(make, arm))
         return lambda value: made()(value)
@@ -149,7 +155,8 @@ def hint_of(schema: Schema) -> Any:
 def _hint(schema: Schema) -> Any:
     generic: Any
     if "anyOf" in schema:
-        return functools.reduce(operator.or_, map(_hint, schema["anyOf"]))
+        hints = list(map(_hint, schema["anyOf"]))
+        return Any if Any in hints else functools.reduce(operator.or_, hints)
     if "enum" in schema:
         generic = Literal
         classes = list(dict.fromkeys(map(type, schema["enum"])))

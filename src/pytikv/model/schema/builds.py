@@ -181,6 +181,8 @@ class Build:
             return rows, False
         upgraded = {row.row_key for row in rows if stored.changed_by_upgrade(row, [self._name])}
         due = [row.encoded_key for row in rows if row.row_key in upgraded or self._is_unstable(row)]
+        if due:
+            await self._catalog.duty(txn, is_upkeep=True)
         written = {
             row.row_key: [row.puts[place] for place in stored.places(row.encoded_key)]
             for row in (await self._rows.update_rows(txn, due, {}) if due else ())

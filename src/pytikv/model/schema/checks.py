@@ -170,6 +170,8 @@ class Check:
         rows, report = self._rows, self._report
         indexes = rows.schema.indexes
         catalog = (await rows.catalog.load(backend_of(db))).row if indexes else None
+        if catalog is None:
+            await rows.catalog.learn_upgrades(backend_of(db), await db.run(rows.catalog.read))
         names = [name for name in indexes if catalog and rows.catalog.declaration.state(catalog, name) == READY]
         report.skipped = [name for name in indexes if name not in names]
         self._position, self._doubts_all = after or b"", bool(after)

@@ -3,8 +3,9 @@
 All of these walk over the table in batches (`walk`) and can be interrupted and continued.
 
 * **build** is in `builds`.
-* **migrate** rewrites each row that was written with an older schema version. A continued migration ends with the rows
-  before its position, because an older release may have written some of them since.
+* **migrate** rewrites each row that was written with an older schema version, and builds the marks which say that none
+  is left. A continued migration ends with the rows before its position, because an older release may have written some
+  of them since.
 * **truncate** deletes all rows with their entries.
 * **drop** deletes the entries of an index that is no longer declared.
 
@@ -14,16 +15,16 @@ Each step of a drop also locks the catalog row, so it conflicts with any change 
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Final, Generic, TypeVar
 
 from pytikv.client.arguments import check_count
-from pytikv.client.txn.access import backend_of
+from pytikv.client.txn.access import backend_of, write_all
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument
-from pytikv.model.catalog.row import BUILDING, CatalogRow, version_mark
+from pytikv.model.catalog.row import BUILDING, CatalogRow, marked_version
 from pytikv.model.catalog.transitions import Transitions
 from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.rows.by_key import Rows
@@ -96,7 +97,7 @@ class Maintenance(Generic[R]):
     ) -> Progress:
         """Rewrite all rows of older schema versions, converted by `convert` if given.
 
-        With `keeps_unknown`, which excludes `convert`, stored fields that the class lacks are not deleted.
+        With `keeps_unknown`, which excludes `convert`, stored fields and groups that the class lacks are not deleted.
         """
         version, upgrades_to = self._declaration.version, self._declaration.upgrades_to
         if convert is not None and upgrades_to == version != 0:
@@ -111,9 +112,11 @@ class Maintenance(Generic[R]):
                 f"table {self._rows.schema.name!r} has text keys, so its rows store no version, and several jobs would "
                 "convert some of them twice after an interruption: use convert with jobs=1"
             )
-        transitions, mark = Transitions(self._declaration, backend_of(db)), version_mark(upgrades_to)
+        transitions, marks = Transitions(self._declaration, backend_of(db)), self._declaration.marks
         await self._catalog.load(backend_of(db))
-        began = await transitions.begin([mark]) if upgrades_to else {}
+        began = await transitions.begin(marks) if marks else {}
+        # An older release that writes takes the highest mark out of use in any case.
+        mark = max(began, key=marked_version, default="")
         work = f"build {mark}" if began else f"migrate {version}"
 
         async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
@@ -169,6 +172,9 @@ class Maintenance(Generic[R]):
     ) -> set[str]:
         """Write rows again with the present version. Return the indexes whose entries an upgrade changed."""
         changed: set[str] = set()
+        if not old:
+            return changed
+        duty = await self._catalog.duty(txn, is_upkeep=True)
         records = []
         for row in await self._stored.whole(functools.partial(read_to_write, txn), old):
             record = self._stored.record_of(row)
@@ -185,7 +191,13 @@ class Maintenance(Generic[R]):
             await self._rows.update_rows(txn, [row.encoded_key for row in old], {}, self._declaration.version)
         else:
             await self._rows.replace(txn, records, are_changed=convert is not None)
+            await self._delete_groups(txn, old, duty.other_groups)
         return changed
+
+    async def _delete_groups(self, txn: AsyncTransaction, rows: Sequence[StoredRow], groups: Collection[str]) -> None:
+        keys = [self._layout.group_key(row.encoded_key, group) for row in rows for group in groups]
+        if keys:
+            await write_all(txn, dict.fromkeys(await read_to_write(txn, keys)))
 
     async def _forget_work(self, txn: AsyncTransaction, work: str) -> None:
         row = await self._catalog.read(txn)

@@ -4,6 +4,8 @@
 
 The function of version n is applied to each row that was stored with version n or an earlier one, in the order of the
 versions. It works on the stored fields and not on a record, so an old row need not fit today's class.
+
+A renamed field is there under all its names, with the value that a reader gets. The function may change any of them.
 """
 
 from __future__ import annotations
@@ -17,6 +19,7 @@ from pytikv.model.errors import RowError, SchemaError, explained, shown
 from pytikv.model.records.bodies import REFUSALS
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
+from pytikv.model.records.renames import names_for, resolved, stored_renames, with_old_names
 from pytikv.model.storage.table_schema import IndexSchema, TableSchema
 
 __all__ = ["Upgrade", "UpgradeFunction", "Upgrades", "plain_fields"]
@@ -64,8 +67,21 @@ class Upgrades:
         self._key_fields = schema.key_fields
         self._records = records
         self._codec = codec
-        self.version = max(functions) + 1
+        self._renames = stored_renames(codec.renamed, records.wire_names)
+        self.lost = -1
+        """The highest version whose function is gone."""
+        self.version = max(functions, default=-1) + 1
         """The version of an upgraded row. Later versions need no function."""
+
+    def has(self, version: int) -> bool:
+        """Tell whether a version has a function."""
+        return version in dict(self._functions)
+
+    def refusing(self, lost: int) -> Upgrades:
+        """Return upgrades that refuse the rows up to a version, whose function an earlier release had."""
+        changed = copy.copy(self)
+        changed.lost = lost
+        return changed
 
     def _field(self, stored_name: str) -> str:
         return self._codec.renamed.get(stored_name) or self._codec.body.present_name(stored_name)
@@ -83,47 +99,81 @@ class Upgrades:
     def is_due(self, value: bytes) -> bool:
         """Tell whether a stored value needs an upgrade."""
         try:
-            return self._codec.version_of(value) < self.version
+            version = self._codec.version_of(value)
         except RowError:
             return False  # decoding the value reports the damage
+        return version < self.version or version <= self.lost
 
     def applied(self, values: Sequence[bytes]) -> bytes:
         """Return an upgraded row as a single value, from all its values, the main one first. Raises RowError."""
         from pytikv.model.records.plain import to_plain
 
         codec, is_message = self._codec, self._records.kind == "protobuf"
+        stored = codec.version_of(values[0])
+        if stored <= self.lost:
+            raise self._records.error(
+                f"has a stored row of version {stored}, which needs upgrade[{self.lost}] of an earlier release: "
+                "declare that function again, and run pytikv table apply"
+            )
         row: Any = codec.decode(values) if is_message else plain_fields(codec, self._records, values)
-        stored, kind, key = codec.version_of(values[0]), type(row), self._key(row)
         for version, function in self._functions:
-            if version < stored:
-                continue
-            before = copy.deepcopy(row) if isinstance(function, Upgrade) else None
-            try:
-                row = function(row)
-            except Exception as error:
-                pass_interrupt()
-                text = f"has a stored row for which upgrade[{version}], given a {kind.__name__}, raised"
-                raise self._records.error(f"{text} {type(error).__name__}: {explained(error)}") from error
-            if not isinstance(row, kind):
-                raise self._records.error(f"needs a {kind.__name__} from upgrade[{version}], not {shown(row)}")
-            if self._key(row) != key:
-                raise self._records.error(f"has a stored row whose key upgrade[{version}] changed")
-            if isinstance(function, Upgrade) and (name := self._undeclared_change(function, before, row)):
-                text = f"has a stored row in which upgrade[{version}] changed {name!r}: add the field to its changes"
-                raise self._records.error(text)
-        if codec.renamed:
-            self._drop_old_names(row, plain_fields(codec, self._records, values))
+            if version >= stored and self._renames:
+                row = self._called_with_all_names(version, function, row)
+            elif version >= stored:
+                row = self._called(version, function, row)
         try:
             body = row.SerializeToString() if is_message else _library(codec).encode(row, enc_hook=to_plain)
         except REFUSALS as error:
             raise self._records.error(f"cannot store the result of an upgrade: {explained(error)}") from error
         return codec.closed(body, self.version)
 
+    def _called(self, version: int, function: UpgradeFunction, row: Any) -> Any:
+        """Return the checked result of one function."""
+        kind, key = type(row), self._key(row)
+        before = copy.deepcopy(row) if isinstance(function, Upgrade) else None
+        try:
+            row = function(row)
+        except Exception as error:
+            pass_interrupt()
+            text = f"has a stored row for which upgrade[{version}], given a {kind.__name__}, raised"
+            raise self._records.error(f"{text} {type(error).__name__}: {explained(error)}") from error
+        if not isinstance(row, kind):
+            raise self._records.error(f"needs a {kind.__name__} from upgrade[{version}], not {shown(row)}")
+        if self._key(row) != key:
+            raise self._records.error(f"has a stored row whose key upgrade[{version}] changed")
+        if isinstance(function, Upgrade) and (name := self._undeclared_change(function, before, row)):
+            text = f"has a stored row in which upgrade[{version}] changed {name!r}: add the field to its changes"
+            raise self._records.error(text)
+        return row
+
+    def _called_with_all_names(self, version: int, function: UpgradeFunction, stored: dict[str, Any]) -> Any:
+        """Like `_called`. In the result, each renamed field has the value of the name that the function has changed.
+
+        The field is removed if all its names are.
+        """
+        before = resolved(dict(stored), self._renames)
+        # Each name gets a copy, since the function may change a list in place.
+        given = {name: copy.deepcopy(value) for name, value in with_old_names(before, self._renames).items()}
+        row = self._called(version, function, given)
+        for field in dict.fromkeys(self._renames.values()):
+            names = names_for(field, self._renames)
+            held = {name: row.pop(name) for name in names if name in row}
+            changed = [value for value in held.values() if field not in before or repr(value) != repr(before[field])]
+            if changed:
+                row[field] = changed[-1]
+            elif held:
+                row[field] = before[field]
+        return with_old_names(row, self._renames)
+
     def _undeclared_change(self, upgrade: Upgrade, before: Any, after: Any) -> str:
         """Return a field that an upgrade has changed without declaring it, or an empty text."""
         if not isinstance(before, dict):
             before, after = ({field.name: value for field, value in one.ListFields()} for one in (before, after))
         declared = set(map(self._field, upgrade.changes))
+        # A function may leave out some names of a renamed field.
+        for name in before.keys() - after.keys():
+            others = [one for one in after if self._field(one) == self._field(name)]
+            after = {**after, name: after[others[0]]} if others else after
         # Items are compared, not values, so that a missing field differs from None and NaN equals itself.
         for one, other in ((before, after), (after, before)):
             for name, value in one.items():
@@ -131,14 +181,11 @@ class Upgrades:
                     return str(name)
         return ""
 
-    def _drop_old_names(self, row: dict[str, Any], stored: Mapping[str, Any]) -> None:
-        """Remove the old name of a field that an upgrade has set, because readers would prefer the old name."""
-        for old, new in self._codec.renamed.items():
-            if new in row and (new not in stored or row[new] != stored[new]):
-                row.pop(old, None)
-
     def _key(self, row: Any) -> list[Any]:
-        return [row.get(name) if isinstance(row, dict) else getattr(row, name) for name in self._key_fields]
+        if not isinstance(row, dict):
+            return [getattr(row, name) for name in self._key_fields]
+        members = resolved(dict(row), self._renames)
+        return [members.get(self._records.wire_names.get(name, name)) for name in self._key_fields]
 
 
 def plain_fields(
@@ -157,8 +204,8 @@ def plain_fields(
             raise records.error(f"has a stored row that cannot be read: {explained(error)}") from error
     if not by_field:
         return fields
-    renamed = {new: fields[old] for old, new in codec.renamed.items() if old in fields}
-    return {codec.body.present_name(name): one for name, one in fields.items()} | renamed
+    fields = resolved(fields, stored_renames(codec.renamed, records.wire_names))
+    return {codec.body.present_name(name): one for name, one in fields.items()}
 
 
 def _library(codec: RowCodec[Any]) -> Any:

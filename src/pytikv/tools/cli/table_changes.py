@@ -15,7 +15,7 @@ from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
 from pytikv.tools.cli.session import transaction_client
 from pytikv.tools.cli.table_cells import KeyArgument, check_fields, key_of, no_row, show_row, texts_of
-from pytikv.tools.cli.table_modules import NameArgument, TablesOption, find_table
+from pytikv.tools.cli.table_modules import NameArgument, TablesOption, find_table, readable_table
 
 if TYPE_CHECKING:
     from pytikv import Transaction
@@ -158,17 +158,25 @@ def drop(
     tables: TablesOption = None,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
+    prefix: Annotated[
+        str | None, typer.Option(metavar="BYTES", help="Without --tables: the prefix of the table's keys.")
+    ] = None,
 ) -> None:
     """Delete a table with its rows, indexes and description, so that another table can have its name.
 
     Stop the programs that use it first, or they create it again. Watches get a delete for each row. After an
     interruption, run it again. The exit code is 1 if the store has no such table.
+
+    If its class is gone, leave out --tables and PYTIKV_TABLES.
     """
     from pytikv.model.dispatch import on_whole_table
     from pytikv.model.schema.dropping import drop_table
     from pytikv.model.storage.walk import Progress
 
-    table = find_table(tables, name)
+    if not tables:
+        # Unlike the commands that read, this one does not search for a namesake under another prefix.
+        prefix = prefix or ""
+    table = readable_table(tables, name, url, prefix)
     if not yes:
         confirm_deletion(f"table {name!r} with all its rows", url)
     with transaction_client(url, reads=True) as db, output.progress(known=False) as bar:

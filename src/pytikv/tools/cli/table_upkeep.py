@@ -187,7 +187,7 @@ def migrate(
 ) -> None:
     """Rewrite the rows of older versions of the class. After an interruption, run the command again to continue.
 
-    Removed fields are deleted, and new fields get their defaults.
+    Removed fields and groups are deleted, and new fields get their defaults.
     """
     table = find_table(tables, name)
     with transaction_client(url, reads=True) as db, output.progress(known=False) as bar:

@@ -7,7 +7,7 @@ import pytest
 
 import pytikv
 from pytikv.client.txn.access import backend_of, core_of, runtime_of
-from pytikv.model import SchemaError, Table
+from pytikv.model import SchemaError, Table, plan
 from pytikv.model.catalog import comparisons, leases
 from pytikv.model.catalog.descriptions import save_description
 from pytikv.model.catalog.row import CatalogRow
@@ -57,27 +57,32 @@ def test_the_catalog_row_does_not_grow_with_the_class(db):
 
 
 CHANGES = {
-    "an optional field": ([NAME, ("age", int, 0)], {}, True),
-    "an index": ([NAME], {"index": ["name"]}, True),
-    "an expiry": ([NAME, ("until", datetime.datetime | None, None)], {"expires": "until"}, True),
-    "an upgrade": ([("age", int)], {"version": 1, "upgrade": {0: lambda row: row | {"age": 0}}}, True),
-    "a required field": ([NAME, ("age", int)], {}, False),
-    "a removed field": ([], {}, False),
-    "another type": ([("name", str | None, "Ada")], {}, False),
-    "another default": ([("name", str, "Bob")], {}, False),
-    "a rename": ([("title", str, "Ada")], {"renamed": {"name": "title"}}, False),
+    "an optional field": ([NAME, ("age", int, 0)], {}),
+    "an index": ([NAME], {"index": ["name"]}),
+    "an expiry": ([NAME, ("until", datetime.datetime | None, None)], {"expires": "until"}),
+    "an upgrade": ([("age", int)], {"version": 1, "upgrade": {0: lambda row: row | {"age": 0}}}),
+    "a required field": ([NAME, ("age", int)], {}),
+    "a removed field": ([], {}),
+    "another type": ([("name", str | None, "Ada")], {}),
+    "another default": ([("name", str, "Bob")], {}),
+    "a rename": ([("title", str, "Ada")], {"renamed": {"name": "title"}}),
 }
 
 
 @pytest.mark.parametrize("change", CHANGES)
 def test_two_releases_do_not_take_turns(db, change):
-    fields, options, is_replaced = CHANGES[change]
-    write(db, release(NAME))
-    wanted = release(*fields, **options) if is_replaced else release(NAME)
-    for _ in range(2):
-        for table in (release(*fields, **options), release(NAME)):
+    fields, options = CHANGES[change]
+    old, new = release(NAME), release(*fields, **options)
+    write(db, old)
+    for wanted in (old, new):
+        catalogs = []
+        for table in (new, old) * 3:
             table.put(db, table.cls(id=2, **({"age": 0} if "age" in table.description.fields else {})))
+            catalogs.append(catalog_value(db, table))
             assert stored(db) == wanted.description
+        assert len(set(catalogs[1:])) == 1
+        assert ("describe" in [step.action for step in plan(db, [new])]) == (wanted is old)
+        runtime_of(db).run(save_description(backend_of(core_of(db)), new.description))
 
 
 def test_a_description_that_was_replaced_does_not_return(db):
@@ -150,7 +155,9 @@ def test_every_call_of_a_program_that_would_misread_is_refused(db, cause, expire
     fields, options = (NAME, ("until", datetime.datetime | None, None)), {"index": ["name"], "expires": expires}
     write(db, release(*fields, **options))
     if cause == "description":
-        monkeypatch.setattr(comparisons, "misreads", lambda old, new: [] if old == new else [Misread("a reason", "")])
+        monkeypatch.setattr(
+            comparisons, "misreads", lambda old, new, _: [] if old == new else [Misread("a reason", "")]
+        )
     other = release(*fields, **options, **({"shards": 2} if cause == "shards" else {"compress": True}))
     before = list(db.snapshot().scan())
     for call in CALLS.values():

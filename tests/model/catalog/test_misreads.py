@@ -6,7 +6,7 @@ from pytikv.client.txn.access import backend_of, core_of
 from pytikv.model import SchemaError, Table, apply, plan
 from pytikv.model.catalog import misread_rows
 from pytikv.model.catalog.leases import Leases
-from tests.model.description.test_storing import CALLS, KEY, NAME, release, stored, write
+from tests.model.catalog.test_storing import CALLS, KEY, NAME, release, stored, write
 
 TEXT, BINARY = ("data", str | None, None), ("data", bytes | None, None)
 
@@ -61,7 +61,7 @@ def test_apply_admits_a_program_if_only_all_rows_prove_it_right(db, monkeypatch)
     changed = release(BINARY)
     with pytest.raises(SchemaError, match="If the field has no values, run pytikv table apply"):
         changed.get(db, 1)
-    assert [(step.action, step.name) for step in plan(db, [changed])] == [("unsafe", "data")]
+    assert [(step.action, step.name) for step in plan(db, [changed])] == [("unsafe", "data"), ("describe", "")]
     apply(db, [changed])
     assert changed.get(db, 1).data is None
 

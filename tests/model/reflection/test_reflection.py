@@ -15,9 +15,11 @@ import pytest
 from pyarrow import parquet
 
 from pytikv import WrongType
+from pytikv.client.txn.access import backend_of, core_of, runtime_of
 from pytikv.model import Desc, Index, ReflectedTable, SchemaError, Table, apply, plan
 from pytikv.model.batch import multi_get
 from pytikv.model.bulk import load
+from pytikv.model.catalog.descriptions import save_description
 from pytikv.model.description.stored_form import description_key
 from pytikv.model.export import export
 from pytikv.proto import metapb_pb2
@@ -152,6 +154,7 @@ def test_a_row_that_waits_for_an_upgrade_is_shown_as_stored(db, tmp_path):
     upgrade = {1: lambda row: {"id": row["id"], "size": 3, "cents": int(row["price"] * 100)}}
     items, other = Table("item", new, key="id", version=2, upgrade=upgrade), uuid.UUID(int=8)
     items.put(db, new(other, 1, 5))
+    runtime_of(db).run(save_description(backend_of(core_of(db)), items.description))
     reflected = Table.reflect(db, "item")
     assert list(reflected.query(db)) == [
         {"id": ID, "size": "big", "price": 1.5, "@version": 1},

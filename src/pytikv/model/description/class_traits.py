@@ -1,0 +1,166 @@
+"""Describe what a class does to its values besides giving them types: constraints, settings and code. No I/O.
+
+A constraint is described by its value. All else that a read may depend on gets a fingerprint, under a label for
+messages. Only what is known to have no effect on stored values is left out.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Iterable, Iterator
+from typing import Any, Final
+
+from pytikv.model.description.field_types import CODE, LIMITS
+from pytikv.model.description.fingerprints import attributes_of, fingerprint, is_library
+from pytikv.model.records.hints import is_model
+from pytikv.model.records.known import is_read_method, is_read_setting
+
+__all__ = ["class_code", "extra_setting", "field_code", "field_notes", "note_words"]
+
+_LIMITS: Final = (
+    *("gt", "ge", "lt", "le", "multiple_of", "min_length", "max_length", "pattern", "tz"),
+    *("max_digits", "decimal_places", "allow_inf_nan", "uuid_version"),
+)
+_DOCUMENTING: Final = ("Doc", "DocInfo", "deprecated", "Examples", "SkipJsonSchema", "WithJsonSchema", "Strict")
+"""The annotations that change no value that is read. Tables always read in pydantic's lax mode."""
+_DOCUMENTING_SETTINGS: Final = (
+    *("arbitrary_types_allowed", "defer_build", "hide_input_in_errors", "ignored_types", "loc_by_alias"),
+    *("protected_namespaces", "use_attribute_docstrings", "validation_error_cause", "registry"),
+)
+_HOOKS: Final = ("model_post_init", "model_validate", "_missing_")
+_OF_FIELDS: Final = ("validators", "field_validators", "field_serializers")
+_OF_RECORDS: Final = ("root_validators", "model_validators", "model_serializers")
+
+
+def field_notes(cls: Any, name: str) -> list[Any]:
+    """Return the annotations that pydantic has taken out of the type of a field."""
+    info = getattr(cls, "__pydantic_fields__", {}).get(name)
+    return [] if info is None else [info]
+
+
+def note_words(notes: Iterable[Any], owner: type) -> dict[str, Any]:
+    """Return the members of a schema for the arguments of `Annotated`."""
+    limits: dict[str, Any] = {}
+    others: list[Any] = []
+    for note in _flattened(notes):
+        given = _given(note)
+        if is_library(type(note)) and not isinstance(note, type):
+            limits |= {name: _limit(given.pop(name)) for name in _LIMITS if name in given}
+            given.pop("strict", None)
+            if not given and (_has_limits(note) or type(note).__name__ == "Meta"):
+                continue
+            others.append([type(note).__name__.lstrip("_"), given])
+        else:
+            others.append(note)
+
+    words: dict[str, Any] = {}
+    if limits:
+        words[LIMITS] = dict(sorted(limits.items()))
+    if others:
+        words[CODE] = {"annotations": fingerprint(others, owner)}
+    return words
+
+
+def _flattened(notes: Iterable[Any]) -> list[Any]:
+    """Return annotations without those that only document, and with the contents of each `pydantic.Field`."""
+    found: list[Any] = []
+    for note in notes:
+        inner = [note]
+        if hasattr(note, "metadata") and hasattr(note, "discriminator"):
+            options = [(name, getattr(note, name)) for name in ("discriminator", "validate_default")]
+            inner = [*_flattened(note.metadata), *({name: one} for name, one in options if one)]
+        elif isinstance(note, str) or type(note).__name__ in _DOCUMENTING:
+            continue
+        # A pydantic dataclass has its annotations both in the type and in the field.
+        found += [one for one in inner if not any(one is known for known in found)]
+    return found
+
+
+def _given(note: Any) -> dict[str, Any]:
+    if type(note) is dict:
+        return dict(note)
+    if type(note).__name__ == "Meta" and is_library(type(note)):
+        return {name: getattr(note, name) for name in _LIMITS if getattr(note, name, None) is not None}
+    return {name: one for name, one in attributes_of(note).items() if not name.startswith("json_schema")}
+
+
+def _has_limits(note: Any) -> bool:
+    return any(hasattr(note, name) for name in (*_LIMITS, "strict"))
+
+
+def _limit(value: Any) -> Any:
+    if type(value) in (bool, int, str):
+        return value
+    if type(value) is float and value.is_integer():
+        return int(value)
+    return str(getattr(value, "pattern", value))
+
+
+def extra_setting(cls: Any, inherited: str) -> str:
+    """Return what a record does with unknown members: "allow", "forbid" or "ignore".
+
+    A class without a configuration of its own has that of the enclosing pydantic model, which is `inherited`.
+    """
+    if hasattr(cls, "__struct_config__"):
+        return "forbid" if cls.__struct_config__.forbid_unknown_fields else "ignore"
+    config = _config(cls)
+    if config is None:
+        return inherited
+    return str(config.get("extra") or "ignore")
+
+
+def _config(cls: Any) -> Any:
+    return cls.model_config if is_model(cls) else getattr(cls, "__pydantic_config__", None)
+
+
+def field_code(cls: Any, name: str) -> dict[str, str]:
+    """Return the fingerprints of the validators, serializers and descriptor of one field."""
+    parts: dict[str, list[Any]] = {}
+    for kind, decorator in _decorators(cls, _OF_FIELDS):
+        if name in decorator.info.fields or "*" in decorator.info.fields:
+            parts.setdefault(kind, []).append(_decorated(decorator))
+    member = inspect.getattr_static(cls, name, None)
+    if hasattr(type(member), "__get__") and (isinstance(member, property) or not is_library(type(member))):
+        parts["descriptor"] = [member]
+    return {label: fingerprint(one, cls) for label, one in parts.items()}
+
+
+def class_code(cls: Any) -> dict[str, str]:
+    """Return the fingerprints of the methods and settings of a record or an enumeration that a read depends on."""
+    parts: dict[str, list[Any]] = {}
+    for kind, decorator in _decorators(cls, _OF_RECORDS):
+        parts.setdefault(kind, []).append(_decorated(decorator))
+    for name, method in _read_methods(cls):
+        parts.setdefault(name, []).append(method)
+    for name, value in (_config(cls) or {}).items():
+        is_documenting = name in _DOCUMENTING_SETTINGS or name.startswith("json_schema") or "title" in name
+        if is_read_setting(name) and not is_documenting:
+            parts[f"setting {name}"] = [value]
+    if not is_library(type(cls)):
+        parts["metaclass"] = [type(cls)]
+    return {label: fingerprint(one, cls) for label, one in sorted(parts.items())}
+
+
+def _decorators(cls: Any, kinds: Iterable[str]) -> Iterator[tuple[str, Any]]:
+    held = getattr(cls, "__pydantic_decorators__", None)
+    for kind in kinds:
+        for decorator in getattr(held, kind, {}).values():
+            yield "serializers" if kind.endswith("serializers") else "validators", decorator
+
+
+def _decorated(decorator: Any) -> list[Any]:
+    return [decorator.func, getattr(decorator.info, "mode", None), getattr(decorator.info, "when_used", None)]
+
+
+def _read_methods(cls: type) -> Iterator[tuple[str, Any]]:
+    for base in cls.__mro__:
+        # The special methods of a named tuple are generated.
+        if is_library(base) or "_field_defaults" in vars(base):
+            continue
+        for name, member in vars(base).items():
+            # pydantic, unlike msgspec, calls the `__init__` of a class.
+            is_hook = name in _HOOKS or (name == "__init__" and is_model(cls))
+            if is_hook or is_read_method(base, name):
+                function = inspect.unwrap(getattr(member, "__func__", member))
+                if not is_library(function):
+                    yield name, function

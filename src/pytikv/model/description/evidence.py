@@ -1,0 +1,81 @@
+"""What the store shows about a change beyond two descriptions: its catalog, and a sample of its rows. No I/O."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Collection, Iterator, Mapping
+from typing import Any
+
+from pytikv.model.description.field_types import Schema, record_name
+from pytikv.model.description.matching import arms_of, tags_of
+from pytikv.model.description.memory import Memory
+from pytikv.model.description.value import Description
+
+__all__ = ["Evidence", "records_within"]
+
+Place = tuple[str, str]
+"""The name of a declared record, and the stored name of one of its fields."""
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class Evidence:
+    """The facts for one comparison. The defaults stand for a table about whose rows nothing is known."""
+
+    memory: Memory = dataclasses.field(default_factory=Memory)
+    former_names: Collection[str] = ()
+    """The old names that any release has declared for a field that the class has."""
+    oldest_version: int = 0
+    """A version that all rows are known to have reached."""
+    is_rewritten: bool = False
+    """Whether all rows were written after the last field of the stored description came."""
+    has_all_rows: bool = False
+    """Whether the sample was the whole table."""
+    has_rows: bool = True
+    lacking: Collection[Place] = ()
+    """The fields that some row of the sample does not store."""
+    present: Collection[Place] = ()
+    """The fields that some row of the sample stores, other than by an upgrade."""
+    converted: Collection[str] | None = None
+    """The fields of the class that new upgrades change in the sample. None: they were tried on no row."""
+    unbuilt: Collection[str] = ()
+    """The declared indexes that queries cannot use yet."""
+    changed: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    """The indexes whose entries belong to another declaration, each with the difference."""
+    blocked: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    """The indexes in use that the declaration cannot maintain, each with the reason."""
+
+    def all_rows_store(self, record: str, stored_name: str) -> bool:
+        """Tell whether no row is without a field of the stored description."""
+        return (record, stored_name) not in self.lacking and (self.has_all_rows or self.is_rewritten)
+
+
+def records_within(description: Description, schema: Schema, value: Any) -> Iterator[tuple[str, dict[str, Any]]]:
+    """Yield the nested records in a stored value of some type, each with the name of its definition.
+
+    A value in a union counts for each record that it may be.
+    """
+    if not isinstance(value, (dict, list)):
+        return
+    for arm in arms_of(schema):
+        definition = description.definitions.get(record_name(arm), arm)
+        if "properties" in definition and _may_be(definition, value):
+            assert isinstance(value, dict)
+            yield record_name(arm), value
+        for inner, part in _parts(definition, value):
+            yield from records_within(description, inner, part)
+
+
+def _may_be(definition: Schema, value: Any) -> bool:
+    return isinstance(value, dict) and all(value.get(name, tag) == tag for name, tag in tags_of(definition).items())
+
+
+def _parts(definition: Schema, value: Any) -> list[tuple[Schema, Any]]:
+    """Return the values within a list or map, each with its type."""
+    if isinstance(value, list):
+        types = definition.get("prefixItems") or [definition.get("items", {})] * len(value)
+        return list(zip(types, value, strict=False))
+    if "properties" not in definition:
+        return [(definition.get("additionalProperties", {}), part) for part in value.values()]
+    if not _may_be(definition, value):
+        return []
+    return [(member, value[name]) for name, member in definition["properties"].items() if name in value]

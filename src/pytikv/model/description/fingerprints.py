@@ -1,0 +1,212 @@
+"""Fingerprints of what a description cannot express: functions, classes and other objects of the program.
+
+A function counts by its syntax tree, without comments, docstrings, annotations and the names of its variables, and by
+the helpers and constants that it uses. What belongs to Python or to a library of records counts by its name alone. So
+an upgrade of those changes no fingerprint.
+
+A function without source counts by its bytecode. Its fingerprint begins with the Python version, and is compared only
+with those of the same version.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import enum
+import functools
+import inspect
+import re
+import sys
+import types
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+from pytikv._interrupts import pass_interrupt
+from pytikv.model.description.functions import UNKNOWN, assignment_text, codes_of, references, source_text
+from pytikv.model.description.stored_form import checksum
+from pytikv.model.records.fields import kind_of
+from pytikv.model.records.scalars import BY_CLASS
+
+__all__ = ["attributes_of", "changed_labels", "fingerprint", "is_data", "is_library"]
+
+_LIBRARIES: Final = frozenset(
+    "annotated_types google msgspec pydantic pydantic_core pytikv sqlalchemy sqlmodel typing_extensions".split()  # noqa: SIM905 (shorter)
+)
+_MADE_IN_PYTHON: Final = 1 << 9
+"""`Py_TPFLAGS_HEAPTYPE` in the flags of a class."""
+_CONTAINERS: Final = (list, tuple, set, frozenset)
+
+
+def fingerprint(value: Any, owner: type | None = None) -> str:
+    """Return a short text that changes with a value or its code. Functions may use the methods of `owner`."""
+    reader = _Reader(owner)
+    try:
+        text = reader.text(value)
+    except Exception:  # an object may raise anything when it is looked at, and a table must work all the same
+        pass_interrupt()
+        text = type(value).__name__
+    digest = checksum(text.encode(errors="backslashreplace"))
+    if reader.has_bytecode:
+        return f"{sys.implementation.cache_tag}:{digest}"
+    return digest
+
+
+def changed_labels(old: Mapping[str, str], new: Mapping[str, str]) -> list[str]:
+    """Return the labels of the fingerprints that were added, removed or changed."""
+    return [label for label in sorted({*old, *new}) if not _is_same(old.get(label, ""), new.get(label, ""))]
+
+
+def _is_same(old: str, new: str) -> bool:
+    old_python, new_python = old.rpartition(":")[0], new.rpartition(":")[0]
+    if old_python and new_python and old_python != new_python:
+        return True
+    return old == new
+
+
+def is_library(value: Any) -> bool:
+    """Tell whether a function or class belongs to Python or to a library of records."""
+    package = _package(value)
+    if package not in sys.stdlib_module_names:
+        return package in _LIBRARIES
+    if isinstance(value, type) and value.__flags__ & _MADE_IN_PYTHON:
+        # `make_dataclass` and `exec` leave the name of one of Python's modules in a class of the program.
+        return getattr(sys.modules.get(value.__module__), value.__name__, None) is value
+    return True
+
+
+def _package(value: Any) -> str:
+    module = getattr(value, "__module__", None)
+    if isinstance(value, types.FunctionType):
+        # A wrapper claims the module of the function that it wraps.
+        module = value.__globals__.get("__name__")
+    return str(module or "").partition(".")[0]
+
+
+def is_data(value: Any) -> bool:
+    """Tell whether a value consists only of scalars, members of enumerations and the usual containers."""
+    if type(value) in _CONTAINERS:
+        return all(map(is_data, value))
+    if type(value) is dict:
+        return all(map(is_data, value.items()))
+    return value is None or type(value) in BY_CLASS or isinstance(value, (enum.Enum, re.Pattern))
+
+
+def attributes_of(value: Any) -> dict[str, Any]:
+    """Return the attributes that an object was given. A library may add further ones with defaults."""
+    if dataclasses.is_dataclass(value):
+        defaults = {field.name: field.default for field in dataclasses.fields(value)}
+    else:
+        defaults = dict.fromkeys([*getattr(value, "__dict__", ()), *getattr(type(value), "__slots__", ())])
+    held = {name: getattr(value, name, None) for name in defaults if not name.startswith("_")}
+    return {name: one for name, one in held.items() if one is not None and one is not defaults[name]}
+
+
+class _Reader:
+    """Writes down one value with all that it uses."""
+
+    def __init__(self, owner: type | None) -> None:
+        self._owner = owner
+        self._seen: dict[int, Any] = {}
+        self.has_bytecode = False
+
+    def text(self, value: Any) -> str:
+        if isinstance(value, enum.Enum):
+            return f"member {value.name}"
+        if isinstance(value, re.Pattern):
+            return f"pattern {value.pattern!r} {int(value.flags)}"
+        if value is None or type(value) in BY_CLASS:
+            return f"{type(value).__name__} {str(value)!r}"
+        if type(value) in (list, tuple):
+            return f"[{', '.join(map(self.text, value))}]"
+        if type(value) in (set, frozenset):
+            return f"{{{', '.join(sorted(map(self.text, value)))}}}"
+        if type(value) is dict:
+            return self.text(sorted(value.items(), key=lambda item: str(item[0])))
+        if id(value) in self._seen:
+            return "as above"
+        self._seen[id(value)] = value
+        return self._of_object(value)
+
+    def _of_object(self, value: Any) -> str:
+        if isinstance(value, functools.partial):
+            return self.text([value.func, value.args, value.keywords])
+        if isinstance(value, property):
+            return self.text([value.fget, value.fset])
+        if isinstance(value, (classmethod, staticmethod, types.MethodType)):
+            return self.text(value.__func__)
+        if isinstance(value, type):
+            return self._of_class(value)
+        if isinstance(value, types.FunctionType) and not is_library(value):
+            return self._of_function(value)
+        if hasattr(value, "__wrapped__"):
+            return self.text(value.__wrapped__)
+        if inspect.isroutine(value):
+            return str(getattr(value, "__name__", ""))
+        if _package(type(value)) in ("operator", "pathlib", "ipaddress", "zoneinfo", "typing", "types"):
+            return str(value)
+        if is_library(type(value)) and not dataclasses.is_dataclass(value):
+            return type(value).__name__
+        return self.text([type(value), attributes_of(value)])
+
+    def _of_class(self, cls: type) -> str:
+        if is_library(cls):
+            return cls.__name__
+        if kind_of(cls) is not None and "__call__" not in dir(cls) and not hasattr(cls, "__get_pydantic_core_schema__"):
+            return "record"  # its fields are described
+        parts: list[Any] = []
+        for base in cls.__mro__:
+            if is_library(base):
+                parts.append(base.__name__)
+                break
+            parts.append(dict(_own_members(base)))
+        return self.text(parts)
+
+    def _of_function(self, function: types.FunctionType) -> str:
+        source = source_text(function)
+        if source is None:
+            self.has_bytecode = True
+            source = self.text([_bytecode(code, function.__doc__) for code in codes_of(function.__code__)])
+        defaults = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
+        used = sorted(dict(references(function)).items())
+        texts = [self._of_reference(function, name, value) for name, value in used]
+        return self.text([source, [one for one in defaults if is_data(one)], [text for text in texts if text]])
+
+    def _of_reference(self, function: types.FunctionType, name: str, value: Any) -> str:
+        """Return the text of something that a function uses. It is empty for state, which may differ in each run."""
+        if value is UNKNOWN:
+            return self._of_attribute(name)
+        if isinstance(value, type):
+            return ""
+        if callable(value):
+            is_near = _package(value) == _package(function) or name in function.__code__.co_freevars
+            return self.text(value) if is_near else ""
+        if (assigned := assignment_text(function, name)) is not None:
+            return assigned
+        is_state = type(value) in (list, dict, set) or name not in function.__code__.co_freevars
+        if is_data(value) and (name.rpartition(".")[2].isupper() or not is_state):
+            return self.text(value)
+        return ""
+
+    def _of_attribute(self, name: str) -> str:
+        """Return the text of a method or constant of the owner, as in `self.clean()`."""
+        member = inspect.getattr_static(self._owner, name.removeprefix("."), None) if self._owner else None
+        is_code = isinstance(member, (types.FunctionType, property, classmethod, staticmethod))
+        if is_code or (name.isupper() and member is not None and is_data(member)):
+            return self.text(member)
+        return ""
+
+
+def _own_members(cls: type) -> Iterator[tuple[str, Any]]:
+    for name, member in vars(cls).items():
+        function = getattr(member, "__func__", member)
+        if isinstance(function, types.FunctionType):
+            # The methods that `dataclass` generates depend on the version of Python.
+            is_generated = dataclasses.is_dataclass(cls) and source_text(inspect.unwrap(function)) is None
+            if not is_library(function) and not is_generated and not name.startswith("__annotate"):
+                yield name, member
+        elif isinstance(member, property) or (member is not None and is_data(member) and not name.startswith("__")):
+            yield name, member
+
+
+def _bytecode(code: types.CodeType, docstring: str | None) -> list[Any]:
+    constants = [one for one in code.co_consts if is_data(one) and (one is None or one != docstring)]
+    return [code.co_code.hex(), code.co_names, constants]

@@ -1,0 +1,175 @@
+"""Look into a function of the program: its source, and the names that it uses. It is never called."""
+
+from __future__ import annotations
+
+import ast
+import builtins
+import contextlib
+import dis
+import functools
+import linecache
+import types
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+__all__ = ["UNKNOWN", "assignment_text", "codes_of", "references", "source_text"]
+
+UNKNOWN: Final = object()
+"""The value of a reference that is known only when the function runs."""
+
+_IGNORED: Final = ("annotation", "returns", "decorator_list", "type_comment", "type_params", "kind", "ctx")
+"""The parts of a syntax tree that do not change what a function returns."""
+
+_Function = ast.FunctionDef | ast.Lambda
+
+
+def codes_of(code: types.CodeType) -> Iterator[types.CodeType]:
+    """Yield the code of a function, and that of the functions and comprehensions within it."""
+    yield code
+    for constant in code.co_consts:
+        if isinstance(constant, types.CodeType):
+            yield from codes_of(constant)
+
+
+def references(function: types.FunctionType) -> list[tuple[str, Any]]:
+    """Return the outer names that a function reads with their values, such as `("Status.NEW", Status.NEW)`.
+
+    An attribute of anything but a module or a class is listed as `(".name", UNKNOWN)`.
+    """
+    outer = {**vars(builtins), **function.__globals__}
+    cells = _cells(function)
+    found: list[tuple[str, Any]] = []
+    for code in codes_of(function.__code__):
+        may_continue = False
+        for step in dis.get_instructions(code):
+            name = step.argval
+            if step.opname == "LOAD_GLOBAL":
+                found.append((name, outer.get(name, UNKNOWN)))
+            elif step.opname == "LOAD_DEREF" and name in cells:
+                found.append((name, cells[name]))
+            elif step.opname not in ("LOAD_ATTR", "LOAD_METHOD"):
+                may_continue = may_continue and step.opname == "EXTENDED_ARG"
+                continue
+            elif may_continue:
+                path, holder = found.pop()
+                found.append((f"{path}.{name}", getattr(holder, name, UNKNOWN)))
+            else:
+                found.append((f".{name}", UNKNOWN))
+            may_continue = isinstance(found[-1][1], (type, types.ModuleType))
+    return found
+
+
+def _cells(function: types.FunctionType) -> dict[str, Any]:
+    cells = dict.fromkeys(function.__code__.co_freevars, UNKNOWN)
+    for name, cell in zip(list(cells), function.__closure__ or (), strict=True):
+        # A cell is empty until the enclosing function assigns the name.
+        with contextlib.suppress(ValueError):
+            cells[name] = cell.cell_contents
+    return cells
+
+
+def source_text(function: types.FunctionType) -> str | None:
+    """Return the syntax tree of a function as a text that is the same in each Python. None: it has no source."""
+    code, module = function.__code__, _module_of(function)
+    if module is None:
+        return None
+    nodes = [node for node in module.functions.get(code.co_firstlineno, ()) if _is_source_of(node, code)]
+    if not nodes:
+        return None
+    # If lambdas are nested, the last one that contains the code is the innermost.
+    node = nodes[-1]
+    return _tree_text([node.args, node.body], _variables(node))
+
+
+def assignment_text(function: types.FunctionType, name: str) -> str | None:
+    """Like `source_text`, for the value that the function's module assigns to a name."""
+    module = _module_of(function)
+    if module is None or name not in module.assigned or name in function.__code__.co_freevars:
+        return None
+    # A constant may be computed from other constants.
+    names = [name]
+    for known in names:
+        used = [node.id for value in module.assigned[known] for node in ast.walk(value) if isinstance(node, ast.Name)]
+        names += [one for one in dict.fromkeys(used) if one in module.assigned and one not in names]
+    return _tree_text([module.assigned[one] for one in names], {})
+
+
+class _Module:
+    """The functions of a source file by their first line, and the values of its global names."""
+
+    def __init__(self, tree: ast.Module) -> None:
+        self.functions: dict[int, list[_Function]] = {}
+        self.assigned: dict[str, list[ast.expr]] = {}
+        for node in ast.walk(tree):
+            if isinstance(node, _Function):
+                first = min(one.lineno for one in (node, *getattr(node, "decorator_list", ())))
+                self.functions.setdefault(first, []).append(node)
+        for statement in tree.body:
+            if isinstance(statement, (ast.Assign, ast.AnnAssign)) and statement.value is not None:
+                targets = statement.targets if isinstance(statement, ast.Assign) else [statement.target]
+                for name in (target.id for target in targets if isinstance(target, ast.Name)):
+                    self.assigned.setdefault(name, []).append(statement.value)
+
+
+def _module_of(function: types.FunctionType) -> _Module | None:
+    path = function.__code__.co_filename
+    # Python 3.13 keeps the text of `python -c` under this name, which all generated functions have too.
+    if path == "<string>":
+        return None
+    linecache.checkcache(path)
+    return _parsed("".join(linecache.getlines(path, function.__globals__)))
+
+
+@functools.lru_cache(maxsize=8)
+def _parsed(source: str) -> _Module | None:
+    try:
+        return _Module(ast.parse(source))
+    except (SyntaxError, ValueError, RecursionError):
+        return None
+
+
+def _is_source_of(node: _Function, code: types.CodeType) -> bool:
+    if isinstance(node, ast.FunctionDef):
+        return node.name == code.co_name
+    if code.co_name != "<lambda>":
+        return False
+    # A line may have several lambdas. Instructions that the compiler adds have no width.
+    start = (node.body.lineno, node.body.col_offset)
+    end = (node.body.end_lineno or 0, node.body.end_col_offset or 0)
+    places = [(line or 0, left or 0) for line, _, left, right in code.co_positions() if right]
+    return not places or any(start <= place < end for place in places)
+
+
+def _variables(function: _Function) -> dict[str, str]:
+    """Number the arguments and local variables of a function."""
+    names = []
+    for node in ast.walk(function):
+        if isinstance(node, ast.arg):
+            names.append((node.lineno, node.col_offset, node.arg))
+        elif isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store):
+            names.append((node.lineno, node.col_offset, node.id))
+    ordered = dict.fromkeys(name for _, _, name in sorted(names))
+    return {name: f"${number}" for number, name in enumerate(ordered)}
+
+
+def _tree_text(node: Any, variables: Mapping[str, str]) -> str:
+    """Like `ast.dump`. That also prints empty fields, and each Python has further ones."""
+    if isinstance(node, list):
+        return f"[{','.join(_tree_text(one, variables) for one in node if not _is_docstring(one))}]"
+    if isinstance(node, ast.Name):
+        return variables.get(node.id, node.id)
+    if isinstance(node, ast.arg):
+        return variables.get(node.arg, node.arg)
+    if isinstance(node, ast.JoinedStr):
+        # Some versions of Python add empty texts to the parts of an f-string.
+        pieces = [one for one in node.values if not isinstance(one, ast.Constant) or one.value]
+        return f"f{_tree_text(pieces, variables)}"
+    if not isinstance(node, ast.AST):
+        return ascii(node)
+    fields = [(name, one) for name, one in ast.iter_fields(node) if name not in _IGNORED and one not in (None, [])]
+    parts = [f"{name}={_tree_text(one, variables)}" for name, one in sorted(fields)]
+    return f"{type(node).__name__}({','.join(parts)})"
+
+
+def _is_docstring(node: Any) -> bool:
+    return isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)

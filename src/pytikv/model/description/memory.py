@@ -1,0 +1,127 @@
+"""What a table remembers of all its releases, beyond the newest description. No I/O.
+
+It is a member of the catalog row, because programs with an earlier version of pytikv keep the members of that row which
+they do not know, and replace a description whole.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable, Mapping
+from typing import Any, Final
+
+from pytikv.model.description.matching import TOP, Matching
+from pytikv.model.description.stored_form import digest_of
+from pytikv.model.description.value import Description
+
+__all__ = ["Memory"]
+
+_MAX_WRITERS: Final = 8
+
+Names = Mapping[str, frozenset[str]]
+"""Stored names or protobuf numbers of fields, by the name of their record in the stored description."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Memory:
+    """The past of one table.
+
+    Attributes:
+        retired: The names that fields have had. Rows and backups may still have values under them.
+        upgrades: The versions whose rows need an upgrade function.
+        reshaped: The highest version with which a field came or went. A row of a higher version stores all described
+            fields. None: the description's own version.
+        undescribed: The fields that programs have written since the description was stored, and that it lacks.
+        ignores_expiry: Whether such a program does not expire rows as described.
+        writers: The digests of the first few such programs.
+    """
+
+    retired: Names = dataclasses.field(default_factory=dict)
+    upgrades: frozenset[int] = frozenset()
+    reshaped: int | None = None
+    undescribed: Names = dataclasses.field(default_factory=dict)
+    ignores_expiry: bool = False
+    writers: frozenset[str] = frozenset()
+
+    @staticmethod
+    def decode(held: Mapping[str, Any]) -> Memory:
+        """Return the memory of a catalog row's member."""
+        return Memory(
+            _joined(held.get("retired", {}).items()),
+            frozenset(held.get("upgrades", ())),
+            held.get("reshaped"),
+            _joined(held.get("undescribed", {}).items()),
+            bool(held.get("ignores_expiry")),
+            frozenset(held.get("writers", ())),
+        )
+
+    def encode(self) -> dict[str, Any]:
+        """Return the member of the catalog row."""
+        held = {
+            "retired": {record: sorted(names) for record, names in sorted(self.retired.items())},
+            "upgrades": sorted(self.upgrades),
+            "undescribed": {record: sorted(names) for record, names in sorted(self.undescribed.items())},
+            "ignores_expiry": self.ignores_expiry,
+            "writers": sorted(self.writers),
+        }
+        given: dict[str, Any] = {name: value for name, value in held.items() if value}
+        if self.reshaped is not None:
+            given["reshaped"] = self.reshaped
+        return given
+
+    def reshaped_at(self, stored: Description) -> int:
+        """Return the highest version whose rows may lack a field of the stored description."""
+        return stored.version if self.reshaped is None else self.reshaped
+
+    def after_write(self, stored: Description, writer: Description) -> Memory:
+        """Return the memory after a program has written whose description is not the stored one."""
+        matching = Matching(stored, writer)
+        added = [(one.old_name, [field.identity for field in one.added]) for one in matching.records]
+        new_names = [new.identity for old, new in matching.top.pairs if new.identity not in _names_in(stored, old.name)]
+        expiry = [new.name for old, new in matching.top.pairs if old.name == stored.expires]
+        return Memory(
+            _joined([*self.retired.items(), (TOP, writer.renamed)]),
+            self.upgrades.union(writer.upgrades),
+            self._reshaped(matching),
+            _joined([*self.undescribed.items(), *added, (TOP, new_names)]),
+            self.ignores_expiry or (stored.expires is not None and expiry != [writer.expires]),
+            self.writers | {digest_of(writer)} if len(self.writers) < _MAX_WRITERS else self.writers,
+        )
+
+    def after_storing(self, stored: Description | None, declared: Description) -> Memory:
+        """Return the memory after a description has replaced the `stored` one, which may be the same."""
+        if stored is None:
+            retired = _joined([*self.retired.items(), (TOP, declared.renamed)])
+            return Memory(retired, self.upgrades.union(declared.upgrades))
+
+        matching = Matching(stored, declared)
+        # A nested class may have another name now.
+        matched = {name for one in matching.records for name in (one.old_name, one.new_name)}
+        gone: list[tuple[str, Iterable[str]]] = [pair for pair in self.retired.items() if pair[0] not in matched]
+        for one in matching.records:
+            known = {*(field.identity for field in one.old_fields), *self.undescribed.get(one.old_name, ())}
+            gone.append((one.new_name, known - {field.identity for field in one.new_fields}))
+            gone.append((one.new_name, self.retired.get(one.old_name, ())))
+        gone.append((TOP, [*stored.renamed, *declared.renamed]))
+        upgrades = self.upgrades.union(stored.upgrades, declared.upgrades)
+        reshaped = self._reshaped(matching)
+        if reshaped is None and declared.version != stored.version:
+            reshaped = stored.version
+        return Memory(_joined(gone), upgrades, reshaped)
+
+    def _reshaped(self, matching: Matching) -> int | None:
+        if matching.has_same_names:
+            return self.reshaped
+        return max(self.reshaped_at(matching.stored), matching.declared.version)
+
+
+def _names_in(description: Description, field: str) -> list[str]:
+    old_names = [old for old, new in description.renamed.items() if new == field]
+    return [description.fields[field].identity, *old_names]
+
+
+def _joined(pairs: Iterable[tuple[str, Iterable[str]]]) -> Names:
+    joined: dict[str, frozenset[str]] = {}
+    for record, names in pairs:
+        joined[record] = joined.get(record, frozenset()).union(names)
+    return {record: names for record, names in joined.items() if names}

@@ -1,0 +1,138 @@
+"""Compare a sample of rows with the release before. This finds which fields they store, and what upgrades change."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, Final
+
+from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.errors import InvalidArgument
+from pytikv.model.description.evidence import records_within
+from pytikv.model.description.matching import TOP, Matching
+from pytikv.model.description.value import Description
+from pytikv.model.errors import RowError
+from pytikv.model.samples import Tally
+from pytikv.model.storage.stored_rows import StoredRow
+from pytikv.model.storage.upgrades import plain_fields
+from pytikv.model.table import Table
+from pytikv.model.trial import Upgraded, row_text
+
+__all__ = ["History"]
+
+_GROUP_VALUES: Final = 64
+
+
+class History:
+    """Compares rows with the release before, which has the description `before`. None: the store has none."""
+
+    def __init__(self, table: Table[Any], before: Description | None, misfits: Tally) -> None:
+        self._declared = declared = table.description
+        self._rows = table.rows
+        self._before = before
+        self._misfits = misfits
+        self._shared: list[str] = []
+        self._lost_names: dict[str, str] = {}
+        self._nested_added: set[str] = set()
+        if before is not None:
+            matching = Matching(before, declared)
+            self._shared = [new.name for _, new in matching.top.pairs]
+            self._nested_added = {field.stored_name for one in matching.records[1:] for field in one.added}
+            kept = {field.stored_name for field in declared.fields.values()}
+            renames = before.renames.items()
+            self._lost_names = {old: new for old, new in renames if new in kept and old not in declared.renamed}
+        self._in_main: set[str] = set()
+        self._in_groups: set[str] = set()
+        self.in_place = Tally()
+        """The rows in which a new upgrade changes a field that the release before has too."""
+        self.converted: set[str] | None = None
+        self.lacking: set[tuple[str, str]] = set()
+        self.present: set[tuple[str, str]] = set()
+        """These three are as in `Evidence`."""
+
+    def look(self, rows: Iterable[Upgraded]) -> None:
+        """Check the rows that a `Trial` could read."""
+        for row, upgraded in rows if self._before != self._declared else ():
+            # A class may store its records as something other than a map of fields.
+            with contextlib.suppress(RowError):
+                self._look_at(row, upgraded)
+
+    def _look_at(self, row: StoredRow, upgraded: Sequence[bytes]) -> None:
+        if self._before is None:
+            if self._rows.schema.groups:
+                self._in_main.update(self._values(row.values[:1]))
+                self._in_groups.update(self._values(row.values[1:]))
+            return
+        if self._lost_names:
+            self._look_at_names(row)
+        stored = self._values(row.values)
+        converted = stored if upgraded is row.values else self._values(upgraded)
+        if self._rows.records.kind != "protobuf":
+            self.present.update(place for place, is_stored in self._places(stored) if is_stored)
+            self.lacking.update(place for place, is_stored in self._places(converted) if not is_stored)
+        version = self._rows.codec.version_of(row.values[0])
+        if upgraded is not row.values and version > max(self._before.upgrades, default=-1):
+            self._look_at_upgrade(row, stored, converted)
+
+    def _look_at_names(self, row: StoredRow) -> None:
+        codec = self._rows.codec
+        plain = plain_fields(codec, self._rows.records, row.values)
+        for old, new in self._lost_names.items():
+            if old in plain and (new not in plain or plain[new] != plain[old]):
+                fault = f"have this field's value only under its old name {old!r}"
+                self._misfits.add(codec.body.present_name(new), fault, row_text(row))
+
+    def _look_at_upgrade(self, row: StoredRow, stored: dict[str, Any], converted: dict[str, Any]) -> None:
+        names = stored.keys() | converted.keys()
+        changed = {name for name in names if repr(stored.get(name, ...)) != repr(converted.get(name, ...))}
+        self.converted = changed.union(self.converted or ())
+        for name in self._shared:
+            if name in stored and not self._keeps(stored[name], converted.get(name)):
+                self.in_place.add(name, "get another value, which the release before may misread", row_text(row))
+
+    def _keeps(self, stored: Any, converted: Any) -> bool:
+        """Tell whether an upgrade has at most set the new fields of nested records in a value."""
+        if isinstance(stored, dict) and isinstance(converted, dict):
+            names = (stored.keys() | converted.keys()) - (self._nested_added - stored.keys())
+            return all(self._keeps(stored.get(name, ...), converted.get(name, ...)) for name in names)
+        if isinstance(stored, list) and isinstance(converted, list):
+            return len(stored) == len(converted) and all(map(self._keeps, stored, converted))
+        return repr(stored) == repr(converted)
+
+    def _places(self, row: dict[str, Any]) -> Iterator[tuple[tuple[str, str], bool]]:
+        """Yield each declared field of the records in a row, and whether it is stored."""
+        declared = self._declared
+        for name, field in declared.fields.items():
+            yield (TOP, field.stored_name), name in row
+            for record, members in records_within(declared, field.schema, row.get(name)):
+                for member in declared.definitions[record]["properties"]:
+                    yield (record, member), member in members
+
+    def _values(self, values: Sequence[bytes]) -> dict[str, Any]:
+        """Return the stored fields by their names in the class, without regard to their declared types."""
+        codec, records = self._rows.codec, self._rows.records
+        if records.kind == "protobuf":
+            return {field.name: value for field, value in codec.decode(values).ListFields()}
+        return plain_fields(codec, records, values, by_field=True)
+
+    async def lost_fields(self, snapshot: AsyncSnapshot) -> dict[str, str]:
+        """Return the fields that the first rows have only in a group that is not declared, each with the group."""
+        layout, lost = self._rows.layout, dict[str, str]()
+        if self._before is not None or self._rows.schema.is_text:
+            return lost
+        async for key, value in snapshot.scan(*layout.group_range(), limit=_GROUP_VALUES):
+            with contextlib.suppress(RowError, InvalidArgument):
+                row_key, group = layout.row_of_group(key)
+                if group not in self._rows.schema.groups and (main := await snapshot.get(row_key)):
+                    fields = self._values([value]).keys() - self._values([main]).keys()
+                    lost |= dict.fromkeys(sorted(fields & self._rows.records.fields.keys()), group)
+        return lost
+
+    def moved_fields(self) -> list[tuple[str, str]]:
+        """Return the fields that no row has in their group yet, each with the group. Only without a description."""
+        return [
+            (field, group)
+            for group, fields in self._rows.schema.groups.items()
+            for field in fields
+            if field in self._in_main and field not in self._in_groups
+        ]

@@ -1,0 +1,299 @@
+"""Find the steps for one table: gather the evidence from the store, and let `description` judge the differences."""
+
+from __future__ import annotations
+
+import dataclasses
+import logging
+import math
+from collections.abc import Iterator
+from typing import Any, Final
+
+from pytikv._pickles import loads_older_pickles
+from pytikv.client.txn.access import backend_of, now_ts, snapshot_at
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.model.catalog.descriptions import read_stored
+from pytikv.model.catalog.duties import IndexStatus
+from pytikv.model.catalog.row import READY, CatalogRow, marked_version
+from pytikv.model.description.changes import AFTER, BEFORE, LATER, STOPPED, TIMES, Change, Difference
+from pytikv.model.description.differences import GROUP_MOVE, changed_index_code, differences, stopped_queries
+from pytikv.model.description.evidence import Evidence
+from pytikv.model.description.matching import Matching
+from pytikv.model.description.misreads import misreads
+from pytikv.model.description.stored_form import Stored, digest_of
+from pytikv.model.errors import SchemaError
+from pytikv.model.history import History
+from pytikv.model.records.fields import is_flat
+from pytikv.model.rows.expiry import time_at
+from pytikv.model.samples import Sample
+from pytikv.model.schema.maintenance import Maintenance
+from pytikv.model.storage.jobs import Pace
+from pytikv.model.table import Table
+from pytikv.model.trial import Trial
+from pytikv.types import MAX_TIMESTAMP
+
+__all__ = ["Plan", "Step", "plan_of"]
+
+logger: Final = logging.getLogger("pytikv")
+
+
+@loads_older_pickles
+@dataclasses.dataclass(frozen=True, slots=True)
+class Step:
+    """Something that is due or unsafe in a table."""
+
+    table: str
+    action: str
+    """`apply` does "describe", "migrate", "build" and "repair". "drop", "unsafe" and "note" need you."""
+    name: str
+    """The index or field, or an empty text if the step concerns the whole table."""
+    reason: str
+    when: str = AFTER
+    """When it is due: "before" or "after" the deployment, in a "later" release, or with the old release "stopped"."""
+
+    @property
+    def subject(self) -> str:
+        """The table and the name, as in `user.status`."""
+        return f"{self.table}.{self.name}" if self.name else self.table
+
+    def __str__(self) -> str:
+        return f"{self.action} {self.subject}: {self.reason} [{TIMES[self.when]}]"
+
+
+@dataclasses.dataclass(slots=True)
+class Plan:
+    """The steps of one table."""
+
+    misfits: list[Step]
+    """The unsafe steps that `apply` refuses, because the stored rows do not fit."""
+    warnings: list[Step] = dataclasses.field(default_factory=list)
+    """The other unsafe steps, and the notes."""
+    due: list[Step] = dataclasses.field(default_factory=list)
+    """In the order in which they must be done."""
+    old_index_code: dict[str, str] = dataclasses.field(default_factory=dict)
+    """The stored fingerprints of the indexes whose code has changed."""
+    lacks_mark: bool = False
+    """Whether no migration is due, and the catalog does not say so yet. Later samples may not be the whole table."""
+
+
+async def plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | None, pace: Pace | None) -> Plan:
+    """Return the steps of a table. With the `pace` of `apply`, proofs may read all rows and not only the sample."""
+    backend, catalog = backend_of(db), table.rows.catalog
+    stored = await _release_before(db, table)
+    row = CatalogRow.decode(await snapshot_at(backend, None).get(catalog.key))
+    try:
+        await catalog.learn_upgrades(backend, row)
+        report = await catalog.report(backend, tries_upgrades=False)
+    except SchemaError as error:
+        return Plan([Step(table.name, "unsafe", "", str(error), BEFORE)])
+    if misread := await _misread(db, table, stored, row, math.inf if pace else sample or math.inf):
+        return Plan([misread])
+
+    ready = {name for name, status in report.items() if status.state == "ready"}
+    trial = Trial(table, ready, time_at(await now_ts(backend)))
+    history = History(table, None if stored is None else stored.description, trial.misfits)
+    rows = Sample(db, table, sample)
+    async for snapshot, page in rows.pages():
+        history.look(await trial.look(snapshot, page))
+        if sample is None and pace is not None and pace.rate is not None:
+            await backend.rt.sleep(len(page) / pace.rate)
+
+    findings = _Findings(table, stored, row, report, trial, history, rows.has_all_rows)
+    lost_fields = await history.lost_fields(await db.snapshot())
+    migrates = not trial.has_damage and await _is_migration_due(db, findings, pace)
+    return findings.plan(lost_fields, migrates=migrates)
+
+
+async def _release_before(db: AsyncTransactionClient, table: Table[Any]) -> Stored | None:
+    """Return the stored description of a table, or else that of its namesake with the other style of keys."""
+    own, snapshot = table.description, snapshot_at(backend_of(db), None)
+    try:
+        found = await read_stored(snapshot, own.name, own.prefix, own.keys)
+        other_style = "text" if own.keys == "tuple" else "tuple"
+        return found or await read_stored(snapshot, own.name, own.prefix, other_style)
+    except SchemaError as error:
+        logger.warning("the declaration is compared only with the rows: %s", error)
+        return None
+
+
+async def _misread(
+    db: AsyncTransactionClient, table: Table[Any], stored: Stored | None, row: CatalogRow, limit: float
+) -> Step | None:
+    if stored is None or stored.description.keys != table.description.keys:
+        return None
+    found = misreads(stored.description, table.description, row.memory.upgrades)
+    misread = await table.rows.catalog.comparisons.rows.confirmed(await db.snapshot(), found, limit=limit)
+    if misread is None:
+        return None
+    return Step(table.name, "unsafe", misread.name, misread.text(table.name), BEFORE)
+
+
+async def _is_migration_due(db: AsyncTransactionClient, findings: _Findings, pace: Pace | None) -> bool:
+    table = findings.table
+    if findings.trial.has_older_rows or any(status.state == "unmigrated" for status in findings.report.values()):
+        return True
+    if await table.rows.catalog.unproven(backend_of(db)):
+        return True
+    if findings.has_all_rows or table.schema.is_text:
+        return False
+    if findings.row.oldest_version(MAX_TIMESTAMP) < table.version:
+        return True
+    # Programs that use pytikv 0.1.0 write older rows without a trace in the catalog.
+    return pace is not None and await Maintenance(table.rows).needs_migration(db, pace.jobs, pace.rate)
+
+
+@dataclasses.dataclass
+class _Findings:
+    """What the store has shown about one table. Its methods do no I/O."""
+
+    table: Table[Any]
+    stored: Stored | None
+    row: CatalogRow
+    report: dict[str, IndexStatus]
+    trial: Trial
+    history: History
+    has_all_rows: bool
+
+    def plan(self, lost_fields: dict[str, str], *, migrates: bool) -> Plan:
+        misfits = [self._step("unsafe", name, why, BEFORE) for name, why in self.trial.misfits.found(self.trial.seen)]
+        for name, group in lost_fields.items():
+            misfits.append(
+                self._step("unsafe", name, f"is stored in the group {group!r}, which is not declared", BEFORE)
+            )
+        warnings = self._warnings({one.name for one in misfits})
+
+        code = {}
+        if self.stored is not None and self.trial.seen:
+            old = self.stored.description
+            code = {name: old.code[f"index {name}"] for name in changed_index_code(old, self.table.description)}
+        due = [*self._describing(), *self._upkeep(list(code), migrates=migrates)]
+        marks = self.table.rows.catalog.declaration.marks
+        lacks_mark = not migrates and any(self.row.indexes.get(mark) != READY for mark in marks[-1:])
+        return Plan(misfits, warnings, due, {f"index {name}": one for name, one in code.items()}, lacks_mark)
+
+    def _step(self, action: str, name: str, reason: str, when: str) -> Step:
+        return Step(self.table.name, action, name, reason, when)
+
+    # --- what needs a decision ----------------------------------------------------------------------------------------
+
+    def _warnings(self, misfits: set[str]) -> list[Step]:
+        declared, evidence = self.table.description, self._evidence()
+        if self.stored is None:
+            found = list(stopped_queries(None, declared, evidence))
+        else:
+            found = [*differences(self.stored.description, declared, evidence), *self._unknown_releases(self.stored)]
+        # One line for each kind of change is enough, and a row that does not fit says more than any.
+        by_kind = {(one.change, one.name or one.reason): one for one in (*found, *self._found_in_sample())}
+        reported = [one for one in by_kind.values() if one.change.verdict != "safe" and one.name not in misfits]
+        unsafe = {one.name for one in reported if one.change.verdict == "unsafe" and one.name}
+        return [
+            self._step(one.change.verdict, one.name, one.reason, one.change.when)
+            for one in reported
+            if one.change is not Change.CODE_CHANGED or one.name not in unsafe
+        ]
+
+    def _unknown_releases(self, stored: Stored) -> Iterator[Difference]:
+        if self.row.memory.writers - {*stored.earlier, stored.digest, digest_of(self.table.description)}:
+            reason = (
+                "a release has written rows without storing its description, so plan cannot compare with it: run apply "
+                "with the release that is deployed"
+            )
+            yield Difference(Change.APPLY_SKIPPED, "", reason)
+
+    def _evidence(self) -> Evidence:
+        row, declaration = self.row, self.table.rows.catalog.declaration
+        oldest = row.oldest_version(MAX_TIMESTAMP)
+        in_use = [name for name, state in row.indexes.items() if state == READY and not marked_version(name)]
+        blocked = declaration.duty(row).blocked
+        return Evidence(
+            memory=row.memory,
+            former_names=declaration.renames(row).keys() & row.renamed.keys(),
+            oldest_version=oldest,
+            is_rewritten=self.stored is not None and oldest > row.memory.reshaped_at(self.stored.description),
+            has_all_rows=self.has_all_rows,
+            has_rows=self.trial.seen > 0,
+            lacking=self.history.lacking,
+            present=self.history.present,
+            converted=self.history.converted,
+            unbuilt={name for name, status in self.report.items() if status.state != "ready"},
+            changed={name: change for name in in_use if (change := declaration.change(row, name))},
+            blocked={name: blocked[name] for name in in_use if name in blocked},
+        )
+
+    def _found_in_sample(self) -> Iterator[Difference]:
+        """Yield the changes that only the rows show."""
+        table, trial = self.table, self.trial
+        in_place = self.history.in_place.found(trial.seen)
+        for name, reason in in_place:
+            yield Difference(Change.CONVERTED_IN_PLACE, name, reason)
+        for name in sorted(trial.upgraded_indexes) if self.history.converted and not in_place else ():
+            reason = "an upgrade changes its entries, so this release's queries fail until apply has run"
+            yield Difference(Change.CONVERTED_IN_PLACE, name, reason)
+        for name, group in self.history.moved_fields():
+            yield Difference(Change.FIELD_MOVED, name, f"moves into the group {group!r}: {GROUP_MOVE}")
+        wrong = {name for name, _ in trial.wrong_entries.found(trial.seen)}
+        for name, index in table.schema.indexes.items():
+            runs_code = not self._is_plain(name) or table.rows.records.runs_code
+            if (name in wrong and runs_code) or not trial.changed_fields.isdisjoint((*index.fields, *index.covering)):
+                yield from self._of_other_entries(name)
+
+    def _of_other_entries(self, name: str) -> Iterator[Difference]:
+        """Judge an index for which the code of the class gives other entries than the rows have."""
+        if self.stored is None or not self.stored.description.has_meanings:
+            reason = (
+                "either a validator, property or condition has changed, or an earlier version of pytikv has computed "
+                "other entries: queries miss these rows until apply has run"
+            )
+            yield Difference(Change.CODE_CHANGED, name, reason)
+        elif not self.stored.is_of(self.table.description):
+            reason = "a validator, property or condition has changed, so queries miss rows of the other release"
+            duplicates = ", and duplicates can get in" if self.table.schema.indexes[name].is_unique else ""
+            yield Difference(Change.VALIDATOR_CHANGED, name, reason + duplicates)
+
+    def _is_plain(self, name: str) -> bool:
+        index = self.table.schema.indexes[name]
+        return index.where is None and self.table.rows.records.fields.keys() >= set(index.fields)
+
+    # --- what apply does ----------------------------------------------------------------------------------------------
+
+    def _describing(self) -> Iterator[Step]:
+        stored = self.stored
+        if stored is None:
+            reason = "the store has no description of the table"
+        elif not stored.description.has_meanings:
+            reason = "the stored description has no names of members, constraints and fingerprints"
+        else:
+            if not stored.is_of(self.table.description):
+                yield self._step("describe", "", "the stored description is that of another release", AFTER)
+            return
+        if stored is not None or self.trial.seen:
+            advice = ", so plan misses some changes: run apply with the classes that wrote the rows"
+            yield self._step("describe", "", reason + advice, BEFORE)
+
+    def _upkeep(self, recoded: list[str], *, migrates: bool) -> Iterator[Step]:
+        if migrates:
+            how = "" if self.table.upgrades else "; without an upgrade function their values stay as they are"
+            yield self._step("migrate", "", f"rows may be older than version {self.table.version}{how}", AFTER)
+        for name, status in self.report.items():
+            if status.state not in ("ready", "undeclared", "unmigrated"):
+                yield self._step("build", name, status.reason, self._time_of_build(name, migrates=migrates))
+        wrong = dict.fromkeys(recoded, "its entries were computed by other code")
+        for name, reason in (wrong | dict(self.trial.wrong_entries.found(self.trial.seen))).items():
+            if self.report[name].state == "ready":
+                yield self._step("repair", name, reason, AFTER)
+        for name, status in self.report.items():
+            if status.state == "undeclared":
+                yield self._step("drop", name, "the store has this index, and the table does not declare it", LATER)
+
+    def _time_of_build(self, name: str, *, migrates: bool) -> str:
+        """A new index can be built early if the release before can maintain it. Its queries then work at once."""
+        if self.report[name].state == "changed":
+            return STOPPED
+        if self.stored is None or name in self.stored.description.indexes or not self._is_plain(name):
+            return AFTER
+        index, fields = self.table.schema.indexes[name], self.table.rows.records.fields
+        matches = Matching(self.stored.description, self.table.description).fields
+        kept = {one.name for one in matches if one.old.name == one.new.name and not one.unmatched}
+        is_known = kept >= {*index.fields, *index.covering} and all(is_flat(fields[one].hint) for one in index.covering)
+        # A build would store upgraded rows.
+        is_upgraded = migrates and self.table.upgrades is not None
+        return BEFORE if is_known and not is_upgraded else AFTER

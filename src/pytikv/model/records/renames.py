@@ -1,0 +1,57 @@
+"""The one rule for renamed fields, for readers, upgrades, indexes and descriptions. No I/O.
+
+`renames` maps old names to present ones, the oldest first. A program that knows a new name writes all names, and one
+from before the rename changes only the name that it knows. So if the values differ, the oldest name has the newest.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Any
+
+__all__ = ["names_for", "resolved", "stored_renames", "to_fields", "with_old_names"]
+
+
+def stored_renames(renamed: Mapping[str, str], stored_names: Mapping[str, str]) -> dict[str, str]:
+    """Return a table's `renamed` with the stored name of each field in place of its name in the class."""
+    return {old: stored_names.get(new, new) for old, new in renamed.items()}
+
+
+def names_for(name: str, renames: Mapping[str, str]) -> list[str]:
+    """Return all names of a field, the oldest first."""
+    return [*(old for old, new in renames.items() if new == name), name]
+
+
+def resolved(members: dict[str, Any], renames: Mapping[str, str]) -> dict[str, Any]:
+    """Move the value of each renamed field to its present name. This changes `members`, and returns it.
+
+    >>> resolved({"mail": "new", "email": "stale"}, {"mail": "email"})
+    {'email': 'new'}
+    """
+    for old in reversed(list(renames)):
+        if old in members:
+            members[renames[old]] = members.pop(old)
+    return members
+
+
+def with_old_names(members: Mapping[str, Any], renames: Mapping[str, str]) -> dict[str, Any]:
+    """Return members in which each renamed field also has its old names."""
+    return {**members, **{old: members[new] for old, new in renames.items() if new in members}}
+
+
+def to_fields(renames: Mapping[str, str], fields: Collection[str]) -> dict[str, str]:
+    """Follow the renames of several releases, and return those that end at one of the `fields`.
+
+    >>> to_fields({"mail": "email", "email": "address", "fax": "telefax"}, ["address"])
+    {'mail': 'address', 'email': 'address'}
+    """
+    found = {}
+    for old in renames:
+        name = old
+        # A field may have got a former name back, so the renames may form a circle.
+        for _ in renames:
+            if name not in fields:
+                name = renames.get(name, name)
+        if name in fields and name != old:
+            found[old] = name
+    return found

@@ -1,0 +1,276 @@
+"""A table remembers the names, upgrades and migrations of all its releases."""
+
+import dataclasses
+import json
+
+import pytest
+
+from pytikv.model import Index, RowError, Table, Upgrade, apply, plan
+from pytikv.model.description.changes import Change
+from pytikv.model.storage import registry
+from pytikv.model.trial import Trial
+
+OF_THE_PAST = {Change.NAME_REUSED, Change.VALUES_FOUND, Change.RENAME_NEEDED, Change.UPGRADE_NEEDED}
+OF_THE_PAST |= {Change.APPLY_SKIPPED}
+"""The kinds of change that the tests below show."""
+
+NAME, CREDIT, CENTS = ("name", str, ""), ("credit", float, 0), ("cents", int, 0)
+TO_CENTS = {1: Upgrade(lambda row: row | {"cents": round(row["credit"] * 100)}, changes=["cents"])}
+
+
+def release(*fields, members=None, **options):
+    registry._registered.clear()
+    cls = dataclasses.make_dataclass("User", [("id", int), *fields], namespace=members)
+    return Table("user", cls, **{"key": "id", "version": 1} | options)
+
+
+def filled(db, table, count=40, **values):
+    table.put_many(db, [table.cls(at, **values) for at in range(count)])
+    return table
+
+
+def warnings(db, table, **options):
+    steps = plan(db, [table], **options)
+    return [(step.action, step.name, step.when) for step in steps if step.action in ("unsafe", "note")]
+
+
+def edit_catalog(db, table, edit):
+    with db.begin() as txn:
+        row = json.loads(txn.get(table.rows.catalog.key))
+        edit(row)
+        txn.put(table.rows.catalog.key, json.dumps(row).encode())
+
+
+# --- names ------------------------------------------------------------------------------------------------------------
+
+UNSAFE_NAME = [("unsafe", "name", "before")]
+
+
+@pytest.mark.parametrize("renamed", [{}, {"name": "legal"}], ids=["removed", "renamed"])
+def test_a_name_stays_retired_through_later_releases(db, renamed):
+    filled(db, release(NAME), name="Ann")
+    legal = ("legal", str, "")
+    apply(db, [release(legal, renamed=renamed)])
+    assert warnings(db, release(legal, NAME)) in (UNSAFE_NAME, [("unsafe", "legal", "before"), *UNSAFE_NAME])
+    release(legal, renamed=renamed, version=2).migrate(db)
+    for later in (release(legal, version=2), release(legal, CREDIT, version=2)):
+        apply(db, [later])
+    assert warnings(db, release(legal, CREDIT, NAME, version=2)) == UNSAFE_NAME
+    assert warnings(db, release(legal, CREDIT, ("other", str, ""), version=2)) == []
+
+
+def test_a_rename_does_not_revive_a_retired_name(db):
+    filled(db, release(NAME), name="Ann")
+    apply(db, [release()])
+    assert warnings(db, release(("title", str, ""), renamed={"name": "title"})) == [("unsafe", "title", "before")]
+
+
+def test_a_nested_name_stays_retired_if_its_class_is_renamed(db):
+    def with_home(name, *fields):
+        return release(("home", dataclasses.make_dataclass(name, [("city", str), *fields]) | None, None))
+
+    filled(db, with_home("Address", NAME))
+    for later in (with_home("Address"), with_home("Place")):
+        apply(db, [later])
+    assert warnings(db, with_home("Home", NAME)) == [("unsafe", "home.name", "before")]
+
+
+def test_a_field_that_was_never_described_is_retired_too(db):
+    filled(db, release())
+    assert warnings(db, filled(db, release(NAME), name="Ann")) == []
+    apply(db, [release(CREDIT)])
+    assert warnings(db, release(CREDIT, NAME)) == UNSAFE_NAME
+
+
+def test_the_sample_shows_a_field_that_was_removed_before_tables_had_a_memory(db):
+    table = filled(db, release(NAME), name="Ann")
+    apply(db, [release()])
+    edit_catalog(db, table, lambda row: row.pop("memory"))
+    assert warnings(db, release(NAME)) == [("note", "name", "before")]
+
+
+def test_a_declared_rename_is_no_reuse_before_and_after_its_first_write(db):
+    old = filled(db, release(NAME), name="Ann")
+    new = release(("legal", str, ""), renamed={"name": "legal"})
+    assert warnings(db, new) == warnings(db, filled(db, new)) == []
+    apply(db, [new])
+    assert warnings(db, old) == []
+
+
+# --- renames ----------------------------------------------------------------------------------------------------------
+
+
+def test_the_old_name_may_stay_as_a_property_for_good(db):
+    filled(db, release(NAME, unique=["name"]), 1, name="Ann")
+    options = {"members": {"name": property(lambda row: row.legal)}, "unique": [Index("legal", name="name")]}
+    renamed = {"renamed": {"name": "legal"}}
+    for later in (renamed, renamed | {"version": 2}, {"version": 2}):
+        table = release(("legal", str, ""), **options, **later)
+        assert (table.by(db, legal="Ann").name, warnings(db, table)) == ("Ann", [])
+        assert "build" not in [step.action for step in apply(db, [table])]
+
+
+@pytest.mark.parametrize("source", ["name", "legal"])
+@pytest.mark.parametrize("target", ["name", "legal"])
+def test_an_upgrade_sees_a_renamed_field_as_readers_do(db, source, target):
+    old, legal = filled(db, release(NAME), 2, name="ann"), ("legal", str, "")
+    release(legal, renamed={"name": "legal"}).update(db, 1, legal="stale")
+    old.update(db, 1, name="bob")
+    upgrade = Upgrade(lambda row: row | {target: row[source].upper()}, changes=[target])
+    new = release(legal, renamed={"name": "legal"}, version=2, upgrade={1: upgrade})
+    assert [row.legal for row in new.query(db)] == ["ANN", "BOB"]
+
+
+@pytest.mark.parametrize("upgrade", [TO_CENTS, {1: TO_CENTS[1].function}], ids=["declared", "bare"])
+def test_an_upgrade_hides_a_forgotten_rename_only_for_its_own_fields(db, upgrade):
+    filled(db, release(CREDIT, NAME, ("age", int, 0)))
+    new = release(
+        CREDIT, CENTS, ("legal", str | None, None), ("tags", list[str] | None, None), version=2, upgrade=upgrade
+    )
+    (note,) = [step for step in plan(db, [new]) if step.action in ("note", "unsafe")]
+    assert "renamed={'name': 'legal'}" in note.reason
+
+
+# --- upgrades ---------------------------------------------------------------------------------------------------------
+
+READS = {
+    "get": lambda db, table: table.get(db, 20),
+    "fields": lambda db, table: table.get(db, 20, fields=["cents"]),
+    "get_many": lambda db, table: table.get_many(db, [19, 20]),
+    "query": lambda db, table: list(table.query(db)),
+    "by index": lambda db, table: list(table.query(db, credit=12.5)),
+    "condition": lambda db, table: table.count(db, table.c.cents > 0, scan=True),
+    "arrow": lambda db, table: table.arrow(db).read_all(),
+    "update": lambda db, table: table.update(db, 20, credit=1.0),
+    "migrate": lambda db, table: table.migrate(db),
+    "apply": lambda db, table: apply(db, [table], sample=4),
+}
+
+
+@pytest.mark.parametrize("is_applied", [True, False])
+def test_a_row_is_refused_if_its_upgrade_is_gone(db, is_applied):
+    first = filled(db, release(CREDIT, index=["credit"]), credit=1.0)
+    second = release(CREDIT, CENTS, index=["credit"], version=2, upgrade=TO_CENTS)
+    third = release(CREDIT, CENTS, index=["credit"], version=2)
+    second.migrate(db)
+    if is_applied:
+        apply(db, [second])
+    skipped = [] if is_applied else [("note", "", "before")]
+    assert warnings(db, third, sample=4) == skipped
+
+    first.put(db, first.cls(20, 12.5))
+    assert warnings(db, third, sample=4) == [("unsafe", "", "later"), *skipped]
+    for read in READS.values():
+        with pytest.raises(RowError, match=r"version 1, which needs upgrade\[1\].*key 20"):
+            read(db, third)
+    assert [problem.row for problem in third.check(db).problems] == [20]
+    assert (third.get(db, 19).cents, second.get(db, 20).cents, first.get(db, 20).credit) == (100, 1250, 12.5)
+    third.put(db, third.cls(20, 1.0, 100))
+    assert third.check(db).is_sound
+
+
+def test_one_table_follows_the_past_of_each_store(db, new_place):
+    with type(db).connect(new_place().url) as other:
+        for store in (db, other):
+            filled(store, release(CREDIT), 1)
+        apply(db, [release(CREDIT, CENTS, version=2, upgrade=TO_CENTS)])
+        filled(db, release(CREDIT), 1)
+        later = release(CREDIT, CENTS, version=2)
+        for _ in range(2):
+            assert later.get(other, 0).cents == 0
+            with pytest.raises(RowError, match="needs upgrade"):
+                later.get(db, 0)
+
+
+# --- proofs for the rows outside the sample ---------------------------------------------------------------------------
+
+
+def test_a_default_may_change_once_all_rows_store_the_field(db):
+    def with_size(default, version):
+        return release(("size", int, default), version=version)
+
+    first = filled(db, release())
+    apply(db, [with_size(20, 1)])
+    unsafe = [("unsafe", "size", "later")]
+    assert warnings(db, with_size(50, 1), sample=4) == warnings(db, with_size(50, 1)) == unsafe
+    apply(db, [with_size(20, 2)])
+    assert warnings(db, with_size(50, 2), sample=4) == warnings(db, with_size(50, 2)) == []
+    first.put(db, first.cls(20))
+    assert warnings(db, with_size(50, 2), sample=4) == warnings(db, with_size(50, 2)) == unsafe
+
+
+def test_a_rename_may_go_once_all_rows_have_the_new_name(db):
+    filled(db, release(NAME))
+    legal = ("legal", str, "")
+    renaming = release(legal, renamed={"name": "legal"})
+    apply(db, [renaming])
+    renaming.put_many(db, [renaming.cls(at) for at in range(40) if at != 20])
+    assert warnings(db, release(legal), sample=4) == [("unsafe", "legal", "later")]
+    apply(db, [release(legal, renamed={"name": "legal"}, version=2)])
+    assert warnings(db, release(legal, version=2), sample=4) == []
+
+
+def test_plan_reads_only_its_sample_and_knows_of_older_rows_outside_it(db, monkeypatch):
+    old, new = filled(db, release()), release(version=2)
+    apply(db, [new])
+    monkeypatch.setattr("pytikv.model.storage.walk.Walk.look", None)
+    seen, look = [], Trial.look
+    monkeypatch.setattr(Trial, "look", lambda trial, snapshot, rows: seen.extend(rows) or look(trial, snapshot, rows))
+    assert (plan(db, [new], sample=4), len(seen)) == ([], 4)
+    old.put(db, old.cls(20))
+    assert [step.action for step in plan(db, [new], sample=4)] == ["migrate"]
+
+
+def test_apply_notes_of_a_small_table_that_no_row_is_older(db):
+    filled(db, release(), 1)
+    new = filled(db, release(version=2), 1)
+    assert [step.action for step in apply(db, [new])] == ["describe"]
+    assert plan(db, [filled(db, new)], sample=4) == []
+
+
+# --- indexes and groups -----------------------------------------------------------------------------------------------
+
+
+def test_a_build_is_due_early_if_the_old_release_can_maintain_the_index(db):
+    filled(db, release(NAME, CREDIT, index=["credit"]))
+    indexes = ["name", "cents", Index("name", where=bool, name="some"), Index("credit", covering=["name"])]
+    steps = plan(db, [release(NAME, CREDIT, CENTS, index=indexes)])
+    times = {step.name: step.when for step in steps if step.action == "build"}
+    assert times == {"name": "before", "cents": "after", "some": "after", "credit": "stopped"}
+
+
+def test_a_changed_condition_is_repaired_also_outside_the_sample(db):
+    filled(db, release(NAME, index=[Index("name", where=lambda row: row.id != 20)]))
+    new = release(NAME, index=[Index("name", where=lambda row: row.id != 21)])
+    assert warnings(db, new, sample=4) == [("unsafe", "name", "stopped")]
+
+    def interrupt(step, progress):
+        raise InterruptedError
+
+    with pytest.raises(InterruptedError):
+        apply(db, [new], sample=4, batch=4, on_progress=interrupt)
+    assert "repair" in [step.action for step in apply(db, [new], sample=4)]
+    assert (new.check(db).is_sound, plan(db, [new])) == (True, [])
+
+
+@pytest.mark.parametrize("index", [[], ["name"]], ids=["new", "made unique"])
+def test_writers_warn_of_a_unique_index_until_it_is_built(db, caplog, index):
+    filled(db, release(NAME, index=index), 1, name="Ann")
+    new = release(NAME, unique=["name"], version=2)
+    new.migrate(db)
+    assert caplog.messages == []
+    for key in (1, 2):
+        new.insert(db, new.cls(key, f"user {key}"))
+    (warning,) = caplog.messages
+    assert warning.startswith("the unique index 'name' of table 'user' is not built")
+    new.build_index(db, "name")
+    new.insert(db, new.cls(3, "user 3"))
+    assert len(caplog.messages) == 1
+
+
+def test_migrate_deletes_a_removed_group_and_apply_does_not(db):
+    old = filled(db, release(NAME, groups={"cold": ["name"]}), 3, name="Ann")
+    apply(db, [release(version=2)])
+    assert old.get(db, 1).name == "Ann"
+    assert release(version=3).migrate(db).changed == 3
+    assert list(db.snapshot().scan(*old.rows.layout.group_range())) == []

@@ -1,0 +1,81 @@
+"""A fingerprint changes with what a function does, and not with its looks or the version of Python."""
+
+import pytest
+
+from pytikv.model.description.fingerprints import changed_labels, fingerprint
+from tests.model.description.sources import load
+
+SOURCE = '''\
+import re, time
+BASE = 10
+RATE = BASE * 10
+STARTED = time.time()
+WORD = re.compile("a+")
+calls = []
+def rounded(amount):
+    return round(amount, 2)
+class Price:
+    UNIT = "kr"
+    def text(self):
+        return f"{self.amount!r:>8} {self.UNIT}"
+    def check(self, amount: float = 1):
+        """Check it."""
+        calls.append(STARTED)
+        total = [rounded(one * RATE) for one in (amount, 1) if WORD.match("a")]
+        return total, self.text()
+first, second = (lambda row: row.a > 1), (lambda row: row.b > 1)
+'''
+
+
+@pytest.fixture
+def printed(tmp_path, monkeypatch):
+    def of(source):
+        module = load(source, tmp_path, monkeypatch)
+        module.calls.append(source)
+        return fingerprint(module.Price.check, module.Price), fingerprint(module.second)
+
+    return of
+
+
+def test_fingerprints_are_the_same_in_every_python(printed):
+    assert printed(SOURCE) == ("PIN1", "PIN2")
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("Check it.", "Another text."),
+        ("import re", "# A comment moves all lines.\nimport re"),
+        ("total", "result"),
+        ("amount: float", "amount: int"),
+        ("(amount, 1)", "(\n amount,\n 1,\n)"),
+        ("row.a > 1", "row.a > 2"),
+        ("    UNIT =", "    def other(self): pass\n    UNIT ="),
+    ],
+)
+def test_looks_and_other_code_do_not_count(printed, old, new):
+    assert old in SOURCE
+    assert printed(SOURCE.replace(old, new)) == printed(SOURCE)
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("one * RATE", "one / RATE"),
+        ("BASE = 10", "BASE = 11"),
+        ("amount, 2", "amount, 3"),
+        ('"a+"', '"a*"'),
+        ('"kr"', '"eur"'),
+        (":>8", ":>9"),
+        ("float = 1", "float = 2"),
+        ("row.b > 1", "row.b >= 1"),
+    ],
+)
+def test_code_counts_with_all_that_it_uses(printed, old, new):
+    assert printed(SOURCE.replace(old, new)) != printed(SOURCE)
+
+
+def test_bytecode_is_compared_only_within_one_python():
+    plus, minus = (fingerprint(eval(f"lambda a, b: a {sign} b")) for sign in "+-")
+    assert changed_labels({"f": plus}, {"f": minus}) == ["f"]
+    assert changed_labels({"f": "cpython-30:0"}, {"f": minus}) == []

@@ -1,0 +1,271 @@
+"""A description holds what stored values mean, and a fingerprint of all that it cannot express."""
+
+import dataclasses
+import datetime
+import decimal
+import enum
+import functools
+import ipaddress
+import itertools
+import uuid
+from typing import Annotated, Generic, Literal, NamedTuple, NotRequired, TypeVar
+
+import msgspec
+import pydantic
+import pytest
+from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
+from typing_extensions import TypeAliasType, TypedDict
+
+from pytikv.model import SchemaError, Table, Upgrade, apply, plan
+from pytikv.model.description.changes import Change
+from pytikv.model.description.defaults import is_constant
+from pytikv.model.description.differences import differences
+from pytikv.model.description.stored_form import decode, encode
+
+T = TypeVar("T")
+
+
+@pytest.fixture(autouse=True)
+def releases_are_separate_programs(monkeypatch):
+    monkeypatch.setattr("pytikv.model.table.register", lambda schema: None)
+
+
+def table(hint, *default, **options):
+    return Table("t", dataclasses.make_dataclass("Row", [("id", int), ("value", hint, *default)]), key="id", **options)
+
+
+def model(hint, default=..., **options):
+    return Table("t", pydantic.create_model("Row", id=int, value=(hint, default), **options), key="id")
+
+
+def members(names, base=enum.Enum):
+    return base("Status", names)
+
+
+def pair(*names):
+    return NamedTuple("Pair", [(name, int) for name in names])
+
+
+def closed(**fields):
+    return pydantic.create_model("Inner", __config__={"extra": "forbid"}, **fields)
+
+
+def record(*fields):
+    return dataclasses.make_dataclass("Inner", fields)
+
+
+def factory(function):
+    return dataclasses.field(default_factory=function)
+
+
+def checked(function):
+    return {"__validators__": {"check": pydantic.field_validator("value")(function)}}
+
+
+def message(*names):
+    file = descriptor_pb2.FileDescriptorProto(name="t.proto", syntax="proto3")
+    file.enum_type.add(name="Status", value=[{"name": name, "number": at} for at, name in enumerate(names)])
+    row = file.message_type.add(name="Row")
+    row.field.add(name="id", number=1, type="TYPE_INT64", label="LABEL_OPTIONAL")
+    row.field.add(name="value", number=2, type="TYPE_ENUM", type_name=".Status", label="LABEL_OPTIONAL")
+    pool = descriptor_pool.DescriptorPool()
+    pool.AddSerializedFile(file.SerializeToString())
+    return Table("t", message_factory.GetMessageClass(pool.FindMessageTypeByName("Row")), key="id")
+
+
+@dataclasses.dataclass
+class Box(Generic[T]):
+    item: T
+
+
+Many = TypeAliasType("Many", list[T], type_params=(T,))
+Needed, Optional = TypedDict("Needed", {"a": int}), TypedDict("Optional", {"a": NotRequired[int]})
+FLAGS = {"READ": 1, "WRITE": 2, "ALL": 3}
+
+EDITS = {
+    "enum, in the middle": (Change.MEMBERS_MOVED, lambda new: table(members("A X B" if new else "A B"))),
+    "enum, first removed": (Change.MEMBERS_MOVED, lambda new: table(members("B C" if new else "A B C"))),
+    "enum as a key": (Change.MEMBERS_MOVED, lambda new: table(dict[members("B A" if new else "A B"), int])),
+    "enum in a model": (Change.MEMBERS_MOVED, lambda new: model(list[members("B A" if new else "A B")] | None)),
+    "flag": (Change.MEMBERS_MOVED, lambda new: table(members("A X B" if new else "A B", enum.Flag))),
+    "protobuf enum": (Change.MEMBERS_MOVED, lambda new: message(*("AXB" if new else "AB"))),
+    "named tuple": (Change.MEMBERS_MOVED, lambda new: table(pair(*("yx" if new else "xy")))),
+    "enum, appended": (Change.MEMBER_ADDED, lambda new: table(members("A B X" if new else "A B"))),
+    "flag, appended": (
+        Change.MEMBER_ADDED,
+        lambda new: table(members(FLAGS | {"ADMIN": 4, "ALL": 7} if new else FLAGS, enum.Flag)),
+    ),
+    "enum, last replaced": (Change.MEMBER_REPLACED, lambda new: table(members("A X" if new else "A B"))),
+    "enum with an alias": (Change.MEMBER_RENAMED, lambda new: table(members({"X": 1, "A": 1} if new else {"A": 1}))),
+    "enum of texts": (Change.MEMBER_RENAMED, lambda new: table(members({"X" if new else "A": "a"}))),
+    "generic": (Change.TYPE_CHANGED, lambda new: table(Box[bytes if new else str])),
+    "generic alias": (Change.TYPE_CHANGED, lambda new: model(Many[int if new else str])),
+    "class of a text": (Change.TYPE_CHANGED, lambda new: table(ipaddress.IPv4Address if new else str)),
+    "time zone": (Change.TYPE_CHANGED, lambda new: model(pydantic.AwareDatetime if new else datetime.datetime)),
+    "within Json": (Change.TYPE_CHANGED, lambda new: model(pydantic.Json[list[int if new else str]])),
+    "Meta": (Change.LIMIT_CHANGED, lambda new: table(list[Annotated[int, msgspec.Meta(le=5 + new)]])),
+    "Field": (Change.LIMIT_CHANGED, lambda new: model(str | None, pydantic.Field(max_length=5 + new))),
+    "constant factory": (
+        Change.DEFAULT_CHANGED,
+        lambda new: table(list[str], factory((lambda: ["b"]) if new else (lambda: ["a"]))),
+    ),
+    "computed default": (
+        Change.DEFAULT_CHANGED,
+        lambda new: table(uuid.UUID, factory(uuid.uuid1 if new else uuid.uuid4)),
+    ),
+    "removed default": (Change.DEFAULT_REMOVED, lambda new: table(int, *([] if new else [0]))),
+    "new computed default": (
+        Change.COMPUTED_ADDED,
+        lambda new: table(record(("a", int), *[("b", uuid.UUID, factory(uuid.uuid4))] * new)),
+    ),
+    "key of a typed dict": (Change.ABSENCE_CHANGED, lambda new: table(Optional if new else Needed)),
+    "forbidden field": (Change.FIELD_FORBIDDEN, lambda new: model(closed(a=int, **({"b": (int, 0)} if new else {})))),
+    "forbidden by the model above": (
+        Change.FIELD_FORBIDDEN,
+        lambda new: model(record(("a", int), *[("b", int, 0)] * new), __config__={"extra": "forbid"}),
+    ),
+    "validator": (
+        Change.CODE_CHANGED,
+        lambda new: model(int, **checked((lambda value: value + 0) if new else (lambda value: value))),
+    ),
+    "annotation": (
+        Change.CODE_CHANGED,
+        lambda new: model(Annotated[str, pydantic.AfterValidator(str.upper if new else str.lower)]),
+    ),
+    "setting": (Change.CODE_CHANGED, lambda new: model(str, __config__={"str_to_lower": new})),
+    "string constraint": (
+        Change.CODE_CHANGED,
+        lambda new: model(Annotated[str, pydantic.StringConstraints(to_upper=new or None)]),
+    ),
+    "order of a union": (
+        Change.CODE_CHANGED,
+        lambda new: model(datetime.date | datetime.datetime if new else datetime.datetime | datetime.date),
+    ),
+}
+OF_MEANINGS = {change for change, _ in EDITS.values()}
+
+HARMLESS = {
+    "order of named members": lambda new: table(members({"B": 2, "A": 1} if new else {"A": 1, "B": 2})),
+    "order of a literal": lambda new: table(Literal["b", "a"] if new else Literal["a", "b"]),
+    "order of a clear union": lambda new: table(int | str if new else str | int),
+    "documentation": lambda new: model(int, pydantic.Field(ge=0, description="new" * new, examples=[new])),
+    "spelling of a constraint": lambda new: model(pydantic.PositiveInt) if new else model(int, pydantic.Field(gt=0)),
+    "library of a constraint": lambda new: (
+        model(int, pydantic.Field(ge=1)) if new else table(Annotated[int, msgspec.Meta(ge=1, title="x")])
+    ),
+    "spelling of a factory": lambda new: table(list[int], factory((lambda: list(range(0))) if new else list)),
+    "field in a default record": lambda new: table(one := record(("a", int, 0), *[("b", int, 1)] * new), factory(one)),
+    "field in a class that forbids": lambda new: model(
+        int, __config__={"extra": "forbid"}, **({"more": (int, 0)} if new else {})
+    ),
+}
+
+
+def found(make):
+    old = make(False).description
+    stored = decode(encode(old), "t", b"", "tuple").description
+    assert stored == old
+    return [one.change for one in differences(stored, make(True).description) if one.change.verdict != "safe"]
+
+
+@pytest.mark.parametrize("name", EDITS)
+def test_an_edit_has_its_own_line(name):
+    change, make = EDITS[name]
+    assert found(make) == [change]
+    assert found(lambda _: make(True)) == []
+
+
+@pytest.mark.parametrize("name", HARMLESS)
+def test_a_harmless_edit_has_none(name):
+    assert found(HARMLESS[name]) == []
+
+
+NAMES = ["a"]
+counter = itertools.count()
+tenant = "a"
+
+
+@pytest.mark.parametrize(
+    ("function", "wanted"),
+    [
+        (lambda: {"a": [decimal.Decimal(1), datetime.timedelta(days=1)]}, True),
+        (lambda: list(NAMES), True),
+        (NAMES.copy, True),
+        (functools.partial(dict, a=1), True),
+        (lambda: Box(1), True),
+        (datetime.date.today, False),
+        (lambda: datetime.datetime.now(datetime.UTC), False),
+        (lambda: next(counter), False),
+        (lambda: NAMES.pop(), False),
+        (lambda: tenant, False),
+        (record(("at", uuid.UUID, factory(uuid.uuid4))), False),
+    ],
+)
+def test_a_factory_is_constant_only_if_all_that_it_uses_is(function, wanted):
+    assert is_constant(function) == wanted
+
+
+# --- programs that would misread --------------------------------------------------------------------------------------
+
+OLD, MOVED = members("NEW PAID"), members("NEW HELD PAID")
+
+
+def shifted(row):
+    return row | {"value": MOVED[OLD(row["value"]).name].value}
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {},
+        {"version": 1},
+        {"version": 1, "upgrade": {0: dict}},
+        {"version": 1, "upgrade": {0: Upgrade(dict, changes=[])}},
+    ],
+    ids=["plain", "version", "other function", "other fields"],
+)
+def test_a_release_that_would_read_another_member_is_refused(db, options):
+    old, new = table(OLD), table(MOVED, **options)
+    old.put(db, old.cls(1, OLD.PAID))
+    for call in (lambda: new.get(db, 1), lambda: new.put(db, new.cls(2, MOVED.NEW)), lambda: apply(db, [new])):
+        with pytest.raises(SchemaError, match="value: the stored value 2 was PAID and is now HELD"):
+            call()
+    assert [(step.action, step.subject) for step in plan(db, [new])] == [("unsafe", "t.value")]
+    assert old.get(db, 1).value is OLD.PAID
+
+
+@pytest.mark.parametrize("upgrade", [shifted, Upgrade(shifted, changes=["value"])], ids=["bare", "declared"])
+def test_an_upgrade_may_renumber_members_and_then_the_old_release_is_refused(db, upgrade):
+    old, new = table(OLD), table(MOVED, version=1, upgrade={0: upgrade})
+    old.put(db, old.cls(1, OLD.PAID))
+    assert new.get(db, 1).value is MOVED.PAID
+    apply(db, [new])
+    assert table(MOVED, version=1).get(db, 1).value is MOVED.PAID
+    with pytest.raises(SchemaError, match="was HELD and is now PAID"):
+        old.get(db, 1)
+
+
+def test_an_appended_member_stops_no_release(db):
+    old, new = table(OLD), table(members("NEW PAID HELD"))
+    old.put(db, old.cls(1, OLD.PAID))
+    assert "now also has HELD" in plan(db, [new])[0].reason
+    apply(db, [new])
+    assert old.get(db, 1).value.name == new.get(db, 1).value.name == "PAID"
+
+
+def test_a_nested_text_is_not_read_as_bytes(db):
+    old = table(list[Box[str]])
+    old.put(db, old.cls(1, [Box("abcd")]))
+    with pytest.raises(SchemaError, match=r"type of value\.item: str, now bytes"):
+        table(list[Box[bytes]]).get(db, 1)
+
+
+@pytest.mark.parametrize("codec", ["json", "msgpack"])
+def test_apply_stores_computed_defaults_at_any_depth(db, codec):
+    before, after = record(("a", int)), record(("a", int), ("b", uuid.UUID, factory(uuid.uuid4)))
+    old = table(dict[str, list[Box[before]]], codec=codec)
+    new = table(dict[str, list[Box[after]]], codec=codec, version=1)
+    old.put(db, old.cls(1, {"k": [Box(before(1)), Box(before(1))]}))
+    assert new.get(db, 1) != new.get(db, 1)
+    assert [step.action for step in apply(db, [new])] == ["describe", "migrate"]
+    assert new.get(db, 1) == new.get(db, 1)

@@ -1,0 +1,77 @@
+"""Reflection loses no field and hides no live row if the description is that of another release."""
+
+import csv
+import datetime
+import json
+
+import pytest
+from pyarrow import parquet
+
+from pytikv.model import RowError, Table, apply
+from pytikv.model.export import export
+from tests.model.catalog.test_memory import NAME, edit_catalog, filled, release
+from tests.model.test_plan_changes import message
+
+UNTIL = ("until", datetime.datetime | None, None)
+PAST = datetime.datetime(2000, 1, 1, tzinfo=datetime.UTC)
+
+
+def exported(db, path):
+    """Return what an export has for the row 20, as a text."""
+    export(db, Table.reflect(db, "user"), path)
+    if path.suffix == ".parquet":
+        return str(parquet.read_table(path).to_pylist()[20])
+    lines = path.read_text().splitlines()
+    return str(list(csv.DictReader(lines))[20] if path.suffix == ".csv" else json.loads(lines[20]))
+
+
+@pytest.mark.parametrize("suffix", ["csv", "parquet", "jsonl"])
+@pytest.mark.parametrize("is_retired", [False, True])
+def test_an_export_keeps_a_field_that_the_description_lacks(db, tmp_path, suffix, is_retired):
+    old, new = filled(db, release()), release(NAME)
+    new.put(db, new.cls(20, "Ann"))
+    if is_retired:
+        apply(db, [old])
+    assert "Ann" in exported(db, tmp_path / f"rows.{suffix}")
+
+
+@pytest.mark.parametrize("suffix", ["csv", "parquet"])
+def test_an_export_fails_for_a_field_that_nothing_has_announced(db, tmp_path, suffix):
+    filled(db, release())
+    new = release(NAME)
+    new.put(db, new.cls(20, "Ann"))
+    # Programs with an earlier version of pytikv leave no trace in the catalog.
+    edit_catalog(db, new, lambda row: row.pop("memory"))
+    with pytest.raises(RowError, match="stored field 'name' that its description lacks"):
+        exported(db, tmp_path / f"rows.{suffix}")
+    assert not list(tmp_path.glob("rows.*"))
+    assert "Ann" in exported(db, tmp_path / "rows.jsonl")
+
+    db.run(
+        lambda txn: txn.put(new.rows.layout.row_key(new.rows.layout.encoded(39)), new.rows.codec.encode(new.cls(39)))
+    )
+    assert "Ann" in exported(db, tmp_path / f"rows.{suffix}")
+
+
+def test_a_message_with_unknown_fields_comes_with_its_bytes(db):
+    old, new = message(), message(("name", 2, "string"))
+    old.put(db, old.cls(id=1))
+    new.put(db, new.cls(id=2, name="Ann"))
+    first, second = Table.reflect(db, "item").query(db)
+    assert (first, new.cls.FromString(second["@protobuf"]).name) == ({"id": 1}, "Ann")
+
+
+@pytest.mark.parametrize(
+    "removal",
+    [
+        lambda db, table: table.put(db, table.cls(9)),
+        lambda db, table: apply(db, [table]),
+        lambda db, table: table.drop_index(db, "until"),
+    ],
+    ids=["write", "apply", "drop_index"],
+)
+def test_no_row_is_hidden_after_expiry_was_removed(db, removal):
+    filled(db, release(UNTIL, expires="until"), 1, until=PAST)
+    assert Table.reflect(db, "user").get(db, 0) is None
+    removal(db, release(UNTIL))
+    assert Table.reflect(db, "user").get(db, 0) == {"id": 0, "until": PAST}
