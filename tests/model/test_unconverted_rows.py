@@ -102,10 +102,10 @@ def test_the_row_of_a_pydantic_dataclass_opens_whole(db):
 
 
 @pytest.mark.parametrize("table", TABLES, ids=lambda table: table.name)
-def test_the_description_of_an_unchanged_class_stays(db, table):
-    assert table.description == table.reflect(db, table.name).description
+def test_an_unchanged_class_is_not_unsafe(db, table):
+    assert [step for step in plan(db, [table]) if step.action == "unsafe"] == []
 
 
 def test_plan_lists_the_repair(db):
     assert {step.name for step in plan(db, [accounts]) if step.action == "repair"} == {"balance", "review"}
-    assert plan(db, [hosts]) == []
+    assert [step.action for step in plan(db, [hosts])] == ["describe"]

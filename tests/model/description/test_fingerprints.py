@@ -3,7 +3,9 @@
 import pytest
 
 from pytikv.model.description.fingerprints import changed_labels, fingerprint
+from pytikv.model.description.stored_form import digest_of
 from tests.model.description.sources import load
+from tests.support.earlier_release import tables
 
 SOURCE = '''\
 import re, time
@@ -38,7 +40,12 @@ def printed(tmp_path, monkeypatch):
 
 
 def test_fingerprints_are_the_same_in_every_python(printed):
-    assert printed(SOURCE) == ("PIN1", "PIN2")
+    assert printed(SOURCE) == ("aa5162f9399c82d0", "955538347101a959")
+
+
+def test_descriptions_are_the_same_with_every_python_and_pydantic():
+    digests = [digest_of(table.description) for table, _ in tables() if not table.description.message]
+    assert digests == ["b0707f4995307361", "a9a70fae48526541", "79686198b49da1d7", "1b6d5b5ec0869e2e"]
 
 
 @pytest.mark.parametrize(

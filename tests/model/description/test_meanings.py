@@ -269,3 +269,19 @@ def test_apply_stores_computed_defaults_at_any_depth(db, codec):
     assert new.get(db, 1) != new.get(db, 1)
     assert [step.action for step in apply(db, [new])] == ["describe", "migrate"]
     assert new.get(db, 1) == new.get(db, 1)
+
+
+@pytest.mark.parametrize(
+    "rewrite",
+    [lambda db, new: apply(db, [new]), lambda db, new: new.migrate(db), lambda db, new: new.put(db, new.get(db, 1))],
+    ids=["apply", "migrate", "put"],
+)
+def test_a_rewritten_row_keeps_a_nested_default_that_changes_later(db, rewrite):
+    def with_inner(*fields, version):
+        return table(list[Box[record(("a", int), *fields)]], version=version)
+
+    before = record(("a", int))
+    old = table(list[Box[before]])
+    old.put(db, old.cls(1, [Box(before(1))]))
+    rewrite(db, with_inner(("b", int, 20), version=1))
+    assert with_inner(("b", int, 50), version=1).get(db, 1).value[0].item.b == 20

@@ -203,7 +203,7 @@ def test_expired_rows_do_not_stop_the_build_of_a_unique_index(db, at, batch):
     times = [at(-1), None, at(-1), None, at(-1), at(-1), at(-1), at(-1)]
     db.run(logins(unique=[]).put_many, [Login(key, "aaabbccd"[key], until) for key, until in enumerate(times)])
     table = logins()
-    assert [step.action for step in plan(db, [table])] == ["build"]
+    assert [step.action for step in plan(db, [table])] == ["describe", "build"]
     apply(db, [table], batch=batch)
     assert ids(table.by(db.snapshot(), token=token) for token in "abc") == [1, 3]
     assert table.check(db).is_sound

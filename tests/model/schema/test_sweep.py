@@ -223,13 +223,13 @@ def test_expiry_is_added_to_a_table_in_use_and_removed_again(db, at, options):
     assert table.get(db.snapshot(), 1) is None
     with pytest.raises(SchemaError, match="build"):
         table.sweep(db)
-    assert [(step.action, step.name) for step in plan(db, [table])] == [("build", "until")]
+    assert [(step.action, step.name) for step in plan(db, [table])] == [("describe", ""), ("build", "until")]
     apply(db, [table])
     assert (plan(db, [table]), stored_ids(db, table)) == ([], [1, 2, 3])
     db.run(lambda txn: older.update(txn, 2, until=at(50)))
     assert (table.sweep(db).changed, stored_ids(db, table)) == (1, [2, 3])
     at.now = 30
-    assert [(step.action, step.name) for step in plan(db, [older])] == [("drop", "until")]
+    assert [(step.action, step.name) for step in plan(db, [older])] == [("describe", ""), ("drop", "until")]
     older.drop_index(db, "until")
     assert older.count(db.snapshot()) == 2
     with pytest.raises(SchemaError, match="build"):

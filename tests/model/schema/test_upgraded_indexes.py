@@ -84,7 +84,7 @@ def test_a_row_that_an_old_release_writes_later_is_found(db, way):
     way(db)
     with pytest.raises(SchemaError, match="an upgrade changes its values"):
         new.count(db.snapshot(), city="Oslo")
-    assert [step.action for step in apply(db, [new])] == ["migrate"]
+    assert [step.action for step in apply(db, [new])] == ["describe", "migrate"]
     assert new.count(db.snapshot(), city="Oslo") == 1
     assert notes(db) == 0
     db.run(OLD.put, Shop(8, "Christiania"))  # a rollback
@@ -114,10 +114,10 @@ def test_an_old_transaction_that_left_no_note_is_rolled_back(db):
 def test_a_plan_writes_nothing_and_lists_the_migration_until_it_has_run(db):
     new = upgraded(Renaming())
     before = list(db.snapshot().scan(b"", None))
-    assert [step.action for step in plan(db, [new])] == ["unsafe", "migrate"]
+    assert [step.action for step in plan(db, [new])] == ["unsafe", "describe", "migrate"]
     assert list(db.snapshot().scan(b"", None)) == before
     db.run(new.put_many, [Shop(key, "Rome") for key in range(300)])
-    assert [step.action for step in apply(db, [new])] == ["migrate"]
+    assert [step.action for step in apply(db, [new])] == ["describe", "migrate"]
     assert plan(db, [new]) == []
 
 
@@ -157,7 +157,7 @@ def test_an_upgrade_may_change_only_what_it_declares(db, function, field):
 
 def test_a_plan_reads_only_its_sample_and_finds_duplicates_that_an_upgrade_makes(db):
     function = Renaming()
-    assert [step.action for step in plan(db, [upgraded(function)], sample=10)] == ["unsafe", "migrate"]
+    assert [step.action for step in plan(db, [upgraded(function)], sample=10)] == ["unsafe", "describe", "migrate"]
     assert function.calls <= 10
     unique = [Index("rank", unique=True)]
     db.run(OLD.put_many, [Shop(key, "Rome", rank=key) for key in range(300)])

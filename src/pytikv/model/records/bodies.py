@@ -13,6 +13,7 @@ from google.protobuf.message import DecodeError, EncodeError, Message
 from pytikv.model.errors import SchemaError, explained
 from pytikv.model.records.classes import Field, Records
 from pytikv.model.records.hints import is_pydantic_dataclass, member_hints
+from pytikv.model.records.nested_defaults import storing_defaults
 from pytikv.model.records.renames import resolved, stored_renames, with_old_names
 
 __all__ = ["REFUSALS", "Body", "body_of"]
@@ -105,7 +106,7 @@ class _MapBody(Body[R]):
         self._defstruct = msgspec.defstruct
         self._asdict: Callable[[Any], dict[str, Any]] = msgspec.structs.asdict
         self._parts: dict[tuple[_Names, _Names], Callable[[bytes], Any]] = {}
-        self._encode, self._join = plain.encode, plain.encode_unsorted
+        self._encode, self._join = storing_defaults(records.cls, plain.encode), plain.encode_unsorted
         self._raw: Callable[[bytes], dict[str, Any]] = plain.decoder(dict[str, msgspec.Raw])
         self._wire_names = records.wire_names
         self._encoded_fields = frozenset[str]()
@@ -124,7 +125,7 @@ class _MapBody(Body[R]):
         arguments = [field for field in records.fields.values() if field.is_argument]
         self._is_native = records.kind != "pydantic" and len(arguments) == len(member_hints(records.cls))
         if self._is_native:
-            self.encode_whole = plain.encode_quickly
+            self.encode_whole = storing_defaults(records.cls, plain.encode_quickly)
 
     def _decoders(self) -> _Decoders:
         decoder, cls = self._plain.decoder, self._records.cls

@@ -1,0 +1,68 @@
+"""Let nested dataclasses store the defaults that they were read with. No I/O.
+
+msgspec does not set a plain default when it decodes a dataclass, because Python finds it in the class. It then leaves
+the field out when it encodes that record, so the row would follow every later change of the default.
+"""
+
+from __future__ import annotations
+
+import collections
+import dataclasses
+from collections.abc import Callable
+from typing import Any, Final
+
+from pytikv.model.records.hints import class_of, is_record, member_hints, reachable
+
+__all__ = ["storing_defaults"]
+
+Encode = Callable[[Any], bytes]
+
+_SEQUENCES: Final = (list, tuple, set, frozenset, collections.deque)
+
+
+def storing_defaults(cls: type, encode: Encode) -> Encode:
+    """Return an encoder for the values within a class that first gives each nested dataclass its missing defaults."""
+    if not _fields_with_defaults(cls):
+        return encode
+    parts: dict[type, tuple[list[str], list[str]]] = {}
+
+    def complete(value: Any) -> None:
+        kind: type = type(value)
+        if kind not in parts and is_record(kind):
+            parts[kind] = (_plain_defaults(kind), _fields_with_defaults(kind))
+        if kind in parts:
+            defaults, fields = parts[kind]
+            for name in defaults:
+                if name not in value.__dict__:
+                    value.__dict__[name] = getattr(value, name)
+            for name in fields:
+                complete(getattr(value, name, None))
+        elif isinstance(value, dict):
+            for part in value.values():
+                complete(part)
+        elif isinstance(value, _SEQUENCES):
+            for part in value:
+                complete(part)
+
+    def encode_completed(value: Any) -> bytes:
+        complete(value)
+        return encode(value)
+
+    return encode_completed
+
+
+def _plain_defaults(cls: Any) -> list[str]:
+    """Return the fields whose defaults Python finds in the class. One with slots has no such fields."""
+    if not dataclasses.is_dataclass(cls):
+        return []
+    defaults = [field for field in dataclasses.fields(cls) if field.default is not dataclasses.MISSING]
+    return [field.name for field in defaults if field.init and getattr(cls, field.name, ...) is field.default]
+
+
+def _fields_with_defaults(cls: type) -> list[str]:
+    """Return the fields of a record that may contain a dataclass with such defaults."""
+    hints = member_hints(cls)
+    # Without its argument, the field of a generic class may contain anything.
+    if getattr(cls, "__parameters__", ()):
+        return list(hints)
+    return [name for name, hint in hints.items() if any(_plain_defaults(class_of(arm)) for arm in reachable(hint))]
