@@ -106,15 +106,15 @@ def try_edit(seed, folder, monkeypatch):
 
 
 @pytest.mark.long(after=2)
-@pytest.mark.parametrize("first_seed", range(0, 400, 20))
+@pytest.mark.parametrize("first_seed", range(0, 400, 10))
 def test_an_edit_is_listed_or_both_releases_agree(first_seed, tmp_path, monkeypatch):
-    seeds = range(first_seed, first_seed + 20)
+    seeds = range(first_seed, first_seed + 10)
     outcomes = collections.Counter(try_edit(seed, tmp_path, monkeypatch)[1] for seed in seeds)
-    assert outcomes["listed"]
-    assert outcomes["safe"]
+    # Otherwise the generator has stopped making one of the two kinds of edits.
+    assert 0 < outcomes["listed"] < len(seeds)
 
 
 def test_the_comparison_notices_edits_that_plan_would_miss(tmp_path, monkeypatch):
     monkeypatch.setattr("pytikv.model.planning.differences", lambda *_: [])
     with pytest.raises(AssertionError, match="missed"):
-        list(map(lambda seed: try_edit(seed, tmp_path, monkeypatch), range(20)))  # noqa: C417 (one statement)
+        [try_edit(seed, tmp_path, monkeypatch) for seed in range(20)]

@@ -95,6 +95,7 @@ EDITS = {
         Change.MEMBER_ADDED,
         lambda new: table(members(FLAGS | {"ADMIN": 4, "ALL": 7} if new else FLAGS, enum.Flag)),
     ),
+    "alias becomes a member": (Change.MEMBER_ADDED, lambda new: table(members({"A": 1, "B": 1 + new}))),
     "enum, last replaced": (Change.MEMBER_REPLACED, lambda new: table(members("A X" if new else "A B"))),
     "enum with an alias": (Change.MEMBER_RENAMED, lambda new: table(members({"X": 1, "A": 1} if new else {"A": 1}))),
     "enum of texts": (Change.MEMBER_RENAMED, lambda new: table(members({"X" if new else "A": "a"}))),

@@ -119,6 +119,8 @@ class _Judge:
         old = next((one for one in fitting if one.schema == field.schema), fitting[0])
         if field.number:
             advice = "keep its number"
+        elif old.name == field.name:
+            advice = f"keep its stored name {old.stored_name!r}"
         elif record.path:
             advice = "convert the rows with an upgrade"
         else:

@@ -43,7 +43,10 @@ def moves(old: Schema, new: Schema) -> list[Move]:
     found = []
     for value, names in before.items():
         others = after.get(value)
-        if names and others and (shared & {*names}) != (shared & {*others}):
+        # An alias may come and go, and the member stays the same.
+        if not names or not others or names[0] in others or others[0] in names:
+            continue
+        if not shared.isdisjoint([*names, *others]):
             found.append(Move(json.loads(value), f"{_what(new, value)} was {names[0]} and is now {others[0]}"))
     return found
 
