@@ -186,7 +186,7 @@ class TableUpkeep(Generic[R]):
         The table may be in use. Rows are stored as `upgrade` returns them. Alternatively, `convert` may change each
         record, except its key (RowError); until then, programs read the rows unconverted. Rows with text keys do not
         store a version, so each call converts all of them. A rewritten row loses the fields and groups that the class
-        no longer has.
+        no longer has. On a cluster it first waits about 2 s, until all programs have noticed the migration.
 
         `jobs` and `rate` are those of `build_index`. With text keys, `convert` needs one job.
         """

@@ -207,7 +207,7 @@ def test_jobs_wait_for_the_store_at_the_same_time(declare):
             await table.check(db, jobs=jobs, batch=4)
             seconds[jobs] = [
                 built - start - LEASE_S,
-                migrated - built,
+                migrated - built - LEASE_S,
                 (rt.now() - migrated) / (1 + len(table.schema.indexes)),
             ]
         speedups = [one / many for one, many in zip(seconds[1], seconds[8], strict=True)]

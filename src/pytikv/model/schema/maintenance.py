@@ -24,7 +24,7 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument
-from pytikv.model.catalog.row import BUILDING, CatalogRow, marked_version
+from pytikv.model.catalog.row import BUILDING, CatalogRow, version_mark
 from pytikv.model.catalog.transitions import Transitions
 from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.rows.by_key import Rows
@@ -115,9 +115,8 @@ class Maintenance(Generic[R]):
         transitions, marks = Transitions(self._declaration, backend_of(db)), self._declaration.marks
         await self._catalog.load(backend_of(db))
         began = await transitions.begin(marks) if marks else {}
-        # An older release that writes takes the highest mark out of use in any case.
-        mark = max(began, key=marked_version, default="")
-        work = f"build {mark}" if began else f"migrate {version}"
+        mark = version_mark(upgrades_to)
+        work = f"build {mark}" if mark in began else f"migrate {version}"
 
         async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
             old = self._stored.all_at({key: value for key, value in found if self._is_older(key, value)})
@@ -125,7 +124,7 @@ class Maintenance(Generic[R]):
 
             def edit(row: CatalogRow) -> None:
                 row.upgraded |= dict.fromkeys(sorted(changed), upgrades_to)
-                if not began or row.is_in(mark, BUILDING, began[mark]):
+                if mark not in began or row.is_in(mark, BUILDING, began[mark]):
                     note_position(row, work, position)
 
             if position is not None or changed:
@@ -138,7 +137,7 @@ class Maintenance(Generic[R]):
         )
         if began:
             await transitions.finish(began)  # does nothing if an older release has written meanwhile
-        else:
+        if mark not in began:
             await repeatable(db, self._forget_work, work, attempts=_ATTEMPTS)
         if upgrades_to:
             await transitions.end_notes()
