@@ -68,7 +68,8 @@ def misreads(stored: Description, declared: Description, upgrades: Collection[in
         return [Misread(f"shards: {stored.shards or 'none'}, now {declared.shards or 'none'}", _COPY)]
     if stored.codec != declared.codec:
         return [other_codec(stored.codec, declared.codec)]
-    matching, found = Matching(stored, declared), []
+    matching = Matching(stored, declared)
+    found: list[Misread] = []
 
     # A release in between may have converted the rows, without storing its description.
     if not any(stored.version <= old < declared.version and old not in declared.upgrades for old in upgrades):
