@@ -156,6 +156,12 @@ HARMLESS = {
     ),
     "spelling of a factory": lambda new: table(list[int], factory((lambda: list(range(0))) if new else list)),
     "field in a default record": lambda new: table(one := record(("a", int, 0), *[("b", int, 1)] * new), factory(one)),
+    "setting of a model with a computed default": lambda new: model(
+        one := pydantic.create_model(
+            "Inner", __config__={"frozen": new}, at=(uuid.UUID, pydantic.Field(default_factory=uuid.uuid4))
+        ),
+        pydantic.Field(default_factory=one),
+    ),
     "field in a class that forbids": lambda new: model(
         int, __config__={"extra": "forbid"}, **({"more": (int, 0)} if new else {})
     ),

@@ -24,6 +24,7 @@ from pytikv._interrupts import pass_interrupt
 from pytikv.model.description.functions import UNKNOWN, assignment_text, codes_of, references, source_text
 from pytikv.model.description.stored_form import checksum
 from pytikv.model.records.fields import kind_of
+from pytikv.model.records.hints import is_model
 from pytikv.model.records.scalars import BY_CLASS
 
 __all__ = ["attributes_of", "changed_labels", "fingerprint", "is_data", "is_library"]
@@ -150,7 +151,9 @@ class _Reader:
     def _of_class(self, cls: type) -> str:
         if is_library(cls):
             return cls.__name__
-        if kind_of(cls) is not None and "__call__" not in dir(cls) and not hasattr(cls, "__get_pydantic_core_schema__"):
+        # A dataclass with one of these methods is a validator or an annotation.
+        is_hook = not {"__call__", "__get_pydantic_core_schema__"}.isdisjoint(dir(cls))
+        if is_model(cls) or (kind_of(cls) is not None and not is_hook):
             return "record"  # its fields are described
         parts: list[Any] = []
         for base in cls.__mro__:
