@@ -7,7 +7,7 @@ from uuid import UUID
 
 import pytest
 
-from pytikv.model import RowError, RowExists, plan
+from pytikv.model import RowError, RowExists, apply, plan
 from tests.support.unconverted_rows import HOST, OPENED, SAMPLES, TABLES, Account, Tile, accounts, halves, hosts, tiles
 
 
@@ -102,8 +102,15 @@ def test_the_row_of_a_pydantic_dataclass_opens_whole(db):
 
 
 @pytest.mark.parametrize("table", TABLES, ids=lambda table: table.name)
-def test_an_unchanged_class_is_not_unsafe(db, table):
-    assert [step for step in plan(db, [table]) if step.action == "unsafe"] == []
+def test_an_unchanged_class_is_unsafe_only_if_its_writes_fail(db, table):
+    unsafe = [step.name for step in plan(db, [table]) if step.action == "unsafe"]
+    # This version refuses to write a row for which that property returns 2.5.
+    assert unsafe == (["half"] if table is halves else [])
+
+
+def test_apply_moves_a_row_to_its_proper_key(db):
+    assert [step.action for step in apply(db, [tiles])] == ["describe", "repair"]
+    assert (plan(db, [tiles]), tiles.check(db).problems, tiles.count(db)) == ([], [], 2)
 
 
 def test_plan_lists_the_repair(db):

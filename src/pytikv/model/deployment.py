@@ -156,7 +156,7 @@ async def _carry_out(
         elif step.action == "build":
             await table.build_index(db, step.name, on_progress=report, **dataclasses.asdict(pace))
         else:
-            # One check repairs all indexes.
+            # One check repairs all indexes and keys.
             repaired = repaired or await _repair(db, table, pace, report)
             if report is not None:
                 report(repaired)

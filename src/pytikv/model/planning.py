@@ -270,6 +270,8 @@ class _Findings:
             yield self._step("describe", "", reason + advice, BEFORE)
 
     def _upkeep(self, recoded: list[str], *, migrates: bool) -> Iterator[Step]:
+        for name, reason in self.trial.misplaced.found(self.trial.seen):
+            yield self._step("repair", name, reason, AFTER)
         if migrates:
             how = "" if self.table.upgrades else "; without an upgrade function their values stay as they are"
             yield self._step("migrate", "", f"rows may be older than version {self.table.version}{how}", AFTER)

@@ -40,6 +40,8 @@ class Trial:
         self.misfits = Tally()
         """The rows that the declaration cannot read or index."""
         self.wrong_entries = Tally()
+        self.misplaced = Tally()
+        """The rows that an earlier version of pytikv has stored under a former key. A repair moves them."""
         self.changed_fields: set[str] = set()
         """The fields of unbuilt indexes whose stored values the class changes when it reads them."""
         unbuilt = [index for name, index in table.schema.indexes.items() if name not in ready]
@@ -63,7 +65,7 @@ class Trial:
                 continue
             upgraded, record = read
             readable.append((row, upgraded))
-            self._note_version(row)
+            self._note_version(row, record)
             if self._watched and not self._rows.stored.is_old(row.values[0]):
                 self._note_changed_fields(row, record)
             for name in self._rows.schema.indexes:
@@ -87,21 +89,30 @@ class Trial:
             key = layout.key_of(record)
             if layout.encoded_key(key) == row.encoded_key:
                 return values, record
-            self.misfits.add("", "get another key when they are read", f"{row_text(row)} gets {shown_key(key)}")
+            example = f"{row_text(row)} gets {shown_key(key)}"
+            if not layout.schema.is_text and layout.is_former_key(row.key, key):
+                self.misplaced.add("", "have a number of another class in their key than the field declares", example)
+            else:
+                self.misfits.add("", "get another key when they are read", example)
         except RowError as error:
             example = str(stored.named(error, row.row_key))
             for fault in list(self._unfit_fields(row)) or [(error.field, "cannot be read", example)]:
                 self.misfits.add(*fault)
         return None
 
-    def _note_version(self, row: StoredRow) -> None:
-        codec = self._rows.codec
+    def _note_version(self, row: StoredRow, record: Any) -> None:
+        codec, layout, stored = self._rows.codec, self._rows.layout, self._rows.stored
         if not codec.is_plain and codec.version_of(row.values[0]) < codec.version:
             self.has_older_rows = True
-        if open_ones := self._at_risk - self.upgraded_indexes:
+        if not stored.is_old(row.values[0]):
+            return
+        for name in self._at_risk - self.upgraded_indexes:
             # An index that cannot hold the row is counted with the entries.
             with contextlib.suppress(RowError):
-                self.upgraded_indexes |= self._rows.stored.changed_by_upgrade(row, open_ones)
+                before = stored.entries_of(layout, row, [name], is_whole=True).entries
+                after = layout.entries(record, row.encoded_key, row.key, [name])
+                if {(one.key, one.value) for one in before} != {(one.key, one.value) for one in after}:
+                    self.upgraded_indexes.add(name)
 
     def _note_changed_fields(self, row: StoredRow, record: Any) -> None:
         codec, records = self._rows.codec, self._rows.records
