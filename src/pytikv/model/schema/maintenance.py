@@ -3,8 +3,9 @@
 All of these walk over the table in batches (`walk`) and can be interrupted and continued.
 
 * **build** is in `builds`.
-* **migrate** rewrites each row that was written with an older schema version. A continued migration ends with the rows
-  before its position, because an older release may have written some of them since.
+* **migrate** rewrites each row that was written with an older schema version, and builds the marks which say that none
+  is left. A continued migration ends with the rows before its position, because an older release may have written some
+  of them since.
 * **truncate** deletes all rows with their entries.
 * **drop** deletes the entries of an index that is no longer declared.
 
@@ -14,11 +15,11 @@ Each step of a drop also locks the catalog row, so it conflicts with any change 
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Final, Generic, TypeVar
 
 from pytikv.client.arguments import check_count
-from pytikv.client.txn.access import backend_of
+from pytikv.client.txn.access import backend_of, write_all
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -96,7 +97,7 @@ class Maintenance(Generic[R]):
     ) -> Progress:
         """Rewrite all rows of older schema versions, converted by `convert` if given.
 
-        With `keeps_unknown`, which excludes `convert`, stored fields that the class lacks are not deleted.
+        With `keeps_unknown`, which excludes `convert`, stored fields and groups that the class lacks are not deleted.
         """
         version, upgrades_to = self._declaration.version, self._declaration.upgrades_to
         if convert is not None and upgrades_to == version != 0:
@@ -111,10 +112,11 @@ class Maintenance(Generic[R]):
                 f"table {self._rows.schema.name!r} has text keys, so its rows store no version, and several jobs would "
                 "convert some of them twice after an interruption: use convert with jobs=1"
             )
-        transitions, mark = Transitions(self._declaration, backend_of(db)), version_mark(upgrades_to)
+        transitions, marks = Transitions(self._declaration, backend_of(db)), self._declaration.marks
         await self._catalog.load(backend_of(db))
-        began = await transitions.begin([mark]) if upgrades_to else {}
-        work = f"build {mark}" if began else f"migrate {version}"
+        began = await transitions.begin(marks) if marks else {}
+        mark = version_mark(upgrades_to)
+        work = f"build {mark}" if mark in began else f"migrate {version}"
 
         async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
             old = self._stored.all_at({key: value for key, value in found if self._is_older(key, value)})
@@ -122,7 +124,7 @@ class Maintenance(Generic[R]):
 
             def edit(row: CatalogRow) -> None:
                 row.upgraded |= dict.fromkeys(sorted(changed), upgrades_to)
-                if not began or row.is_in(mark, BUILDING, began[mark]):
+                if mark not in began or row.is_in(mark, BUILDING, began[mark]):
                     note_position(row, work, position)
 
             if position is not None or changed:
@@ -135,7 +137,7 @@ class Maintenance(Generic[R]):
         )
         if began:
             await transitions.finish(began)  # does nothing if an older release has written meanwhile
-        else:
+        if mark not in began:
             await repeatable(db, self._forget_work, work, attempts=_ATTEMPTS)
         if upgrades_to:
             await transitions.end_notes()
@@ -169,6 +171,9 @@ class Maintenance(Generic[R]):
     ) -> set[str]:
         """Write rows again with the present version. Return the indexes whose entries an upgrade changed."""
         changed: set[str] = set()
+        if not old:
+            return changed
+        duty = await self._catalog.duty(txn, is_upkeep=True)
         records = []
         for row in await self._stored.whole(functools.partial(read_to_write, txn), old):
             record = self._stored.record_of(row)
@@ -185,7 +190,13 @@ class Maintenance(Generic[R]):
             await self._rows.update_rows(txn, [row.encoded_key for row in old], {}, self._declaration.version)
         else:
             await self._rows.replace(txn, records, are_changed=convert is not None)
+            await self._delete_groups(txn, old, duty.other_groups)
         return changed
+
+    async def _delete_groups(self, txn: AsyncTransaction, rows: Sequence[StoredRow], groups: Collection[str]) -> None:
+        keys = [self._layout.group_key(row.encoded_key, group) for row in rows for group in groups]
+        if keys:
+            await write_all(txn, dict.fromkeys(await read_to_write(txn, keys)))
 
     async def _forget_work(self, txn: AsyncTransaction, work: str) -> None:
         row = await self._catalog.read(txn)
