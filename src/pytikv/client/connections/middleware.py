@@ -36,6 +36,7 @@ from pytikv.client.connections.rpcs import (
     KV_BATCH_ROLLBACK,
     KV_COMMIT,
     KV_FLUSH,
+    KV_PESSIMISTIC_LOCK,
     KV_PESSIMISTIC_ROLLBACK,
     KV_RESOLVE_LOCK,
     KV_TXN_HEART_BEAT,
@@ -57,6 +58,7 @@ _OLD_S: Final = 1.0
 _ENDING: Final = frozenset(
     rpc.slot for rpc in (KV_COMMIT, KV_BATCH_ROLLBACK, KV_PESSIMISTIC_ROLLBACK, KV_TXN_HEART_BEAT)
 )
+_WAITS_FOR_LOCKS: Final = KV_PESSIMISTIC_LOCK.slot
 _LEFTOVERS: Final = _ENDING | {KV_FLUSH.slot, KV_RESOLVE_LOCK.slot}
 
 
@@ -113,7 +115,7 @@ class MiddlewareChannel:
         """Send and record a request, within the limits."""
         now, guard = self._now, self._guard
         began = now()
-        ticket, holder = 0, None
+        ticket, holder, is_further_part = 0, None, False
         channel: ClientChannel | None = None
         try:
             if guard is not None:
@@ -122,6 +124,7 @@ class MiddlewareChannel:
                 if ticket < 0:
                     began, ticket = await self._queue(guard, holder, slot, began, deadline)
                 if (addresses := admitted_at()) is not None:
+                    is_further_part = self.address in addresses
                     addresses.add(self.address)
             try:
                 channel = await self._channel(self._way, deadline)
@@ -146,7 +149,11 @@ class MiddlewareChannel:
             ended = now()
             if guard is not None:
                 guard.leave(holder)
-                guard.done(ticket, ended, ended - began, data if slot or path.startswith(_STORE_SERVICE) else b"")
+                if slot == _WAITS_FOR_LOCKS:
+                    guard.done_untimed(ticket, ended, data)
+                else:
+                    answer = data if slot or path.startswith(_STORE_SERVICE) else b""
+                    guard.done(ticket, ended, ended - began, answer, is_further_part)
         except BaseException:
             # Ctrl-C may have come at any point since `admit`.
             if guard is not None:

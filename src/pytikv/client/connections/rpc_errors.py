@@ -69,9 +69,12 @@ def _is_other_cluster(error: RpcError) -> bool:
     return error.status == Status.INVALID_ARGUMENT and "cluster" in error.details.lower()
 
 
-def lost_write(cause: str, *, is_timeout: bool, is_forwarded: bool = False) -> TikvError:
-    """Return the error for a write that got no response and must not be repeated."""
+def lost_write(cause: str, *, is_timeout: bool, is_forwarded: bool = False, has_arrived: bool = False) -> TikvError:
+    """Return the error for a write that must not be repeated. `has_arrived`: a response left its outcome open."""
     kind = DeadlineExceeded if is_timeout else ConnectionFailed
+    if has_arrived:
+        text = f"the store cannot tell the outcome, so the write may have been applied: {cause}"
+        return kind(text, outcome=Outcome.UNDETERMINED)
     if is_forwarded:
         # A repetition that succeeds would hide the copy that may still arrive, so the error is not retryable.
         text = f"a forwarded write got no response, so it may have been applied, or may still be applied: {cause}"

@@ -30,6 +30,7 @@ from pytikv.client.regions.refresher import RegionRefresher
 from pytikv.client.regions.store_config import StoreConfigs, agreed_version
 from pytikv.client.regions.stores import StoreCache
 from pytikv.client.resilience.guard import Guards
+from pytikv.client.resilience.hedging import Hedger
 from pytikv.codec import api
 from pytikv.codec.api import KeyCodec
 from pytikv.errors import ConnectionFailed
@@ -76,6 +77,8 @@ class Cluster:
     """Circuit breakers and limits by address, and the retry budget. None if no option needs them."""
     resource_control: ResourceControl | None = None
     """Limits requests to their resource groups. None if the option is off."""
+    hedger: Hedger | None = None
+    """Decides when to send a read a second time. None if the option is off."""
     route: Route | None = None
     """The connection to a cluster in Kubernetes, or None."""
     assumed: AssumedVersion | None = None
@@ -307,7 +310,8 @@ async def _open(
         # The controller is innermost, so that only requests that are really sent cost units.
         interceptors = (*interceptors, control)
     configs = StoreConfigs(rt, stores, pool)
-    cluster = Cluster(rt, pool, pd, stores, regions, locator, configs, interceptors, guards, control)
+    hedger = None if config.hedge_after_ms is None else Hedger(config.hedge_after_ms, config.hedge_ratio)
+    cluster = Cluster(rt, pool, pd, stores, regions, locator, configs, interceptors, guards, control, hedger)
     cluster.observe(bool(telemetry.sinks()))
     return cluster
 

@@ -13,6 +13,8 @@ The sender keeps track of the outcome of writes:
 * A compare-and-swap is never repeated after a lost response.
 * A request that the client's own limits refuse (an open breaker, a full queue) was not sent. If another replica may
   serve the request, that replica is asked; otherwise the call ends at once.
+* A commit that has lost a response goes on until its deadline, because only the store can tell its outcome. It waits
+  for an open breaker or a full queue, and its retries do not count in the client's budget.
 
 Retries without a wait (another leader, new regions) are limited to `_MAX_QUICK_RETRIES` per call.
 """
@@ -31,7 +33,7 @@ from pytikv.client.connections.rpc_errors import (
     is_transient,
     lost_write,
 )
-from pytikv.client.connections.rpcs import KV_BATCH_GET, KV_SCAN, RAW_BATCH_GET, RAW_SCAN
+from pytikv.client.connections.rpcs import KV_BATCH_GET, KV_COMMIT, KV_PREWRITE, KV_SCAN, RAW_BATCH_GET, RAW_SCAN
 from pytikv.client.pd.messages import region_of
 from pytikv.client.regions.cache import CachedRegion, RegionCache
 from pytikv.client.regions.errors import NO_TIMESTAMP, Action, Verdict, classify
@@ -55,6 +57,7 @@ _BUSY_AVOIDED_S: Final = 2.0
 _LATE_AVOIDED_S: Final = 15.0
 _UNREACHABLE_S: Final = 0.5
 _READS_OF_MANY: Final = (RAW_BATCH_GET, RAW_SCAN, KV_BATCH_GET, KV_SCAN)
+_MAY_COMMIT: Final = (KV_PREWRITE, KV_COMMIT)
 _MISMATCH: Final = ("tls", "protocol")
 
 
@@ -96,7 +99,7 @@ class FailureHandler:
         if result is None:
             request.selector.on_refused(peer)
         elif isinstance(result, Refused):
-            self._on_refused(request, peer, result)
+            await self._on_refused(request, peer, result)
         elif isinstance(result, ConnectionFailed):
             # Nothing was sent.
             await self._on_unreachable(request, peer, result)
@@ -202,7 +205,7 @@ class FailureHandler:
         self._stores.forget_address(peer.store_id)
         return True
 
-    def _on_refused(self, request: Request, peer: Peer, refused: Refused) -> None:
+    async def _on_refused(self, request: Request, peer: Peer, refused: Refused) -> None:
         """Handle a refusal by the client's own limits. Raises if no other replica may serve the request.
 
         The leader may have moved away from a store with an open breaker, and the store cannot say so. Therefore the
@@ -217,7 +220,9 @@ class FailureHandler:
         if is_open and self._guards is not None and self._guards.may_look_up(region.id, self._rt.now()):
             self._regions.invalidate(region, self._rt.now())
             raise RegionStale
-        raise to_raise(refused.error)
+        if not (request.call.is_in_doubt and request.rpc in _MAY_COMMIT):
+            raise to_raise(refused.error)
+        await request.call.backoffer.backoff(backoff.TIKV_RPC, refused.error, at_most_s=_UNREACHABLE_S)
 
     def _on_lost_answer(
         self, request: Request, cause: str, *, is_timeout: bool = False, has_arrived: bool = False
@@ -232,8 +237,10 @@ class FailureHandler:
         _, forwarder = split_way(request.way)
         is_forwarded = forwarder != "" and not has_arrived
         if not rpc.may_repeat(retry_lost_writes=self._config.retry_lost_writes, is_forwarded=is_forwarded):
-            raise lost_write(cause, is_timeout=is_timeout, is_forwarded=is_forwarded)
+            raise lost_write(cause, is_timeout=is_timeout, is_forwarded=is_forwarded, has_arrived=has_arrived)
         request.call.lost += 1
+        if rpc in _MAY_COMMIT:
+            request.call.backoffer.leave_budget()
 
     def _discard_late_copies(self, request: Request) -> None:
         """Reset the connections on which a write has timed out, because a repetition has succeeded.

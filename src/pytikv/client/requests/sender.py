@@ -72,13 +72,13 @@ class RequestSender(FailureHandler):
         stores: StoreCache,
         loader: RegionLoader,
         guards: Guards | None = None,
+        hedger: Hedger | None = None,
     ) -> None:
         super().__init__(rt, config, pool, regions, stores, loader, guards)
         self._rules = RetryRules.of(config.retry, guards.budget if guards is not None else None)
-        after = config.hedge_after_ms
-        self._hedger = Hedger(after, config.hedge_ratio) if after is not None else None
+        self._hedger = hedger
         # Hedged reads may use another replica while the leader's store has problems.
-        is_hedged = after is not None and config.replica_read == "leader"
+        is_hedged = hedger is not None and config.replica_read == "leader"
         self._usual_policy: ReplicaRead = "prefer_leader" if is_hedged else config.replica_read
         self._contexts = contexts
         self._times = ReadTimes(rt, pool.plain if isinstance(pool, MiddlewarePool) else pool, contexts)

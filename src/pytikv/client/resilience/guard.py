@@ -12,6 +12,9 @@ The breaker counts these as failures of an address:
   at most `slow_s`. A deadline shorter than a round trip says nothing about the store.
 * A request that was cancelled after `slow_s` or more counts as slow; an earlier cancellation says nothing.
 
+A late response counts as slow only if the store may be the reason. The time of a request that waits for a lock is that
+of another transaction (`done_untimed`). The further parts of a call queue behind its first, so the call is slow once.
+
 Calls share requests to PD, for example those for timestamps, so a silent PD gets only one request every few seconds.
 After `slow_s` without a response, a failure there counts for each call that waits (`Guard.waiting`).
 
@@ -226,8 +229,11 @@ class Guard:
         if self._bulkhead is not None:
             self._bulkhead.leave(holder)
 
-    def done(self, ticket: int, now: float, took_s: float, answer: bytes = b"") -> None:
-        """Note a response after `took_s`. `answer`: its bytes, if it is a store's."""
+    def done(self, ticket: int, now: float, took_s: float, answer: bytes = b"", is_further_part: bool = False) -> None:
+        """Note a response after `took_s`. `answer`: its bytes, if it is a store's.
+
+        `is_further_part`: the address had admitted the request's call before.
+        """
         bulkhead, breaker = self._bulkhead, self._breaker
         if answer and answer[0] == _REGION_ERROR and _is_busy(answer):
             self._on_trouble(ticket, now)
@@ -242,6 +248,8 @@ class Guard:
             is_usual = took_s < self._slow_s and ticket == breaker.epoch and breaker.state == "closed"
             if is_usual and breaker.since <= now < breaker.until:
                 breaker.bucket[0] += 1
+            elif is_further_part and took_s >= self._slow_s:
+                self._tell(breaker, now, lambda: breaker.on_unknown(ticket))
             else:
                 self._tell(breaker, now, lambda: breaker.on_success(ticket, now, took_s))
         limiter = self._limiter
@@ -249,6 +257,15 @@ class Guard:
             in_flight = min(bulkhead.limit, bulkhead.in_flight) + 1
             if limiter.on_sample(now, took_s, in_flight):
                 self._resize(bulkhead, limiter)
+
+    def done_untimed(self, ticket: int, now: float, answer: bytes) -> None:
+        """Note a store's response whose time says nothing about the store."""
+        if answer and answer[0] == _REGION_ERROR and _is_busy(answer):
+            self._on_trouble(ticket, now)
+            return
+        if self._budget is not None:
+            self._budget.saved += self._budget.ratio
+        self.done_refused(ticket, now, 0.0)
 
     def failed(self, ticket: int, now: float, took_s: float, given_s: float, error: BaseException) -> None:
         """Note a failure: `error` after `took_s` of the available `given_s`."""

@@ -67,7 +67,7 @@ class Percentile:
 
 
 class Hedger:
-    """Decides when to send reads a second time, for one set of options."""
+    """Decides when to send reads a second time, for a client and its views."""
 
     __slots__ = ("_fixed_s", "_learnt", "_least", "_ratio", "_share", "_tokens")
 
