@@ -8,8 +8,8 @@ Python passes the interrupted frame to a handler. So the traceback of a handler'
 is the frame before it. Source: the documentation of Python's `signal.signal`.
 
 Another thread can send an exception too, with `PyThreadState_SetAsyncExc`, as Dramatiq's time limit does. It has no
-arguments, and no `raise` statement has raised it. If its class is one of Python's own, it cannot be told from the
-errors of built-in functions, and counts as one of these.
+arguments. pytikv and the libraries below it raise only their own classes, so another class that appears in their code
+has come from outside. In a user's callback, it counts as the failure of that callback, unless it is no `Exception`.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from typing import Any, Final
 __all__ = ["ignore_timeout", "is_interrupt", "may_be_sent", "pass_interrupt"]
 
 _OWN_MODULES: Final = "pytikv."
-_AT_START: Final = 0  # the argument of RESUME; the others are for the end of a yield or an await
+_LIBRARIES: Final = sys.stdlib_module_names | {"pytikv", "google", "hpack"}
 
 
 def is_interrupt(error: BaseException | None) -> bool:
@@ -35,8 +35,7 @@ def is_interrupt(error: BaseException | None) -> bool:
         if _is_handler(entry.tb_next.tb_frame, entry.tb_frame):
             return True
         entry = entry.tb_next
-    package = type(error).__module__.partition(".")[0]
-    return package != "pytikv" and package not in sys.stdlib_module_names and may_be_sent(error)
+    return not _is_library(type(error).__module__) and may_be_sent(error)
 
 
 def may_be_sent(error: BaseException) -> bool:
@@ -44,16 +43,15 @@ def may_be_sent(error: BaseException) -> bool:
     entry = error.__traceback__
     if entry is None or error.args or _has_own_constructor(type(error)):
         return False
+    if not isinstance(error, Exception):
+        return True
     while entry.tb_next is not None:
         entry = entry.tb_next
-    # The import is here because only failures need it.
-    from opcode import opname
+    return _is_library(entry.tb_frame.f_globals.get("__name__", ""))
 
-    # Python raises a sent exception at the start of a function, after a call, or at the end of a loop's turn.
-    opcode, argument = entry.tb_frame.f_code.co_code[entry.tb_lasti :][:2]
-    if opname[opcode] == "RESUME":
-        return argument == _AT_START
-    return opname[opcode].startswith(("PRECALL", "CALL", "JUMP", "POP_JUMP"))
+
+def _is_library(module: str) -> bool:
+    return module.partition(".")[0] in _LIBRARIES
 
 
 def _has_own_constructor(kind: type) -> bool:

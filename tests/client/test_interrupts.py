@@ -20,7 +20,7 @@ from pytikv._interrupts import is_interrupt
 from pytikv.observe import telemetry
 from pytikv.rt import caller
 from tests.support.every_call import CALLS, Clients, prepare, run_now
-from tests.support.interrupts import Interrupt
+from tests.support.interrupts import Interrupt, send, send_in_library
 from tests.support.waiting import until
 
 pytestmark = [
@@ -230,6 +230,22 @@ def test_no_exception_leaves_a_setting_in_the_thread(kind):
     with contextlib.closing(caller.CallerRuntime()) as rt, pytest.raises(kind):
         rt.run(fail_inside())
     assert settings() == before
+
+
+@pytest.mark.parametrize(
+    ("arrive", "kind", "expected"),
+    [
+        (send_in_library, TimeLimit, True),
+        (send_in_library, HardTimeLimit, True),
+        (send_in_library, TimeoutError, False),
+        (send, TimeLimit, False),
+        (send, HardTimeLimit, True),
+    ],
+)
+def test_a_sent_exception_is_known_by_its_class_and_its_place(arrive, kind, expected):
+    with pytest.raises(kind) as caught:
+        arrive(kind)
+    assert is_interrupt(caught.value) is expected
 
 
 # --- real signals -----------------------------------------------------------------------------------------------------

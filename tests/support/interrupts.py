@@ -8,7 +8,7 @@ import itertools
 import sys
 import threading
 import traceback
-from types import FrameType
+from types import FrameType, FunctionType
 from typing import Any
 
 _AFTER_AWAIT = 3  # in the two lowest bits of the argument of RESUME
@@ -18,6 +18,15 @@ def _resumes_await(frame: FrameType) -> bool:
     """The profiler reports this as a call, but Python delivers no signal there: the inner coroutine comes first."""
     opcode, argument = frame.f_code.co_code[frame.f_lasti :][:2]
     return dis.opname[opcode] == "RESUME" and argument & 3 == _AFTER_AWAIT
+
+
+def send(kind: type[BaseException]) -> None:
+    """Let an exception arrive in this function as from another thread."""
+    ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(threading.get_ident()), ctypes.py_object(kind))
+
+
+send_in_library = FunctionType(send.__code__, {**globals(), "__name__": "pytikv.anywhere"})
+"""The same, in a function that counts as pytikv's."""
 
 
 class Interrupt:
@@ -63,6 +72,4 @@ class Interrupt:
                 raise self._kind
             # This argument would make the function look like a signal handler.
             del frame
-            ctypes.pythonapi.PyThreadState_SetAsyncExc(
-                ctypes.c_ulong(threading.get_ident()), ctypes.py_object(self._kind)
-            )
+            send_in_library(self._kind)
