@@ -66,20 +66,28 @@ class EmbeddedRaw(EmbeddedView):
     def with_config(self, config: ClientConfig) -> EmbeddedRaw:
         return EmbeddedRaw(self.rt, self._store, config, self.codec, self._flushes)
 
+    # For speed, `get` and `put` do only those steps of `_begin` that their caller needs.
+
     async def get(self, key: bytes) -> bytes | None:
-        if current_ambient() is not None or (self._is_async and not is_same_process[0]):
+        if current_ambient() is not None:
             self._check_call()
-        self._turn -= 1
-        if self._turn < 0:
-            await self._end_turn()
+        if self._is_async:
+            if not is_same_process[0]:
+                self._check_process()
+            self._turn -= 1
+            if self._turn < 0:
+                await self._end_turn()
         return self._get(self._prefix + key, self._cf)
 
     async def put(self, key: bytes, value: bytes, ttl: int) -> None:
-        if current_ambient() is not None or (self._is_async and not is_same_process[0]):
+        if current_ambient() is not None:
             self._check_call()
-        self._turn -= 1
-        if self._turn < 0:
-            await self._end_turn()
+        if self._is_async:
+            if not is_same_process[0]:
+                self._check_process()
+            self._turn -= 1
+            if self._turn < 0:
+                await self._end_turn()
         ticket = self._put(self._prefix + key, value, ttl, cf=self._cf, for_cas=self._atomic)
         if self._is_durable:
             await self._wait_durable(ticket)
