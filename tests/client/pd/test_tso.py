@@ -6,13 +6,14 @@ import threading
 
 import pytest
 
-from pytikv.client.connections.pool import ConnectionPool
+from pytikv.client.connections.pool import ConnectionPool, PoolSettings
 from pytikv.client.pd.client import PdClient
 from pytikv.client.pd.timestamps import MAX_BATCH
 from pytikv.errors import ConnectionFailed, DeadlineExceeded, InvalidArgument, ServerError, TikvError
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.caller import CallerRuntime
 from pytikv.types import MAX_TIMESTAMP, Timestamp
+from pytikv.wire.channel import ChannelConfig
 from pytikv.wire.errors import RpcError, Status
 
 
@@ -58,11 +59,13 @@ def test_at_most_ten_thousand_callers_a_request(fakes, with_pd) -> None:
     cluster = fakes.cluster()
 
     async def main(pd, rt):
-        stamps = await rt.gather(*(pd.tso.get(rt.now() + 60) for _ in range(MAX_BATCH + 3)))
+        stamps = await rt.gather(*(pd.tso.get(rt.now() + 3600) for _ in range(MAX_BATCH + 3)))
         assert len(set(stamps)) == MAX_BATCH + 3
         assert cluster.tso.requests == [2, 2 * MAX_BATCH, 4]
 
-    with_pd(cluster.endpoints, main)
+    # Starting all callers can take longer than the usual time of a request or a ping, and a retry would join batches.
+    settings = PoolSettings(idle_timeout_s=3600, connect_timeout_s=3600, channel=ChannelConfig(keepalive=3600))
+    with_pd(cluster.endpoints, main, timeout_s=3600, settings=settings)
 
 
 def test_64_threads_share_one_stream(fakes) -> None:

@@ -16,6 +16,7 @@ import pytest
 
 import pytikv
 from pytikv.client.connections import rpcs
+from pytikv.client.connections.backoff import TXN_LOCK_FAST, Backoffer
 from pytikv.client.regions.features import Feature
 from pytikv.client.requests.sender import RegionStale
 from pytikv.client.txn.background import Background
@@ -433,10 +434,19 @@ def test_a_reader_is_protected_from_the_commit_it_passed_over(db: Db) -> None:
     assert db.client.snapshot().batch_get(KEYS) == NEW
 
 
-def test_a_lock_that_cannot_be_pushed_is_waited_for(db: Db) -> None:
+def test_a_lock_that_cannot_be_pushed_is_waited_for(db: Db, monkeypatch: pytest.MonkeyPatch) -> None:
+    usual = Backoffer.backoff
+
+    async def end_after_three_waits(backoffer: Backoffer, kind: Any, cause: object, **options: Any) -> None:
+        # A real deadline could also pass during a request, which ends the call with another error.
+        if backoffer.uses(TXN_LOCK_FAST) == 3:
+            raise backoffer.exhausted(cause)
+        await usual(backoffer, kind, cause, **options)
+
+    monkeypatch.setattr(Backoffer, "backoff", end_after_three_waits)
     db.put_long_ago(OLD)
-    db.prewrite(KEYS, db.now(), primary=PRIMARY, ttl_ms=60_000, min_commit_ts=0)
-    with pytikv.deadline(1.5), pytest.raises(KeyLocked) as caught:
+    db.prewrite(KEYS, db.now(), primary=PRIMARY, ttl_ms=3_600_000, min_commit_ts=0)
+    with pytest.raises(KeyLocked) as caught:
         db.client.snapshot().batch_get(KEYS)
     assert caught.value.outcome is Outcome.NOT_APPLIED
 
