@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import itertools
 import signal
 import threading
 from collections.abc import Iterator
@@ -13,6 +15,7 @@ from hypothesis import strategies as st
 
 from pytikv.errors import DeadlineExceeded
 from pytikv.server.storage.latches import Hold, KeysBusy, Latches
+from tests.support.interrupts import Interrupt
 
 KEYS = st.lists(st.sampled_from([b"a", b"b", b"c", b"d"]), min_size=1, max_size=4)
 
@@ -201,3 +204,25 @@ def test_a_thread_wakes_others_before_it_waits_for_them() -> None:
         thread.join(10)
         assert not thread.is_alive()
     assert are_free(latches)
+
+
+@pytest.mark.parametrize("gives_up", [False, True])
+def test_ctrl_c_at_any_point_leaves_no_latch_after_the_next_release(gives_up) -> None:
+    for number in itertools.count():
+        latches = Latches()
+        latches.blocks = False
+        holds = [latches.take([b"a", b"b"])]
+        with contextlib.suppress(KeyboardInterrupt), Interrupt(number, KeyboardInterrupt, "/latches.py") as interrupt:
+            try:
+                latches.take([b"a", b"b"])
+            except KeysBusy as busy:
+                holds.insert(0 if gives_up else 1, busy.hold)
+            holds[0].release()
+        if "KeysBusy" in interrupt.place:
+            # Only the server does not block, and no handler raises exceptions in its threads.
+            continue
+        for hold in holds:
+            hold.release()
+        assert are_free(latches), interrupt.place
+        if not interrupt.has_come:
+            break

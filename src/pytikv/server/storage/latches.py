@@ -9,6 +9,8 @@ command gets all places at once, commands never wait for each other in a circle.
 that released the latches, even if nobody waits for the result any more. So a latch always has an owner that releases
 it.
 
+Ctrl-C can arrive after any call. So no call lies between the steps that change a queue, and no queue is ever empty.
+
 Raw compare-and-swap and transactional commands have separate latches: in API v1 their data is separate, and in API v2
 their keys differ in the first byte.
 
@@ -118,8 +120,11 @@ class Latches:
     def _queue(self, hold: Hold) -> None:
         for key in dict.fromkeys(hold.keys):
             if self._owners.setdefault(key, hold) is not hold:
-                self._queues.setdefault(key, deque()).append(hold)
                 hold.missing += 1
+                if key in self._queues:
+                    self._queues[key].append(hold)
+                else:
+                    self._queues[key] = deque([hold])
 
     def release(self, hold: Hold) -> None:
         """See `Hold.release`."""
@@ -146,7 +151,8 @@ class Latches:
 
         If this was the last latch that the waiter needs, add the waiter's callback.
         """
-        hold = self._owners[key] = self._queues[key].popleft()
+        hold = self._owners[key] = self._queues[key][0]
+        del self._queues[key][0]
         if not self._queues[key]:
             del self._queues[key]
         hold.missing -= 1
@@ -157,7 +163,7 @@ class Latches:
     def _leave(self, key: bytes, hold: Hold) -> None:
         queue = self._queues.get(key)
         if queue is not None and hold in queue:
-            queue.remove(hold)
+            del queue[queue.index(hold)]
             if not queue:
                 del self._queues[key]
 
