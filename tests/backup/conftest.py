@@ -7,15 +7,45 @@ import itertools
 import pytest
 
 import pytikv
-from pytikv.backup.follow import following, steps
+from pytikv.backup.follow import following, other_writers, steps
 from pytikv.backup.format import parts
 from pytikv.backup.store import writer
+from pytikv.client.bulk_access import watch_log
+from pytikv.server.feed.local import LocalSource
+from pytikv.tools.simulation.watch_judge import Delivery
 
 
 @pytest.fixture(autouse=True)
 def no_way_to_aws(monkeypatch):
     """Libraries for S3 must never ask the metadata service."""
     monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
+
+
+@pytest.fixture(autouse=True)
+def only_sources_are_witnessed(monkeypatch, witness):
+    """The witness of watches takes all watched stores for one cluster, but a copy also watches its target."""
+    sources, targets, ignored = set(), set(), set()
+    subscribe, follow = LocalSource.subscribe, witness._follow
+
+    def watch_source(db, *arguments, **options):
+        sources.add(db.cluster_id)
+        return watch_log(db, *arguments, **options)
+
+    def watch_target(db, *arguments, **options):
+        targets.add(db.cluster_id)
+        watch = watch_log(db, *arguments, **options)
+        watch._core.witnessed = Delivery(watch._core._plan, 0)
+        return watch
+
+    def note_engine(store, subscription):
+        if store.cluster_id in targets - sources:
+            ignored.add(store._engine)
+        subscribe(store, subscription)
+
+    monkeypatch.setattr(following, "watch_log", watch_source)
+    monkeypatch.setattr(other_writers, "watch_log", watch_target)
+    monkeypatch.setattr(LocalSource, "subscribe", note_engine)
+    monkeypatch.setattr(witness, "_follow", lambda engine: engine in ignored or follow(engine))
 
 
 @pytest.fixture

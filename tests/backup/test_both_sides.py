@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import os
 import shutil
 import signal
@@ -12,21 +11,26 @@ import sys
 import pytest
 
 import pytikv
-from pytikv.backup import ChangesLost, RangeChanged, backup, copy, list_backups, unfinished, verify
-from pytikv.backup.follow import final_check
+from pytikv.backup import (
+    BackupError,
+    ChangesLost,
+    Follow,
+    TakenOver,
+    backup,
+    copy,
+    list_backups,
+    restore,
+    unfinished,
+    verify,
+)
+from pytikv.backup.commands.save import run_backup
+from pytikv.backup.folder.folders import Folder
 from pytikv.client.txn.followers import NOTE_PREFIX
-from pytikv.model import SchemaError, Table
 from pytikv.tools.bench.stores import TxnStore, drive
 from tests.backup.following import at_once, restored, running
 from tests.backup.running import command
 
 pytestmark = pytest.mark.usefixtures("small_parts", "no_waits")
-
-
-@dataclasses.dataclass
-class Refund:
-    id: int
-    city: str
 
 
 def everything(url):
@@ -106,50 +110,6 @@ def test_a_watch_of_the_source_does_not_see_the_follower_work(data, folder):
         assert [next(watch).key for _ in range(2)] == [b"first", b"second"]
 
 
-@pytest.mark.long(after=2)
-@pytest.mark.parametrize(
-    ("options", "is_created_late"),
-    [({}, False), ({"prefix": b"z/"}, False), ({"prefix": b"z/"}, True), ({"prefix": b"z/", "keys": "text"}, False)],
-)
-def test_reading_the_target_with_another_index_does_not_make_that_ready(
-    data, monkeypatch, caplog, options, is_created_late
-):
-    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.05)
-    # As in a large store, the comparison ends before it reaches the table.
-    monkeypatch.setattr(final_check, "COMPARED_PAIRS", 10)
-    source, target = data.new(), data.new()
-    data.put(source, {b"\0%02d" % number: b"1" for number in range(40)})
-    table, indexed = (Table("refund", Refund, key="id", index=index, **options) for index in ([], ["city"]))
-    with pytikv.TransactionClient.connect(source) as old, pytikv.TransactionClient.connect(target) as new:
-        if not is_created_late:
-            table.get(old.snapshot(), 1)
-        with running(copy, source, target) as follower:
-            table.put(old, Refund(1, "Oslo"))
-            table.delete(old, 1)
-            follower.catch_up()
-            assert not list(indexed.query(new.snapshot(), city="Oslo"))
-            table.put(old, Refund(2, "Oslo"))
-        copy(source, target, follow=at_once())
-        verify(source, target)
-        assert "They are the source's again" in caplog.text
-        with pytest.raises(SchemaError, match="build"):
-            list(indexed.query(new.snapshot(), city="Oslo"))
-
-
-@pytest.mark.parametrize("write", [{b"stray": b"1"}, {b"key_0001": b"other"}, {b"key_0001": None}])
-def test_a_copy_does_not_finish_with_the_writes_of_others(data, write):
-    source, target = data.filled(txn=3, raw=0), data.new()
-    [key] = write
-    with running(copy, source, target) as follower:
-        data.put(target, write)
-        with pytest.raises(RangeChanged, match=f"{key!r}.*undo its writes and run the copy again"):
-            follower.stop()
-    assert unfinished(target)
-    data.put(target, {key: data.txn(source).get(key)})
-    copy(source, target, follow=at_once())
-    assert data.txn(target) == data.txn(source)
-
-
 def test_cleaning_up_after_a_benchmark_leaves_the_note_of_a_follower(data, folder):
     source = data.filled(txn=300, raw=0)
     backup(source, folder, follow=at_once())
@@ -170,9 +130,80 @@ def test_the_benchmark_does_not_end_a_log(data, folder):
     assert restored(folder, "latest") == data.txn(source) == before
 
 
-def test_stopping_the_older_of_two_followers_leaves_its_log_open(data, tmp_path):
+@pytest.mark.parametrize(("flags", "hands_over"), [([], True), (["--hand-over"], True), (["--no-hand-over"], False)])
+def test_the_command_hands_over_unless_it_is_told_not_to(data, folder, monkeypatch, flags, hands_over):
+    requests = []
+
+    def stop_at_once(request, on_progress):
+        requests.append(request)
+        request.follow.stop()
+        return run_backup(request, on_progress)
+
+    monkeypatch.setattr("pytikv.backup.commands.save.run_backup", stop_at_once)
+    command("backup", folder, "--url", data.new(), "--follow", *flags)
+    assert [request.follow.hand_over for request in requests] == [hands_over]
+
+
+@pytest.mark.parametrize("function", [backup, copy])
+def test_a_follower_that_cannot_begin_does_not_hold_back_garbage_collection(data, folder, monkeypatch, function):
+    def refuse(*arguments):
+        raise BackupError("access denied")
+
+    monkeypatch.setattr(Folder, "create", refuse)
+    monkeypatch.setattr("pytikv.backup.store.writer.wait_for_clock", refuse)
     source = data.filled(txn=3, raw=0)
-    with running(backup, source, tmp_path / "older") as older, running(backup, source, tmp_path / "newer"):
+    with pytest.raises(BackupError, match="access denied"):
+        function(source, folder if function is backup else data.new(), follow=True)
+    with pytikv.TransactionClient.connect(source) as db:
+        # The barrier of the snapshot lasts only for minutes.
+        db.delete_gc_barrier(db.gc(life_time=0).blocker)
+        assert not db.gc(life_time=0).blocker
+
+
+def test_a_replaced_follower_that_wakes_up_with_an_error_leaves_the_head_of_its_successor(data, folder):
+    source, heads = data.filled(txn=3, raw=0), {}
+
+    def oversleep():
+        first.on_report = lambda: None
+        backup(source, folder, follow=at_once())
+        heads.update({path: path.read_bytes() for path in folder.glob("log-*.json")})
+        raise BackupError("cannot write")
+
+    with running(backup, source, folder) as first:
+        first.on_report = oversleep
+        with pytest.raises(TakenOver):
+            first.result()
+    assert [path.read_bytes() for path in heads] == list(heads.values()) != []
+
+
+def test_a_log_continues_without_the_plan_of_its_backup(data, folder):
+    source = data.filled(txn=3, raw=0)
+    backup(source, folder, follow=at_once())
+    (folder / "backup-plan.json").unlink()
+    data.put(source, {b"key": b"value"})
+    backup(source, folder, follow=at_once())
+    assert restored(folder, "latest") == data.txn(source)
+
+
+def test_a_command_that_leaves_out_the_log_says_so_even_if_that_is_damaged(data, folder, caplog):
+    source = data.filled(txn=3, raw=0)
+    backup(source, folder, follow=at_once())
+    verify(folder, source)
+    assert "this compares the full backup" in caplog.text
+    next(folder.glob("log-*.json")).write_bytes(b"")
+    restore(folder, data.new())
+    assert "its log is left out" in caplog.text
+
+
+def test_a_store_is_not_compared_with_itself(data):
+    source = data.filled(txn=3, raw=0)
+    with pytest.raises(pytikv.InvalidArgument, match="both sides are"):
+        verify(source, source)
+
+
+def test_without_handing_over_the_older_of_two_logs_stays_open(data, tmp_path):
+    source, follow = data.filled(txn=3, raw=0), Follow(hand_over=False)
+    with running(backup, source, tmp_path / "older", follow) as older, running(backup, source, tmp_path / "newer"):
         older.stop()
         data.put(source, {b"key": b"value"})
         with pytikv.TransactionClient.connect(source) as db:

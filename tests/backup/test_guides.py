@@ -10,7 +10,7 @@ import shlex
 
 import pytest
 
-from pytikv.backup import Follow, backup, list_backups
+from pytikv.backup import backup, list_backups
 from tests.backup.following import restored, running
 from tests.backup.running import command, cron_job_commands
 from tests.backup.test_follow_commands import follower_container, probe
@@ -81,12 +81,11 @@ class Shop:
 def test_five_weeks(data, tmp_path, nightly):
     shop, moments, follower = Shop(data, tmp_path / "bucket"), {}, None
     days = [datetime.date(2026, 11, 23) + datetime.timedelta(number) for number in range(35)]
-    flag = "--hand-over" in follower_container()["command"]
     with contextlib.ExitStack() as stack:
         for day in days:
             if day.weekday() == 0:
                 old, folder = follower, shop.local(log_folder(day))
-                follower = stack.enter_context(running(backup, shop.url, folder, Follow(hand_over=flag), kind="txn"))
+                follower = stack.enter_context(running(backup, shop.url, folder, kind="txn"))
                 probe(folder, code=0)
                 if old is not None:
                     old.stop()

@@ -17,7 +17,6 @@ import pytikv
 from pytikv.backup import (
     BackupDamaged,
     BackupError,
-    Follow,
     VerifyFailed,
     backup,
     list_backups,
@@ -283,7 +282,7 @@ def test_max_age_counts_the_log(data, folder, monkeypatch):
 
 def test_a_new_backup_takes_over_without_a_gap_and_the_old_one_is_pruned(data, tmp_path):
     source, old, new = data.filled(txn=5, raw=0), tmp_path / "week-1", tmp_path / "week-2"
-    with running(backup, source, old, Follow(hand_over=True)) as first, running(backup, source, new) as second:
+    with running(backup, source, old) as first, running(backup, source, new) as second:
         data.put(source, {b"key": b"value"})
         assert prune_backups(tmp_path, keep=1) == []
         first.stop()
@@ -306,7 +305,7 @@ def test_a_new_backup_takes_over_without_a_gap_and_the_old_one_is_pruned(data, t
 def test_an_abandoned_backup_beside_a_log_does_not_end_it(data, tmp_path, monkeypatch, how):
     monkeypatch.setattr(log_writer, "SUCCESSOR_WAIT_S", 0.1)
     source = data.filled(txn=5, raw=0)
-    with running(backup, source, tmp_path / "real", Follow(hand_over=True)) as follower:
+    with running(backup, source, tmp_path / "real") as follower:
         with running(backup, source, tmp_path / "trial") as trial:
             if how == "stopped":
                 trial.stop()

@@ -52,7 +52,7 @@ class ChangesLost(BackupError):
 
 
 class Paused(BackupError):
-    """`Follow.pause` has ended a backup or a copy where it was. The same call continues."""
+    """`Follow.pause` has ended a backup or a copy where it was. The same call with a new `Follow` continues."""
 
 
 class RangeChanged(BackupError):

@@ -20,7 +20,7 @@ class Follow:
         api_v1: Allow a source with API v1, where a raw put into a watched region can crash TiKV.
         any_version: Allow the versions of TiKV that a watch can crash, for builds that have the fix.
         hand_over: For `backup`: if a newer log in a folder beside this one is running at the stop, end this log for
-            good, so that it no longer holds back garbage collection.
+            good, so that it no longer holds back garbage collection. False keeps the log open.
     """
 
     hold_gc: float = 86_400.0
@@ -29,7 +29,7 @@ class Follow:
     any_version: bool = False
     is_stopped: bool = dataclasses.field(default=False, init=False)
     is_paused: bool = dataclasses.field(default=False, init=False)
-    hand_over: bool = False
+    hand_over: bool = True
 
     def __post_init__(self) -> None:
         if check_seconds("hold_gc", self.hold_gc, high=MAX_BARRIER_TTL_S) < 1:

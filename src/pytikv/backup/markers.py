@@ -19,8 +19,6 @@ from pytikv.client.txn.restores import RESERVED_PREFIX
 
 MARKER_PREFIX: Final = RESERVED_PREFIX
 RESERVED: Final = [Span(kind, MARKER_PREFIX, prefix_end(MARKER_PREFIX)) for kind in KINDS]
-_MAX_PREFIXES: Final = 100
-"""Each step of a follower writes the marker, so it must stay small."""
 
 
 class State(enum.Enum):
@@ -100,7 +98,7 @@ class Unfinished(msgspec.Struct, frozen=True):
     position: int | None = None
     # Only a copy that follows stores these.
     last_commit: int | UnsetType = UNSET
-    table_prefixes: list[bytes] | UnsetType = UNSET
+    untouched_until: int | UnsetType = UNSET
 
     def __str__(self) -> str:
         what = [f"table {name!r}" for name in self.tables] or map(str, self.spans)
@@ -150,11 +148,3 @@ def in_state(marker: Unfinished, state: State) -> Unfinished:
     if state is State.FOLLOWING:
         return replace(marker, position=marker.position or marker.ts, is_stopped=False)
     return replace(marker, is_stopped=state is State.STOPPED)
-
-
-def with_prefixes(marker: Unfinished, prefixes: set[bytes]) -> Unfinished:
-    """Return a marker that also knows these prefixes of tables, if it knows all earlier ones and has room."""
-    if marker.table_prefixes is UNSET or prefixes.issubset(marker.table_prefixes):
-        return marker
-    known = sorted(prefixes.union(marker.table_prefixes))
-    return replace(marker, table_prefixes=known if len(known) <= _MAX_PREFIXES else UNSET)

@@ -14,6 +14,7 @@ from pytikv.backup.follow.mirror import Mirror
 from pytikv.backup.follow_options import Follow, follow_options
 from pytikv.backup.job import Job, OnProgress, Report
 from pytikv.backup.markers import State, Unfinished, state_of
+from pytikv.backup.moments import show
 from pytikv.backup.plan.copy_plan import plan_copy
 from pytikv.backup.plan.entry import Entry
 from pytikv.backup.plan.requests import JOBS, CopyRequest, Scope
@@ -71,7 +72,7 @@ def copy(
 
 
 def run_copy(request: CopyRequest, on_progress: OnProgress | None) -> Report:
-    """Like `copy`."""
+    """Carry out a request of `copy` or of the command line."""
     scope = request.scope
     job = Job(scope.jobs, scope.rate, on_progress)
     with contextlib.ExitStack() as stack:
@@ -108,6 +109,8 @@ def _copy_snapshot(origin: Store, store: Store, entry: Entry, follower: Follower
             raise ChangesLost(f"a range delete has removed keys of {origin} since the copy began: {Mirror.remedy}")
         writer.refuse_changes((span, reader.read(span)) for span in tasks)
         writer.begin(reader.ts, tasks)
+        if follower and not entry.continues:
+            follower.note.hold(ts)
         job.run(lambda span: writer.write(span, reader.read(span)), tasks)
         if follower:
             follower.note.hold(ts)
@@ -115,14 +118,14 @@ def _copy_snapshot(origin: Store, store: Store, entry: Entry, follower: Follower
 
 
 def _follower_id(store: Store, marker: Unfinished) -> str:
-    """Return the same for all copies into one range, so that one that starts over leaves nothing in the source."""
+    """Return an id that depends only on the target range, so that starting over reuses the note and the barrier."""
     return hashlib.sha256(store.origin.identity.encode() + marker.key).hexdigest()[:32]
 
 
 def _follow(origin: Store, store: Store, marker: Unfinished, follower: Follower, job: Job) -> None:
     job.report.ts = Timestamp(marker.ts or 0)
     job.report.txn_pairs, job.report.bytes = marker.txn_pairs, marker.payload
-    with contextlib.closing(Mirror(store, marker)) as mirror:
+    with contextlib.closing(Mirror(store, marker, follower.options.buffer_bytes)) as mirror:
         try:
             follower.follow(mirror, _follower_id(store, marker), job.report.ts)
             for other in Markers(origin, marker.spans).find(mirror.position):
@@ -134,3 +137,9 @@ def _follow(origin: Store, store: Store, marker: Unfinished, follower: Follower,
                 error.add_note(f"{mirror} is unfinished; run it again to continue")
             raise
     follower.note.release()
+    if mirror.last_commit > follower.stopped_at:
+        logger.warning(
+            "a program was still writing to %s after the stop. Its commits after %s are not in the copy",
+            origin,
+            show(mirror.position),
+        )

@@ -7,7 +7,7 @@ import logging
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, Literal
 
-from pytikv.backup.errors import BackupDamaged, BackupError, PartsLost
+from pytikv.backup.errors import BackupDamaged, PartsLost
 from pytikv.backup.folder.archives import Archive
 from pytikv.backup.folder.folders import Folder
 from pytikv.backup.folder.sources import Source
@@ -108,7 +108,7 @@ def restore(
 
 
 def run_restore(request: RestoreRequest, on_progress: OnProgress | None) -> Report:
-    """Like `restore`."""
+    """Carry out a request of `restore` or of the command line."""
     job = Job(request.scope.jobs, request.scope.rate, on_progress)
     folder = Folder(request.source, request.storage_options)
     with _advising_on_damage(request):
@@ -144,23 +144,18 @@ def _advising_on_damage(request: RestoreRequest, advice: str = FOR_DAMAGE) -> It
 
 def _observe_backup(request: RestoreRequest, source: Source) -> BackupFacts:
     archive = source.archive
-    log = _observe_log(request, archive)
-    moment = _go_to_moment(request, archive, log)
+    log, moment = None, Choice()
+    if request.to is None:
+        archive.warn_of_unused_log("restores")
+    else:
+        with _advising_on_damage(request):
+            log = archive.log_facts()
+        moment = _go_to_moment(request, archive, log)
     with _advising_on_damage(request):
         prefix = request.scope.prefix
         tables = [find_table(source.scan_sound, archive.catalogs, name, prefix) for name in sorted(request.names)]
     damage = {part: problem for part in archive.parts if (problem := archive.damage(part))}
     return BackupFacts(str(archive.folder), archive.manifest, log, moment, damage, tables)
-
-
-def _observe_log(request: RestoreRequest, archive: Archive) -> LogFacts | None:
-    if request.to is not None:
-        with _advising_on_damage(request):
-            return archive.log_facts()
-    # The full backup does not need its log.
-    with contextlib.suppress(BackupError):
-        return archive.log_facts()
-    return None
 
 
 def _go_to_moment(request: RestoreRequest, archive: Archive, log: LogFacts | None) -> Choice:
@@ -169,8 +164,7 @@ def _go_to_moment(request: RestoreRequest, archive: Archive, log: LogFacts | Non
         moment = choose_moment(request, str(archive.folder), log, markers)
         if moment.warning:
             logger.warning("%s", moment.warning)
-        if moment.ts is not None:
-            archive.move_to(moment.ts)
+        archive.move_to(moment.ts or 0)
     if log is not None and moment.unknown:
         archive.problems.append(log.doubt)
         archive.unknown.append(moment.unknown)
@@ -186,7 +180,7 @@ def _select(request: RestoreRequest, backup: BackupFacts, source: Source) -> Sel
 
 
 def _fit(selection: Selection, store: Store, archive: Archive) -> Selection:
-    """Keep the routes that go into this store. One with API v1 takes only one kind. Raises BackupError."""
+    """Drop the routes that this store does not take: with API v1, it holds only one kind. Raises BackupError."""
     if selection.moves:
         store.spans_to_write(selection.spans[:1], bool)
         return selection

@@ -109,7 +109,7 @@ def backup(
 
 
 def run_backup(request: BackupRequest, on_progress: OnProgress | None) -> Report:
-    """Like `backup`."""
+    """Carry out a request of `backup` or of the command line."""
     scope = request.scope
     job = Job(scope.jobs, scope.rate, on_progress)
     ts = None if request.at is None else to_timestamp(request.at)
@@ -121,7 +121,7 @@ def run_backup(request: BackupRequest, on_progress: OnProgress | None) -> Report
             scope = dataclasses.replace(scope, kind=source.apparent_kind())
         follower = None if request.follow is None else Follower(source, scope, request.follow, job)
         sizes = {} if follower is None else folder.files()
-        job.report.continued = MANIFEST in sizes and PLAN in sizes
+        job.report.continued = MANIFEST in sizes and (PLAN in sizes or logs.has_log(sizes))
         if not job.report.continued:
             spans = _spans(source, scope.keys, "txn" if follower else scope.kind, ts)
             _warn_of_cut_tables(source, spans)
@@ -158,6 +158,7 @@ def _follow(
 
 
 def _hand_over(log: LogWriter, follower: Follower) -> None:
+    """End a stopped log for good if a newer one runs beside it, so that garbage collection can go on."""
     successor = next(filter(log.is_replaced_by, follower.note.successors()), None)
     if successor is not None:
         log.save("a newer backup beside it has taken over")
@@ -260,6 +261,8 @@ class _Run:
                     self._follower.note.release(self._claim.earlier_plan().id)
             self._follower.note.register(plan.id, ts or 0, is_new=True)
         self._claim.begin(manifests.label(plan, self._recipients.texts) if self._recipients else plan)
+        if self._follower is not None:
+            self._follower.note.hold(ts or 0)
         return plan
 
     def _resume(self, plan: Plan) -> None:

@@ -82,7 +82,7 @@ def verify(
 
 
 def run_verify(request: VerifyRequest, on_progress: OnProgress | None) -> Report:
-    """Like `verify`."""
+    """Carry out a request of `verify` or of the command line."""
     scope = request.scope
     job = Job(scope.jobs, scope.rate, on_progress)
     if request.against is not None and names_store(request.source):
@@ -105,6 +105,8 @@ def _verify_contents(request: VerifyRequest, archive: Archive, check: _Check, jo
     check.note(archive.manifest.gaps())
     if request.to is None:
         check.examine_log(lambda: archive.log, archive.count_changes)
+        if request.against is not None:
+            archive.warn_of_unused_log("compares")
     else:
         moment = moment_in(request.to, str(archive.folder), archive.log_facts())
         if moment.warning:
@@ -148,6 +150,8 @@ def _verify_hashes(folder: Folder, sizes: Mapping[str, int], outline: Outline, c
 
 def _compare_stores(source: ConnectTarget, copy: ConnectTarget, keys: KeyRange, kind: Kind | None, job: Job) -> Report:
     with open_store(source, must_exist=True) as origin, open_store(copy, must_exist=True) as store:
+        if origin.origin == store.origin:
+            raise InvalidArgument(f"both sides are {store}: give the source first, and its copy with --against")
         check = _Check(f"the copy in {store}", job, ("source", "copy"))
         with both_sides(origin, store, keys, kind, job) as sides:
             check.readers = {span.kind: sides.copy for span in sides.spans}

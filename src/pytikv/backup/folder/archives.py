@@ -89,6 +89,16 @@ class Archive:
             return None
         return LogFacts(self.plan.id, log.start, log.end, log.head.position, log.problem, log.head.ended, log.doubt)
 
+    def warn_of_unused_log(self, verb: str) -> None:
+        """Tell a user who has named no moment that there is a log, even if it cannot be read."""
+        try:
+            if (log := self.log) is None:
+                return
+            remark = f"--to latest would add its log up to {show(log.end)}"
+        except BackupError as error:
+            remark = f"its log is left out, and {error}"
+        logger.warning("this %s the full backup of %s; %s", verb, show(self.plan.ts or 0), remark)
+
     def count_changes(self, segment: Extent, data: bytes) -> int:
         """Check a segment, as `OnSegment`."""
         return len(logs.unpack(self.plan.id, segment, data, self._decrypt))

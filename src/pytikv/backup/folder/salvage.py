@@ -18,7 +18,7 @@ from pytikv.backup.spans import KINDS, Span
 
 
 class Salvaged(NamedTuple):
-    """A manifest in which the parts `lost` stand for the ranges without a sound file. `unknown` has its doubts."""
+    """A rebuilt manifest. `lost` has its placeholders for ranges without a sound file, and `unknown` its doubts."""
 
     manifest: Manifest
     lost: dict[Part, str]
@@ -72,7 +72,7 @@ class _Parts:
 def _complete_plan(
     known: Plan | Label | None, backup_id: str, own: Sequence[Part], folder: Folder
 ) -> tuple[Plan, list[str]]:
-    """Return a plan, with the range of the parts if the file does not state one, and what is not certain about it."""
+    """Return the plan, and what is uncertain about it. If it is lost or encrypted, the parts supply its range."""
     if isinstance(known, Plan):
         return known, []
     # The kinds of a backup have the same range.
@@ -93,7 +93,7 @@ def _complete_plan(
 
 
 def _cover(spans: Sequence[Span], own: Sequence[Part], problems: Sequence[str]) -> tuple[list[Part], dict[Part, str]]:
-    """Return parts that cover `spans` exactly once, and those of them that only stand for a gap."""
+    """Cover `spans` exactly once with parts, using placeholders for gaps. Return all parts, and the placeholders."""
     listed: list[Part] = []
     lost: dict[Part, str] = {}
     for span in spans:

@@ -13,7 +13,7 @@ from pytikv.client.pages import Pair
 
 
 class Source:
-    """A backup that is being restored. With `skip_damaged`, `lost` has the tasks that gave no blocks, and why."""
+    """A backup that is being restored. `lost` maps each task that was skipped as damaged to the reason."""
 
     def __init__(self, archive: Archive) -> None:
         self.archive = archive

@@ -1,78 +1,49 @@
-"""Looks for the writes of other programs in the target of a copy, before the copy is finished.
+"""Compares the target of a copy with its source, before the copy is finished.
 
 A program that only reads a table may still write its catalog row and its description, and so mark an index as ready
-that the copied rows have no entries for. These keys are compared for every table, and repaired. Any other difference is
-an error. Writes have stopped while this runs, so of a large copy only the first pairs are compared.
+that the copied rows have no entries for. Such keys are repaired. Any other difference is an error.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Sequence
 from functools import partial
-from itertools import islice
-from typing import Final
-
-from msgspec import UNSET
 
 from pytikv.backup.errors import RangeChanged
 from pytikv.backup.format.parts import BLOCK_PAIRS
 from pytikv.backup.job import Job
-from pytikv.backup.markers import Unfinished
-from pytikv.backup.plan.table_search import all_tables, point, prefixes_of, spans_of, tables_under
+from pytikv.backup.plan.table_search import describes_a_table
 from pytikv.backup.spans import Span
 from pytikv.backup.store.comparing import differences
 from pytikv.backup.store.occupancy import with_spans
 from pytikv.backup.store.reader import Reader
 from pytikv.backup.store.stores import Store, patiently
-from pytikv.client.pages import Pair
 from pytikv.errors import format_key
 from pytikv.types import Timestamp
 
-COMPARED_PAIRS: Final = 50_000
-_COMPARED_BYTES: Final = 16 << 20
-_MAX_DIFFERENCES: Final = 10_000
 
+def repairs(source: Store, ts: Timestamp, copy: Store, spans: Sequence[Span], job: Job) -> dict[bytes, bytes | None]:
+    """Compare `spans` with the source at `ts`, and return the writes that repair the copy. Raises RangeChanged."""
+    found: dict[bytes, bytes | None] = {}
+    step = job.step("checking the range")
+    saved, reader = source.view("txn", ts), Reader(source, spans[:1], ts, step)
 
-def repairs(source: Store, copy: Store, marker: Unfinished, job: Job) -> dict[bytes, bytes | None]:
-    """Return the writes that make the tables' own keys the source's again. Raises RangeChanged for other keys."""
-    [followed] = marker.spans
-    position = Timestamp(marker.position or 0)
-    readers = Reader(source, [followed], position, job), Reader(copy, [followed], None, job)
-    changed = dict(islice(_differences(*readers, followed), _MAX_DIFFERENCES))
-    own = _spans_of_tables(copy, marker, changed)
-    for key, how in changed.items():
-        if not any(span.contains(key) for span in own):
+    def repair(key: bytes, how: str) -> None:
+        if not describes_a_table(copy.scan, key):
             raise RangeChanged(
                 f"another program has written into {copy}: the key {format_key(key)} {how}. Stop that program. Then "
                 "undo its writes and run the copy again, or run the copy with --start-over"
             )
-    saved = source.view("txn", position)
-    return {key: patiently(partial(saved.get, key)) for span in own for key, _ in _differences(*readers, span)}
+        found[key] = patiently(partial(saved.get, key))
 
+    def compare(span: Span) -> None:
+        # Each span is read at a new timestamp, so that garbage collection in the copy does not overtake a long check.
+        copied = Reader(copy, [span], None, step)
+        for covered, block in with_spans(span, reader.read(span)):
+            blocks = copied.read(covered, min(len(block.keys), BLOCK_PAIRS) + 1)
+            for key, how in differences(block, blocks, "source", "copy"):
+                repair(key, how)
+            step.advance("txn", len(block.keys), 0)
 
-def _differences(source: Reader, copy: Reader, span: Span) -> Iterator[tuple[bytes, str]]:
-    """Compare the first pairs of a span."""
-    pairs = size = 0
-    for covered, block in with_spans(span, source.read(span, BLOCK_PAIRS)):
-        found = copy.read(covered, min(len(block.keys), BLOCK_PAIRS) + 1)
-        yield from differences(block, found, "source", "copy")
-        pairs, size = pairs + len(block.keys), size + block.size
-        if pairs >= COMPARED_PAIRS or size >= _COMPARED_BYTES:
-            return
-
-
-def _spans_of_tables(copy: Store, marker: Unfinished, changed: Iterable[bytes]) -> list[Span]:
-    """Return the followed spans of catalog rows, descriptions and notes."""
-    view, [followed] = copy.view("txn"), marker.spans
-
-    def scan(span: Span) -> Iterator[Pair]:
-        inside = span.within(followed.start, followed.end)
-        return iter(view.scan(inside.start, inside.end) if inside else ())
-
-    prefixes = {b"", *prefixes_of(changed), *(marker.table_prefixes or ())}
-    tables = [table for prefix in sorted(prefixes) for table in tables_under(scan, prefix)]
-    if marker.table_prefixes is UNSET:
-        # An earlier release has written the marker, or the tables have too many prefixes for it.
-        tables += all_tables(scan)
-    spans = {span for table in tables for span in (point(table.place.catalog_key), *spans_of(table.notes))}
-    return [inside for span in sorted(spans) if (inside := span.within(followed.start, followed.end))]
+    step.run(compare, spans)
+    return found

@@ -43,7 +43,7 @@ PATIENCE_S: Final = 600.0
 """A follower gives up if its requests have failed for so long, or if it is to stop and gets no further."""
 RETRY_AFTER_S: Final = 2.0
 CHORES_EVERY_S: Final = 5.0
-"""So often a log closes its segment, and the barrier moves."""
+"""The interval at which a log closes its segment, and the barrier moves."""
 _COLLECTED: Final = "garbage collection has removed the later changes"
 _RANGE_DELETED: Final = "a range delete has removed keys of the source, and no watch sees that"
 
@@ -97,7 +97,8 @@ class Follower:
         self._job = job
         self._raw = Span("raw", *keys).without(RESERVED) if "raw" in kinds else []
         self.note = FollowerNote(source, keys, options.hold_gc)
-        self._until: float = math.inf
+        self.stopped_at: float = math.inf
+        """The source's timestamp when the follower noticed `Follow.stop`."""
         self._position = 0
         self._chores_at = -math.inf
         self._give_up_at = math.inf
@@ -119,7 +120,7 @@ class Follower:
 
     def _check_paused(self) -> None:
         if self.options.is_paused:
-            raise Paused("the follower was paused: the same call continues")
+            raise Paused("the follower was paused: the same call with a new Follow continues")
 
     def _refuse_raw_data(self) -> None:
         for span in self._raw:
@@ -175,6 +176,9 @@ class Follower:
     def _attempt(self, target: Target) -> bool:
         """Follow from the target's position. Return False after an error that may pass."""
         try:
+            # A follower that was replaced must not begin a new run, which would delete the head of its successor.
+            if (found := self.note.confirm(0)) is Standing.TAKEN_OVER:
+                self._require(found, target)
             target.resume()
             with self._watch(target.position) as watch:
                 for step in self._steps(watch, target):
@@ -200,7 +204,7 @@ class Follower:
         return True
 
     def _has_waited_enough(self) -> bool:
-        """Return whether the first such question since the last progress is too long ago."""
+        """Return whether it is time to give up. The first call after any progress starts the clock."""
         now = time.monotonic()
         self._give_up_at = min(self._give_up_at, now + PATIENCE_S)
         return now >= min(self._give_up_at, current_deadline() or math.inf)
@@ -208,14 +212,14 @@ class Follower:
     def _steps(self, watch: Watch[Change], target: Target) -> Iterator[Step]:
         """Iterate over the steps up to the moment of `stop`, and report in between."""
         for step in steps_of(watch):
-            if self.options.is_stopped and self._until == math.inf:
-                self._until = self._source.txn.current_timestamp()
+            if self.options.is_stopped and self.stopped_at == math.inf:
+                self.stopped_at = self._source.txn.current_timestamp()
             if step is not None:
                 yield step
             self._observe(target)
-            if step is not None and step.is_whole and step.position >= self._until:
+            if step is not None and step.is_whole and step.position >= self.stopped_at:
                 return
-            if self._until < math.inf and self._has_waited_enough():
+            if self.stopped_at < math.inf and self._has_waited_enough():
                 lag = watch.lag
                 raise DeadlineExceeded(f"the follower cannot catch up: {lag.detail or lag.reason}")
 

@@ -26,8 +26,8 @@ from pytikv.types import Timestamp
 CHECK_EVERY_S: Final = 600.0
 _SLOW_LISTING_S: Final = 3.0
 _MERGE_SHARE: Final = 0.5
+"""Merging may take this share of the time since it last ran, up to `_MERGE_MOST_S`."""
 _MERGE_MOST_S: Final = 2.0
-"""Merging takes at most this share of the time since it last ran, and so long at once."""
 SUCCESSOR_WAIT_S: Final = 20.0
 _SUCCESSOR_LAG_MS: Final = 120_000
 _LOOK_EVERY_S: Final = 0.25
@@ -157,7 +157,7 @@ class LogWriter:
             self._look()
 
     def is_replaced_by(self, name: str) -> bool:
-        """Return whether the folder `name` beside this one has a sound log that goes on, and passes this log's end."""
+        """Wait for the log in the sibling folder `name` to pass this log's end. Return False if it does not."""
         folder, limit = self._folder.sibling(name), time.monotonic() + SUCCESSOR_WAIT_S
         with contextlib.suppress(BackupError):
             label = read_outline(folder).label

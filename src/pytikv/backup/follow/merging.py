@@ -17,7 +17,7 @@ from pytikv.backup.format.parts import MAX_PART_BYTES, Cipher
 from pytikv.backup.plan import log_layout
 
 _REMEMBERED_BYTES: Final = 64 << 10
-"""Larger segments stay as they are inside a bundle. Beside their size, their own compression and key cost little."""
+"""Only smaller segments are packed again. For larger ones, separate compression and encryption cost little."""
 
 logger: Final = logging.getLogger("pytikv.backup")
 
@@ -48,7 +48,7 @@ class Merger:
             del self._remembered[next(iter(self._remembered))]
 
     def begin(self, log: Log, open_run: str) -> None:
-        """Take on the files of a log. Its head must have the present format, so that earlier releases refuse it."""
+        """Plan the merges of a log. Before `work`, write a head in the present format, which older releases refuse."""
         self._may_delete = True
         self._requests = self._merge_all(log, open_run)
 

@@ -15,18 +15,19 @@ from typing import Final
 from msgspec.structs import replace
 
 from pytikv.backup.follow import final_check
+from pytikv.backup.follow.other_writers import OtherWriters
 from pytikv.backup.follow.steps import Step
-from pytikv.backup.format.parts import CATALOG_START
 from pytikv.backup.job import Job
-from pytikv.backup.markers import Event, Unfinished, with_prefixes
+from pytikv.backup.markers import Event, Unfinished
 from pytikv.backup.moments import show
-from pytikv.backup.plan.table_search import prefixes_of
+from pytikv.backup.plan.table_search import point
 from pytikv.backup.store.marking import Markers, write_options
 from pytikv.backup.store.stores import Store, write_all
 from pytikv.backup.store.tables import outwait_catalogs
 from pytikv.client.bulk_access import flush_portion
 from pytikv.client.txn.blocking import Transaction
 from pytikv.errors import TikvError, UnsupportedByServer
+from pytikv.types import Timestamp
 
 logger: Final = logging.getLogger("pytikv.backup")
 
@@ -37,13 +38,13 @@ class Mirror:
     operation = "copy"
     remedy = "run the copy again with --start-over"
 
-    def __init__(self, store: Store, marker: Unfinished) -> None:
+    def __init__(self, store: Store, marker: Unfinished, buffer_bytes: int) -> None:
         self._store = store
         self._markers = Markers(store, marker.spans)
         self._large: Transaction | None = None
         """The pipelined transaction that collects the portions of a commit."""
         self._is_pipelined = True
-        self._prefixes: set[bytes] = set()
+        self._others = OtherWriters(store, buffer_bytes)
         self.marker = self._markers.take(marker, uuid.uuid4().hex)
 
     def __str__(self) -> str:
@@ -61,13 +62,15 @@ class Mirror:
 
     def resume(self) -> None:
         """See `Target`. Writing the marker also decides a commit whose response was lost."""
-        self.close()
+        self._roll_back()
         self.marker = self._markers.take(self.marker, self.marker.run)
+        self._others.begin(self.marker)
 
     def write(self, step: Step) -> None:
         """See `Target`."""
         writes = {key: value for _, key, value in step.changes}
-        marker = self._after(step, writes)
+        self._others.look()
+        marker = self._after(step)
         if not step.is_whole and self._is_pipelined and self._send_portion(writes):
             return
         if (txn := self._large) is not None:
@@ -83,11 +86,14 @@ class Mirror:
         self._markers.advance(txn, self.marker, marker)
         write_all(txn, writes)
 
-    def _after(self, step: Step, writes: Mapping[bytes, bytes | None]) -> Unfinished:
+    def _after(self, step: Step) -> Unfinished:
         """Return the marker that fits the store after a step."""
-        self._prefixes |= prefixes_of(key for key, value in writes.items() if value and value.startswith(CATALOG_START))
-        marker = replace(self.marker, position=step.position, last_commit=max(self.last_commit, step.last_commit))
-        return with_prefixes(marker, self._prefixes)
+        return replace(
+            self.marker,
+            position=step.position,
+            last_commit=max(self.last_commit, step.last_commit),
+            untouched_until=self._others.untouched_until,
+        )
 
     def _send_portion(self, writes: Mapping[bytes, bytes | None]) -> bool:
         """Add writes to the pipelined transaction. Return False if the store has none."""
@@ -96,7 +102,7 @@ class Mirror:
         try:
             flush_portion(self._large, writes)
         except UnsupportedByServer:
-            self.close()
+            self._roll_back()
             self._is_pipelined = False
             logger.warning(
                 "%s has no pipelined transactions, so large ones are applied in parts, first after %s",
@@ -113,10 +119,15 @@ class Mirror:
 
     def save(self, ended: str = "") -> None:
         """See `Target`."""
-        self.close()
+        self._roll_back()
         self._markers.check(self.marker)
 
     def close(self) -> None:
+        """Release what the mirror holds in the store."""
+        self._roll_back()
+        self._others.close()
+
+    def _roll_back(self) -> None:
         """Drop the portions of an incomplete commit."""
         txn, self._large = self._large, None
         if txn is not None:
@@ -125,7 +136,9 @@ class Mirror:
 
     def finish(self, source: Store, job: Job) -> None:
         """Check the copy and remove the marker, so that the store is ready for use. Raises RangeChanged."""
-        if repairs := final_check.repairs(source, self._store, self.marker, job):
+        touched = self._others.keys()
+        spans = source.regions(self.marker.spans) if touched is None else [point(key) for key in touched]
+        if repairs := final_check.repairs(source, Timestamp(self.position), self._store, spans, job):
             self._store.txn.run(self._apply, repairs, self.marker, **write_options())
             logger.warning(
                 "a program has changed the catalog or the description of a table in %s, as reading it with another "

@@ -56,12 +56,11 @@ class FollowerNote:
         self._note = Note(*keys, 0, run=uuid.uuid4().hex)
 
     def register(self, follower_id: str, since: int, *, is_new: bool) -> bool:
-        """Write the note, before the snapshot at `since` is read. Unless `is_new`, return whether it still exists."""
+        """Write the note before the snapshot at `since` is read. Return False if that of an earlier run is gone."""
         if not is_new:
             return self.take_over(follower_id, since, 0) is Standing.SOUND
         self._id, self._note = follower_id, self._note._replace(since=int(since))
         patiently(lambda: self._source.txn.run(lambda txn: txn.put(_key(self._id), self._note.encode())))
-        self.hold(since)
         return True
 
     def take_over(self, follower_id: str, since: int, last_commit: int, series: str = "", name: str = "") -> Standing:
@@ -102,7 +101,11 @@ class FollowerNote:
         return None if value is None else decode_note(_key(self._id), value)
 
     def hold(self, ts: int) -> None:
-        """Keep the history after `ts`. Call this only after progress, so that a stuck follower lets go."""
+        """Keep the history after `ts`.
+
+        Call this only after the target has stored progress. Then a follower that is stuck, or that could not even
+        begin, does not keep garbage collection waiting.
+        """
         # PD refuses a barrier below the safe point. The watch notices if it lacks changes because of that.
         with contextlib.suppress(InvalidArgument):
             patiently(lambda: self._source.txn.set_gc_barrier(_barrier(self._id), ts, self._ttl))

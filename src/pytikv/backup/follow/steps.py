@@ -19,7 +19,7 @@ from pytikv.client.watch.changes import Change
 
 STEP_BYTES: Final = 2 << 20
 WHOLE_BYTES: Final = 8 << 20
-"""The changes of one commit timestamp come in portions if they take more."""
+"""A commit that is larger than this is passed on in portions."""
 JOINED_BYTES: Final = step_size.STEP_BYTES // 2
 """A step is one transaction of a copy's target. So it joins only as many commits as suit a watch of that target, which
 also holds the values that they replace."""

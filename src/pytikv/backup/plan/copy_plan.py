@@ -26,7 +26,7 @@ def plan_copy(
         wanted = Unfinished("copy", origin.url, spans, origin.identity)
     else:
         # With another identity, no copy without a follower takes the marker for its own.
-        wanted = Unfinished("copy", origin.url, spans, f"{origin.identity} follow", follows=True, table_prefixes=[])
+        wanted = Unfinished("copy", origin.url, spans, f"{origin.identity} follow", follows=True)
     entry = plan_entry(wanted, spans if request.replace else [], target, start_over=request.start_over)
     if entry.continues and request.follow is None:
         return entry, _judge_age(entry.marker, now, allow_old=request.allow_old)

@@ -36,7 +36,7 @@ class Layout(NamedTuple):
 
 
 def _rank(extent: Extent) -> tuple[int, int, bool, str]:
-    """Of two extents that both hold a segment, the one with the higher rank is used. One that was read comes first."""
+    """Order extents that hold the same segment. The widest wins, then one that has no file because it was read."""
     return extent.last, -extent.first, not extent.file, extent.file
 
 
@@ -49,7 +49,7 @@ def _by_run(extents: Iterable[Extent]) -> dict[str, list[Extent]]:
 
 
 def _widest(extents: Sequence[Extent]) -> Iterator[tuple[Extent, list[Extent]]]:
-    """Iterate over the ordered extents of a run that lie in no other, each with those that lie in it."""
+    """Yield each extent that no other contains, with the extents that it contains. `extents` come from `_by_run`."""
     at = 0
     while at < len(extents):
         end = at + 1
@@ -89,7 +89,7 @@ def _bounded(gap: Gap, files: Sequence[Extent], head: Head) -> Gap:
 
 
 def needed_for(ts: int, start: int, files: Iterable[Extent]) -> Iterator[Extent]:
-    """Iterate over those of the ordered files that a moment needs."""
+    """Yield the first files of a layout, up to the one that completes the moment `ts`."""
     position = start
     for file in files:
         if position >= ts:
@@ -118,7 +118,7 @@ def guess_head(backup_id: str, start: int, extents: Iterable[Extent]) -> Head:
 
 
 def leftovers(extents: Iterable[Extent]) -> list[tuple[Extent, list[Extent]]]:
-    """Return each file that outranks others, with these."""
+    """Return each file that makes others redundant, together with those files."""
     return [(file, inside) for run in _by_run(extents).values() for file, inside in _widest(run) if inside]
 
 
@@ -131,7 +131,7 @@ def merges(files: Iterable[Extent], open_run: str) -> list[list[Extent]]:
 
 
 def _closed_groups(run: Sequence[Extent], *, is_open: bool) -> Iterator[list[Extent]]:
-    """Cut a run into groups, and leave out those that later files may still join."""
+    """Cut a run into groups to merge. In an open run, leave out the groups that can still grow."""
     group: list[Extent] = []
     size = 0
     for file in run:
@@ -139,7 +139,7 @@ def _closed_groups(run: Sequence[Extent], *, is_open: bool) -> Iterator[list[Ext
             yield group
             group, size = [], 0
         elif group and is_open and _level(file) != _level(group[-1]):
-            # Smaller files at the end will grow into the next member. Before a larger one, nothing can grow.
+            # A group that smaller files follow gets its next member from them. One before a larger file is final.
             if _level(file) > _level(group[-1]):
                 yield group
             group, size = [], 0

@@ -16,8 +16,13 @@ from pytikv.types import Timestamp
 class LogFacts(NamedTuple):
     """A log, as its head and the list of its files show it.
 
-    It covers the timestamps from `start` to `end`. Without its `problem`, it would reach `position`. `start` is 0 if
-    the backup's moment is lost. `doubt` says what is wrong with the head, if that had to be guessed.
+    Attributes:
+        start: The timestamp of the full backup, or 0 if that is lost.
+        end: The last timestamp before the first gap.
+        position: The last timestamp according to the head. It equals `end` unless there is a gap.
+        problem: Which file causes the first gap.
+        ended: Why no follower can continue.
+        doubt: What is wrong with the head, if the files' names had to stand in for it.
     """
 
     backup_id: str
@@ -49,10 +54,7 @@ def looks_for_begun(request: RestoreRequest) -> bool:
 def choose_moment(request: RestoreRequest, folder: str, log: LogFacts | None, markers: Sequence[Unfinished]) -> Choice:
     """Return the moment of a restore. Raises BackupError."""
     if request.to is None:
-        if log is None:
-            return Choice()
-        full = f"this restores the full backup of {show(log.start)}"
-        return Choice(warning=f"{full}; --to latest would add its log up to {show(log.end)}")
+        return Choice()
     begun = None
     if log is not None and looks_for_begun(request):
         begun = next((marker for marker in markers if _is_begun(marker, request, log)), None)

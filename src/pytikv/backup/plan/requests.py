@@ -110,8 +110,6 @@ class CopyRequest:
     def __post_init__(self) -> None:
         check_flag("replace", self.replace)
         check_flag("allow_old", self.allow_old)
-        if self.follow is not None and self.follow.hand_over:
-            raise InvalidArgument("hand_over is for the log of a backup, not for a copy")
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

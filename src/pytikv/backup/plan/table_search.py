@@ -68,21 +68,9 @@ def text_tables(scan: Scan, prefix: bytes) -> Iterator[Footprint]:
             yield footprint(place, value)
 
 
-def tables_under(scan: Scan, prefix: bytes) -> Iterator[Footprint]:
-    """Iterate over the tables that have this prefix, without reading the keys between them."""
-    yield from text_tables(scan, prefix)
-    # Without text keys, the name of a table follows this byte.
-    yield from all_tables(scan, prefix + b"\x02", prefix + b"\x03")
-
-
-def prefixes_of(catalogs: Iterable[bytes]) -> set[bytes]:
-    """Return the prefixes of the tables that have these catalog keys."""
-    return {place.prefix for place in map(place_of, catalogs) if place is not None}
-
-
-def all_tables(scan: Scan, start: bytes = b"", end: bytes = b"") -> Iterator[Footprint]:
+def all_tables(scan: Scan) -> Iterator[Footprint]:
     """Walk over the keys and jump over each table. The search ends after many keys that belong to no table."""
-    rest: list[Span] = [Span("txn", start, end)]
+    rest: list[Span] = [Span("txn", b"", b"")]
     others, refuted = 0, None
     while rest:
         span = rest.pop()
@@ -117,6 +105,13 @@ def _tables_around(scan: Scan, spans: Sequence[Span], catalogs: Iterable[bytes] 
         if table is not None:
             found.append(table)
     return found
+
+
+def describes_a_table(scan: Scan, key: bytes) -> bool:
+    """Return whether a key is the catalog row, the description or another note of a table."""
+    tables = _tables_around(scan, [point(key)])
+    spans = [span for table in tables for span in (point(table.place.catalog_key), *spans_of(table.notes))]
+    return any(span.contains(key) for span in spans)
 
 
 def refuse_cut_tables(scan: Scan, spans: Sequence[Span], advice: str) -> None:

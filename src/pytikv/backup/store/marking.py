@@ -116,7 +116,7 @@ class Markers:
             patiently(lambda: self._store.txn.run(lambda txn: txn.lock_keys(lanes)))
 
     def take(self, old: Unfinished, run: str) -> Unfinished:
-        """Give a transactional marker to `run`, and return it with what the earlier run has written up to then."""
+        """Give a follower's marker to `run`. Return it as stored, with the latest position of the earlier run."""
 
         def swap(txn: Transaction) -> Unfinished:
             self._require(present := txn.get(old.key), old, replace(old, run=run))

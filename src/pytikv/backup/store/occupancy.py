@@ -13,9 +13,9 @@ from msgspec.structs import replace
 from pytikv.backup.errors import BackupError, RangeChanged
 from pytikv.backup.format.parts import Block
 from pytikv.backup.job import Job
-from pytikv.backup.markers import RESERVED, Unfinished, with_prefixes
+from pytikv.backup.markers import RESERVED, Unfinished
 from pytikv.backup.plan.entry import TargetFacts
-from pytikv.backup.plan.table_search import prefixes_of, spans_of, text_tables
+from pytikv.backup.plan.table_search import spans_of, text_tables
 from pytikv.backup.spans import KIND_NAMES, KINDS, Kind, Span, joined, pieces
 from pytikv.backup.store.marking import Markers
 from pytikv.backup.store.reader import Reader
@@ -49,8 +49,6 @@ def counting(marker: Unfinished, span: Span, written: Block, expired: int) -> Un
         return None if total is None else (total + _digest(written)) % _DIGEST_RANGE
 
     marker = replace(marker, done=joined([*marker.done, span]), payload=marker.payload + written.size)
-    if marker.follows:
-        marker = with_prefixes(marker, prefixes_of(written.catalogs()))
     if span.kind == "txn":
         return replace(marker, txn_pairs=marker.txn_pairs + len(written.keys), txn_digest=plus(marker.txn_digest))
     return replace(

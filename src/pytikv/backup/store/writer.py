@@ -98,7 +98,7 @@ class Writer:
                 self._stop(error)
 
     def refuse_expiry(self, blocks: Iterable[Block]) -> None:
-        """Raise BackupError if a key of these raw blocks expires and the store has no TTL. Otherwise reads none."""
+        """Raise BackupError if the store has no TTL and a key of these blocks expires. With TTL, no block is read."""
         if any(span.kind == "raw" for span in self.marker.spans) and not self._store.has_ttl():
             for block in blocks:
                 for key, expires in zip(block.keys, block.expires, strict=False):
@@ -257,10 +257,12 @@ class Writer:
         self._markers.save(self.marker)
         # The check must see the last raw writes of a run that may still be alive.
         time.sleep(max(self._alone_at - time.monotonic(), 0))
+        checked_at = int(patiently(self._store.txn.current_timestamp)) if self.marker.follows else 0
         with self._naming_changes():
             occupancy.refuse_changes(self._store, self.marker, self.marker.spans, self._job)
         if self.marker.follows:
-            self.marker = self._markers.change(self.marker, Event.FOLLOW, self.marker)
+            checked = replace(self.marker, untouched_until=checked_at)
+            self.marker = self._markers.change(self.marker, Event.FOLLOW, checked)
         else:
             self._markers.remove(self.marker, Event.FINISH)
         self._job.report.expired = self.marker.expired

@@ -71,7 +71,7 @@ def backup(
     api_v1: ApiV1Option = False,
     any_version: AnyVersionOption = False,
     metrics: MetricsOption = None,
-    hand_over: HandOverOption = False,
+    hand_over: HandOverOption = None,
 ) -> None:
     """Save a keyspace while programs use it: transactional data at one timestamp, raw data with its expiry times.
 

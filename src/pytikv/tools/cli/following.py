@@ -50,10 +50,11 @@ AnyVersionOption = Annotated[
     typer.Option("--any-version", help="Allow the versions of TiKV that a watch can crash.", rich_help_panel=_PANEL),
 ]
 HandOverOption = Annotated[
-    bool,
+    bool | None,
     typer.Option(
-        "--hand-over",
-        help="At the stop, end the log for good if a newer one runs in a folder beside it.",
+        "--hand-over/--no-hand-over",
+        help="At the stop, end the log for good if a newer one runs in a folder beside it. Default: hand over.",
+        show_default=False,
         rich_help_panel=_PANEL,
     ),
 ]
@@ -76,7 +77,7 @@ class FollowFlags(NamedTuple):
     api_v1: bool
     any_version: bool
     metrics: str | None
-    hand_over: bool = False
+    hand_over: bool | None = None
 
 
 @contextlib.contextmanager
@@ -96,7 +97,7 @@ def following(flags: FollowFlags) -> Iterator[Follow | None]:
 def _options(flags: FollowFlags) -> Follow:
     from pytikv.backup import Follow
 
-    options = Follow(api_v1=flags.api_v1, any_version=flags.any_version, hand_over=flags.hand_over)
+    options = Follow(api_v1=flags.api_v1, any_version=flags.any_version, hand_over=flags.hand_over is not False)
     if flags.buffer_bytes:
         options = dataclasses.replace(options, buffer_bytes=flags.buffer_bytes)
     if flags.hold_gc is None:

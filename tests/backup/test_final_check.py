@@ -1,0 +1,139 @@
+"""A copy finishes only if it equals its source, and reads all pairs for that only if a watch cannot tell."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+
+import pytest
+
+import pytikv
+from pytikv.backup import RangeChanged, copy, unfinished, verify
+from pytikv.backup.follow import final_check, other_writers
+from pytikv.model import SchemaError, Table
+from tests.backup.following import at_once, running
+
+pytestmark = pytest.mark.usefixtures("small_parts", "no_waits")
+
+
+@dataclasses.dataclass
+class Refund:
+    id: int
+    city: str
+
+
+@pytest.fixture
+def compared(monkeypatch):
+    """Return a list that gets the keys of the source that a final check reads."""
+    keys, differences = [], final_check.differences
+
+    def note(block, *rest):
+        keys.extend(block.keys)
+        return differences(block, *rest)
+
+    monkeypatch.setattr(final_check, "differences", note)
+    return keys
+
+
+@pytest.mark.long(after=2)
+@pytest.mark.parametrize(
+    ("options", "is_created_late"),
+    [({}, False), ({"prefix": b"z/"}, False), ({"prefix": b"z/"}, True), ({"prefix": b"z/", "keys": "text"}, False)],
+)
+def test_reading_the_target_with_another_index_does_not_make_that_ready(
+    data, monkeypatch, caplog, options, is_created_late
+):
+    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.05)
+    source, target = data.new(), data.new()
+    table, indexed = (Table("refund", Refund, key="id", index=index, **options) for index in ([], ["city"]))
+    with pytikv.TransactionClient.connect(source) as old, pytikv.TransactionClient.connect(target) as new:
+        if not is_created_late:
+            table.get(old.snapshot(), 1)
+        with running(copy, source, target) as follower:
+            table.put(old, Refund(1, "Oslo"))
+            table.delete(old, 1)
+            follower.catch_up()
+            assert not list(indexed.query(new.snapshot(), city="Oslo"))
+            table.put(old, Refund(2, "Oslo"))
+        copy(source, target, follow=at_once())
+        verify(source, target)
+        assert "They are the source's again" in caplog.text
+        with pytest.raises(SchemaError, match="build"):
+            list(indexed.query(new.snapshot(), city="Oslo"))
+
+
+@pytest.mark.parametrize("write", [{b"stray": b"1"}, {b"key_0199": b"other"}, {b"key_0199": None}])
+def test_a_copy_does_not_finish_with_the_writes_of_others(data, compared, write):
+    source, target = data.filled(raw=0), data.new()
+    [key] = write
+    with running(copy, source, target) as follower:
+        data.put(target, write)
+        with pytest.raises(RangeChanged, match=f"{key!r}.*undo its writes and run the copy again"):
+            follower.stop()
+    with pytest.raises(RangeChanged):
+        copy(source, target, follow=at_once())
+    data.put(target, {key: data.txn(source).get(key)})
+    copy(source, target, follow=at_once())
+    assert data.txn(target) == data.txn(source)
+    assert set(compared) <= {key}
+
+
+def test_a_copy_that_nobody_else_has_written_to_finishes_without_reading_its_pairs(data, compared, caplog):
+    source, target = data.filled(raw=0), data.new()
+    with running(copy, source, target) as follower:
+        [first] = unfinished(target)
+        data.put(source, {b"key_0001": None, b"new": b"1"})
+        while unfinished(target)[0].untouched_until == first.untouched_until:
+            follower.catch_up()
+    copy(source, target, follow=at_once())
+    assert (compared, caplog.text, data.txn(target)) == ([], "", data.txn(source))
+
+
+def forget_the_moment(db):
+    """Rewrite the marker as a release does that knows no `untouched_until`."""
+    [marker] = unfinished(db)
+    fields = json.loads(db.snapshot().get(marker.key))
+    del fields["untouched_until"]
+    db.run(lambda txn: txn.put(marker.key, json.dumps(fields).encode()))
+
+
+@pytest.mark.parametrize("why", ["collected", "many keys", "earlier release", "API v1"])
+def test_all_pairs_are_compared_if_a_watch_cannot_tell(data, monkeypatch, caplog, why):
+    source, target = data.filled(raw=0), data.new("?api_version=1" if why == "API v1" else "")
+    with running(copy, source, target):
+        pass
+    data.put(target, {b"key_0199": b"other"})
+    with pytikv.TransactionClient.connect(target) as db:
+        if why == "collected":
+            db.gc(life_time=0)
+        if why == "many keys":
+            monkeypatch.setattr(other_writers, "MAX_KEYS", 0)
+        if why == "earlier release":
+            forget_the_moment(db)
+    with pytest.raises(RangeChanged, match="key_0199"):
+        copy(source, target, follow=at_once())
+    assert "will compare all pairs" in caplog.text
+    data.put(target, {b"key_0199": b"value 199"})
+    copy(source, target, follow=at_once())
+    assert data.txn(target) == data.txn(source)
+
+
+def test_a_copy_warns_if_it_meets_a_commit_from_after_the_stop(data, monkeypatch, caplog):
+    source, target, late = data.filled(txn=3, raw=0), data.new(), [{b"late": b"1"}]
+    current_timestamp = pytikv.TransactionClient.current_timestamp
+
+    def just_before_a_write(db):
+        ts = current_timestamp(db)
+        if late:
+            data.put(source, late.pop())
+        return ts
+
+    def stop():
+        follower.on_report = lambda: None
+        monkeypatch.setattr(pytikv.TransactionClient, "current_timestamp", just_before_a_write)
+        follower.follow.stop()
+
+    with running(copy, source, target) as follower:
+        follower.on_report = stop
+        follower.result()
+    assert "was still writing" in caplog.text
