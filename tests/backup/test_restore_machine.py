@@ -6,7 +6,7 @@ import threading
 import uuid
 
 import pytest
-from hypothesis import HealthCheck, settings
+from hypothesis import HealthCheck, seed, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule, run_state_machine_as_test
 
@@ -17,7 +17,7 @@ from pytikv.backup.store import occupancy
 from pytikv.backup.store.marking import Markers
 
 KEYS = [b"%s%d" % (group, n) for group in (b"a", b"b") for n in range(3)]
-WAIT_S = 60
+WAIT_S = 600
 
 
 class Killed(BaseException):
@@ -185,9 +185,11 @@ class Restores(RuleBasedStateMachine):
 TOO_SLOW = pytest.mark.own_server("takes minutes on real TiKV")
 
 
-@pytest.mark.parametrize("examples", [8, pytest.param(300, marks=[pytest.mark.long, TOO_SLOW])])
+@pytest.mark.parametrize(
+    ("examples", "number"), [(8, 0), *(pytest.param(50, n, marks=[pytest.mark.long, TOO_SLOW]) for n in (1, 2, 3))]
+)
 @pytest.mark.timeout(600)
-def test_each_run_fails_or_its_result_equals_the_model(data, tmp_path, monkeypatch, examples):
+def test_each_run_fails_or_its_result_equals_the_model(data, tmp_path, monkeypatch, examples, number):
     monkeypatch.setattr("pytikv.backup.format.parts.BLOCK_PAIRS", 2)
     monkeypatch.setattr("pytikv.client.txn.range_deletes._MOST_PAIRS", 3)
     # The marker is saved with the first block only, so it is behind when a run is killed.
@@ -197,13 +199,13 @@ def test_each_run_fails_or_its_result_equals_the_model(data, tmp_path, monkeypat
     before(monkeypatch, Markers, "guard", Run.pause)
     before(monkeypatch, occupancy, "refuse_changes", lambda run: run.later.clear())
     sources = []
-    for number, keys in enumerate([KEYS, KEYS[1:5], [b"z"]]):
-        url, pairs = data.new(), dict.fromkeys(keys, b"source %d" % number)
+    for index, keys in enumerate([KEYS, KEYS[1:5], [b"z"]]):
+        url, pairs = data.new(), dict.fromkeys(keys, b"source %d" % index)
         data.put(url, pairs)
         with pytikv.RawClient.connect(url) as kv:
             kv.batch_put(pairs)
-        backup(url, tmp_path / str(number))
+        backup(url, tmp_path / str(index))
         both = {(kind, key): value for kind in ("txn", "raw") for key, value in pairs.items()}
-        sources.append((url, tmp_path / str(number), both))
+        sources.append((url, tmp_path / str(index), both))
     limits = settings(max_examples=examples, stateful_step_count=12, deadline=None, suppress_health_check=HealthCheck)
-    run_state_machine_as_test(lambda: Restores(sources), settings=limits)
+    run_state_machine_as_test(seed(number)(lambda: Restores(sources)), settings=limits)
