@@ -45,6 +45,7 @@ nav:
   - Coming from another client: howto/migrate.md
   - How to:
       - Connect and configure: howto/connect.md
+      - Reach a cluster in Docker: howto/docker.md
       - Use TLS: howto/tls.md
       - Read and write in batches: howto/batches.md
       - Expire and swap keys: howto/ttl-and-cas.md

@@ -19,6 +19,7 @@ from gen_twins import Source
 ACCEPTED = (
     (r"^Sla$", "Mapping[str, float]"),
     (r"^Labels$", "LabelsLike"),
+    (r"^Addresses$", "Mapping[str, str] | Sequence[tuple[str, str]] | str"),
     (r"^tuple\[(\w+), \.\.\.\]$", r"\1 | Sequence[\1]"),
     (r"^(TLS|policies\.RetryPolicy) \| None$", r"\1 | Mapping[str, Any] | None"),
     (r"^(policies\.\w+Policy) \| None$", r"\1 | Mapping[str, Any] | bool | None"),

@@ -8,15 +8,17 @@ import functools
 import importlib
 import tempfile
 from collections.abc import AsyncIterator
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
+from pytikv.client.connections.redirected import Locate
 from pytikv.errors import ConfigError
 from pytikv.rt.interface import Runtime
 from pytikv.rt.tls import TLS, TlsContext
+from pytikv.settings.addresses import locate
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
 
-__all__ = ["Route", "find_route", "plain_target"]
+__all__ = ["Plain", "Route", "find_route", "plain_target"]
 
 _EXTRA: Final = ("httpx2", "httpcore2", "msgspec", "wsproto", "yaml")
 
@@ -42,12 +44,18 @@ class Route(Protocol):
         """Return a runtime like `rt` whose connections use this route."""
         ...
 
+    def locate(self, host: str, port: int) -> tuple[str, int]:
+        """Return where connections to an address lead, for code that opens its own sockets."""
+        ...
+
     def close(self) -> None:
         """Close the route, after its connections. Blocks for a moment. May be called again."""
 
 
 async def find_route(rt: Runtime, target: Target, config: ClientConfig, deadline: float) -> Route:
     """Find the cluster `target` in Kubernetes. Raises ConfigError, ConnectionFailed, and the errors of `pytikv.k8s`."""
+    if target.port_forward and config.addresses:
+        raise ConfigError("port_forward and addresses both say how to reach the cluster: remove one of them")
     try:
         reach = importlib.import_module("pytikv.k8s.locate").reach
     except ModuleNotFoundError as error:
@@ -68,21 +76,31 @@ async def find_route(rt: Runtime, target: Target, config: ClientConfig, deadline
     return route
 
 
-@contextlib.asynccontextmanager
-async def plain_target(rt: Runtime, target: Target, config: ClientConfig) -> AsyncIterator[tuple[Target, ClientConfig]]:
-    """Replace a `k8s://` target by PD's addresses and TLS files, for code that connects without a client.
+class Plain(NamedTuple):
+    """A target that needs no look-up in Kubernetes, with the runtime and options for its clients."""
 
-    Raises ConfigError for a target with port_forward, and the errors of `find_route`.
+    rt: Runtime
+    target: Target
+    config: ClientConfig
+    locate: Locate
+    """Where to open sockets that do not come from a client."""
+
+
+@contextlib.asynccontextmanager
+async def plain_target(rt: Runtime, target: Target, config: ClientConfig) -> AsyncIterator[Plain]:
+    """Replace a `k8s://` target by PD's addresses and TLS files, for code that also connects without a client.
+
+    Raises the errors of `find_route`.
     """
+    mapped = functools.partial(locate, config.addresses)
     if target.scheme != "k8s":
-        yield target, config
+        yield Plain(rt, target, config, mapped)
         return
-    if target.port_forward:
-        raise ConfigError("this needs direct connections to PD and the stores: run it in a pod, without port_forward")
     route = await find_route(rt, target, config, rt.now() + config.timeout)
     try:
         with tempfile.TemporaryDirectory(prefix="pytikv-") as folder:
-            tls = config.tls or route.write_tls(folder)
-            yield Target("tikv", endpoints=route.endpoints, keyspace=target.keyspace), config.replace(tls=tls)
+            found = Target("tikv", route.endpoints, target.keyspace, port_forward=target.port_forward)
+            with_files = config.replace(tls=config.tls or route.write_tls(folder))
+            yield Plain(route.runtime(rt), found, with_files, route.locate if target.port_forward else mapped)
     finally:
         await rt.run_blocking(route.close)

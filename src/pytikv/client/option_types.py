@@ -91,3 +91,4 @@ class ConnectOptions(TypedDict, total=False):
     gc_interval: float | None
     gc_life_time: float
     forwarding: bool
+    addresses: Mapping[str, str] | Sequence[tuple[str, str]] | str

@@ -53,7 +53,10 @@ class KubernetesRoute:
     def runtime(self, rt: Runtime) -> Runtime:
         if self.tls is None and self.forwarder is None and self.is_in_pod:
             return rt
-        return cast("Runtime", Routed(rt, self.tls, self.forwarder))
+        return cast("Runtime", Routed(rt, self.locate, self.tls, self.forwarder))
+
+    def locate(self, host: str, port: int) -> tuple[str, int]:
+        return (host, port) if self.forwarder is None else self.forwarder.address(host, port)
 
     def close(self) -> None:
         if self.forwarder is not None:

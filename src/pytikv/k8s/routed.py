@@ -11,6 +11,7 @@ import socket
 import ssl
 from typing import Final
 
+from pytikv.client.connections.redirected import Locate, Redirected
 from pytikv.errors import ConfigError, TikvError
 from pytikv.k8s.errors import Forbidden
 from pytikv.k8s.port_forward import PortForwarder
@@ -22,39 +23,32 @@ _CHECK_S: Final = 30.0
 _OUTSIDE: Final = "the cluster's names are known only inside Kubernetes: add ?port_forward=1 to the URL"
 
 
-class Routed:
+class Routed(Redirected):
     """A runtime whose connections use `secret` and `forwarder`, if they are given.
 
     The error for an unknown host name recommends a port-forward.
     """
 
-    def __init__(self, rt: Runtime, secret: SecretTls | None, forwarder: PortForwarder | None) -> None:
-        self._rt = rt
+    def __init__(self, rt: Runtime, locate: Locate, secret: SecretTls | None, forwarder: PortForwarder | None) -> None:
+        super().__init__(rt, locate)
         self._secret = secret
         self._forwarder = forwarder
-        # The methods are bound once, because some are called for each request.
-        for name in dir(rt):
-            if not name.startswith("_") and name != "connect":
-                setattr(self, name, getattr(rt, name))
 
     async def connect(
         self, host: str, port: int, protocol: StreamProtocol, *, deadline: float, tls: TlsContext | None = None
     ) -> Transport:
-        if self._forwarder is not None:
-            if not self._forwarder.works(host, port):
-                await self._check(self._forwarder, host, port, deadline)
-            tls = None if tls is None else _TlsForName(tls, tls.server_name or host)
-            host, port = self._forwarder.address(host, port)
+        if self._forwarder is not None and not self._forwarder.works(host, port):
+            await self._check(self._forwarder, host, port, deadline)
         if self._secret is not None and self._secret.is_old:
             await self._rt.run_blocking(self._secret.refresh)
         try:
-            return await self._rt.connect(host, port, protocol, deadline=deadline, tls=tls)
+            return await super().connect(host, port, protocol, deadline=deadline, tls=tls)
         except socket.gaierror as error:
             raise socket.gaierror(error.errno, f"{error.strerror} ({_OUTSIDE})") from error
         except ssl.SSLError:
             if self._secret is None or not await self._rt.run_blocking(self._secret.refresh):
                 raise
-        return await self._rt.connect(host, port, protocol, deadline=deadline, tls=tls)
+        return await super().connect(host, port, protocol, deadline=deadline, tls=tls)
 
     async def _check(self, forwarder: PortForwarder, host: str, port: int, deadline: float) -> None:
         """Raise the reason why the API server refuses a port-forward.
@@ -68,14 +62,3 @@ class Routed:
             raise
         except TikvError as error:
             raise OSError(f"the port-forward failed: {error}") from error
-
-
-class _TlsForName:
-    """A TLS context that verifies the name inside the cluster instead of the local name."""
-
-    def __init__(self, tls: TlsContext, server_name: str) -> None:
-        self._tls = tls
-        self.server_name = server_name
-
-    def context(self) -> ssl.SSLContext:
-        return self._tls.context()

@@ -20,11 +20,13 @@ from collections.abc import Callable, Mapping
 from dataclasses import field
 from typing import Any, Final, Literal, NamedTuple, get_args
 
+from pytikv._pickles import loads_older_pickles
 from pytikv.calls.interceptors import Interceptor
 from pytikv.calls.service_classes import Sla
 from pytikv.errors import ConfigError
 from pytikv.rt.tls import TLS
 from pytikv.settings import kinds, places, policies
+from pytikv.settings.addresses import Addresses, addresses_kind
 from pytikv.settings.kinds import Labels
 
 ReplicaRead = Literal["leader", "follower", "mixed", "prefer_leader", "closest", "learner"]
@@ -52,6 +54,7 @@ _INTERCEPTORS: Final = kinds.Kind(_INTERCEPTOR.allowed, _read_interceptors)
 _PROVIDER: Final = kinds.function("a callable that returns the user token")
 
 
+@loads_older_pickles
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True, repr=False)
 class ClientConfig:
     """All options of a client. Each is a keyword of `connect`, a parameter of the URL and a key of the TOML file.
@@ -251,6 +254,12 @@ class ClientConfig:
     forwarding: bool = field(default=False, metadata=kinds.kind(kinds.boolean))
     """Whether requests for a store that this client cannot reach go through another store, and requests for PD's leader
     through another member. The client returns to the direct way when that works again."""
+
+    addresses: Addresses = field(default=(), metadata=kinds.kind(addresses_kind))
+    """Where this machine reaches the addresses that the cluster advertises, as with Docker or an SSH tunnel.
+
+    A key is `host:port`, `host` or `*`; a value is `host:port`, or `host` to keep the port. In text
+    `tikv0:20160=127.0.0.1:20161,pd0=127.0.0.1`. TLS verifies the advertised name."""
 
     def __post_init__(self) -> None:
         for option in dataclasses.fields(self):

@@ -178,7 +178,8 @@ def _read_utf8(name: str, value: Any) -> bytes:
 utf8: Final = Kind("bytes; in text, encoded as UTF-8", _read_utf8)
 
 
-def _pairs(name: str, value: str, wanted: str) -> list[tuple[str, str]]:
+def pairs(name: str, value: str, wanted: str) -> list[tuple[str, str]]:
+    """Split ``a=1,b=2`` into pairs. Raises the ConfigError of `fail`."""
     parts = [part.partition("=") for part in value.split(",") if part]
     if any(not separator for _, separator, _ in parts):
         raise fail(name, wanted, value)
@@ -188,10 +189,10 @@ def _pairs(name: str, value: str, wanted: str) -> list[tuple[str, str]]:
 def _read_labels(name: str, value: Any) -> Labels:
     wanted = labels.allowed
     if isinstance(value, str):
-        return tuple(_pairs(name, value, wanted))
+        return tuple(pairs(name, value, wanted))
     if isinstance(value, Mapping):
         value = tuple(value.items())
-    if not isinstance(value, tuple) or not all(_is_pair_of_text(pair) for pair in value):
+    if not isinstance(value, tuple) or not all(is_pair_of_text(pair) for pair in value):
         raise fail(name, wanted, value)
     return value
 
@@ -199,7 +200,8 @@ def _read_labels(name: str, value: Any) -> Labels:
 labels: Final = Kind("labels such as 'zone=z1,host=h2' or {'zone': 'z1'}", _read_labels)
 
 
-def _is_pair_of_text(pair: Any) -> bool:
+def is_pair_of_text(pair: Any) -> bool:
+    """Return whether a value is a tuple of two strings."""
     return isinstance(pair, tuple) and len(pair) == 2 and all(isinstance(part, str) for part in pair)
 
 
@@ -210,7 +212,7 @@ def seconds_by_name(low: float = 0.001, high: float = 86_400.0) -> Kind:
 
     def read(name: str, value: Any) -> dict[str, float]:
         if isinstance(value, str):
-            value = dict(_pairs(name, value, wanted))
+            value = dict(pairs(name, value, wanted))
         if not isinstance(value, Mapping) or not all(isinstance(key, str) and key for key in value):
             raise fail(name, wanted, value)
         return {key: one(f"{name}.{key}", given) for key, given in value.items()}

@@ -56,6 +56,8 @@ class PoolSettings:
     connect_timeout_s: float = 3.0
     busy_in_flight: int = 256
     channel: ChannelConfig = dataclasses.field(default_factory=ChannelConfig)
+    advice: Callable[[str, int], str] | None = None
+    """Returns what to add to the error for a host and port that were never reached, or ""."""
 
 
 class Address:
@@ -77,6 +79,7 @@ class Address:
         # A WeakSet would run callbacks, in which Python drops the exceptions of signal handlers.
         self.every: list[weakref.ref[ClientChannel]] = []
         self.keepalive_s = 0.0  # the minimum; the settings may have more
+        self.was_reached = False
         self.failures = 0
         self.retry_at = float("-inf")
         self.last_error = ConnectFailed()
@@ -155,12 +158,21 @@ class Connector:
             what = "tcp" if self._tls is None else "tls"
             await as_step(self._rt.now, "connect", what, connect, store=state.name)
         except ConnectFailed as error:
+            self._add_advice(state, error)
             self._on_failure(state, error, self._rt.now() - start)
             raise ConnectionFailed(error.details) from error
         state.failures = 0
+        state.was_reached = True
         with self._lock:
             state.every = [*(known for known in state.every if known() is not None), weakref.ref(channel)]
         return channel
+
+    def _add_advice(self, state: Address, error: ConnectFailed) -> None:
+        # An address that worked before is right, and its server is down.
+        if state.was_reached or self._settings.advice is None:
+            return
+        if error.reason in ("refused", "timeout") and (advice := self._settings.advice(state.host, state.port)):
+            error.details += f" ({advice})"
 
     def _on_failure(self, state: Address, error: ConnectFailed, took_s: float) -> None:
         # A new error is stored, so that the traceback is not kept.

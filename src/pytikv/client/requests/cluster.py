@@ -7,10 +7,10 @@ the codec for keys. Both end within the client's `timeout`, and close everything
 from __future__ import annotations
 
 import dataclasses
+import functools
 import logging
 import math
 import weakref
-from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Final, Protocol
 
@@ -19,6 +19,7 @@ from pytikv.calls.interceptors import Interceptor
 from pytikv.client.connections.backoff import RetryRules
 from pytikv.client.connections.middleware import AnyPool, MiddlewarePool
 from pytikv.client.connections.pool import ConnectionPool, PoolSettings
+from pytikv.client.connections.redirected import with_addresses
 from pytikv.client.connections.tokens import AuthorizedPool, TokenSource
 from pytikv.client.pd.client import PdClient
 from pytikv.client.regions.assumed_version import AssumedVersion
@@ -38,6 +39,7 @@ from pytikv.observe.state import ClusterStats
 from pytikv.rt.interface import Runtime
 from pytikv.rt.locks import mutex
 from pytikv.rt.tls import TlsContext, load_client_tls
+from pytikv.settings.addresses import advice
 from pytikv.settings.client_config import ClientConfig, check_config
 from pytikv.settings.url import Target
 from pytikv.wire.batch_commands import watch_frames
@@ -162,7 +164,9 @@ class Cluster:
             self.route.close()
 
 
-def _pool(rt: Runtime, config: ClientConfig, tls: TlsContext | None, feedbacks: HealthFeedbacks) -> ConnectionPool:
+def _pool(
+    rt: Runtime, target: Target, config: ClientConfig, tls: TlsContext | None, feedbacks: HealthFeedbacks
+) -> ConnectionPool:
     channel = ChannelConfig(
         max_message_bytes=config.max_message_bytes,
         keepalive=config.keepalive_time,
@@ -179,6 +183,7 @@ def _pool(rt: Runtime, config: ClientConfig, tls: TlsContext | None, feedbacks: 
         idle_timeout_s=config.idle_timeout,
         connect_timeout_s=config.connect_timeout,
         channel=channel,
+        advice=None if target.port_forward else functools.partial(advice, config.addresses, target.endpoints),
     )
     if config.token_provider is not None:
         return AuthorizedPool(rt, settings, tls, tokens=TokenSource(rt, config.token_provider))
@@ -254,13 +259,14 @@ async def open_cluster(rt: Runtime, target: Target, config: ClientConfig) -> Clu
     deadline = effective(rt.now(), config.timeout)
     tls = None if config.tls is None else load_client_tls(config.tls, server_name=config.tls_server_name)
     if target.scheme != "k8s":
-        return await _open(rt, target.endpoints, tls, config, deadline)
+        return await _open(rt, target, tls, config, deadline)
     # The import is here because few programs connect through Kubernetes.
     from pytikv.client.kubernetes import find_route
 
     route = await find_route(rt, target, config, deadline)
     try:
-        cluster = await _open(route.runtime(rt), route.endpoints, tls or route.tls, config, deadline)
+        found = dataclasses.replace(target, endpoints=route.endpoints)
+        cluster = await _open(route.runtime(rt), found, tls or route.tls, config, deadline)
     except BaseException:
         await rt.run_blocking(route.close)
         raise
@@ -268,17 +274,16 @@ async def open_cluster(rt: Runtime, target: Target, config: ClientConfig) -> Clu
     return cluster
 
 
-async def _open(
-    rt: Runtime, endpoints: Sequence[str], tls: TlsContext | None, config: ClientConfig, deadline: float
-) -> Cluster:
+async def _open(rt: Runtime, target: Target, tls: TlsContext | None, config: ClientConfig, deadline: float) -> Cluster:
+    rt = with_addresses(rt, config.addresses)
     feedbacks = HealthFeedbacks(rt)
-    pool = _pool(rt, config, tls, feedbacks)
+    pool = _pool(rt, target, config, tls, feedbacks)
     guards = _guards(rt, config)
     rules = RetryRules.of(config.retry, guards.budget if guards is not None else None)
     pd = PdClient(
         rt,
         pool,
-        endpoints,
+        target.endpoints,
         timeout_s=config.pd_timeout,
         use_query_region=config.use_query_region,
         rules=rules,

@@ -72,11 +72,18 @@ def _say_next(directory: Path, unchanged: int, kit: Kit) -> None:
 
 
 def _servers(url: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Return the status addresses of a cluster's stores, and the addresses of PD."""
-    from pytikv.settings.url import is_loopback, parse_target
+    """Return the status addresses of a cluster's stores, and the addresses of PD, as this machine reaches them."""
+    from pytikv.client.base import client_config
+    from pytikv.codec.address import join_address
+    from pytikv.settings.addresses import locate
+    from pytikv.settings.url import is_loopback, split_endpoint
     from pytikv.tools.cli.topology import find_stores
 
-    target = parse_target(url)
+    target, config = client_config(url, {})
+
+    def reached(address: str) -> str:
+        return join_address(*locate(config.addresses, *split_endpoint(address)))
+
     if target.scheme == "embedded":
         raise Failure("an embedded store has no servers to monitor", advice="remove --url")
     stores = []
@@ -90,7 +97,7 @@ def _servers(url: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
             )
             continue
         stores.append(store.status_address)
-    return tuple(stores), tuple(target.endpoints)
+    return tuple(map(reached, stores)), tuple(map(reached, target.endpoints))
 
 
 def show(as_json: JsonOption = False) -> None:

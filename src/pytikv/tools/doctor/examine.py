@@ -70,8 +70,8 @@ async def examine(
     end = rt.now() + timeout_s
     on_check("Connecting")
     connect_s = max(0.1, min(config.timeout, _CONNECT_SHARE * timeout_s))
-    async with plain_target(rt, target, config.replace(timeout=connect_s)) as (place, settings):
-        results = await _make_all(await open_site(rt, place, settings), end, on_check)
+    async with plain_target(rt, target, config.replace(timeout=connect_s)) as plain:
+        results = await _make_all(await open_site(*plain), end, on_check)
     return Report(str(target), tuple(results))
 
 

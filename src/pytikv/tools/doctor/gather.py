@@ -19,6 +19,7 @@ from typing import Any, Final
 from pytikv._version import __version__
 from pytikv.client.connections.middleware import AnyPool
 from pytikv.client.connections.pool import ConnectionPool
+from pytikv.client.connections.redirected import with_addresses
 from pytikv.client.connections.rpcs import KV_GET
 from pytikv.client.pd.discovery import ask_members
 from pytikv.client.regions.features import OLDEST_TESTED, is_untested, safe_for_watch_instead
@@ -39,7 +40,6 @@ from pytikv.tools.doctor.forwarders import with_forwarder
 from pytikv.tools.doctor.heartbeats import DEFAULT_HEARTBEAT_S, heartbeat_s
 from pytikv.tools.doctor.leaders import find_leaders
 from pytikv.tools.doctor.site import EMBEDDED, CannotCheck, Site
-from pytikv.tools.doctor.sockets import get_json, peer_certificate
 from pytikv.types import Region, Store, Timestamp
 from pytikv.wire.errors import RpcError
 
@@ -81,7 +81,7 @@ async def _endpoints_alone(site: Site, deadline: float) -> ev.Endpoints:
     """Ask only the given PDs, because no client could connect."""
     tls = site.config.tls
     context = None if tls is None else load_client_tls(tls, server_name=site.config.tls_server_name)
-    pool = ConnectionPool(site.rt, tls=context)
+    pool = ConnectionPool(with_addresses(site.rt, site.config.addresses), tls=context)
     try:
         found = await site.rt.gather(*(_try_pd(site, pool, address, deadline) for address in site.target.endpoints))
     finally:
@@ -136,13 +136,9 @@ async def certificates(site: Site, deadline: float) -> ev.Certificates:
 
 async def _certificate(site: Site, address: str, deadline: float) -> ev.Certificate | None:
     """Return the certificate of an address, or None if it could not be reached."""
-    tls = site.config.tls
-    assert tls is not None
     timeout_s = min(_HTTP_S, deadline - site.rt.now())
     try:
-        expires_at, names = await site.rt.run_blocking(
-            peer_certificate, address, tls, site.config.tls_server_name, timeout_s
-        )
+        expires_at, names = await site.rt.run_blocking(site.sockets.peer_certificate, address, timeout_s)
     except ssl.SSLCertVerificationError as error:
         return ev.Certificate(address, error=str(error))
     except OSError:
@@ -182,8 +178,7 @@ async def _pd_page(site: Site, path: str, deadline: float) -> Any:
     """Read an endpoint of PD's HTTP API. Raises OSError, ValueError."""
     address = (await site.need_cluster().pd.way(deadline)).address
     timeout_s = min(_HTTP_S, deadline - site.rt.now())
-    config = site.config
-    return await site.rt.run_blocking(get_json, address, path, config.tls, config.tls_server_name, timeout_s)
+    return await site.rt.run_blocking(site.sockets.get_json, address, path, timeout_s)
 
 
 # --- time -------------------------------------------------------------------------------------------------------------
@@ -337,7 +332,7 @@ async def hotspots(site: Site, deadline: float) -> list[ev.HotRegion]:
             hot, by_store = _hot_regions(kind, page), _store_rates(page)
             if not hot and any(by_store.values()):
                 busiest = await _pd_page(site, f"/pd/api/v1/regions/{kind}flow?limit={_BUSIEST}", deadline)
-                interval_s = await site.rt.run_blocking(heartbeat_s, metas, site.config)
+                interval_s = await site.rt.run_blocking(heartbeat_s, metas, site.sockets)
                 hot = _busy_regions(kind, busiest, interval_s or DEFAULT_HEARTBEAT_S, by_store)
         except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
             raise CannotCheck(f"PD does not report hot regions ({error})") from error

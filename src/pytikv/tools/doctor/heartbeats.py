@@ -7,9 +7,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from pytikv.client.regions.replica_selector import is_tiflash
-from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import is_loopback
-from pytikv.tools.doctor.sockets import get_json
+from pytikv.tools.doctor.sockets import Sockets
 from pytikv.types import Store
 
 DEFAULT_HEARTBEAT_S: Final = 60.0
@@ -20,12 +19,12 @@ _TIMEOUT_S: Final = 1.5
 _UNITS_S: Final = {"ms": 0.001, "s": 1, "m": 60, "h": 3600}
 
 
-def heartbeat_s(stores: Sequence[Store], config: ClientConfig) -> float | None:
+def heartbeat_s(stores: Sequence[Store], sockets: Sockets) -> float | None:
     """Return the interval that a store's status port shows, or None if the first stores do not respond. Blocks."""
     asked = [store for store in stores if store.state == 0 and store.status_address and not is_tiflash(store.labels)]
     for store in asked[:_ASKED]:
         try:
-            page = get_json(status_address(store), "/config", config.tls, config.tls_server_name, _TIMEOUT_S)
+            page = sockets.get_json(status_address(store), "/config", _TIMEOUT_S)
             parts = re.findall(r"([0-9.]+)(ms|[smh])", page["raftstore"]["pd-heartbeat-tick-interval"])
             return sum(float(number) * _UNITS_S[unit] for number, unit in parts) or None
         except (OSError, ValueError, KeyError, TypeError):

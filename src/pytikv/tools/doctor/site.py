@@ -10,6 +10,7 @@ import dataclasses
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, cast
 
+from pytikv.client.connections.redirected import Locate
 from pytikv.client.raw.backend import RawBackend, open_backend
 from pytikv.client.raw.remote import RemoteRaw
 from pytikv.client.requests.cluster import Cluster, cluster_config, connect_cluster
@@ -20,6 +21,7 @@ from pytikv.errors import ConfigError, TikvError
 from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
+from pytikv.tools.doctor.sockets import Sockets
 
 EMBEDDED: Final = "not applicable to an embedded store"
 
@@ -35,6 +37,7 @@ class Site:
     rt: Runtime
     target: Target
     config: ClientConfig
+    sockets: Sockets
     cluster: Cluster | None = None
     txn: TxnBackend | None = None
     raw: RawBackend | None = None
@@ -65,9 +68,9 @@ class Site:
                 await backend.close()
 
 
-async def open_site(rt: Runtime, target: Target, config: ClientConfig) -> Site:
+async def open_site(rt: Runtime, target: Target, config: ClientConfig, locate: Locate | None = None) -> Site:
     """Connect as far as possible. Problems of the servers are not raised."""
-    site = Site(rt, target, config)
+    site = Site(rt, target, config, Sockets(config, locate))
     opener = _open_embedded if site.is_embedded else _open_remote
     await opener(site, config)
     return site

@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple
 
 from pytikv.client.base import client_config
 from pytikv.client.keyspaces import keyspaces_of
+from pytikv.client.kubernetes import plain_target
 from pytikv.client.pd_http import ask_pd
 from pytikv.client.regions.store_config import agreed_version
 from pytikv.client.requests.cluster import Cluster, open_cluster
@@ -19,6 +20,7 @@ from pytikv.errors import ConfigError, ServerError, TikvError
 from pytikv.rt.aio import AioRuntime
 from pytikv.settings.client_config import ClientConfig
 from pytikv.tools.doctor.heartbeats import DEFAULT_HEARTBEAT_S, heartbeat_s
+from pytikv.tools.doctor.sockets import Sockets
 from pytikv.tools.heat import sampling
 from pytikv.tools.heat.atlas import Atlas, printable
 from pytikv.tools.heat.history import History
@@ -85,6 +87,7 @@ def _interval_s(recording: Recording) -> float:
 class _Pd(NamedTuple):
     cluster: Cluster
     config: ClientConfig
+    sockets: Sockets
 
     @property
     def deadline(self) -> float:
@@ -115,9 +118,10 @@ async def _connect(url: str, recording: Recording) -> AsyncIterator[_Pd]:
     async with contextlib.AsyncExitStack() as stack:
         rt = AioRuntime()
         stack.push_async_callback(rt.close)
-        cluster = await open_cluster(rt, target, config)
+        plain = await stack.enter_async_context(plain_target(rt, target, config))
+        cluster = await open_cluster(plain.rt, plain.target, plain.config)
         stack.push_async_callback(cluster.close)
-        yield _Pd(cluster, config)
+        yield _Pd(cluster, plain.config, Sockets(plain.config, plain.locate))
 
 
 async def _keyspaces(pd: _Pd, only: str) -> dict[str, int]:
@@ -145,7 +149,7 @@ class _Recorder:
     @classmethod
     async def start(cls, url: str, pd: _Pd, recording: Recording) -> _Recorder:
         stores = await pd.cluster.pd.get_all_stores(pd.deadline)
-        found_s = await asyncio.to_thread(heartbeat_s, stores, pd.config)
+        found_s = await asyncio.to_thread(heartbeat_s, stores, pd.sockets)
         recording.heartbeat_s = found_s or DEFAULT_HEARTBEAT_S
         if found_s is None:
             recording.problems["heartbeat"] = (

@@ -1,0 +1,36 @@
+services:
+  pd0:
+    image: pingcap/pd:v8.5.7
+    command:
+      - --name=pd0
+      - --data-dir=/data/pd0
+      - --client-urls=http://0.0.0.0:2379
+      - --advertise-client-urls=http://pd0:2379
+      - --peer-urls=http://0.0.0.0:2380
+      - --advertise-peer-urls=http://pd0:2380
+    ports: ["127.0.0.1:2379:2379"]
+    volumes: ["data:/data"]
+  tikv0:
+    image: pingcap/tikv:v8.5.7
+    command:
+      - --pd=pd0:2379
+      - --data-dir=/data/tikv0
+      - --config=/tikv.toml
+      - --addr=0.0.0.0:20160
+      - --advertise-addr=tikv0:20160
+      - --status-addr=0.0.0.0:20180
+      - --advertise-status-addr=tikv0:20180
+    ports: ["127.0.0.1:20160:20160", "127.0.0.1:20180:20180"]
+    volumes: ["data:/data"]
+    configs: [{source: tikv, target: /tikv.toml}]
+    ulimits: {nofile: 262144}
+    depends_on: [pd0]
+    restart: on-failure
+configs:
+  tikv:
+    content: |
+      [storage]
+      api-version = 2
+      enable-ttl = true
+volumes:
+  data:
