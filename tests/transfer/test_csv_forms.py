@@ -13,7 +13,7 @@ import pytest
 from pytikv.errors import InvalidArgument
 from pytikv.transfer.csv_head import Wanted, find_head, head_of_columns
 from pytikv.transfer.csv_rows import BadRow, CsvRecords, QuotedText, escapes_by_backslash, null_texts
-from pytikv.transfer.csv_writer import line_writer
+from pytikv.transfer.csv_writer import CsvWriter
 from pytikv.transfer.encodings import check_encoding, find_encoding
 from pytikv.transfer.readers import Row, RowSource, open_source, read_rows
 
@@ -100,7 +100,7 @@ def test_quoted_cells_that_look_like_null_are_text() -> None:
 
 def test_written_lines_round_trip() -> None:
     cells = ["", None, "NULL", 'a"b', "x,y", "line\nend", "carriage\rreturn", " spaces "]
-    line = line_writer(",", "")(cells)
+    line = CsvWriter(",", "").line(cells)
     ((_, found),) = records(line, width=8, nulls=null_texts(None))  # type: ignore[misc]  # a record
     assert [None if type(cell) is str and cell == "" else str(cell) for cell in found] == cells
 

@@ -42,7 +42,7 @@ def read(path: Path, text: str) -> tuple[str, list[str]]:
     opened = open_source(str(path))
     source = read_dump(opened, notes.append) or opened
     try:
-        return "".join(source.text), notes
+        return "".join(source.lines()), notes
     finally:
         source.close()
 

@@ -31,6 +31,7 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from pathlib import Path
 from typing import Any, BinaryIO, Final, Protocol, cast, overload
 
+from pytikv._pickles import loads_older_pickles
 from pytikv.client.arguments import check_count
 from pytikv.client.requests.by_region import run_bounded
 from pytikv.client.txn.access import backend_of
@@ -47,6 +48,7 @@ from pytikv.model.queries.plans import Plan
 from pytikv.model.regions import TablePart, part_pages, part_plan, table_parts
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.table import Table
+from pytikv.transfer.csv_writer import BY_NAME, CsvWriter, delimiter_for
 from pytikv.transfer.dumper import exported_file, replace_atomically
 from pytikv.transfer.formats import output_format
 
@@ -56,6 +58,7 @@ _CONCURRENCY: Final = 4
 _MANIFEST: Final = "manifest.json"
 
 
+@loads_older_pickles
 @dataclasses.dataclass(slots=True)
 class ExportReport:
     """The result of an export. It is updated during the export.
@@ -66,6 +69,8 @@ class ExportReport:
         done_parts: Number of finished parts, those of an earlier run included.
         rows: Number of exported rows.
         files: The files that were written. Empty for standard output.
+        formulas: Number of cells of CSV that a spreadsheet would run as formulas. After an interruption, some may
+            be counted twice.
     """
 
     ts: int
@@ -73,6 +78,7 @@ class ExportReport:
     done_parts: int = 0
     rows: int = 0
     files: list[Path] = dataclasses.field(default_factory=list)
+    formulas: int = 0
 
 
 OnExport = Callable[[ExportReport], None]
@@ -85,12 +91,13 @@ def export(
     target: str | Path,
     *,
     format: str | None = None,
-    delimiter: str = ",",
+    delimiter: str = BY_NAME,
     null: str = "",
     types: Mapping[str, Any] | None = None,
     ts: int | None = None,
     concurrency: int = _CONCURRENCY,
     on_progress: OnExport | None = None,
+    spreadsheet: bool = False,
 ) -> ExportReport: ...
 @overload
 def export(
@@ -99,12 +106,13 @@ def export(
     target: str | Path,
     *,
     format: str | None = None,
-    delimiter: str = ",",
+    delimiter: str = BY_NAME,
     null: str = "",
     types: Mapping[str, Any] | None = None,
     ts: int | None = None,
     concurrency: int = _CONCURRENCY,
     on_progress: OnExport | None = None,
+    spreadsheet: bool = False,
 ) -> Coroutine[Any, Any, ExportReport]: ...
 def export(
     db: Any,
@@ -112,12 +120,13 @@ def export(
     target: str | Path,
     *,
     format: str | None = None,
-    delimiter: str = ",",
+    delimiter: str = BY_NAME,
     null: str = "",
     types: Mapping[str, Any] | None = None,
     ts: int | None = None,
     concurrency: int = _CONCURRENCY,
     on_progress: OnExport | None = None,
+    spreadsheet: bool = False,
 ) -> Any:
     """Write all rows of a table, as of one timestamp, into a file.
 
@@ -127,12 +136,14 @@ def export(
         target: A file, or a directory for several files. CSV and JSON are compressed if the name ends in `.gz` or
             `.zip`, and `-` writes them to standard output.
         format: "csv", "jsonl" or "parquet". None: by the name of the file.
-        delimiter: Separator in CSV.
+        delimiter: Separator in CSV. By default a tab in a `.tsv` file, otherwise a comma.
         null: Text for None in CSV.
         types: Other types for some columns of Parquet, as for `Table.arrow`.
         ts: Timestamp of the data. None: now.
         concurrency: Number of parts that are read at once, 1 to 64.
         on_progress: Function that is called with the report as it grows.
+        spreadsheet: Whether to put an apostrophe before each text of CSV that would run as a formula. A load keeps the
+            apostrophe, so such a file is no copy of the data.
 
     Raises:
         InvalidArgument: The target belongs to an unfinished export of other data.
@@ -144,6 +155,8 @@ def export(
     check_count("concurrency", concurrency, low=1, high=64)
     name = str(target)
     chosen = output_format(name, format)
+    if spreadsheet and chosen != "csv":
+        raise InvalidArgument(f"only CSV can be written for a spreadsheet, not {chosen}")
     form: Files
     if chosen == "parquet":
         require_pyarrow("Parquet files")
@@ -153,7 +166,8 @@ def export(
     else:
         if types:
             raise InvalidArgument(f"only Parquet has types of columns, not {chosen}")
-        lines = Lines(table.rows.records, table.schema.key_fields, chosen, delimiter, null)
+        csv = CsvWriter(delimiter_for(name, delimiter), null, spreadsheet=spreadsheet)
+        lines = Lines(table.rows.records, table.schema.key_fields, chosen, csv, null)
         if name == "-":
             return on_whole_table(table.schema, "export", db, _to_stdout, table, lines, ts, on_progress)
         form = _TextFiles(table.rows, lines, is_packed=name.lower().endswith(".gz"))
@@ -187,7 +201,7 @@ class Files(Protocol):
 
 class _TextFiles:
     def __init__(self, rows: Rows[Any], lines: Lines, *, is_packed: bool) -> None:
-        self.identity = lines.format
+        self.identity = lines.format + lines.csv.variant
         self.suffix = lines.format + (".gz" if is_packed else "")
         self._rows = rows
         self._lines = lines
@@ -199,6 +213,10 @@ class _TextFiles:
             while rows := await pages.next_records():
                 data.write(self._lines.of(rows))
                 tell(len(rows))
+
+    @property
+    def formulas(self) -> int:
+        return self._lines.csv.formulas
 
     def join(self, parts: Sequence[Path], out: BinaryIO) -> None:
         head = self._lines.head()
@@ -224,6 +242,7 @@ async def _to_stdout(
                 _tell(report, len(rows), on_progress)
             report.done_parts += 1
     out.flush()
+    report.formulas = lines.csv.formulas
     return report
 
 
@@ -256,14 +275,18 @@ async def _to_files(
 ) -> ExportReport:
     work = await _open_work(db, table, form, target, ts)
     report = ExportReport(work.parts[0].ts, len(work.parts))
-    counts: dict[int, int] = _read_manifest(work.path)["rows"]
+    manifest = _read_manifest(work.path)
+    counts: dict[int, int] = manifest["rows"]
+    earlier_formulas = report.formulas = manifest.get("formulas", 0)
     report.rows, report.done_parts = sum(counts.values()), len(counts)
 
     async def one(number: int) -> None:
         rows = await _write_part(db, table, work, number, lambda count: _tell(report, count, on_progress))
         counts[number] = rows
         report.done_parts += 1
-        _write_manifest(work, counts)
+        if isinstance(form, _TextFiles):
+            report.formulas = earlier_formulas + form.formulas
+        _write_manifest(work, counts, report.formulas)
 
     missing = [number for number in range(len(work.parts)) if number not in counts]
     refusal: RowError | None = None
@@ -308,7 +331,7 @@ async def _open_work(db: AsyncTransactionClient, table: Table[Any], form: Files,
     return work
 
 
-def _write_manifest(work: _Work, counts: dict[int, int]) -> None:
+def _write_manifest(work: _Work, counts: dict[int, int], formulas: int = 0) -> None:
     parts = work.parts
     borders = [[part.head.hex(), part.start.hex(), part.end.hex()] for part in parts]
     state = {
@@ -319,6 +342,7 @@ def _write_manifest(work: _Work, counts: dict[int, int]) -> None:
         "ts": parts[0].ts,
         "parts": borders,
         "rows": counts,
+        "formulas": formulas,
     }
     with replace_atomically(work.path / _MANIFEST) as out:
         out.write(json.dumps(state).encode())

@@ -16,13 +16,12 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, Literal
 
 from pytikv.errors import ConfigError
+from pytikv.settings.units import parse_duration
 
 Labels = tuple[tuple[str, str], ...]
 
 _TRUE: Final = frozenset({"1", "true", "yes", "on"})
 _FALSE: Final = frozenset({"0", "false", "no", "off"})
-_UNITS_S: Final = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
-_DURATION: Final = re.compile(r"\s*(\d+(?:\.\d+)?)\s*(ms|s|m|h)\s*")
 _SECRET: Final = re.compile(
     r"pass(word|wd|phrase)?\b|secret|token|credential|api_?key|private_?key|auth", re.IGNORECASE
 )
@@ -103,14 +102,14 @@ def number(low: float, high: float, what: str = "a number") -> Kind:
 
 
 def seconds(low: float = 0.001, high: float = 86_400.0) -> Kind:
-    """Seconds, as a float; in text also with a unit, as in ``500ms``, ``5s``, ``2m``, ``1h``."""
+    """Seconds, as a float; in text also with a unit, as in ``500ms``, ``5s``, ``1h30m``."""
     ranged = number(low, high, "a number of seconds")
     return Kind(ranged.allowed, lambda name, value: ranged(name, _without_unit(value)))
 
 
 def _without_unit(value: Any) -> Any:
-    found = _DURATION.fullmatch(value) if isinstance(value, str) else None
-    return float(found[1]) * _UNITS_S[found[2]] if found else value
+    found = parse_duration(value) if isinstance(value, str) else None
+    return value if found is None else found
 
 
 def integer(low: int, high: int) -> Kind:

@@ -11,22 +11,34 @@ from __future__ import annotations
 
 import csv
 import functools
-import itertools
 import math
 import operator
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
-__all__ = ["FILE_NULLS", "BadRow", "CsvRecords", "Piece", "QuotedText", "escapes_by_backslash", "null_texts"]
+from pytikv.transfer.lines import MAX_ROW_CHARS, first_lines
 
-_MAX_CELL_CHARS: Final = (
-    64 << 20
-)  # like the largest message; the default of csv (128 Ki) is too small for TiKV's values
+__all__ = [
+    "FILE_NULLS",
+    "BadRow",
+    "CsvRecords",
+    "Piece",
+    "QuotedText",
+    "allow_large_cells",
+    "escapes_by_backslash",
+    "null_texts",
+]
+
 _PIECE_LINES: Final = 256
 FILE_NULLS: Final = frozenset(("", "NULL", r"\N"))
 """Cells that mean null by default."""
 _BACKSLASH: Final = re.compile(r'\\(["\\\r\n]?)')
+
+
+def allow_large_cells() -> None:
+    """Raise the limit of the csv module for the whole process. Its default, 128 Ki, is too small for TiKV's values."""
+    csv.field_size_limit(MAX_ROW_CHARS)
 
 
 def null_texts(null: str | None) -> frozenset[str]:
@@ -57,7 +69,7 @@ class _Reader:
     """Reads records, and keeps the lines of the current one so that they can be read again."""
 
     def __init__(self, lines: Iterator[str], delimiter: str, *, by_backslash: bool, skips_spaces: bool) -> None:
-        csv.field_size_limit(_MAX_CELL_CHARS)
+        allow_large_cells()
         self._lines = lines
         self._again: list[str] = []  # lines to read again, in reverse order
         self._options = {"delimiter": delimiter, "skipinitialspace": skips_spaces, "strict": True}
@@ -85,9 +97,9 @@ class _Reader:
         self._again.extend(reversed(lines))
 
     def take(self, count: int) -> list[str]:
-        """Return the next lines, at most `count`."""
+        """Return the next lines, at most `count`, and fewer if they are long."""
         taken = [self._again.pop() for _ in range(min(count, len(self._again)))]
-        return taken or list(itertools.islice(self._lines, count))
+        return taken or first_lines(self._lines, count)
 
     def one_a_line(self, lines: list[str], width: int) -> list[list[str]] | None:
         """Parse lines, each of which is a whole record with `width` cells. Return None if they are not."""
@@ -230,7 +242,7 @@ def _without_empty_end(cells: list[str], width: int) -> list[str]:
 @functools.cache
 def _cell_pattern(delimiter: str) -> re.Pattern[str]:
     end = re.escape(delimiter)
-    return re.compile(rf'(?: *"((?:[^"]|"")*)"|[^{end}\r\n]*)(?:{end}|\r?\n|\Z)')
+    return re.compile(rf'(?: *"([^"]*(?:""[^"]*)*)"|[^{end}\r\n]*)(?:{end}|\r?\n|\Z)')
 
 
 def escapes_by_backslash(lines: Iterable[str], delimiter: str, width: int) -> bool:

@@ -1,31 +1,75 @@
-"""Write CSV that reads back the same.
+"""Write CSV that reads back the same, or that is safe to open in a spreadsheet.
 
 A cell is quoted if it contains the separator, a quote or a line end. If a file has nulls, blank texts and texts that
 look like null are quoted too, so that pytikv and PostgreSQL can distinguish them. With `\\N` as null, texts with a
 backslash are quoted as well: otherwise the file would look like the text dump of a database.
+
+A spreadsheet runs a cell that begins with `=`, `+`, `-` or `@` as a formula, whether it is quoted or not. An apostrophe
+before the cell prevents that. Source: OWASP, "CSV Injection".
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
+from typing import Final
 
 from pytikv.transfer.csv_rows import FILE_NULLS
 
-__all__ = ["line_writer"]
+__all__ = ["BY_NAME", "CsvWriter", "delimiter_for"]
+
+_FORMULA: Final = re.compile(r"\s*[=+\-@]")
+_NUMBER: Final = re.compile(r"[+-](?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][+-]?[0-9]+)?")
 
 
-def line_writer(delimiter: str = ",", null: str | None = None) -> Callable[[Iterable[str | None]], str]:
-    """Return a function that formats the cells of a record as a line. `null`: how to write None."""
-    special = re.escape(delimiter + ("\\" if null == r"\N" else ""))
-    must_quote = re.compile(f'[{special}"\r\n]').search
-    nulls = frozenset[str]() if null is None else FILE_NULLS | {null}
+class _ByName(str):
+    """A comma that the caller has not chosen."""
 
-    def cell_of(text: str | None) -> str:
+    __slots__ = ()
+
+
+BY_NAME: Final[str] = _ByName(",")
+"""The default separator: a tab in a `.tsv` file, otherwise a comma."""
+
+
+def delimiter_for(name: str, delimiter: str) -> str:
+    """Return the separator for the file `name`."""
+    is_tsv = name.lower().removesuffix(".gz").removesuffix(".zip").endswith(".tsv")
+    return "\t" if delimiter is BY_NAME and is_tsv else delimiter
+
+
+class CsvWriter:
+    """Formats records as lines. `null`: how to write None. `spreadsheet`: keep every text from being a formula."""
+
+    def __init__(self, delimiter: str = ",", null: str | None = None, *, spreadsheet: bool = False) -> None:
+        special = delimiter + '"\r\n'
+        if null == r"\N":
+            special += "\\"
+        if spreadsheet:
+            # A spreadsheet may split cells at the separator of its locale.
+            special += ",;\t"
+        self._must_quote = re.compile(f"[{re.escape(special)}]").search
+        self._delimiter = delimiter
+        self._null = null or ""
+        self._nulls = frozenset[str]() if null is None else FILE_NULLS | {null}
+        self._spreadsheet = spreadsheet
+        self.variant = ("\t" if delimiter == "\t" else "") + ("'" if spreadsheet else "")
+        """Tells apart lines that must not be joined in one file."""
+        self.formulas = 0
+        """Number of cells so far that a spreadsheet would run."""
+
+    def line(self, cells: Iterable[str | None]) -> str:
+        """Return the line of a record."""
+        return self._delimiter.join(map(self._cell, cells)) + "\n"
+
+    def _cell(self, text: str | None) -> str:
         if text is None:
-            return null or ""
-        if text in nulls or must_quote(text) or (nulls and text.isspace()):
+            return self._null
+        if _FORMULA.match(text) and not _NUMBER.fullmatch(text):
+            if self._spreadsheet:
+                text = "'" + text
+            else:
+                self.formulas += 1
+        if text in self._nulls or self._must_quote(text) or (self._nulls and text.isspace()):
             return '"' + text.replace('"', '""') + '"'
         return text
-
-    return lambda cells: delimiter.join(map(cell_of, cells)) + "\n"

@@ -13,7 +13,7 @@ from __future__ import annotations
 import dataclasses
 import re
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, Final
+from typing import Final
 
 from pytikv.transfer.opening import Source
 
@@ -24,7 +24,7 @@ _QUOTED: Final = re.compile(r'(?:^|\t)"[^\t]*"(?=[\t\r\n]|$)')
 _PAIR: Final = re.compile(r"\\(.?)", re.DOTALL)
 _ESCAPES: Final = {"b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v", "0": "\0"}
 _ESCAPED: Final = frozenset((*_ESCAPES, "\\", "N", "\t", "\r", "\n"))
-_CELL: Final = re.compile(r"((?:[^\t\\]|\\.)*)(?:\t|$)", re.DOTALL)
+_CELL: Final = re.compile(r"([^\t\\]*(?:\\.[^\t\\]*)*)(?:\t|$)", re.DOTALL)
 _UNCLEAR: Final = re.compile(r'"|\\(?!N[\t\r\n])|(?:^|\t)(?:NULL)?(?:[\t\r\n]|$)')
 """Marks lines that CSV would read differently."""
 
@@ -38,7 +38,7 @@ def read_dump(source: Source, note: Callable[[str], None]) -> Source | None:
         return None
     again = source.again()
     try:
-        is_dump, doubtful = _look_at(again.text)
+        is_dump, doubtful = _look_at(again.lines())
     finally:
         again.close()
     if is_dump:
@@ -57,8 +57,7 @@ def _converted(source: Source) -> Source:
         assert source.again is not None  # checked by `read_dump`
         return _converted(source.again())
 
-    text: Any = csv_lines(source.text)  # only its lines are used; `again` keeps the open file
-    return dataclasses.replace(source, text=text, again=again, may_escape_quotes=False, null=r"\N")
+    return dataclasses.replace(source, convert=csv_lines, again=again, may_escape_quotes=False, null=r"\N")
 
 
 def _look_at(lines: Iterable[str]) -> tuple[bool, int]:

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import BinaryIO, cast
 
 from pytikv.errors import InvalidArgument
-from pytikv.transfer.csv_writer import line_writer
+from pytikv.transfer.csv_writer import CsvWriter
 from pytikv.transfer.template import encode_bytes
 
 __all__ = ["dump", "exported_file", "replace_atomically"]
@@ -32,16 +32,17 @@ def dump(
     *,
     format: str = "csv",
     encoding: str = "escaped",
-    delimiter: str = ",",
+    csv: CsvWriter | None = None,
     progress: Callable[[int], None] | None = None,
 ) -> int:
     """Write `pairs` to the file `name`, compressed if it ends in `.gz` or `.zip`. Return their number.
 
-    `progress` is called with the number after every 1000 pairs. Raises InvalidArgument if `encoding` cannot represent a
-    pair, and OSError if the file cannot be written. In both cases an existing file stays as it was.
+    `csv` formats the lines of CSV. `progress` is called with the number after every 1000 pairs. Raises InvalidArgument
+    if `encoding` cannot represent a pair, and OSError if the file cannot be written. In both cases an existing file
+    stays as it was.
     """
     with _target(name) as out, _text(out, compress=name.lower().endswith(".gz")) as text:
-        return _write(_counted(pairs, progress), text, format, encode_bytes(encoding), delimiter)
+        return _write(_counted(pairs, progress), text, format, encode_bytes(encoding), csv or CsvWriter())
 
 
 def _counted(pairs: Iterable[Pair], progress: Callable[[int], None] | None) -> Iterator[Pair]:
@@ -52,9 +53,9 @@ def _counted(pairs: Iterable[Pair], progress: Callable[[int], None] | None) -> I
 
 
 def _write(
-    pairs: Iterable[Pair], text: io.TextIOBase, format: str, encode: Callable[[bytes], str], delimiter: str
+    pairs: Iterable[Pair], text: io.TextIOBase, format: str, encode: Callable[[bytes], str], csv: CsvWriter
 ) -> int:
-    write = _csv_writer(text, delimiter) if format == "csv" else _json_writer(text)
+    write = _csv_writer(text, csv) if format == "csv" else _json_writer(text)
     count = 0
     for key, value in pairs:
         try:
@@ -67,10 +68,9 @@ def _write(
     return count
 
 
-def _csv_writer(text: io.TextIOBase, delimiter: str) -> Callable[[str, str], object]:
-    line_of = line_writer(delimiter)
-    text.write(line_of(("key", "value")))
-    return lambda key, value: text.write(line_of((key, value)))
+def _csv_writer(text: io.TextIOBase, csv: CsvWriter) -> Callable[[str, str], object]:
+    text.write(csv.line(("key", "value")))
+    return lambda key, value: text.write(csv.line((key, value)))
 
 
 def _json_writer(text: io.TextIOBase) -> Callable[[str, str], object]:

@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import re
 
-__all__ = ["escape", "unescape"]
+__all__ = ["escape", "printable", "unescape"]
 
 _TABLE = {code: f"\\x{code:02x}" for code in (*range(0x20), *range(0x7F, 0x100))} | {0x5C: "\\\\"}
 _SPECIAL = re.compile(rb"[^ -\[\]-~]")
 _ESCAPE = re.compile(r"\\(?:x([0-9a-fA-F]{2})|\\)")
+_CONTROLS = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
 
 
 def escape(data: bytes) -> str:
@@ -24,6 +25,15 @@ def escape(data: bytes) -> str:
     """
     text = data.decode("latin-1")
     return text.translate(_TABLE) if _SPECIAL.search(data) else text
+
+
+def printable(text: str, form: str = "\\x{:02x}") -> str:
+    r"""Return `text` without the characters that control a terminal. Tabs and line feeds stay.
+
+    >>> print(printable("\x1b[2Jé"))
+    \x1b[2Jé
+    """
+    return _CONTROLS.sub(lambda match: form.format(ord(match[0])), text)
 
 
 def unescape(text: str) -> bytes:

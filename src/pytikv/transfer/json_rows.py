@@ -11,39 +11,54 @@ import re
 from collections.abc import Iterator
 from typing import Any, Final, TextIO
 
+from pytikv.errors import InvalidArgument
 from pytikv.transfer.csv_rows import BadRow
+from pytikv.transfer.lines import MAX_ROW_CHARS, bounded_lines, too_long
 
 __all__ = ["Digits", "compact_json", "explained", "json_text", "plain_member", "read_json", "read_objects"]
 
 _PIECE_CHARS: Final = 1 << 16
-_MAX_CHARS: Final = 64 << 20  # for one object, like the largest message
 _TAIL: Final = 12  # an incomplete literal or escape is reported up to this many characters before the end
 _GAP: Final = re.compile(r"[\s,\]]*(?:\[[\s,\]]*)?")  # between objects, including the brackets of the array
-_NEXT_OBJECT: Final = re.compile(r"^\s*[{\[]", re.MULTILINE)
-_SPACE: Final = re.compile(r'("(?:[^"\\]|\\.)*")|\s+', re.DOTALL)
-_decode: Final = json.JSONDecoder().raw_decode
+_BLANK: Final = re.compile(r"\s*")
+_SPACE: Final = re.compile(r'("[^"\\]*(?:\\.[^"\\]*)*")|\s+', re.DOTALL)
+# Only the end of a value is needed, so each object is dropped as soon as it is parsed.
+_DECODER: Final = json.JSONDecoder(object_pairs_hook=lambda pairs: None)
 
 Found = tuple[int, str] | BadRow
 
 
 def read_objects(text: TextIO) -> Iterator[Found]:
     """Yield the text of each object with its line, or a BadRow. The content of JSON lines is not checked."""
-    lines = ((line, record) for line, record in enumerate(text, 1) if not record.isspace())
-    line, record = next(lines, (0, ""))
+    line, record = _first_line(text)
     if not record:
         return
-    if _is_object(record) or record.lstrip()[0] not in "[{":
-        yield line, record
-        yield from lines
-    else:
+    first = record.lstrip()[0]
+    if first == "[" or len(record) > MAX_ROW_CHARS or (first == "{" and not _is_value(record)):
         yield from _Objects(text, record, line).read()
+        return
+    yield line, record
+    for number, record in enumerate(bounded_lines(text, line + 1), line + 1):
+        if not record.isspace():
+            yield number, record
 
 
-def _is_object(record: str) -> bool:
+def _first_line(text: TextIO) -> tuple[int, str]:
+    """Return the first line that is not blank, with its number. Of an array or a very long line, only the start."""
+    line = 1
+    while (start := text.readline(_PIECE_CHARS)).isspace():
+        line += start.endswith(("\n", "\r"))
+    if start.endswith(("\n", "\r")) or start.lstrip().startswith("["):
+        return line, start
+    return line, start + text.readline(max(1, MAX_ROW_CHARS + 1 - len(start)))
+
+
+def _is_value(record: str) -> bool:
     try:
-        return isinstance(json.loads(record), dict)
+        _DECODER.decode(record)
     except (ValueError, RecursionError):
         return False
+    return True
 
 
 class _Objects:
@@ -54,11 +69,14 @@ class _Objects:
         self._buffer = buffer
         self._at = 0
         self._line = line  # the line at position `at`
+        self._column = 0  # number of characters of its first line that the buffer no longer has
 
     def read(self) -> Iterator[Found]:
-        while self._to_next_object():
+        while self._skip(_GAP):
             try:
                 end = self._end_of_value()
+            except InvalidArgument:
+                raise
             except (ValueError, RecursionError) as error:
                 yield BadRow(self._line, explained(error))
                 self._skip_to_next_object()
@@ -74,13 +92,19 @@ class _Objects:
     def _more(self) -> bool:
         """Read as much again as is left, so that an object of any size is parsed only a few times."""
         left = self._buffer[self._at :]
-        piece = self._text.read(max(_PIECE_CHARS, len(left))) if len(left) < _MAX_CHARS else ""
-        self._buffer, self._at = left + piece, 0
+        if len(left) > MAX_ROW_CHARS:
+            raise too_long(f"the value at line {self._line}")
+        piece = self._text.read(min(max(_PIECE_CHARS, len(left)), MAX_ROW_CHARS + 1 - len(left)))
+        if piece:
+            line_start = self._buffer.rfind("\n", 0, self._at) + 1
+            self._column = self._at - line_start + (0 if line_start else self._column)
+            self._buffer, self._at = left + piece, 0
         return bool(piece)
 
-    def _to_next_object(self) -> bool:
+    def _skip(self, pattern: re.Pattern[str]) -> bool:
+        """Go past the text that matches. Return False at the end of the input."""
         while True:
-            if gap := _GAP.match(self._buffer, self._at):
+            if gap := pattern.match(self._buffer, self._at):
                 self._go_to(gap.end())
             if self._at < len(self._buffer):
                 return True
@@ -91,21 +115,26 @@ class _Objects:
         """Return the end of the value at the current position. Raises ValueError if it is not JSON."""
         while True:
             try:
-                return _decode(self._buffer, self._at)[1]
+                return _DECODER.raw_decode(self._buffer, self._at)[1]
             except json.JSONDecodeError as error:
                 is_cut = error.pos >= len(self._buffer) - _TAIL or error.msg.startswith("Unterminated string")
                 if not is_cut or not self._more():
+                    error.colno += self._column if error.lineno == 1 else 0
                     raise
 
     def _skip_to_next_object(self) -> None:
         """After invalid JSON, continue at the next line that begins with a bracket."""
-        self._go_to(self._buffer.find("\n", self._at) + 1 or len(self._buffer))
-        while (found := _NEXT_OBJECT.search(self._buffer, self._at)) is None:
-            self._go_to(max(self._at, self._buffer.rfind("\n") + 1))
-            if not self._more():
-                self._go_to(len(self._buffer))
+        while self._to_next_line():
+            if self._skip(_BLANK) and self._buffer[self._at] in "{[":
                 return
-        self._go_to(found.start())
+
+    def _to_next_line(self) -> bool:
+        while (end := self._buffer.find("\n", self._at)) < 0:
+            self._go_to(len(self._buffer))
+            if not self._more():
+                return False
+        self._go_to(end + 1)
+        return True
 
 
 def explained(error: Exception) -> str:

@@ -20,6 +20,7 @@ from typing import Any, BinaryIO, Final, cast
 
 from pytikv.errors import InvalidArgument
 from pytikv.transfer.encodings import FoundEncoding, check_encoding, find_encoding
+from pytikv.transfer.lines import bounded_lines
 
 __all__ = ["Source", "guess_format", "open_source"]
 
@@ -41,6 +42,7 @@ class Source:
         again: Opens the same text once more. None for a stream.
         may_escape_quotes: Whether the text contains a backslash before a quote.
         null: The unquoted cell that means null, in the text dump of a database.
+        convert: Turns the lines of such a dump into those of CSV.
     """
 
     text: io.TextIOWrapper
@@ -52,6 +54,11 @@ class Source:
     again: Callable[[], Source] | None = None
     may_escape_quotes: bool = True
     null: str | None = None
+    convert: Callable[[Iterator[str]], Iterator[str]] = iter
+
+    def lines(self) -> Iterator[str]:
+        """Return the lines of the text. One that is too long raises InvalidArgument before it is read whole."""
+        return self.convert(bounded_lines(self.text))
 
 
 def _refuse_bytes(error: UnicodeError) -> tuple[str, int]:

@@ -10,15 +10,18 @@ values, not keys.
 
 from __future__ import annotations
 
+import csv
 import dataclasses
 import itertools
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple, TextIO
 
+from pytikv.errors import InvalidArgument
 from pytikv.transfer.cells import cell_text, check_digits
 from pytikv.transfer.csv_head import DELIMITERS, Head, Wanted, find_head, head_of_columns, match_names
-from pytikv.transfer.csv_rows import BadRow, CsvRecords, Piece, escapes_by_backslash
+from pytikv.transfer.csv_rows import BadRow, CsvRecords, Piece, allow_large_cells, escapes_by_backslash
 from pytikv.transfer.json_rows import compact_json, explained, json_text, plain_member, read_json, read_objects
+from pytikv.transfer.lines import first_lines
 from pytikv.transfer.opening import Source, guess_format, open_source
 from pytikv.transfer.template import compile_spec, decode_text, decode_texts, json_object, spec_columns
 from pytikv.transfer.workbooks import Sheet
@@ -38,7 +41,6 @@ __all__ = [
 ]
 
 _SAMPLE_LINES: Final = 200
-_SAMPLE_CHARS: Final = 1 << 20
 Note = Callable[[str], None]
 
 
@@ -165,10 +167,12 @@ def read_csv(
     `delimiter` None: detect it. `columns`: names for a file without a header. `nulls`: texts that are returned as
     `QuotedText` if they are quoted. Raises InvalidArgument if there are no column names.
     """
-    sample = _sample(opened.text)
+    lines = opened.lines()
+    # The sample is small, so that the first rows of a pipe are processed soon.
+    sample = first_lines(lines, _SAMPLE_LINES)
     head = _head(sample, opened, wanted, delimiter, columns)
     records = CsvRecords(
-        itertools.chain(sample[head.lines :], opened.text),
+        itertools.chain(sample[head.lines :], lines),
         delimiter=head.delimiter,
         width=len(head.names),
         line=head.lines,
@@ -180,18 +184,6 @@ def read_csv(
     return CsvFile(head, records)
 
 
-def _sample(text: TextIO) -> list[str]:
-    """Return the first lines. Only a few, so that the first rows of a pipe are processed soon."""
-    lines: list[str] = []
-    chars = 0
-    for line in itertools.islice(text, _SAMPLE_LINES):
-        lines.append(line)
-        chars += len(line)
-        if chars > _SAMPLE_CHARS:
-            break
-    return lines
-
-
 def _head(
     sample: list[str], opened: Source, wanted: Wanted, delimiter: str | None, columns: Sequence[str] | None
 ) -> Head:
@@ -200,7 +192,11 @@ def _head(
         delimiters = (delimiter,)
     elif opened.name.lower().removesuffix(".gz").endswith(".tsv"):
         delimiters = ("\t", *(one for one in DELIMITERS if one != "\t"))
-    return head_of_columns(sample, columns, delimiters) if columns else find_head(sample, wanted, delimiters)
+    allow_large_cells()
+    try:
+        return head_of_columns(sample, columns, delimiters) if columns else find_head(sample, wanted, delimiters)
+    except csv.Error as error:
+        raise InvalidArgument(f"the first lines cannot be read as CSV: {error}") from None
 
 
 def _escapes_by_backslash(opened: Source, sample: list[str], head: Head) -> bool:
@@ -208,7 +204,7 @@ def _escapes_by_backslash(opened: Source, sample: list[str], head: Head) -> bool
         return escapes_by_backslash(sample[head.lines :], head.delimiter, len(head.names))
     other = opened.again()
     try:
-        return escapes_by_backslash(itertools.islice(other.text, head.lines, None), head.delimiter, len(head.names))
+        return escapes_by_backslash(itertools.islice(other.lines(), head.lines, None), head.delimiter, len(head.names))
     finally:
         other.close()
 

@@ -2,7 +2,7 @@
 
 The header is found as in CSV. Cells keep their types, and a whole number is an int. A number that the sheet shows with
 other digits than it holds is a `Code` or a `LongNumber`. The line of a record is the number of its row in the sheet.
-The whole sheet is held in memory.
+The whole sheet is held in memory; `misread.extents` limits that.
 """
 
 from __future__ import annotations
@@ -82,6 +82,7 @@ def read_sheet(
 
     `columns`: names for a sheet without a header. Raises InvalidArgument, ConfigError, OSError.
     """
+    from pytikv.transfer.misread import ods, xls, xlsb, xlsx
     from pytikv.transfer.misread.corrections import Corrections
 
     try:
@@ -91,10 +92,16 @@ def read_sheet(
     path = Path(name)
     # With a name instead of a file, calamine would trust the suffix.
     with path.open("rb") as file, _refusing_damage(name, format):
+        # calamine reads all sheets of these two formats when it opens the file.
+        if format in ("xls", "ods"):
+            (xls if format == "xls" else ods).check_extents(file)
+            file.seek(0)
         book = library.CalamineWorkbook.from_filelike(file)
         with_cells = (one for one in book.sheets_metadata if one.typ != library.SheetTypeEnum.ChartSheet)
         visible = [one.name for one in with_cells if one.visible == library.SheetVisibleEnum.Visible]
         names = visible if sheet is None else [_named(book.sheet_names, str(sheet))]
+        if format in ("xlsx", "xlsb"):
+            (xlsx if format == "xlsx" else xlsb).check_extents(file, names)
         cells = _only_sheet(map(book.get_sheet_by_name, names), wanted, columns, note)
         corrections = Corrections(file, format, cells)
     if columns:

@@ -109,12 +109,6 @@ def test_the_error_names_the_entry_to_add(served):
             kv.with_options(timeout=0.5).get(b"k")
 
 
-def test_the_error_names_an_unknown_leader_of_pd(served):
-    pd, _, tls = served
-    with pytest.raises(pytikv.ConnectionFailed, match=f"set addresses=inside:{pd}=HOST:PORT"):
-        pytikv.RawClient.connect(f"tikv://127.0.0.1:{pd}?{tls}&tls_server_name=inside&timeout=0.5")
-
-
 def test_the_error_names_a_mapping_that_leads_nowhere():
     with socket.socket() as unused:
         unused.bind(("127.0.0.1", 0))
@@ -167,8 +161,11 @@ def test_the_compose_file_of_the_guide(real_binaries, tmp_path):
         plain = f"tikv://127.0.0.1:{ports[2379]}"
         url = f"{plain}?addresses={mapping}"
         until(lambda: serves(url), 120)
-        with pytest.raises(pytikv.ConnectionFailed, match="set addresses=pd0:2379=HOST:PORT"):
-            pytikv.RawClient.connect(plain, timeout=2)
+        with (
+            pytikv.RawClient.connect(plain, timeout=5) as kv,
+            pytest.raises(pytikv.TikvError, match="set addresses=tikv0:20160=HOST:PORT"),
+        ):
+            kv.get(b"k")
         use_every_connection(url)
         assert checks_of_doctor(url)["endpoints"]["severity"] == "ok"
         # Only the store's status port knows this interval.

@@ -100,7 +100,7 @@ def test_text_output(server: ServerProcess) -> None:
     assert done.exit_code == 1, done.output
     assert "✓ Endpoints" in done.stdout
     assert "! Sizes of values" in done.stdout
-    assert "raw large: 2.0 MiB" in done.stdout
+    assert "raw large: 2.1 MB" in done.stdout
     assert "-> keep values below 1 MiB" in done.stdout
     assert done.stdout.splitlines()[-1].startswith(f"{server.url}: 0 critical, 1 warning;")
 
@@ -113,7 +113,7 @@ def test_large_values_of_transactions(server: ServerProcess) -> None:
         with db.begin() as txn:
             txn.delete(b"page")
     assert seen.severity("values") == "warning"
-    assert "txn page: 3.0 MiB" in seen.words("values")
+    assert "txn page: 3.1 MB" in seen.words("values")
 
 
 def test_a_lock_whose_owner_has_died(server: ServerProcess) -> None:

@@ -93,7 +93,7 @@ def test_the_page_in_a_browser(tmp_path):
         tab.open(path)
         assert pixel("written", 0.9, 0.9) == pixel("read", 0.9, 0.62) == [255, 243, 184, 255]
         assert max(pixel("written", 0.1, 0.9)[:3]) < 40
-        assert re.search(r"order \(rows\).*3\.0 MiB/s written.*region 5 on store 7", tip("written", 0.9, 0.9), re.S)
+        assert re.search(r"order \(rows\).*3\.1 MB/s written.*region 5 on store 7", tip("written", 0.9, 0.9), re.S)
         assert r"from '<b>\x1b]0;x\x07' to the end" in tip("read", 0.1, 0.62)
         assert "100 B/s read" in tip("read", 0.1, 0.62)
         assert "The sample failed" in tip("read", 0.5, 0.5)

@@ -95,7 +95,7 @@ def test_bad_targets_are_refused(tmp_path: Path, target: str) -> None:
 def test_other_bad_input_is_refused(tmp_path: Path) -> None:
     done = run("init", str(tmp_path / "watch"), "--scrape-interval", "soon")
     assert done.exit_code == 2
-    assert "15s" in done.stderr
+    assert "90s" in done.stderr
     (tmp_path / "file").write_text("")
     done = run("init", str(tmp_path / "file"))
     assert done.exit_code == 1

@@ -10,7 +10,7 @@ from pytikv.model.files.read_back import ReadBack
 from pytikv.model.files.text_rows import TextRows
 from pytikv.model.records.classes import Records
 from pytikv.transfer.csv_rows import QuotedText
-from pytikv.transfer.csv_writer import line_writer
+from pytikv.transfer.csv_writer import CsvWriter
 
 __all__ = ["Lines"]
 
@@ -18,10 +18,11 @@ __all__ = ["Lines"]
 class Lines:
     """Formats the records of one table. `key` has the fields that name a row in an error."""
 
-    def __init__(self, records: Records[Any], key: Sequence[str], format: str, delimiter: str, null: str) -> None:
+    def __init__(self, records: Records[Any], key: Sequence[str], format: str, csv: CsvWriter, null: str) -> None:
         self.format = format
+        self.csv = csv
         self._texts = texts = TextRows(records, null=null)
-        self._line = line_writer(delimiter, null)
+        self._line = csv.line
         self._read_object = ObjectReader(texts, records, lambda note: None)
         self._read_cells = texts.columns(texts.header).one
         self._read_back = ReadBack(records, key, format)

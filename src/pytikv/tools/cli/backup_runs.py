@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 import typer
 
 from pytikv.errors import Outcome, TikvError
+from pytikv.settings.units import parse_duration, size_text
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, WANTS_JSON, Failure
 from pytikv.transfer.escape import unescape
@@ -27,8 +28,6 @@ if TYPE_CHECKING:
     from pytikv.backup.spans import Kind
 
 _LOG_EVERY_S: Final = 10.0
-_UNITS_S: Final = {"s": 1, "m": 60, "h": 3600, "d": 86400}
-_DURATION: Final = re.compile(r"([0-9]{1,9}(?:\.[0-9]+)?)([smhd])")
 _LISTED_TIME: Final = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2} [0-9]{2}:[0-9]{2}:[0-9]{2}")
 _RATE: Final = re.compile(r"(\d+(?:\.\d+)?) ?(?:([kmg])(i?))?b?(?:/s)?", re.IGNORECASE)
 
@@ -126,10 +125,8 @@ def _showing_warnings(*, as_json: bool) -> Iterator[None]:
 
 def duration(text: str) -> datetime.timedelta | None:
     """Read a duration such as `26h` or `1h30m`. Return None for any other text."""
-    if not text or _DURATION.sub("", text):
-        return None
-    seconds = sum(float(number) * _UNITS_S[unit] for number, unit in _DURATION.findall(text))
-    return datetime.timedelta(seconds=min(seconds, 1e10))
+    seconds = parse_duration(text)
+    return None if seconds is None else datetime.timedelta(seconds=min(seconds, 1e10))
 
 
 def moment(option: str, text: str) -> int | datetime.datetime:
@@ -194,13 +191,6 @@ def _progress(report: Report) -> str:
         return text
     minutes, seconds = divmod(round(report.seconds_left), 60)
     return f"{text}, about {minutes // 60}:{minutes % 60:02}:{seconds:02} left"
-
-
-def size_text(size: float) -> str:
-    for unit, factor in (("GB", 1e9), ("MB", 1e6), ("kB", 1e3)):
-        if size >= factor:
-            return f"{size / factor:,.1f} {unit}"
-    return f"{size:.0f} B"
 
 
 def _record(report: Report) -> dict[str, Any]:

@@ -161,7 +161,7 @@ def _start_in_background(timeout: float) -> None:
         code = process.wait(timeout)
         if code <= 0 or not said:
             raise Failure(f"the cluster was stopped before it was ready. {said}")
-        sys.stderr.write(said + "\n")  # the error, already formatted
+        output.note(said)  # the error, already formatted
         raise typer.Exit(code)
     if said:
         output.note(said)

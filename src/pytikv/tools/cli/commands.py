@@ -89,7 +89,7 @@ def _options(
 ) -> None:
     """Use TiKV from the command line: an embedded store, a local server or a real cluster, selected by a URL.
 
-    Set the URL with --url, before or after the command, or with PYTIKV_URL.
+    Set the URL with --url, before or after the command, or with PYTIKV_URL. A DURATION is seconds, or has units: 1h30m.
 
     Exit codes: 0 success, 1 not found or failed, 2 wrong usage, 3 no connection, 4 a write with an unknown outcome.
     """

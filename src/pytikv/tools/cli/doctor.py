@@ -79,10 +79,11 @@ def _print_json(report: Report) -> None:
 
 def _print(report: Report) -> None:
     """Print the checks in two columns. Long lines are wrapped on a terminal only."""
-    from rich.console import Console
     from rich.text import Text
 
-    console = Console(highlight=False, soft_wrap=True)
+    from pytikv.tools.cli.console import SafeConsole
+
+    console = SafeConsole(highlight=False, soft_wrap=True)
     width = max(len(check.title) for check in report.checks)
     room = max(40, console.width - width - 4) if console.is_terminal else 10_000
     for check in report.checks:

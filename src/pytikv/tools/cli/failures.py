@@ -18,6 +18,7 @@ import typer
 from typer.core import TyperGroup
 
 from pytikv import errors
+from pytikv.transfer.escape import printable
 
 FAILED = 1
 USAGE = 2
@@ -99,7 +100,7 @@ def fail(error: BaseException, *, as_json: bool) -> int:
         line = json.dumps({"error": _describe(error, message, advice)})
     else:
         line = f"error: {message.rstrip('.')}" + (f"; {advice}" if advice else "")
-    sys.stderr.write(line + "\n")
+    sys.stderr.write(printable(line) + "\n")
     return exit_code(error)
 
 
@@ -136,7 +137,7 @@ def _advice(error: BaseException) -> str:
         return error.advice
     if _is_in_doubt(error):
         return "the write may or may not have taken effect: read before you repeat it"
-    if "certificate" in str(error) or "TLS" in str(error):
+    if any(word in str(error) for word in ("certificate", "TLS", "addresses=")):
         # There is a server, and the message says what is wrong.
         return ""
     return next((advice for kind, advice in _ADVICE if isinstance(error, kind)), "")

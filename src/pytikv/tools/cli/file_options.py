@@ -8,6 +8,7 @@ from typing import Annotated
 
 import typer
 
+from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
 
 
@@ -50,7 +51,13 @@ SheetOption = Annotated[
     str | None,
     typer.Option(metavar="NAME", help="Name or number of a workbook's sheet. Default: the one with the columns."),
 ]
-DelimiterOption = Annotated[str, typer.Option(metavar="CHAR", help="CSV separator: one character, or tab.")]
+DelimiterOption = Annotated[
+    str | None,
+    typer.Option(metavar="CHAR", help="CSV separator: one character, or tab. Default: tab for .tsv, otherwise comma."),
+]
+SpreadsheetOption = Annotated[
+    bool, typer.Option("--spreadsheet", help="Put an apostrophe before texts of CSV that would run as formulas.")
+]
 ReadDelimiterOption = Annotated[
     str | None,
     typer.Option(metavar="CHAR", help="CSV separator: one character, or tab. Default: detected from the header."),
@@ -71,6 +78,12 @@ TimeZoneOption = Annotated[
 ]
 
 _NAMED = {"\\t": "\t", "tab": "\t", "comma": ",", "semicolon": ";", "bar": "|", "pipe": "|", "space": " "}
+
+
+def warn_of_formulas(count: int) -> None:
+    """Tell the user if an export has cells that are not safe to open."""
+    if count:
+        output.warn(f"a spreadsheet would run {output.amount(count, 'cell')} as a formula; --spreadsheet prevents that")
 
 
 def delimiter_of(text: str) -> str:

@@ -97,18 +97,20 @@ def _view(recording: Recording) -> Iterator[Callable[[], None]]:
     """Show the recording while it grows. Yields the function that draws it again."""
     from rich.live import Live
 
+    from pytikv.tools.cli.console import SafeConsole
     from pytikv.tools.heat.terminal import draw
 
-    with Live("Taking the first sample", auto_refresh=False, transient=True, vertical_overflow="crop") as live:
+    with Live(
+        "Taking the first sample", console=SafeConsole(), auto_refresh=False, transient=True, vertical_overflow="crop"
+    ) as live:
         yield lambda: live.update(draw(recording, live.console, is_live=True), refresh=True)
 
 
 def _print(recording: Recording) -> None:
-    from rich.console import Console
-
+    from pytikv.tools.cli.console import SafeConsole
     from pytikv.tools.heat.terminal import draw
 
-    console = Console()
+    console = SafeConsole()
     # Long lines are left to the terminal, so that the commands in them can be copied.
     console.print(draw(recording, console, is_live=False), soft_wrap=True)
 

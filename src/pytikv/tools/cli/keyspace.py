@@ -23,21 +23,25 @@ if TYPE_CHECKING:
 
 def ls(url: UrlOption = DEFAULT_URL, as_json: JsonOption = False) -> None:
     """List the keyspaces with their ids, states and times of creation in UTC."""
-    from pytikv.client.keyspaces import list_keyspaces
-    from pytikv.settings.url import parse_target
-
-    if parse_target(url).scheme == "embedded":
-        refuse_missing(url)
-        with _embedded(url) as store:
-            found = _keyspaces_of(store)
-    else:
-        found = list_keyspaces(url)
+    found = find_keyspaces(url)
     if as_json:
         for keyspace in found:
             output.print_json(_record(keyspace))
         return
     rows = [[one.name, one.id, one.state, f"{_created(one):%Y-%m-%d %H:%M:%S}"] for one in found]
     output.table(["keyspace", "id", "state", "created"], rows)
+
+
+def find_keyspaces(url: str) -> list[Keyspace]:
+    """Return the keyspaces of a cluster or an embedded store. Raises Failure and TikvError, also for API v1."""
+    from pytikv.client.keyspaces import list_keyspaces
+    from pytikv.settings.url import parse_target
+
+    if parse_target(url).scheme != "embedded":
+        return list_keyspaces(url)
+    refuse_missing(url)
+    with _embedded(url) as store:
+        return _keyspaces_of(store)
 
 
 def create(

@@ -33,8 +33,8 @@ def init(
     ] = None,
     pd: Annotated[list[str] | None, typer.Option(metavar="HOST:PORT", help="Address of a PD. Can be repeated.")] = None,
     scrape_interval: Annotated[
-        str, typer.Option(metavar="TIME", help="How often Prometheus reads the metrics.")
-    ] = "15s",
+        float, typer.Option(min=0.001, max=86_400, help="How often Prometheus reads the metrics.")
+    ] = 15.0,
     force: Annotated[bool, typer.Option("--force", help="Replace existing files that differ.")] = False,
     as_json: JsonOption = False,
 ) -> None:
@@ -49,7 +49,7 @@ def init(
         tuple(target or (DEFAULT_CLIENT,)),
         (*stores, *(store or ())),
         (*pds, *(pd or ())),
-        scrape_interval=scrape_interval,
+        scrape_interval=_for_prometheus(scrape_interval),
     )
     made = files(kit)
     try:
@@ -62,6 +62,12 @@ def init(
     for path in written:
         output.line(str(path))
     _say_next(directory, len(made) - len(written), kit)
+
+
+def _for_prometheus(seconds: float) -> str:
+    """Return a duration without a fraction, which Prometheus would refuse."""
+    ms = round(seconds * 1000)
+    return f"{ms}ms" if ms % 1000 else f"{ms // 1000}s"
 
 
 def _say_next(directory: Path, unchanged: int, kit: Kit) -> None:

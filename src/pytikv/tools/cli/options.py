@@ -14,12 +14,13 @@ import typer
 from typer.core import TyperCommand
 from typer.models import ArgumentInfo, ParameterInfo
 
+from pytikv.tools.cli.durations import SECONDS, accept_durations
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.help_pages import epilog_of, escaped
 
 DEFAULT_URL = "tikv://127.0.0.1:2379"
 
-_VALUES: Final = {bool: "", int: "N", float: "SECONDS", str: "TEXT", Path: "FILE"}
+_VALUES: Final = {bool: "", int: "N", float: SECONDS, str: "TEXT", Path: "FILE"}
 """What the help shows for the value of an option without a `metavar`. Flags have none."""
 
 
@@ -82,15 +83,23 @@ def add_group(
 
 
 def _name_values(function: Callable[..., None]) -> None:
-    """Set the names of the values in the help. Typer would show types, such as `<int range>`."""
+    """Set the names of the values in the help, where typer would show types. Let times be durations."""
     hints = get_type_hints(function, include_extras=True)
     for name, hint in hints.items():
         for given in getattr(hint, "__metadata__", ()):
-            if isinstance(given, ParameterInfo) and given.metavar is None:
-                info = copy.copy(given)
-                info.metavar = name.upper() if isinstance(info, ArgumentInfo) else _value_name(get_args(hint)[0])
-                hints[name] = Annotated[get_args(hint)[0], info]
+            if isinstance(given, ParameterInfo):
+                kind = get_args(hint)[0]
+                hints[name] = Annotated[kind, _completed(given, name, kind)]
     function.__annotations__ = hints
+
+
+def _completed(given: ParameterInfo, name: str, kind: Any) -> ParameterInfo:
+    info = copy.copy(given)
+    if info.metavar is None:
+        info.metavar = name.upper() if isinstance(info, ArgumentInfo) else _value_name(kind)
+    if info.metavar == SECONDS:
+        accept_durations(info, is_whole=int in (kind, *get_args(kind)))
+    return info
 
 
 def _value_name(kind: Any) -> str:

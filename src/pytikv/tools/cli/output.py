@@ -1,6 +1,7 @@
 """Print results to standard output, and everything else to standard error.
 
-Terminals get tables and colours. Pipes get plain lines with tabs or, with `--json`, one object per line.
+Terminals get tables and colours. Pipes get plain lines with tabs or, with `--json`, one object per line. Stored text
+never controls the terminal: all output goes through `printable`, unless the user asks for `--raw`.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from pytikv.tools.cli.failures import USAGE, WANTS_JSON, Failure
-from pytikv.transfer.escape import escape
+from pytikv.transfer.escape import escape, printable
 from pytikv.transfer.template import encode_bytes
 
 if TYPE_CHECKING:
@@ -22,8 +23,8 @@ if TYPE_CHECKING:
     from pytikv import Timestamp
 
 
-def line(text: str) -> None:
-    sys.stdout.write(text + "\n")
+def line(text: str, *, raw: bool = False) -> None:
+    sys.stdout.write((text if raw else printable(text)) + "\n")
 
 
 def styled(text: str, style: str) -> None:
@@ -31,14 +32,20 @@ def styled(text: str, style: str) -> None:
     if not sys.stdout.isatty():
         line(text)
         return
-    from rich.console import Console
     from rich.text import Text
 
-    Console().print(Text(text, style=style), soft_wrap=True)
+    from pytikv.tools.cli.console import SafeConsole
+
+    SafeConsole().print(Text(text, style=style), soft_wrap=True)
 
 
 def note(text: str) -> None:
-    sys.stderr.write(text + "\n")
+    sys.stderr.write(printable(text) + "\n")
+
+
+def warn(text: str) -> None:
+    """Print a warning, as an object if the command has --json."""
+    note(json.dumps({"warning": text}) if WANTS_JSON.get() else f"warning: {text}")
 
 
 def write_raw(data: bytes) -> None:
@@ -55,7 +62,9 @@ def print_json(record: Any) -> None:
 def json_text(record: Any) -> str:
     """Return JSON on one line: dataclasses as objects, and bytes and characters that the terminal lacks escaped."""
     is_utf8 = (sys.stdout.encoding or "").lower().replace("-", "") == "utf8"
-    return json.dumps(record, default=_plain, ensure_ascii=not is_utf8)
+    text = json.dumps(record, default=_plain, ensure_ascii=not is_utf8)
+    # JSON itself escapes only the controls below the space.
+    return printable(text, "\\u{:04x}")
 
 
 def _plain(item: Any) -> Any:
@@ -127,13 +136,16 @@ def table(
     """
     if not sys.stdout.isatty() and not always:
         for row in rows:
-            line("\t".join(_one_line(str(cell)) for cell in row))
+            line("\t".join(one_line(str(cell)) for cell in row))
         return
-    from rich.console import Console
     from rich.table import Table
     from rich.text import Text
 
-    console = Console()
+    from pytikv.tools.cli.console import SafeConsole
+
+    console = SafeConsole()
+    # The widths must be those of the escaped texts.
+    rows = [[printable(str(cell)) for cell in row] for row in rows]
     widths = _widths([columns, *rows], console.width) if records else None
     if widths is None and records:
         _print_records(columns, rows)
@@ -174,13 +186,13 @@ def _print_records(columns: Sequence[str], rows: Sequence[Sequence[object]]) -> 
         if at:
             line("")
         for name, cell in zip(columns, row, strict=True):
-            line(f"{name:{width}}  {_one_line(str(cell))}".rstrip())
+            line(f"{name:{width}}  {one_line(str(cell))}".rstrip())
 
 
 _BREAKS = re.compile(r"[\t\r\n\v\f\x1c-\x1e\x85\u2028\u2029]")
 
 
-def _one_line(text: str) -> str:
+def one_line(text: str) -> str:
     """Escape tabs and line breaks, so that a row stays on one line."""
     return _BREAKS.sub(lambda match: repr(match[0])[1:-1], text)
 
@@ -191,12 +203,12 @@ def progress(*, known: bool, logs: bool = True) -> Progress:
     Without a terminal it is disabled, and writes a line every ten seconds. A command with lines of its own turns `logs`
     off.
     """
-    from rich.console import Console
     from rich.progress import BarColumn, Progress, SpinnerColumn, TextColumn, TimeElapsedColumn
 
+    from pytikv.tools.cli.console import SafeConsole
     from pytikv.tools.cli.progress_lines import ProgressLines
 
-    console = Console(stderr=True)
+    console = SafeConsole(stderr=True)
     if logs and not console.is_terminal:
         return ProgressLines(console, as_json=WANTS_JSON.get())
     parts: list[Any] = [SpinnerColumn(), TextColumn("{task.description}")]

@@ -10,6 +10,8 @@ from typing import Final
 from rich.console import Console
 from rich.progress import Progress, Task
 
+from pytikv.transfer.escape import printable
+
 __all__ = ["ProgressLines"]
 
 _EVERY_S: Final = 10.0
@@ -36,7 +38,7 @@ class ProgressLines(Progress):
     def _write_lines(self) -> None:
         while not self._has_ended.wait(_EVERY_S):
             try:
-                sys.stderr.writelines(self._line(task) + "\n" for task in self.tasks)
+                sys.stderr.writelines(printable(self._line(task)) + "\n" for task in self.tasks)
                 sys.stderr.flush()
             except OSError:
                 return  # nobody reads the log, and the command can go on without it

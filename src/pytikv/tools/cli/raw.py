@@ -82,7 +82,7 @@ def _show_value(key: bytes, value: bytes, shown: output.Shown, *, alone: bool) -
         output.write_raw(value)
     else:
         text = shown.value(value)
-        output.line(text if alone else f"{shown.text(key)}\t{text}")
+        output.line(text if alone else f"{shown.text(key)}\t{text}", raw=shown.raw)
 
 
 def put(
@@ -198,7 +198,7 @@ def _show_pair(key: bytes, value: bytes, shown: output.Shown, *, keys_only: bool
     elif keys_only:
         output.line(shown.text(key))
     else:
-        output.line(f"{shown.text(key)}\t{shown.value(value)}")
+        output.line(f"{shown.text(key)}\t{shown.value(value)}", raw=shown.raw)
 
 
 def register(app: typer.Typer) -> None:

@@ -76,7 +76,7 @@ def query(
         typer.Argument(
             metavar="CONDITION",
             help="field=value, field!=value, field>=value (also <, <=, >), field=low..high (high excluded; either can "
-            "be omitted), field^=prefix, field~=part or element.",
+            "be omitted), field==text (never a range), field^=prefix, field~=part or element.",
         ),
     ] = None,
     limit: Annotated[int, typer.Option(min=0, help="Maximum number of rows. 0: all.")] = 100,

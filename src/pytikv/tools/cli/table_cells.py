@@ -57,7 +57,7 @@ def show_row(row: dict[str, Any], *, as_json: bool) -> None:
         output.print_json(row)
         return
     for name, value in row.items():
-        output.line(f"{name}\t{cell(value)}")
+        output.line(f"{output.one_line(name)}\t{output.one_line(cell(value))}")
 
 
 def cell(value: Any) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import datetime
 import functools
 import operator
 import re
@@ -11,6 +12,7 @@ from typing import Final, Generic, NamedTuple, TypeVar
 from pytikv.model import Condition, Prefix, Table
 from pytikv.model.files.text_rows import TextRows
 from pytikv.model.queries.keywords import keyword_condition
+from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
 
 __all__ = ["conditions_of"]
@@ -18,9 +20,10 @@ __all__ = ["conditions_of"]
 R = TypeVar("R")
 
 # Spaces after the operator belong to the value, unless there are some before it too.
-_WORD: Final = re.compile(r"(?P<field>\w+)(?P<gap> +)?(?P<sign>[<>!^~]?=|[<>])(?(gap) *)(?P<text>.*)", re.DOTALL)
+_WORD: Final = re.compile(r"(?P<field>\w+)(?P<gap> +)?(?P<sign>[<>!^~=]?=|[<>])(?(gap) *)(?P<text>.*)", re.DOTALL)
 _COMPARISONS: Final = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
-_FORMS: Final = "field=value, field!=value, field>=value (also <, <=, >), field^=prefix or field~=part"
+_HAS_TIME: Final = re.compile(r"[0-9][:T][0-9]")
+_FORMS: Final = "field=value, field==value, field!=value, field>=value (also <, <=, >), field^=prefix or field~=part"
 
 
 class _Term(NamedTuple):
@@ -74,12 +77,14 @@ class _Words(Generic[R]):
         condition = self._condition(field, sign, text)
         if is_negated:
             return _Term(~condition, None)
-        return _Term(condition, field if sign in ("=", "^=") else None)
+        return _Term(condition, field if sign in ("=", "==", "^=") else None)
 
     def _condition(self, field: str, sign: str, text: str) -> Condition:
         column, types = self._table.c[field], self._table.queries.types
         if sign in _COMPARISONS:
-            compared: Condition = _COMPARISONS[sign](column, self._texts.value(field, text))
+            bound = self._texts.value(field, text)
+            _explain_day(field, sign, text, bound)
+            compared: Condition = _COMPARISONS[sign](column, bound)
             return compared
         if sign == "~=":
             is_text = types.of(field).may_be(str, bytes)
@@ -92,9 +97,34 @@ class _Words(Generic[R]):
         given: object
         if sign == "^=":
             given = Prefix(text)
-        elif dots:
+        elif dots and sign != "==":
             given = (convert(field, low) if low else None, convert(field, high) if high else None)
+            if any(isinstance(end, (str, bytes)) for end in given) or text == "..":
+                _explain_range(field, sign, text)
         else:
-            given = [convert(field, text)]
+            value = convert(field, text)
+            _explain_day(field, sign, text, value)
+            given = [value]
         condition = keyword_condition(types, field, given).meaning
         return ~condition if sign == "!=" else condition
+
+
+def _explain_range(field: str, sign: str, text: str) -> None:
+    """Warn that two dots in a text make a range."""
+    low, _, high = text.partition("..")
+    bounds = (f" from {low!r}" if low else "") + (f" below {high!r}" if high else "")
+    exact = f"{'not ' if sign == '!=' else ''}{field}=={text}"
+    output.warn(f"{field}{sign}{text} is read as a range{bounds}; for the text itself, write {exact}")
+
+
+def _explain_day(field: str, sign: str, text: str, value: object) -> None:
+    """Warn if a day stands for its first moment, where the reader would expect the whole day."""
+    if not isinstance(value, datetime.datetime) or value.time() != datetime.time() or _HAS_TIME.search(text):
+        return
+    day = value.date()
+    if sign in ("<", ">=") or day == datetime.date.max:
+        return
+    after = day + datetime.timedelta(days=1)
+    instead = {"<=": f"<{after}", ">": f">={after}", "!=": f"!={day}..{after}"}
+    whole = field + instead.get(sign, f"={day}..{after}")
+    output.warn(f"{field} has times, so {text} means 00:00 on that day; to count the whole day, write {whole}")

@@ -18,9 +18,11 @@ from pytikv.tools.cli.file_options import (
     ReadDelimiterOption,
     ResumeOption,
     SheetOption,
+    SpreadsheetOption,
     TableExportFormatOption,
     TimeZoneOption,
     delimiter_of,
+    warn_of_formulas,
 )
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
 from pytikv.tools.cli.session import transaction_client
@@ -159,7 +161,8 @@ def export(
         str, typer.Argument(help="File (.parquet; .csv, .jsonl, also .gz or .zip), directory for parts, or -.")
     ],
     format_: TableExportFormatOption = None,
-    delimiter: DelimiterOption = ",",
+    delimiter: DelimiterOption = None,
+    spreadsheet: SpreadsheetOption = False,
     null: Annotated[str, typer.Option(help="Text for None.")] = "",
     types: Annotated[
         list[str] | None,
@@ -181,6 +184,7 @@ def export(
     If the command is interrupted, run it again to continue.
     """
     from pytikv.model.export import export as export_rows
+    from pytikv.transfer.csv_writer import BY_NAME
 
     table = readable_table(tables, name, url, prefix)
     with transaction_client(url, reads=True) as db, output.progress(known=True) as bar:
@@ -190,7 +194,8 @@ def export(
             table,
             file,
             format=format_.value if format_ else None,
-            delimiter=delimiter_of(delimiter),
+            delimiter=BY_NAME if delimiter is None else delimiter_of(delimiter),
+            spreadsheet=spreadsheet,
             null=null,
             types=_types(types or []),
             ts=at,
@@ -199,6 +204,7 @@ def export(
                 task, total=now.parts, completed=now.done_parts, detail=f"{now.rows:,} rows"
             ),
         )
+    warn_of_formulas(report.formulas)
     files = [str(path) for path in report.files]
     if as_json and file != "-":
         output.print_json({"rows": report.rows, "ts": report.ts, "files": files})

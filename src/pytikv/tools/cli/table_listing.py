@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
 from pytikv.tools.cli import output
+from pytikv.tools.cli.failures import Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
 from pytikv.tools.cli.session import transaction_client
 from pytikv.tools.cli.table_modules import (
@@ -27,6 +29,8 @@ if TYPE_CHECKING:
     from pytikv.model.schema.sizes import Size, TableSizes
 
 __all__ = ["ls", "show"]
+
+_LOOK_S: Final = 10.0
 
 
 def ls(
@@ -75,6 +79,7 @@ def _list_stored(url: str, prefix: bytes, *, sizes: bool, as_json: bool) -> None
         found, is_complete = in_client(db, stored_tables, prefix)
         places = [Place(one.name, one.prefix, one.keys == "text") for one in found]
         measured = [_measure(db, place, ()) for place in places if sizes]
+        elsewhere = [] if found else _keyspaces_with_tables(db, url, prefix)
     objects = [
         {"table": one.name, "prefix": escape(one.prefix), "keys": one.keys, "key": one.key, "indexes": one.indexes}
         for one in found
@@ -89,8 +94,32 @@ def _list_stored(url: str, prefix: bytes, *, sizes: bool, as_json: bool) -> None
         output.table(["table", "prefix", "key", "indexes"], rows)
     if not is_complete:
         output.note(f"the search ended after {MAX_OTHER_KEYS:,} keys of no table: use --prefix to find further tables")
-    elif not found:
+    if elsewhere:
+        output.note(f"this keyspace has no tables, but these have: {', '.join(elsewhere)}; name one in the URL")
+    elif is_complete and not found:
         output.note("the store has no tables")
+
+
+def _keyspaces_with_tables(db: TransactionClient, url: str, prefix: bytes) -> list[str]:
+    """Return the other keyspaces in which tables are found within `_LOOK_S`."""
+    import pytikv
+    from pytikv.model.dispatch import in_client
+    from pytikv.model.schema.discovery import stored_tables
+    from pytikv.tools.cli.keyspace import find_keyspaces
+
+    names: list[str] = []
+    if db.config.api_version != 2:
+        return names
+    # A hint must not fail a command that has done its work.
+    with contextlib.suppress(Failure, pytikv.TikvError), pytikv.deadline(_LOOK_S):
+        for keyspace in find_keyspaces(url):
+            if keyspace.state != "enabled" or keyspace.name == (db.config.keyspace or "DEFAULT"):
+                continue
+            with pytikv.TransactionClient.connect(db, keyspace=keyspace.name) as other:
+                tables, _ = in_client(other, stored_tables, prefix)
+            if tables:
+                names.append(keyspace.name)
+    return names
 
 
 def _states(indexes: dict[str, str]) -> str:

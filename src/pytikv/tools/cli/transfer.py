@@ -23,12 +23,15 @@ from pytikv.tools.cli.file_options import (
     ReadDelimiterOption,
     ResumeOption,
     SheetOption,
+    SpreadsheetOption,
     delimiter_of,
+    warn_of_formulas,
 )
 from pytikv.tools.cli.omissions import note_transactional_data, noting_expiry
 from pytikv.tools.cli.options import DEFAULT_URL, Encoding, EncodingOption, JsonOption, UrlOption, add_command
 from pytikv.tools.cli.session import raw_client
 from pytikv.transfer.checkpoint import Checkpoint
+from pytikv.transfer.csv_writer import BY_NAME, CsvWriter, delimiter_for
 from pytikv.transfer.dump_text import read_dump
 from pytikv.transfer.dumper import dump
 from pytikv.transfer.encodings import check_encoding
@@ -226,7 +229,8 @@ def export(
     limit: Annotated[int, typer.Option(min=0, help="Maximum number of pairs. 0: all.")] = 0,
     format_: FormatOption = None,
     encoding: EncodingOption = Encoding.ESCAPED,
-    delimiter: DelimiterOption = ",",
+    delimiter: DelimiterOption = None,
+    spreadsheet: SpreadsheetOption = False,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
 ) -> None:
@@ -237,6 +241,10 @@ def export(
     if prefix and (start or end):
         raise Failure("use either --prefix, or --start and --end", code=USAGE)
     form = format_ or (Format.CSV if file == "-" else guess_format(file))
+    if spreadsheet and form != Format.CSV:
+        raise Failure(f"only CSV can be written for a spreadsheet, not {form}", code=USAGE)
+    separator = delimiter_for(file, BY_NAME) if delimiter is None else delimiter_of(delimiter)
+    csv = CsvWriter(separator, spreadsheet=spreadsheet)
     with raw_client(url, reads=True) as client, output.progress(known=False) as bar:
         task = bar.add_task(f"export {Path(file).name}", total=None, detail="")
         pairs = (
@@ -249,10 +257,11 @@ def export(
             file,
             format=form,
             encoding=encoding,
-            delimiter=delimiter_of(delimiter),
+            csv=csv,
             progress=lambda count: bar.update(task, detail=f"{count:,} pairs"),
         )
         note_transactional_data(client, prefix, start, end)
+    warn_of_formulas(csv.formulas)
     if as_json and file != "-":
         output.print_json({"pairs": count, "file": file})
     else:

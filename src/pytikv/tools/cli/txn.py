@@ -230,7 +230,7 @@ def _show(pairs: list[Pair], end: dict[str, Any], shown: output.Shown, *, as_jso
         if value is None:
             output.note(f"not found: {shown.text(key)}")
         else:
-            output.line(f"{shown.text(key)}\t{shown.value(value)}")
+            output.line(f"{shown.text(key)}\t{shown.value(value)}", raw=shown.raw)
     if end.get("commit_ts") is not None:
         output.note(f"committed at {end['commit_ts']}")
 

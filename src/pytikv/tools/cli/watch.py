@@ -121,7 +121,8 @@ def _print_pair(shown: output.Shown, as_json: bool, change: Change) -> None:
         old = None if change.old is None else shown.text(change.old)
         _print_json(change, shown.pair(change.key, change.value) | {"old": old})
     else:
-        _print_line(change, shown.text(change.key), None if change.value is None else shown.value(change.value))
+        value = None if change.value is None else shown.value(change.value)
+        _print_line(change, shown.text(change.key), value, raw=shown.raw)
 
 
 def _print_row(texts: TextRows[Any], key_fields: Sequence[str], as_json: bool, change: RecordChange[Any]) -> None:
@@ -144,8 +145,9 @@ def _print_json(change: Change | RecordChange[Any], members: dict[str, Any]) -> 
     output.print_json(members | {"commit_ts": change.commit_ts, "resume_ts": change.resume_ts})
 
 
-def _print_line(change: Change | RecordChange[Any], key: str, value: str | None) -> None:
-    output.line(f"{int(change.commit_ts)}\t" + (f"delete\t{key}" if value is None else f"put\t{key}\t{value}"))
+def _print_line(change: Change | RecordChange[Any], key: str, value: str | None, *, raw: bool = False) -> None:
+    what = f"delete\t{key}" if value is None else f"put\t{key}\t{value}"
+    output.line(f"{int(change.commit_ts)}\t{what}", raw=raw)
 
 
 def register(app: typer.Typer) -> None:

@@ -41,15 +41,6 @@ def duration(seconds: float) -> str:
     return f"{seconds:,.1f} s"
 
 
-def byte_size(number: float) -> str:
-    """Format a number of bytes."""
-    for unit in ("B", "KiB", "MiB", "GiB"):
-        if number < 1024:
-            return f"{number:,.0f} {unit}" if unit == "B" else f"{number:,.1f} {unit}"
-        number /= 1024
-    return f"{number:,.1f} TiB"
-
-
 def some_ids(ids: Sequence[int]) -> str:
     """List the first ids, and count the others."""
     more = f" and {len(ids) - SHOWN} more" if len(ids) > SHOWN else ""

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from typing import Final
 
 from pytikv.client.regions.replica_selector import is_tiflash
+from pytikv.settings.units import parse_duration
 from pytikv.settings.url import is_loopback
 from pytikv.tools.doctor.sockets import Sockets
 from pytikv.types import Store
@@ -16,7 +16,6 @@ DEFAULT_HEARTBEAT_S: Final = 60.0
 
 _ASKED: Final = 2
 _TIMEOUT_S: Final = 1.5
-_UNITS_S: Final = {"ms": 0.001, "s": 1, "m": 60, "h": 3600}
 
 
 def heartbeat_s(stores: Sequence[Store], sockets: Sockets) -> float | None:
@@ -25,8 +24,7 @@ def heartbeat_s(stores: Sequence[Store], sockets: Sockets) -> float | None:
     for store in asked[:_ASKED]:
         try:
             page = sockets.get_json(status_address(store), "/config", _TIMEOUT_S)
-            parts = re.findall(r"([0-9.]+)(ms|[smh])", page["raftstore"]["pd-heartbeat-tick-interval"])
-            return sum(float(number) * _UNITS_S[unit] for number, unit in parts) or None
+            return parse_duration(page["raftstore"]["pd-heartbeat-tick-interval"]) or None
         except (OSError, ValueError, KeyError, TypeError):
             continue
     return None

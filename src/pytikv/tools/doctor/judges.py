@@ -11,11 +11,11 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
+from pytikv.settings.units import size_text
 from pytikv.tools.doctor import evidence as ev
 from pytikv.tools.doctor.figures import (
     DAY_S,
     SHOWN,
-    byte_size,
     duration,
     many,
     median,
@@ -240,7 +240,7 @@ def stores(found: Sequence[ev.StoreState]) -> list[Finding]:
         elif one.silent_s > 60:
             findings.append(Finding(WARNING, f"{name} is silent", silence, "it should send a heartbeat every 10 s"))
         if one.capacity and one.available < one.capacity * 0.2:
-            room = (f"{byte_size(one.available)} of {byte_size(one.capacity)} free",)
+            room = (f"{size_text(one.available)} of {size_text(one.capacity)} free",)
             severity = CRITICAL if one.available < one.capacity * 0.05 else WARNING
             findings.append(Finding(severity, f"{name} is running out of disk space", room, _DISK))
         if one.slow_score > 80:
@@ -291,7 +291,7 @@ def hotspots(found: Sequence[ev.HotRegion]) -> list[Finding]:
         if is_much and one.share > 0.5:
             requests = f" {one.query_rate:,.0f} requests/s," if one.query_rate else ""
             shown = (
-                f"{one.share:.0%} of the {one.kind} traffic of hot regions: {byte_size(one.bytes_rate)}/s,"
+                f"{one.share:.0%} of the {one.kind} traffic of hot regions: {size_text(one.bytes_rate)}/s,"
                 f"{requests} on store {one.store_id}",
             )
             advice = "`pytikv heat` names its tables and keys, and says what helps"
@@ -344,13 +344,13 @@ def values(found: ev.Values) -> list[Finding]:
     """Values above 1 MiB delay other requests on the connection, and the log of their region."""
     huge = [one for one in found.largest if one.size > 6 << 20]
     large = [one for one in found.largest if one.size > 1 << 20]
-    lines = tuple(f"{one.kind} {one.key}: {byte_size(one.size)}" for one in large[:SHOWN])
-    sample = f"{many(found.sampled, 'value')} sampled, {byte_size(found.sampled_bytes)}"
+    lines = tuple(f"{one.kind} {one.key}: {size_text(one.size)}" for one in large[:SHOWN])
+    sample = f"{many(found.sampled, 'value')} sampled, {size_text(found.sampled_bytes)}"
     advice = "keep values below 1 MiB: split them, or store the large part elsewhere"
     if large:
         severity = CRITICAL if huge else WARNING
         return [Finding(severity, f"{many(len(large), 'value')} larger than 1 MiB", (*lines, sample), advice)]
-    largest = f", the largest {byte_size(found.largest[0].size)}" if found.largest else ""
+    largest = f", the largest {size_text(found.largest[0].size)}" if found.largest else ""
     return [Finding(OK, f"no large values{largest}", (sample,))]
 
 

@@ -14,7 +14,7 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from pytikv.tools.doctor.figures import byte_size
+from pytikv.settings.units import size_text
 from pytikv.tools.heat.atlas import Atlas, Label, listed, printable
 from pytikv.tools.heat.history import History
 from pytikv.tools.heat.parts import CATALOG, Part
@@ -64,7 +64,7 @@ class HotRange(NamedTuple):
 
     @property
     def figures(self) -> str:
-        return f"{byte_size(self.rate)}/s, {self.share:.0%} of all bytes {self.kind}"
+        return f"{size_text(self.rate)}/s, {self.share:.0%} of all bytes {self.kind}"
 
 
 @dataclasses.dataclass

@@ -22,9 +22,9 @@ function make(tag, className, ...children) {
 }
 
 function perSecond(bytes) {
-  const units = ["B", "KiB", "MiB", "GiB", "TiB"];
-  const power = Math.min(units.length - 1, Math.max(0, Math.floor(Math.log2(bytes) / 10)));
-  return `${(bytes / 1024 ** power).toFixed(power || (bytes && bytes < 10) ? 1 : 0)} ${units[power]}/s`;
+  const units = ["B", "kB", "MB", "GB", "TB"];
+  const power = Math.min(units.length - 1, Math.max(0, Math.floor(Math.log10(bytes) / 3)));
+  return `${(bytes / 1000 ** power).toFixed(power || (bytes && bytes < 10) ? 1 : 0)} ${units[power]}/s`;
 }
 
 function clock(seconds) {

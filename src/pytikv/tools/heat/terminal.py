@@ -8,7 +8,7 @@ from typing import Final
 from rich.console import Console, Group, RenderableType
 from rich.text import Text
 
-from pytikv.tools.doctor.figures import byte_size
+from pytikv.settings.units import size_text
 from pytikv.tools.heat.atlas import printable
 from pytikv.tools.heat.hottest import HotRange, hottest
 from pytikv.tools.heat.picture import PALETTE, Picture, clock, heat, lay_out, summary, without_traffic
@@ -118,4 +118,4 @@ class _Drawing:
     def _legend(self, highest: float) -> Text:
         if not highest:
             return Text("none", "dim")
-        return Text.assemble(*map(self._shade, range(len(PALETTE))), (f" {byte_size(highest)}/s", "dim"))
+        return Text.assemble(*map(self._shade, range(len(PALETTE))), (f" {size_text(highest)}/s", "dim"))

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import datetime
+import html
 import itertools
+import operator
 import re
 import zipfile
 from collections.abc import Iterator
@@ -11,10 +13,11 @@ from typing import IO, Any, BinaryIO, Final
 from xml.etree import ElementTree
 
 from pytikv.transfer.cells import Code, cell_text, significant
+from pytikv.transfer.misread.extents import check_extent
 from pytikv.transfer.misread.values import Found, error
-from pytikv.transfer.misread.xml_parts import attributes, contains, local_name
+from pytikv.transfer.misread.xml_parts import attributes, contains, local_name, tags
 
-__all__ = ["find"]
+__all__ = ["check_extents", "find"]
 
 _ODD_TIME: Final = r"-PT|PT(?:2[4-9]|[3-9]\d|\d{3,})H|PT\d+H\d+M\d+\.\d{7}"
 """The start of a time that is negative, has 24 hours or more, or has the digits of a rounding error."""
@@ -26,6 +29,9 @@ _SUSPECT: Final = re.compile(
     rf"""value-type=["']float["'][^>]*>\s*<text:p>(?:{_CODE.pattern})""".encode()
 )
 """Finds at least the files with misread cells. Errors have no standard type; LibreOffice uses `calcext:value-type`."""
+_TAG: Final = re.compile(rb"<\w+:(table|table-row|(?:covered-)?table-cell)(?=[\s/>])([^>]*)>")
+_NAME: Final = re.compile(rb""":name=["']([^"']*)""")
+_REPEATED: Final = re.compile(rb"""-repeated=["'](\d+)""")
 
 
 def find(file: BinaryIO, sheet: Any) -> Found:
@@ -41,6 +47,31 @@ def find(file: BinaryIO, sheet: Any) -> Found:
             found = list(_of_sheet(data, sheet.name))
     with_codes = {column for _, column, held in found if type(held) is Code and _CODE.match(held.text)}
     yield from (cell for cell in found if type(cell[2]) is not Code or cell[1] in with_codes)
+
+
+def check_extents(file: BinaryIO) -> None:
+    """Call `check_extent` for all sheets."""
+    with zipfile.ZipFile(file) as archive:
+        for sheet, cells in itertools.groupby(_filled(archive.open("content.xml")), operator.itemgetter(0)):
+            check_extent(sheet, (cell for _, cell in cells))
+
+
+def _filled(data: IO[bytes]) -> Iterator[tuple[str, tuple[int, int]]]:
+    """Yield each filled cell with its sheet. Of a repeated cell, only the first and the last are yielded."""
+    sheet, rows, column = "", range(0), 0
+    for tag, rest in tags(data, _TAG):
+        repeated = _REPEATED.search(rest)
+        count = int(repeated[1]) if repeated else 1
+        if tag == b"table":
+            named = _NAME.search(rest)
+            sheet, rows = html.unescape(named[1].decode(errors="replace")) if named else "", range(0)
+        elif tag == b"table-row":
+            rows, column = range(rows.stop, rows.stop + count), 0
+        else:
+            if b"value-type=" in rest:
+                corners = {(rows.start, column), (rows.stop - 1, column + count - 1)}
+                yield from ((sheet, corner) for corner in corners)
+            column += count
 
 
 def _of_sheet(data: IO[bytes], sheet: str) -> Found:

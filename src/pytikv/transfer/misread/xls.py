@@ -7,12 +7,14 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, BinaryIO, Final
 
 from pytikv.transfer.misread.code_formats import CodeFormat, code_styles
+from pytikv.transfer.misread.extents import check_extent
 from pytikv.transfer.misread.values import ERRORS, Found, error, of_number, rk_number
 
-__all__ = ["find"]
+__all__ = ["check_extents", "find"]
 
 _BOUND_SHEET, _FORMAT, _STYLE, _END = 0x85, 0x41E, 0xE0, 0x0A
 _BOOL_ERR, _FORMULA, _NUMBER, _RK, _MUL_RK = 0x205, 0x06, 0x203, 0x27E, 0xBD
+_LABEL, _SHARED_LABEL = 0x204, 0xFD
 _LAST_SECTOR: Final = 0xFFFFFFFA
 _MINI_SECTOR_BYTES: Final = 64
 
@@ -27,6 +29,23 @@ def find(file: BinaryIO, sheet: Any) -> Found:
     for kind, body in head:
         if kind == _BOUND_SHEET and _text(body[7:]) == sheet.name:
             yield from _of_sheet(stream, int.from_bytes(body[:4], "little"), codes)
+
+
+def check_extents(file: BinaryIO) -> None:
+    """Call `check_extent` for all sheets."""
+    file.seek(0)
+    stream = _workbook_stream(file.read())
+    for kind, body in _records(stream, 0):
+        if kind == _BOUND_SHEET:
+            check_extent(_text(body[7:]), _filled(stream, int.from_bytes(body[:4], "little")))
+
+
+def _filled(stream: bytes, start: int) -> Iterator[tuple[int, int]]:
+    for kind, body in _records(stream, start):
+        count = 1 if kind in (_BOOL_ERR, _LABEL, _SHARED_LABEL) else len(_cell_numbers(kind, body))
+        for at in range(count):
+            row, column = struct.unpack_from("<HH", body)
+            yield row, column + at
 
 
 def _text(data: bytes) -> str:

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import struct
 import zipfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any, BinaryIO, Final
 
 from pytikv.transfer.misread.code_formats import CodeFormat, code_styles
+from pytikv.transfer.misread.extents import check_extent
 from pytikv.transfer.misread.package import Package
 from pytikv.transfer.misread.values import ERRORS, Found, error, of_number, rk_number
 
-__all__ = ["find"]
+__all__ = ["check_extents", "find"]
 
 _ROW, _RK, _ERROR, _REAL, _FORMULA_NUMBER, _FORMULA_ERROR, _RICH_TEXT = 0, 2, 3, 5, 9, 11, 62
+_BLANK: Final = 1
 _FORMAT, _STYLE, _SHEET, _END_OF_CELLS, _CELL_STYLES, _END_OF_CELL_STYLES = 44, 47, 156, 146, 617, 618
 _CELLS: Final = frozenset((*range(1, 12), _RICH_TEXT))
 _SHORT_CELLS: Final = {short: short - 11 for short in range(12, 19)}
@@ -34,6 +36,15 @@ def find(file: BinaryIO, sheet: Any) -> Found:
                 style, number = struct.unpack_from("<Ii" if kind == _RK else "<Id", body)
                 if held := of_number(rk_number(number) if kind == _RK else number, codes.get(style & 0xFFFFFF)):
                     yield row, column, held
+
+
+def check_extents(file: BinaryIO, sheets: Sequence[str]) -> None:
+    """Call `check_extent` for some sheets."""
+    with zipfile.ZipFile(file) as archive:
+        package = Package(archive)
+        for sheet in sheets:
+            cells = _cells(_records(package, _sheet_part(package, sheet)))
+            check_extent(sheet, ((row, column) for row, column, kind, _ in cells if kind != _BLANK))
 
 
 def _cells(records: Iterator[tuple[int, bytes]]) -> Iterator[tuple[int, int, int, bytes]]:

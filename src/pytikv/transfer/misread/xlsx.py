@@ -6,19 +6,21 @@ import datetime
 import functools
 import re
 import zipfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import IO, Any, BinaryIO, Final
 from xml.etree import ElementTree
 
 from pytikv.transfer.misread.code_formats import CodeFormat, code_styles
+from pytikv.transfer.misread.extents import check_extent
 from pytikv.transfer.misread.package import Package
 from pytikv.transfer.misread.values import Found, error, of_number
-from pytikv.transfer.misread.xml_parts import attributes, contains, local_name
+from pytikv.transfer.misread.xml_parts import attributes, contains, local_name, tags
 
-__all__ = ["find"]
+__all__ = ["check_extents", "find"]
 
 _EMPTY: Final = re.compile(rb'<c r="\w+" s="\d+"(?: t="n")? ?/>(?=<c r=|</row>)')
 """A cell with nothing but a format, unless the next cell names no column and so depends on this one."""
+_ROW_OR_CELL: Final = re.compile(rb"""<(?:\w+:)?(row|c)(?=[\s/>])(?:[^>]*?\sr=["']([A-Za-z]*)(\d+))?([^>]*)>""")
 
 
 class _WithoutEmptyCells:
@@ -36,8 +38,7 @@ def find(file: BinaryIO, sheet: Any) -> Found:
     has_times = any(datetime.time in map(type, row) for row in sheet.iter_rows())
     with zipfile.ZipFile(file) as archive:
         package = Package(archive)
-        listed = map(attributes, package.tree(package.main).iterfind("{*}sheets/{*}sheet"))
-        part = package.sheet(next(one["id"] for one in listed if one.get("name") == sheet.name))
+        part = _sheet_part(package, sheet.name)
         codes = _code_styles(package)
         if not contains(package.open(part), _suspect(codes, has_times)):
             return
@@ -48,6 +49,30 @@ def find(file: BinaryIO, sheet: Any) -> Found:
                     row = int(element.get("r", row + 1))
                     yield from ((row - 1, column, held) for column, held in _of_row(element, codes))
                     element.clear()
+
+
+def check_extents(file: BinaryIO, sheets: Sequence[str]) -> None:
+    """Call `check_extent` for some sheets."""
+    with zipfile.ZipFile(file) as archive:
+        package = Package(archive)
+        for sheet in sheets:
+            check_extent(sheet, _filled(package.open(_sheet_part(package, sheet))))
+
+
+def _filled(data: IO[bytes]) -> Iterator[tuple[int, int]]:
+    row = column = 0
+    for tag, letters, digits, rest in tags(data, _ROW_OR_CELL):
+        if tag == b"row":
+            row, column = int(digits or row + 1), 0
+            continue
+        column = _column_of(letters.decode()) if letters else column + 1
+        if not rest.endswith(b"/"):
+            yield int(digits or row) - 1, column - 1
+
+
+def _sheet_part(package: Package, sheet: str) -> str:
+    listed = map(attributes, package.tree(package.main).iterfind("{*}sheets/{*}sheet"))
+    return package.sheet(next(one["id"] for one in listed if one.get("name") == sheet))
 
 
 def _suspect(codes: Mapping[int, CodeFormat], has_times: bool) -> re.Pattern[bytes]:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import re
-from typing import IO, Final
+from collections.abc import Iterator
+from typing import IO, Any, Final
 from xml.etree import ElementTree
 
-__all__ = ["attributes", "contains", "local_name"]
+__all__ = ["attributes", "contains", "local_name", "tags"]
 
 _PIECE_BYTES: Final = 1 << 20
 _LONGEST_MATCH: Final = 512
@@ -24,6 +25,17 @@ def contains(data: IO[bytes], pattern: re.Pattern[bytes]) -> bool:
                 return True
             tail = piece[-_LONGEST_MATCH:]
     return False
+
+
+def tags(data: IO[bytes], pattern: re.Pattern[bytes]) -> Iterator[Any]:
+    """Yield the groups of a pattern that matches within one tag, and close the member. Faster than parsing it."""
+    rest = b""
+    with data:
+        while piece := data.read(_PIECE_BYTES):
+            whole, bracket, cut = (rest + piece).rpartition(b">")
+            yield from pattern.findall(whole + bracket)
+            # A text between tags may be long, and is not needed.
+            rest = cut[cut.rfind(b"<") :][:_PIECE_BYTES]
 
 
 def local_name(name: str) -> str:

@@ -1,0 +1,35 @@
+"""Durations as people write them, and sizes as people read them. Options and commands share these forms."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+__all__ = ["parse_duration", "size_text"]
+
+_UNITS_S: Final = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86_400.0}
+_PART: Final = re.compile(r"([0-9]{1,20}(?:\.[0-9]{1,20})?)\s*(ms|[smhd])")
+
+
+def parse_duration(text: str) -> float | None:
+    """Return the seconds of a duration with units, or None for any other text, also for a bare number.
+
+    >>> parse_duration("1h30m"), parse_duration("250ms"), parse_duration("10")
+    (5400.0, 0.25, None)
+    """
+    parts = _PART.findall(text)
+    if not parts or _PART.sub("", text).strip():
+        return None
+    return sum(float(number) * _UNITS_S[unit] for number, unit in parts)
+
+
+def size_text(size_bytes: float) -> str:
+    """Format a number of bytes, in powers of 1000.
+
+    >>> size_text(999), size_text(4100)
+    ('999 B', '4.1 kB')
+    """
+    for unit, factor in (("TB", 1e12), ("GB", 1e9), ("MB", 1e6), ("kB", 1e3)):
+        if size_bytes >= factor:
+            return f"{size_bytes / factor:,.1f} {unit}"
+    return f"{size_bytes:.0f} B"

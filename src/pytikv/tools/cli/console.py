@@ -1,0 +1,20 @@
+"""The console of rich that all commands draw on."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from rich.console import Console, ConsoleOptions, RenderableType
+from rich.segment import Segment
+
+from pytikv.transfer.escape import printable
+
+__all__ = ["SafeConsole"]
+
+
+class SafeConsole(Console):
+    """A console on which only rich itself controls the terminal, and no text that it is given."""
+
+    def render(self, renderable: RenderableType, options: ConsoleOptions | None = None) -> Iterable[Segment]:
+        for segment in super().render(renderable, options):
+            yield segment if segment.control else segment._replace(text=printable(segment.text))
