@@ -1,4 +1,5 @@
 """Install what `tests/k8s` needs into `.cache/kube`: a Kubernetes API server, kubectl, and TiDB Operator's CRDs.
+It also downloads the packages of the examples' Dockerfile, so that their test needs no network.
 
 `kube-apiserver`, `etcd` and `kubectl` are installed from conda-forge with `micromamba`, so that their versions match.
 Without micromamba they are taken from PATH. Go is needed for two things: controller-gen generates the CRDs of operator
@@ -11,9 +12,13 @@ operator's own rules. If something cannot be installed, the reason is printed, a
 from __future__ import annotations
 
 import os
+import re
+import shlex
 import shutil
 import subprocess
 import sys
+import tempfile
+import tomllib
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -60,10 +65,27 @@ def make_crds() -> str:
     return ""
 
 
+def download_wheels() -> str:
+    """Return why the packages that the Dockerfile installs are missing, or an empty text."""
+    dockerfile = (ROOT / "docs" / "examples" / "k8s" / "Dockerfile").read_text()
+    installed = re.findall(r"pip install --no-cache-dir (.*?) &&", dockerfile)[0].replace("./build", str(ROOT))
+    builders = tomllib.loads((ROOT / "pyproject.toml").read_text())["build-system"]["requires"]
+    with tempfile.TemporaryDirectory() as folder:
+        # An environment that uv has made has no pip.
+        if subprocess.run([sys.executable, "-m", "venv", f"{folder}/venv"], check=False).returncode:
+            return "this Python cannot make an environment with pip"
+        download = [f"{folder}/venv/bin/pip", "download", "--quiet", "--dest", f"{folder}/wheels"]
+        if subprocess.run([*download, *shlex.split(installed), *builders], check=False).returncode:
+            return "pip could not download the packages of the Dockerfile"
+        shutil.rmtree(HOME / "wheels", ignore_errors=True)
+        shutil.move(f"{folder}/wheels", HOME / "wheels")
+    return ""
+
+
 def main() -> int:
     """Install what is missing. The exit code is 0 even if that is not possible."""
     HOME.mkdir(parents=True, exist_ok=True)
-    for reason in filter(None, (install_programs(), make_crds())):
+    for reason in filter(None, (install_programs(), make_crds(), download_wheels())):
         print(f"tests/k8s will be skipped: {reason}", file=sys.stderr)
     return 0
 

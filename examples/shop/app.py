@@ -46,6 +46,7 @@ def make_app(connect: Callable[[], AbstractAsyncContextManager[AsyncTransactionC
     app.exception_handler(pytikv.TikvError)(web.error_response)
     app.include_router(accounts.router)
     app.include_router(sales.router)
+    app.get("/health", status_code=204)(web.health)
     app.mount("/metrics", pytikv.metrics.asgi_app())
     return app
 

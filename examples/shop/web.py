@@ -27,6 +27,10 @@ async def client_of(request: Request) -> AsyncTransactionClient:
 Db = Annotated[AsyncTransactionClient, Depends(client_of)]
 
 
+async def health() -> None:
+    """Answer the probes of Kubernetes. The store is not asked, because a restart would not repair it."""
+
+
 async def limit_and_trace(request: Request, proceed: Callable[[Request], Awaitable[Response]]) -> Response:
     """Give all calls of a request one deadline, and all its log lines the caller's trace id or a new one."""
     with (

@@ -16,7 +16,7 @@ from typer.testing import CliRunner
 
 import pytikv
 from pytikv.errors import ConfigError, ConnectionFailed
-from pytikv.k8s import Cluster, Forbidden, NotFound, OperatorClient, Secret, TidbCluster
+from pytikv.k8s import ApiError, Cluster, Forbidden, NotFound, OperatorClient, Secret, TidbCluster
 from pytikv.k8s.locate import find_cluster
 from pytikv.testing.server import ServerProcess
 from pytikv.tools.cli.app import app
@@ -24,6 +24,7 @@ from tests.support.forking import forked
 from tests.support.kube.api_server import ApiServer
 from tests.support.kube.certificates import Authority
 from tests.support.kube.fake_kubelet import FakeKubelet, add_pod, add_service
+from tests.support.kube.flaky_front import FlakyFront
 from tests.support.kube.simulated_operator import SimulatedOperator
 from tests.support.ports import free_port
 
@@ -153,6 +154,9 @@ def test_from_outside_through_the_api_server(
         assert asyncio.run(read()) == b"v" * 200_000
         done = CliRunner().invoke(app, ["k8s", "connect", "orders", "--port-forward", "--json"])
         assert json.loads(done.stdout) == {"url": url, "stores": [f"{pods.store}:{pods.ports[20160]}"]}, done.output
+        done = CliRunner().invoke(app, ["doctor", "--url", url, "--json"])
+        checks = {check["check"]: check["severity"] for check in json.loads(done.stdout)["checks"]}
+        assert [checks[name] for name in ("endpoints", "tls", "hotspots")] == ["ok"] * 3, done.output
         with pytest.raises(ConnectionFailed, match=r"add \?port_forward=1 to the URL"):
             pytikv.RawClient.connect(f"k8s://{pods.namespace}/orders?timeout=1")
         api.grant(pods.namespace, "pingcap.com/tidbclusters", "/pods", "/services", "/secrets")
@@ -202,7 +206,7 @@ def test_a_cluster_that_joins_another(
     k8s.create_tikv_cluster("orders", pd=1, tikv=1)
     operator.settle_v1("orders")
     joining = TidbCluster.named("more")
-    joining.spec.version = "v8.5.3"
+    joining.spec.version = "v8.5.7"
     joining.spec.cluster.name = "orders"
     joining.spec.tikv.replicas = 1
     joining.spec.tikv.requests = {"storage": "1Gi"}
@@ -230,6 +234,25 @@ def test_least_rights(
     for look in (lambda: pytikv.RawClient.connect(url), lambda: clerk.cluster("orders")):
         with OperatorClient() as clerk, pytest.raises(Forbidden, match=r'get resource "clusters".* has no cluster'):
             look()
+
+
+@pytest.mark.usefixtures("cluster_dns")
+def test_connect_outlasts_failures_of_the_api(
+    api: ApiServer, k8s: OperatorClient, operator: SimulatedOperator, pods: Pods, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pods.start()
+    k8s.create_tikv_cluster("orders", pd=1, tikv=1)
+    operator.settle_v1("orders")
+    statuses = [500, 503, 429]
+    with FlakyFront(api, lambda request: {"code": statuses.pop()} if statuses else None) as front:
+        monkeypatch.setenv("KUBECONFIG", str(front.kubeconfig(pods.folder, k8s.namespace)))
+        pytikv.RawClient.connect(f"k8s://{k8s.namespace}/orders").close()
+        statuses += [500] * 100
+        with pytest.raises(ConnectionFailed, match="cannot look up cluster 'orders'") as caught:
+            pytikv.RawClient.connect(f"k8s://{k8s.namespace}/orders?timeout=1")
+        with OperatorClient() as client, pytest.raises(ApiError) as read:
+            client.resources(TidbCluster).get("orders")
+    assert caught.value.outcome is read.value.outcome is pytikv.Outcome.NOT_APPLIED
 
 
 def test_a_failed_login_is_not_a_missing_operator(api: ApiServer, namespace: str, kubeconfig: Path) -> None:
@@ -266,7 +289,7 @@ def test_a_cluster_that_joins_a_cluster_in_another_kubernetes(k8s: OperatorClien
     k8s.create_tikv_cluster("orders")
     operator.settle_v1("orders")
     spec = {
-        "version": "v8.5.3",
+        "version": "v8.5.7",
         "acrossK8s": True,
         "clusterDomain": "west.example",
         "cluster": {"name": "orders", "clusterDomain": "east.example"},
@@ -298,6 +321,6 @@ def test_connecting_takes_no_longer_than_allowed(namespace: str, kubeconfig: Pat
         address = f"https://127.0.0.1:{silent.getsockname()[1]}"
         kubeconfig.write_text(kubeconfig.read_text().replace(api.url, address))
         began = time.monotonic()
-        with pytest.raises((ConnectionFailed, pytikv.DeadlineExceeded)):
+        with pytest.raises(ConnectionFailed):
             pytikv.RawClient.connect(f"k8s://{namespace}/orders?timeout=0.3")
         assert time.monotonic() - began < 5

@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import typer.main
 import yaml
 from typer.testing import CliRunner
 
@@ -20,6 +19,7 @@ from pytikv.k8s.locate import reach
 from pytikv.k8s.state import judge_tidb_cluster
 from pytikv.tools.cli.app import app
 from tests.support.kube.api_server import ApiServer
+from tests.support.kube.pods import POD_EXAMPLES, template_of
 from tests.support.kube.simulated_operator import SimulatedOperator
 from tests.support.paths import ROOT
 
@@ -51,7 +51,7 @@ def test_the_api_server_takes_the_examples(k8s: OperatorClient, namespace: str, 
 
 def test_the_page_shows_all_examples() -> None:
     text = "".join(PAGE.with_name(name).read_text() for name in (PAGE.name, "backup.md", "point-in-time.md"))
-    assert {path.name for path in EXAMPLES} == set(re.findall(r"examples/k8s/([\w.]+)", text))
+    assert {path.name for path in EXAMPLES} == set(re.findall(r"examples/k8s/(\w+\.yaml)", text))
 
 
 def test_prometheus_takes_its_configuration(namespace: str, tmp_path: Path) -> None:
@@ -88,12 +88,15 @@ def test_prometheus_scrapes_each_component_with_and_without_tls(component: str) 
     assert address == f"pod-0.orders-{component}-peer.shop:20180"
 
 
-def test_the_collector_has_a_valid_command() -> None:
-    (deployment,) = documents(ROOT / "docs/examples/k8s/gc.yaml", "shop")
-    (container,) = deployment["spec"]["template"]["spec"]["containers"]
-    program, name, *arguments = container["command"]
-    options = typer.main.get_command(app).commands[name].make_context(name, arguments).params
-    assert (program, name, options["every"], options["life_time"]) == ("pytikv", "gc", 300, 600)
+@pytest.mark.parametrize("name", POD_EXAMPLES)
+def test_the_pods_pass_pod_security_restricted(api: ApiServer, k8s: OperatorClient, namespace: str, name: str) -> None:
+    labels = {"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "restricted"}}}
+    api.request("PATCH", f"/api/v1/namespaces/{namespace}", json.dumps(labels).encode(), "application/merge-patch+json")
+    pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": template_of(name)["spec"]}
+    apply(k8s, pod)
+    del pod["spec"]["securityContext"]
+    with pytest.raises(Forbidden, match="violates PodSecurity"):
+        apply(k8s, pod | {"metadata": {"name": "unsafe"}})
 
 
 def test_the_role_has_the_least_rights(
@@ -149,7 +152,7 @@ def test_the_code_runs(k8s: OperatorClient, namespace: str, kubeconfig: Path, mo
         if "connect(" not in block:
             exec(compile(block, PAGE, "exec"), names)
     state = k8s.cluster("orders")
-    assert (state.version, str(state.tikv)) == ("v8.5.4", "5/5")
+    assert (state.version, str(state.tikv)) == ("v8.5.7", "5/5")
     commands = [line for block in blocks("bash", namespace) for line in block.splitlines() if "pytikv k8s" in line]
     for command in commands:
         if " connect " not in command:

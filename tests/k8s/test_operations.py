@@ -54,8 +54,8 @@ def test_a_cluster_of_operator_v1(k8s: OperatorClient, operator: SimulatedOperat
     operator.settle_v1("orders")
     assert str(k8s.wait_ready("orders", 30).tikv) == "5/5"
     assert k8s.scale("orders", tikv=4).waits_for == ("there are 5 TiKV stores instead of 4",)
-    changed = k8s.upgrade("orders", "v8.5.4")
-    assert changed.waits_for[0] == "PD runs pingcap/pd:v8.5.3, not pingcap/pd:v8.5.4"
+    changed = k8s.upgrade("orders", "v8.5.8")
+    assert changed.waits_for[0] == "PD runs pingcap/pd:v8.5.7, not pingcap/pd:v8.5.8"
     assert k8s.pause("orders").waits_for[-1] == "the cluster is paused"
     assert not k8s.resume("orders").is_paused
     with pytest.raises(DeadlineExceeded, match=r"not pingcap/pd:v8\.5\.4"):
@@ -68,7 +68,7 @@ def test_a_cluster_of_operator_v1(k8s: OperatorClient, operator: SimulatedOperat
 
 def test_a_cluster_of_operator_v2(k8s: OperatorClient, operator: SimulatedOperator) -> None:
     made = k8s.create_tikv_cluster("orders", tikv=4, storage_class="fast", operator="v2")
-    assert (made.operator, str(made.pd), str(made.tikv), made.version) == ("v2", "0/3", "0/4", "v8.5.3")
+    assert (made.operator, str(made.pd), str(made.tikv), made.version) == ("v2", "0/3", "0/4", "v8.5.7")
     assert "the operator has not processed the last change of PDGroup orders" in made.waits_for
     assert k8s.resources(TiKVGroup).get("orders").spec.template.spec.volumes == [
         {"name": "data", "storage": "100Gi", "mounts": [{"type": "data"}], "storageClassName": "fast"}
@@ -84,7 +84,7 @@ def test_a_cluster_of_operator_v2(k8s: OperatorClient, operator: SimulatedOperat
 
     assert k8s.wait_ready("orders", 30, on_change=go_on).is_ready
     assert not k8s.scale("orders", tikv=3).is_ready
-    assert k8s.upgrade("orders", "v8.5.4").version == "v8.5.4"
+    assert k8s.upgrade("orders", "v8.5.8").version == "v8.5.8"
     operator.settle_v2("orders")
     assert str(k8s.wait_ready("orders", 30).tikv) == "3/3"
     assert k8s.pause("orders").is_paused
@@ -150,7 +150,7 @@ def test_asyncio(kubeconfig: Path, operator: SimulatedOperator) -> None:
         ({"storage": "0"}, "storage '0' is too small"),
         ({"storage": "500m"}, "'m' means thousandths of a byte"),
         ({"pd_storage": "500m"}, "pd_storage '500m' is too small"),
-        ({"version": "v8.5.3+build"}, "can be an image tag"),
+        ({"version": "v8.5.7+build"}, "can be an image tag"),
         ({"api_version": 3}, "api_version must be 1 or 2"),
         ({"api_version": 1, "tikv_config": "storage.api-version = 2"}, "api_version is 1, but tikv_config"),
         ({"api_version": 2, "tikv_config": "storage.enable-ttl = false"}, "enable-ttl = false"),

@@ -29,7 +29,7 @@ class ConfigMap(Resource, api_version="v1"):
 
 def cluster(name: str = "basic", **tikv: object) -> TidbCluster:
     spec = {
-        "version": "v8.5.3",
+        "version": "v8.5.7",
         "timezone": "UTC",
         "pd": {"replicas": 1, "requests": {"storage": "1Gi"}},
         "tikv": {"replicas": 1, "requests": {"storage": "1Gi"}, **tikv},

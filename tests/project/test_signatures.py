@@ -1,6 +1,7 @@
-"""Every call that a released version accepted is still accepted, with the same defaults.
+"""Every public name stays, and every call that a released version accepted is still accepted, with the same defaults.
 
-`python -m tests.project.test_signatures` printed `released_signatures.json`, with the source of commit 447a041.
+`released_signatures.json` has the parameters of each function, method and class, the options of each command, and null
+for other names. `python -m tests.project.test_signatures` adds what is new. It never removes or changes a promise.
 """
 
 import dataclasses
@@ -9,14 +10,20 @@ import importlib
 import inspect
 import json
 import pkgutil
+import re
+import sys
 from pathlib import Path
 
 import pytest
 
+from tests.support.paths import ROOT
+from tests.tools.cli.test_cli_help import COMMANDS
+
 RELEASED = Path(__file__).with_name("released_signatures.json")
-MODULES = """pytikv pytikv.cluster pytikv.k8s pytikv.logging pytikv.metrics pytikv.model pytikv.model.bulk
-    pytikv.model.export pytikv.model.patterns pytikv.testing pytikv.tracing"""
-RETURNED = "pytikv.client.batch_result:BatchResult pytikv.client.raw.batch_writer:RawBatchWriter"
+MODULES = """pytikv pytikv.backup pytikv.backup.errors pytikv.cluster pytikv.errors pytikv.k8s pytikv.logging
+    pytikv.metrics pytikv.model pytikv.model.bulk pytikv.model.export pytikv.model.patterns pytikv.model.regions
+    pytikv.testing pytikv.tracing pytikv.types"""
+COMMAND = "$ pytikv"
 
 
 def parameters(function):
@@ -44,29 +51,84 @@ def breaks(released, today):
     return moved + changed + required
 
 
-def public_callables():
-    """Yield the names of the public functions, classes and methods, as `pkgutil.resolve_name` takes them."""
-    names = [f"{module}:{name}" for module in MODULES.split() for name in importlib.import_module(module).__all__]
-    for name in [*names, *RETURNED.split()]:
+def names_in(module):
+    """Return the public names of a module."""
+    module = importlib.import_module(module)
+    own = [name for name, value in vars(module).items() if getattr(value, "__module__", None) == module.__name__]
+    return [f"{module.__name__}:{name}" for name in getattr(module, "__all__", own) if name[0] != "_"]
+
+
+def documented_names():
+    """Yield the names that the docs describe or import."""
+    for page in [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]:
+        text = page.read_text()
+        for module, name in re.findall(r"^::: (pytikv[\w.]*)\.(\w+)$", text, re.MULTILINE):
+            if f"{module}.{name}" not in MODULES.split():
+                yield f"{module}:{name}"
+        for module, names in re.findall(r"^ *from (pytikv[\w.]*) import ([\w, ]+)$", text, re.MULTILINE):
+            yield from (f"{module}:{name.split()[0]}" for name in names.split(","))
+
+
+def public_names():
+    """Yield the public names and the members of public classes, as `pkgutil.resolve_name` takes them."""
+    for name in {*(name for module in MODULES.split() for name in names_in(module)), *documented_names()}:
+        yield name
         value = pkgutil.resolve_name(name)
-        if inspect.isfunction(value):
-            yield name
-        elif inspect.isclass(value):
-            # Users do not construct clients and what clients return.
-            is_constructed = is_ours(value.__init__) and not value.__module__.startswith("pytikv.client")
-            if is_constructed or dataclasses.is_dataclass(value) or issubclass(value, tuple):
-                yield name
-            yield from (f"{name}.{each}" for each in dir(value) if each[0] != "_" and is_ours(getattr(value, each, 0)))
+        ours = [base for base in getattr(value, "__mro__", ()) if base.__module__.startswith("pytikv")]
+        yield from {f"{name}.{member}" for base in ours for member in vars(base) if member[0] != "_"}
+    yield from (f"{COMMAND} {name}".strip() for name in COMMANDS)
+
+
+def signature_of(name):
+    """Return the parameters of a name, or None if users do not call it. Raises if the name does not exist."""
+    if name.startswith(COMMAND):
+        options = [one for one in COMMANDS[name.removeprefix(COMMAND).strip()].params if one.opts[0][0] == "-"]
+        return ["*", *(word + ("" if one.required else "=...") for one in options for word in one.opts)]
+    value = pkgutil.resolve_name(name)
+    if not inspect.isclass(value):
+        return parameters(value) if is_ours(value) else None
+    # Users do not construct clients and what clients return.
+    is_constructed = is_ours(value.__init__) and not value.__module__.startswith("pytikv.client")
+    return parameters(value) if is_constructed or dataclasses.is_dataclass(value) or issubclass(value, tuple) else None
 
 
 def is_ours(value):
     return (inspect.isfunction(value) or inspect.ismethod(value)) and value.__module__.startswith("pytikv")
 
 
+def broken_promises(released):
+    found = {}
+    for name, old in released.items():
+        try:
+            today = signature_of(name)
+        except (ImportError, AttributeError, KeyError):
+            found[name] = ["it no longer exists"]
+            continue
+        if old is not None and (broken := ["it is no longer called"] if today is None else breaks(old, today)):
+            found[name] = broken
+    return found
+
+
+def additions(released):
+    today = {name: signature_of(name) for name in public_names()}
+    return {name: signature for name, signature in today.items() if released.get(name, ...) != signature}
+
+
 def test_released_calls_keep_their_parameters_and_defaults():
-    released = json.loads(RELEASED.read_text())
-    found = {name: breaks(old, parameters(pkgutil.resolve_name(name))) for name, old in released.items()}
-    assert {name: broken for name, broken in found.items() if broken} == {}
+    assert broken_promises(json.loads(RELEASED.read_text())) == {}
+
+
+def test_every_public_name_is_recorded():
+    assert additions(json.loads(RELEASED.read_text())) == {}, "run `python -m tests.project.test_signatures`"
+
+
+def test_missing_and_new_names_are_noticed():
+    gone = ["pytikv:Gone", "pytikv:RawClient.gone", f"{COMMAND} gone"]
+    assert list(broken_promises(dict.fromkeys(gone))) == gone
+    assert broken_promises({f"{COMMAND} get": ["*", "--gone=..."]}) == {f"{COMMAND} get": ["--gone=..."]}
+    assert {"pytikv.backup:restore", "pytikv:KEEP", "pytikv:RawClient.config", f"{COMMAND} table ls"} <= set(
+        additions({})
+    )
 
 
 @pytest.mark.parametrize(
@@ -84,6 +146,15 @@ def test_what_counts_as_a_break(today, broken):
     assert breaks(["key", "ttl=0", "*", "size=256"], parameters(today)) == broken
 
 
+def record_additions():
+    released = json.loads(RELEASED.read_text())
+    if broken := broken_promises(released):
+        sys.exit(f"nothing was recorded, because these calls would break: {broken}")
+    added = additions(released)
+    lines = (f'"{name}": {json.dumps(signature)}' for name, signature in sorted((released | added).items()))
+    RELEASED.write_text("{\n" + ",\n".join(lines) + "\n}\n")
+    print(f"recorded {len(added)} new or extended names")
+
+
 if __name__ == "__main__":
-    lines = (f'"{name}": {json.dumps(parameters(pkgutil.resolve_name(name)))}' for name in public_callables())
-    print("{\n" + ",\n".join(lines) + "\n}")
+    record_additions()

@@ -1,4 +1,4 @@
-# Saves k8s://shop/orders every night, checks the backup, and keeps the newest 14.
+# Saves the cluster every night, checks the backup, and keeps the newest 14.
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -13,14 +13,16 @@ spec:
       activeDeadlineSeconds: 72000      # a Job that hangs would block the following nights
       template:
         spec:
-          serviceAccountName: orders-app    # rbac.yaml
+          automountServiceAccountToken: false
+          securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
           restartPolicy: Never          # each attempt gets a new pod, and so a new folder
           initContainers:
             - name: backup
               image: registry.example.com/orders-app:1
+              securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
               command: [pytikv, backup, "s3://backups/shop/nightly/$(POD)", --kind, auto, --rate, 20MB]
               env: &env
-                - {name: PYTIKV_URL, value: "k8s://shop/orders"}
+                - {name: PYTIKV_URL, value: "tikv://orders-pd.shop:2379"}
                 - name: POD
                   valueFrom:
                     fieldRef: {fieldPath: metadata.name}
@@ -28,11 +30,13 @@ spec:
                 - secretRef: {name: backup-s3}
             - name: verify
               image: registry.example.com/orders-app:1
+              securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
               command: [pytikv, verify, "s3://backups/shop/nightly/$(POD)"]
               env: *env
               envFrom: *credentials
           containers:
             - name: prune
               image: registry.example.com/orders-app:1
+              securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
               command: [pytikv, backups, "s3://backups/shop/nightly", --max-age, 20h, --prune, --keep, "14", --yes]
               envFrom: *credentials

@@ -1,3 +1,4 @@
+# The shop, which also serves its metrics.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -13,26 +14,28 @@ spec:
       labels: {app: orders-app}
       annotations:                      # for the Prometheus of monitor.yaml
         prometheus.io/scrape: "true"
-        prometheus.io/port: "9464"
+        prometheus.io/port: "8000"
+        prometheus.io/path: /metrics/
     spec:
-      serviceAccountName: orders-app    # rbac.yaml
+      automountServiceAccountToken: false
+      securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
       containers:
         - name: app
           image: registry.example.com/orders-app:1
+          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
           env:
-            - {name: PYTIKV_URL, value: "k8s://shop/orders"}
+            - {name: PYTIKV_URL, value: "tikv://orders-pd.shop:2379"}
           ports:
-            - {name: metrics, containerPort: 9464}
+            - {name: http, containerPort: 8000}
+          startupProbe:                 # the shop listens once it has connected
+            httpGet: {path: /health, port: http}
+            periodSeconds: 2
+            failureThreshold: 60
+          readinessProbe:
+            httpGet: {path: /health, port: http}
+          livenessProbe:
+            httpGet: {path: /health, port: http}
+            timeoutSeconds: 5
           resources:
             requests: {cpu: 100m, memory: 128Mi}
             limits: {memory: 512Mi}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            runAsNonRoot: true
-            runAsUser: 1000
-          volumeMounts:
-            - {name: tmp, mountPath: /tmp}
-      volumes:
-        - name: tmp                     # for certificates, which are written to temporary files
-          emptyDir: {medium: Memory}

@@ -1,4 +1,4 @@
-# Saves k8s://shop/orders and then all its commits. A new FOLDER begins a new full backup without a gap.
+# Saves the cluster and then all its commits. Each pod has its own folder, so none takes another's log.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -18,15 +18,20 @@ spec:
         prometheus.io/scrape: "true"
         prometheus.io/port: "9464"
     spec:
-      serviceAccountName: orders-app    # rbac.yaml
+      automountServiceAccountToken: false
+      securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
       terminationGracePeriodSeconds: 120
       containers:
         - name: follow
-          image: registry.example.com/orders-app:1    # with pytikv[cli,k8s,s3,metrics]
+          image: registry.example.com/orders-app:1
+          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
           command: [pytikv, backup, "$(FOLDER)", --follow, --hand-over, --kind, txn, --rate, 20MB, --metrics, "0.0.0.0:9464"]
           env:
-            - {name: PYTIKV_URL, value: "k8s://shop/orders"}
-            - {name: FOLDER, value: "s3://backups/shop/logs/2026-W52"}
+            - {name: PYTIKV_URL, value: "tikv://orders-pd.shop:2379"}
+            - name: POD
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            - {name: FOLDER, value: "s3://backups/shop/logs/$(POD)"}
           envFrom:
             - secretRef: {name: backup-s3}
           startupProbe:                 # succeeds when the full backup is complete and the log has caught up

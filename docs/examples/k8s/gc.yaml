@@ -1,4 +1,4 @@
-# Removes old versions from k8s://shop/orders every five minutes. One instance serves all keyspaces.
+# Removes old versions from the cluster every five minutes. One instance serves all keyspaces.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -13,13 +13,15 @@ spec:
     metadata:
       labels: {app: orders-gc}
     spec:
-      serviceAccountName: orders-app    # rbac.yaml
+      automountServiceAccountToken: false
+      securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
       containers:
         - name: gc
           image: registry.example.com/orders-app:1
-          command: [pytikv, gc, --life-time, "600", --every, "300"]
+          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+          command: [pytikv, gc, --life-time, 10m, --every, 5m]
           env:
-            - {name: PYTIKV_URL, value: "k8s://shop/orders"}
+            - {name: PYTIKV_URL, value: "tikv://orders-pd.shop:2379"}
           resources:
             requests: {cpu: 50m, memory: 128Mi}
             limits: {memory: 512Mi}

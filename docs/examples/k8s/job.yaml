@@ -1,3 +1,4 @@
+# Writes the table of orders into a file. Fails if the cluster has no such table.
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -8,14 +9,16 @@ spec:
   activeDeadlineSeconds: 3600
   template:
     spec:
-      serviceAccountName: orders-app    # rbac.yaml
+      automountServiceAccountToken: false
+      securityContext: {runAsNonRoot: true, fsGroup: 10001, seccompProfile: {type: RuntimeDefault}}
       restartPolicy: OnFailure
       containers:
         - name: export
           image: registry.example.com/orders-app:1
-          command: [pytikv, export, /export/orders.jsonl.gz, --prefix, order_]
+          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+          command: [pytikv, table, export, order, /export/orders.jsonl.gz]
           env:
-            - {name: PYTIKV_URL, value: "k8s://shop/orders"}
+            - {name: PYTIKV_URL, value: "tikv://orders-pd.shop:2379"}
           volumeMounts:
             - {name: export, mountPath: /export}
       volumes:

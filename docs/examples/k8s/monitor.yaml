@@ -10,7 +10,7 @@ spec:
     - {name: orders}
   persistent: true
   storage: 20Gi
-  initializer: {baseImage: pingcap/tidb-monitor-initializer, version: v8.5.3}
+  initializer: {baseImage: pingcap/tidb-monitor-initializer, version: v8.5.7}
   reloader: {baseImage: pingcap/tidb-monitor-reloader, version: v1.0.1}
   prometheusReloader: {baseImage: quay.io/prometheus-operator/prometheus-config-reloader, version: v0.49.0}
   prometheus:
@@ -48,6 +48,7 @@ data:
         relabel_configs:
           - {source_labels: [__meta_kubernetes_pod_label_app_kubernetes_io_managed_by], regex: tidb-operator, action: drop}
           - {source_labels: [__meta_kubernetes_pod_annotation_prometheus_io_scrape], regex: "true", action: keep}
+          - {source_labels: [__meta_kubernetes_pod_annotation_prometheus_io_path], regex: (.+), target_label: __metrics_path__}
           - source_labels: [__meta_kubernetes_pod_ip, __meta_kubernetes_pod_annotation_prometheus_io_port]
             regex: (.+);(\d+)
             replacement: $1:$2

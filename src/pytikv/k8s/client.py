@@ -11,16 +11,16 @@ from typing import Any, Final, Literal, Self, TypeVar
 
 import msgspec
 
-from pytikv.errors import ConfigError, ConnectionFailed, DeadlineExceeded, InvalidArgument, TikvError
+from pytikv.errors import ConfigError, DeadlineExceeded, InvalidArgument, TikvError
 from pytikv.k8s.cache import Index
 from pytikv.k8s.checks import check_name
 from pytikv.k8s.errors import (
     AlreadyExists,
-    ApiError,
     Expired,
     Forbidden,
     NotFound,
     NotInstalled,
+    is_temporary,
     no_cluster,
     not_installed,
 )
@@ -315,7 +315,7 @@ class AsyncOperatorClient:
                     await self._next_change(behind, until)
                 state = await self.cluster(name)
             except TikvError as error:
-                if not _is_temporary(error):
+                if not is_temporary(error):
                     raise
                 if time.monotonic() + _RETRY_S >= until:
                     raise _late(name, timeout, str(error)) from error
@@ -380,8 +380,3 @@ class AsyncOperatorClient:
 
 def _late(name: str, timeout: float, reason: str) -> DeadlineExceeded:
     return DeadlineExceeded(f"cluster {name!r} was not ready within {timeout:g} s: {reason}")
-
-
-def _is_temporary(error: TikvError) -> bool:
-    """Return whether the API server may recover, as it does after a restart when Kubernetes is upgraded."""
-    return isinstance(error, ConnectionFailed | DeadlineExceeded) or (isinstance(error, ApiError) and error.retryable)

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from pytikv.errors import ConfigError, InvalidArgument, Outcome, TikvError
+from pytikv.errors import ConfigError, ConnectionFailed, DeadlineExceeded, InvalidArgument, Outcome, TikvError
 
 
 class ApiError(TikvError):
@@ -96,7 +96,7 @@ _BY_STATUS: dict[int, type[ApiError]] = {
 }
 
 
-def api_error(answer: dict[str, Any], status: int, where: str) -> ApiError:
+def api_error(answer: dict[str, Any], status: int, where: str, *, is_write: bool = False) -> ApiError:
     """Return the error for a response of kind Status. `where` names the server and the credentials for status 401."""
     reason = str(answer.get("reason") or "")
     message = str(answer.get("message") or "").strip() or f"the Kubernetes API answered with status {status}"
@@ -107,8 +107,13 @@ def api_error(answer: dict[str, Any], status: int, where: str) -> ApiError:
     if kind is Unauthorized:
         message = f"{where} does not accept the credentials: they are wrong or have expired"
     is_busy = status in (429, 500, 502, 503, 504)
-    outcome = Outcome.UNDETERMINED if status in (500, 502, 504) else None
+    outcome = Outcome.UNDETERMINED if is_write and status in (500, 502, 504) else None
     return kind(message, status=status, reason=reason, outcome=outcome, retryable=True if is_busy else None)
+
+
+def is_temporary(error: TikvError) -> bool:
+    """Return whether the API server may recover, as it does after a restart when Kubernetes is upgraded."""
+    return isinstance(error, ConnectionFailed | DeadlineExceeded) or (isinstance(error, ApiError) and error.retryable)
 
 
 def no_cluster(name: str, namespace: str, refusals: Sequence[TikvError]) -> TikvError:

@@ -8,13 +8,14 @@ which may be in another Kubernetes cluster. With `port_forward` all connections 
 from __future__ import annotations
 
 import dataclasses
+import time
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, cast
 
 from pytikv.errors import ConfigError, ConnectionFailed, TikvError
 from pytikv.k8s.blocking import OperatorClient
-from pytikv.k8s.errors import Forbidden, NotFound, NotInstalled, no_cluster
-from pytikv.k8s.kubeconfig import find_access
+from pytikv.k8s.errors import Forbidden, NotFound, NotInstalled, is_temporary, no_cluster
+from pytikv.k8s.kubeconfig import Access, find_access
 from pytikv.k8s.port_forward import PortForwarder
 from pytikv.k8s.routed import Routed
 from pytikv.k8s.secret_tls import SecretNames, SecretTls
@@ -25,6 +26,8 @@ from pytikv.rt.tls import TLS
 from pytikv.settings.url import DEFAULT_PD_PORT, full_endpoint
 
 _MAX_JOINS: Final = 8
+_FIRST_PAUSE_S: Final = 0.1
+_LONGEST_PAUSE_S: Final = 2.0
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -74,22 +77,46 @@ def reach(
     server_name: str | None = None,
     timeout: float = 10.0,
 ) -> KubernetesRoute:
-    """Find a cluster. Blocks.
+    """Find a cluster. Blocks, and outlasts failures of the API for `timeout` seconds.
 
     `wants_tls`: read the secret if the cluster uses TLS. False: the caller has certificates. Raises ConfigError, the
-    errors of the API, and ConnectionFailed if the cluster has no PD yet.
+    refusals of the API, and ConnectionFailed if the API keeps failing or the cluster has no PD yet.
     """
     access = find_access(context)
-    client = OperatorClient(context, namespace, timeout=timeout)
+    until, pause_s = time.monotonic() + timeout, _FIRST_PAUSE_S
+    while True:
+        client = OperatorClient(context, namespace, timeout=max(_FIRST_PAUSE_S, until - time.monotonic()))
+        try:
+            route = _route(client, access, name, port_forward, wants_tls, server_name)
+            break
+        except TikvError as error:
+            if not is_temporary(error):
+                raise
+            if time.monotonic() + pause_s >= until:
+                raise ConnectionFailed(f"cannot look up cluster {name!r} in Kubernetes: {error}") from error
+        time.sleep(pause_s)
+        pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)
+    if not route.endpoints:
+        route.close()
+        raise ConnectionFailed(f"cluster {name!r} in namespace {namespace!r} is not ready: no PD serves yet")
+    return route
+
+
+def _route(
+    client: OperatorClient, access: Access, name: str, port_forward: bool, wants_tls: bool, server_name: str | None
+) -> KubernetesRoute:
+    """Make one attempt. The route owns the client; after a failure it is closed."""
     try:
         found = find_cluster(client, name)
         if port_forward and found.is_remote:
             raise ConfigError(f"cluster {name!r} uses PD in another Kubernetes cluster, which no port-forward reaches")
-        tls = SecretTls(client, found.secrets, server_name) if wants_tls and found.secrets is not None else None
+        tls = None
+        if wants_tls and found.secrets is not None and found.endpoints:
+            tls = SecretTls(client, found.secrets, server_name)
         if tls is None:
             # The client is only needed to read renewed certificates.
             client.close()
-        forwarder = PortForwarder(access, namespace) if port_forward else None
+        forwarder = PortForwarder(access, client.namespace) if port_forward else None
         return KubernetesRoute(client, found.endpoints, tls, forwarder, access.is_in_pod)
     except BaseException:
         client.close()
@@ -97,7 +124,7 @@ def reach(
 
 
 def find_cluster(client: OperatorClient, name: str) -> Found:
-    """Return the addresses of a cluster of either operator. This needs only the permission to read its object."""
+    """Return the addresses of a cluster of either operator, or none yet. Needs only the right to read it."""
     refusals: list[TikvError] = []
     kinds: tuple[type[TidbCluster | Cluster], ...] = (TidbCluster, Cluster)
     for kind in kinds:
@@ -107,10 +134,7 @@ def find_cluster(client: OperatorClient, name: str) -> Found:
             # The other operator may run the cluster.
             refusals.append(error)
             continue
-        found = _of_v1(client, cluster) if isinstance(cluster, TidbCluster) else _of_v2(cluster)
-        if not found.endpoints:
-            raise ConnectionFailed(f"cluster {name!r} in namespace {client.namespace!r} is not ready: no PD serves yet")
-        return found
+        return _of_v1(client, cluster) if isinstance(cluster, TidbCluster) else _of_v2(cluster)
     raise no_cluster(name, client.namespace, refusals)
 
 

@@ -11,7 +11,7 @@ from pytikv.errors import InvalidArgument
 from pytikv.k8s.checks import check_quantity
 from pytikv.k8s.configs import read_config, setting
 
-DEFAULT_VERSION: Final = "v8.5.3"
+DEFAULT_VERSION: Final = "v8.5.7"
 _VERSION: Final = re.compile(r"v?(\d+\.\d+\.\d+(-[0-9A-Za-z.-]+)?)\Z", re.ASCII)
 _MIN_VOLUME_BYTES: Final = 100 * 10**6
 _DEFAULT_RESERVE_BYTES: Final = 5 << 30  # TiKV's storage.reserve-space

@@ -154,7 +154,8 @@ def refusal(access: Access, response: httpx2.Response, body: bytes) -> TikvError
         status = msgspec.json.decode(body, type=dict[str, Any])
     except msgspec.DecodeError:
         status = {"message": body.decode(errors="replace")[:200]}
-    return api_error(status, response.status_code, f"{access.server} ({access.source})")
+    is_write = response.request.method != "GET"
+    return api_error(status, response.status_code, f"{access.server} ({access.source})", is_write=is_write)
 
 
 def read(access: Access, decode: Callable[[bytes | msgspec.Raw], T], data: bytes | msgspec.Raw) -> T:

@@ -183,7 +183,7 @@ def scale(
 
 def upgrade(
     name: Name,
-    version: Annotated[str, typer.Argument(help="The new version, such as v8.5.3.")],
+    version: Annotated[str, typer.Argument(help="The new version, such as v8.5.7.")],
     wait: WaitOption = False,
     timeout: TimeoutOption = 3600.0,
     namespace: NamespaceOption = None,
@@ -340,7 +340,7 @@ def register(app: typer.Typer) -> None:
     add_command(group, create, *create_examples, panel=panel)
     add_command(group, status, "pytikv k8s status orders -n shop --json", panel=panel)
     add_command(group, scale, "pytikv k8s scale orders --tikv 5 --wait", panel=panel)
-    add_command(group, upgrade, "pytikv k8s upgrade orders v8.5.3 --wait", panel=panel)
+    add_command(group, upgrade, "pytikv k8s upgrade orders v8.5.7 --wait", panel=panel)
     add_command(group, wait, "pytikv k8s wait orders --timeout 1200", panel=panel)
     add_command(group, connect, "pytikv k8s connect orders -n shop --port-forward", panel=panel)
     add_command(group, delete, "pytikv k8s delete orders --yes", panel=panel)

@@ -1,0 +1,21 @@
+# Builds the indexes and migrates the rows that a release needs. Run it once all pods have that release.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: orders-apply-1
+  namespace: shop
+spec:
+  backoffLimit: 3                       # a new attempt continues the work
+  ttlSecondsAfterFinished: 86400
+  template:
+    spec:
+      automountServiceAccountToken: false
+      securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
+      restartPolicy: Never
+      containers:
+        - name: apply
+          image: registry.example.com/orders-app:1
+          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+          command: [pytikv, table, apply, --tables, shop.tables]
+          env:
+            - {name: PYTIKV_URL, value: "tikv://orders-pd.shop:2379"}
