@@ -100,6 +100,8 @@ nav:
       - Local cluster: reference/cluster.md
       - Features: completeness.md
       - Supported versions: reference/versions.md
+      - Compatibility and releases: reference/compatibility.md
+      - Glossary: reference/glossary.md
       - Performance: reference/performance.md
       - Table format: reference/table-format.md
   - Design:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Literal, get_args, get_origin, get_type_hints
@@ -53,9 +54,15 @@ def row(option: dataclasses.Field[Any], meaning: str, hint: Any) -> str:
     default = option.default_factory() if callable(option.default_factory) else option.default
     allowed = getattr(option.metadata["check"], "allowed", "") or choices(hint)
     if allowed not in OBVIOUS:
-        meaning += f" Allowed: {allowed}."
+        meaning += f" {shortened(allowed)}"
     cells = [f"`{option.name}`", f"`{default!r}`", meaning.replace("``", "`")]
     return "| " + " | ".join(cell.replace("|", r"\|") for cell in cells) + " |"
+
+
+def shortened(allowed: str) -> str:
+    """Return the allowed values as a sentence. Of a number, the meaning and the default already tell the kind."""
+    ranged = re.fullmatch(r"(?:a number|a number of seconds|an integer) between (\S+) and (\S+)", allowed)
+    return f"Range: {ranged[1]}–{ranged[2]}." if ranged else f"Allowed: {allowed}."
 
 
 def choices(hint: Any) -> str:

@@ -1,4 +1,4 @@
-"""Every feature that the docs list as present has tests. `features.toml` names them, and they exist."""
+"""Every feature has tests, also those that the docs list with a limit. `features.toml` names them, and they exist."""
 
 from __future__ import annotations
 
@@ -48,9 +48,8 @@ def test_every_feature_has_tests() -> None:
         for section, names in tomllib.loads(TESTS.read_text()).items()
         for name, found in names.items()
     }
-    listed = features()
-    assert len(listed) >= 130
-    assert set(tests) == {row for row, status in listed.items() if status != "no"}
+    assert len(tests) >= 130
+    assert {row for row, status in features().items() if (status == "no") == (row in tests)} == set()
     for row, names in tests.items():
         assert names, row
         for test in names:
@@ -58,3 +57,7 @@ def test_every_feature_has_tests() -> None:
             assert (ROOT / file).exists(), f"{row}: {file} does not exist"
             assert f"def {function}" in (ROOT / file).read_text(), f"{row}: there is no {test}"
         assert any(map(is_quick, names)), f"{row}: all its tests are marked long"
+
+
+def test_no_row_only_says_yes() -> None:
+    assert re.findall(r"^.*\| yes \| *\|$", PAGE.read_text(), re.MULTILINE) == []

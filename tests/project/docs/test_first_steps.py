@@ -49,23 +49,28 @@ def imports(source):
             yield node.module.partition(".")[0]
 
 
-def test_the_install_command_of_the_readme_brings_all_that_its_examples_and_guides_need():
-    (extras,) = set(EXTRAS.findall("\n".join(line for line in README.splitlines() if "pip install" in line)))
-    installed = installed_by(extras)
-    source = "\n".join(path.read_text() for path in (ROOT / "src").rglob("*.py") if "_pb2" not in path.name)
+def missing_from(extras, modules):
+    """Return the modules that `pip install pytikv[extras]` does not bring."""
+    homes, names = metadata.packages_distributions(), {name for name, _ in installed_by(extras)}
+    others = modules - sys.stdlib_module_names - {"pytikv"}
+    return {module for module in others if names.isdisjoint(map(canonicalize_name, homes[module]))}
 
-    # The README leads to every command and guide, so no error may ask for another extra.
-    asked_for = {extra for names in EXTRAS.findall(source) for extra in names.split(",")}
-    assert {"demo", "backup", "arrow"} <= asked_for
-    assert asked_for - {extra for name, extra in installed if name == "pytikv"} == set()
 
+def test_the_readme_first_installs_what_a_service_and_its_examples_need():
+    first = EXTRAS.search(README)[1]
     examples = re.findall(r"^```python\b.*?\n(.*?)^```", README, re.MULTILINE | re.DOTALL)
     modules = {module for example in examples for module in imports(example)}
+    assert missing_from(first, modules | {"msgspec", "typer"}) == set()
+    assert len({name for name, _ in installed_by(first)}) <= 15
+
+
+def test_the_extra_all_brings_what_any_part_needs():
+    source = "\n".join(path.read_text() for path in (ROOT / "src").rglob("*.py") if "_pb2" not in path.name)
+    asked_for = {extra for names in EXTRAS.findall(source) for extra in names.split(",")}
+    assert {"demo", "backup", "arrow"} <= asked_for
+    assert asked_for - {extra for name, extra in installed_by("all") if name == "pytikv"} == set()
     statements = re.findall(r"^ *(?:import (\w+)[\w.]*(?: as \w+)?(?:$|  #)|from (\w+)[\w.]* import )", source, re.M)
-    modules |= {plain or partial for plain, partial in statements} - OF_THE_USER
-    homes, names = metadata.packages_distributions(), {name for name, _ in installed}
-    others = modules - sys.stdlib_module_names - {"pytikv"}
-    assert {module for module in others if names.isdisjoint(map(canonicalize_name, homes[module]))} == set()
+    assert missing_from("all", {plain or partial for plain, partial in statements} - OF_THE_USER) == set()
 
 
 def test_examples_start_servers_with_api_v2():

@@ -361,7 +361,7 @@ def test_newer_format_is_an_error() -> None:
     engine = MemoryEngine()
     check_format(engine, "1")
     EngineMeta(engine).write({b"store/format_version": b"7"}, sync=True)
-    with pytest.raises(StorageError, match="format version 7, but this pytikv only reads version 1"):
+    with pytest.raises(StorageError, match=r"format version 7, but pytikv \d\S+ only reads version 1"):
         check_format(engine, "1")
 
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from pytikv._version import __version__
 from pytikv.errors import ConfigError, StorageError
 from pytikv.server.engine.interface import CF_META, Engine, WriteBatch
 
@@ -79,8 +80,8 @@ def check_format(engine: Engine, api_version: str) -> None:
     found = engine.get(CF_META, _FORMAT_KEY)
     if found is not None and found.decode() != str(FORMAT_VERSION):
         raise StorageError(
-            f"{where} has format version {found.decode()}, but this pytikv only reads version {FORMAT_VERSION}: "
-            "use a newer pytikv"
+            f"{where} has format version {found.decode()}, but pytikv {__version__} only reads version "
+            f"{FORMAT_VERSION}: use a newer pytikv"
         )
     stored = stored_api_version(engine)
     if stored is None:

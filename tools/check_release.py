@@ -1,0 +1,55 @@
+"""Check the last commit as a user gets it: from its wheel and from its git URL, each in a new environment.
+
+`pytikv --version` must print the version of the source, and the README's Python examples must run with the extras that
+the README installs first.
+
+    python tools/check_release.py
+"""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parent.parent
+
+
+def run(*command: str | Path, folder: Path = ROOT) -> str:
+    return subprocess.run(command, cwd=folder, check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
+
+
+def new_environment(folder: Path) -> Path:
+    """Return the folder with the programs of a new environment."""
+    run(sys.executable, "-m", "venv", folder)
+    return folder / "bin"
+
+
+def check(programs: Path, source: str) -> None:
+    readme = run("git", "show", "HEAD:README.md")
+    extras = re.findall(r"pytikv(\[[a-z,]+\])", readme)[0]
+    version = re.findall(r'__version__ = "(.+)"', run("git", "show", "HEAD:src/pytikv/_version.py"))[0]
+    run(programs / "pip", "install", "--quiet", f"pytikv{extras} @ {source}")
+    printed = run(programs / "pytikv", "--version")
+    if printed != f"pytikv {version}":
+        sys.exit(f"{source} calls itself {printed!r}, not {version}")
+    examples = re.findall(r"^```python\n(.*?)^```", readme, re.MULTILINE | re.DOTALL)
+    run(programs / "python", "-c", "\n".join(examples), folder=programs)
+    print(f"{source}: {printed}, and {len(examples)} examples run")
+
+
+def main() -> None:
+    url = f"git+{ROOT.as_uri()}@{run('git', 'rev-parse', 'HEAD')}"
+    with tempfile.TemporaryDirectory() as name:
+        folder = Path(name)
+        programs = new_environment(folder / "from-wheel")
+        run(programs / "pip", "wheel", "--quiet", "--no-deps", "--wheel-dir", folder, url)
+        (wheel,) = folder.glob("*.whl")
+        check(programs, wheel.as_uri())
+        check(new_environment(folder / "from-git"), url)
+
+
+if __name__ == "__main__":
+    main()
