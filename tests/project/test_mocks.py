@@ -1,14 +1,14 @@
 """Programs can replace the public classes with mocks in their own tests."""
 
 import asyncio
-import importlib
+import pkgutil
 from unittest import mock
 
 import pytest
 
-from tests.project.test_signatures import MODULES
+from tests.project.test_signatures import MODULES, names_in
 
-PUBLIC = [getattr(module, name) for module in map(importlib.import_module, MODULES.split()) for name in module.__all__]
+PUBLIC = [pkgutil.resolve_name(name) for module in MODULES.split() for name in names_in(module)]
 ASYNC_BLOCKS = [value for value in PUBLIC if isinstance(value, type) and hasattr(value, "__aenter__")]
 
 

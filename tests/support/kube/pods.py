@@ -73,7 +73,8 @@ def build_image(folder: Path) -> Image:
                 _copy(ROOT / source, work / target)
         elif instruction == "RUN":
             offline = {"PATH": path, "PIP_CONFIG_FILE": os.devnull, "PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(WHEELS)}
-            subprocess.run(arguments, shell=True, cwd=work, env=offline, check=True)
+            # Compiling all modules of all libraries would take most of the time.
+            subprocess.run(arguments, shell=True, cwd=work, env=offline | {"PIP_COMPILE": "0"}, check=True)
         else:
             assert instruction in ("FROM", "WORKDIR", "USER", "CMD")
     return Image(work, path, json.loads(dict(instructions())["CMD"]))
