@@ -45,6 +45,7 @@ nav:
   - Coming from another client: howto/migrate.md
   - How to:
       - Connect and configure: howto/connect.md
+      - Reach a cluster in Docker: howto/docker.md
       - Use TLS: howto/tls.md
       - Read and write in batches: howto/batches.md
       - Expire and swap keys: howto/ttl-and-cas.md
@@ -99,6 +100,8 @@ nav:
       - Local cluster: reference/cluster.md
       - Features: completeness.md
       - Supported versions: reference/versions.md
+      - Compatibility and releases: reference/compatibility.md
+      - Glossary: reference/glossary.md
       - Performance: reference/performance.md
       - Table format: reference/table-format.md
       - Table changes: reference/table-changes.md

@@ -33,8 +33,8 @@ def init(
     ] = None,
     pd: Annotated[list[str] | None, typer.Option(metavar="HOST:PORT", help="Address of a PD. Can be repeated.")] = None,
     scrape_interval: Annotated[
-        str, typer.Option(metavar="TIME", help="How often Prometheus reads the metrics.")
-    ] = "15s",
+        float, typer.Option(min=0.001, max=86_400, help="How often Prometheus reads the metrics.")
+    ] = 15.0,
     force: Annotated[bool, typer.Option("--force", help="Replace existing files that differ.")] = False,
     as_json: JsonOption = False,
 ) -> None:
@@ -49,7 +49,7 @@ def init(
         tuple(target or (DEFAULT_CLIENT,)),
         (*stores, *(store or ())),
         (*pds, *(pd or ())),
-        scrape_interval=scrape_interval,
+        scrape_interval=_for_prometheus(scrape_interval),
     )
     made = files(kit)
     try:
@@ -64,6 +64,12 @@ def init(
     _say_next(directory, len(made) - len(written), kit)
 
 
+def _for_prometheus(seconds: float) -> str:
+    """Return a duration without a fraction, which Prometheus would refuse."""
+    ms = round(seconds * 1000)
+    return f"{ms}ms" if ms % 1000 else f"{ms // 1000}s"
+
+
 def _say_next(directory: Path, unchanged: int, kit: Kit) -> None:
     if unchanged:
         output.note(f"{unchanged} files were unchanged")
@@ -72,11 +78,18 @@ def _say_next(directory: Path, unchanged: int, kit: Kit) -> None:
 
 
 def _servers(url: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Return the status addresses of a cluster's stores, and the addresses of PD."""
-    from pytikv.settings.url import is_loopback, parse_target
+    """Return the status addresses of a cluster's stores, and the addresses of PD, as this machine reaches them."""
+    from pytikv.client.base import client_config
+    from pytikv.codec.address import join_address
+    from pytikv.settings.addresses import locate
+    from pytikv.settings.url import is_loopback, split_endpoint
     from pytikv.tools.cli.topology import find_stores
 
-    target = parse_target(url)
+    target, config = client_config(url, {})
+
+    def reached(address: str) -> str:
+        return join_address(*locate(config.addresses, *split_endpoint(address)))
+
     if target.scheme == "embedded":
         raise Failure("an embedded store has no servers to monitor", advice="remove --url")
     stores = []
@@ -90,7 +103,7 @@ def _servers(url: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
             )
             continue
         stores.append(store.status_address)
-    return tuple(stores), tuple(target.endpoints)
+    return tuple(map(reached, stores)), tuple(map(reached, target.endpoints))
 
 
 def show(as_json: JsonOption = False) -> None:
