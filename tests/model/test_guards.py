@@ -69,9 +69,11 @@ def test_a_record_with_an_unset_key_replaces_no_row(db, key):
     orders.put(db, Order(1, 30))
     with refused():
         orders.put(db, Order(1, 40))
-    with refused(), db.batch() as batch:
-        batch.put(orders, Order(1, 40))
-    assert list(orders.query(db)) == [Order(1, 30)]
+    with db.batch() as batch:
+        for order in (Order(1, 40), Order(2, 50), Order(2, 60)):
+            batch.put(orders, order)
+    assert ["still has its default None" in str(error) for error in batch.result.errors.values()] == [True, True]
+    assert list(orders.query(db)) == [Order(1, 30), Order(2, 50)]
     assert orders.update(db, orders.rows.layout.key_of(Order(1, 0)), total=50) == Order(1, 50)
 
 
@@ -91,6 +93,13 @@ def test_ids_fill_any_constant_default(db, default):
     notes.put_many(db, stored)
     assert [row.text for row in notes.query(db)] == list("abcd")
     assert notes.get(db, default) is None
+
+
+def test_a_record_with_a_revision_keeps_its_default_id(db):
+    note = dataclasses.make_dataclass("Note", [("text", str), ("id", int, 0), ("rev", int, 0)])
+    row = Table("note", note, key="id", revision="rev").put(db, note("a"))
+    notes = Table("note", note, key="id", revision="rev", ids=Sequence("note"))
+    assert notes.put(db, row) == note("a", 0, 2)
 
 
 # --- get or insert ---

@@ -20,7 +20,6 @@ from pytikv.errors import KeyExists
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError, RowExists, UniqueViolation
 from pytikv.model.rows.changes import NewRow
-from pytikv.model.rows.ids import replacement_refused
 from pytikv.model.rows.numbered import NumberedRows
 from pytikv.model.rows.reads import Reader
 from pytikv.model.rows.writes import SURELY_STORABLE, Write, read_to_write
@@ -269,9 +268,6 @@ class Rows(NumberedRows[R]):
         else:
             row = self.given_row(self.ids.filled(record, id), replaces=replaces)
             row.has_new_id = True
-        # A batch keeps only the last record of a key, before it has read anything.
-        if row.unset_field and not row.revision:
-            raise replacement_refused(self.records, row.unset_field, "could")
         place = self.layout.unsharded_key(row.encoded_key)
         return Operation(self, place, (self.schema.name, given_key(row.key)), row.size, row)
 
@@ -287,6 +283,8 @@ class Rows(NumberedRows[R]):
             await self._refuse_taken_ids(txn, rows)
         if self.revisions is not None:
             rows = await self._revised(txn, self.revisions, rows, False)
+        elif any(row.unset_field for row in rows):
+            await self._refuse_unset_keys(txn, rows)
         return await self._put_rows(txn, rows, False)
 
     async def insertions(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Mapping, Sequence
-from functools import partial
+from functools import cached_property, partial
 from typing import TypeVar
 
 from pytikv.client.txn.access import backend_of
@@ -12,7 +12,7 @@ from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.errors import RowError, RowExists, shown
 from pytikv.model.rows.changes import NewRow
-from pytikv.model.rows.ids import Ids, replacement_refused
+from pytikv.model.rows.ids import Ids, numbering_fields, replacement_refused
 from pytikv.model.rows.new_rows import NewRows
 from pytikv.model.rows.revisions import Revisions
 from pytikv.model.rows.writes import read_to_write
@@ -25,14 +25,19 @@ R = TypeVar("R")
 class NumberedRows(NewRows[R]):
     """The part of `Rows` for tables with `ids` or `revision`."""
 
-    @property
+    @cached_property
     def has_revisions(self) -> bool:
-        """Whether a put depends on the row that it replaces."""
-        return self.revisions is not None
+        """Whether a put depends on the row that it replaces: by its revision, or because its key may be unset."""
+        return self.revisions is not None or (self.ids is None and bool(numbering_fields(self.schema, self.records)))
 
     def needs_id(self, record: R) -> bool:
         """Tell whether the table's sequence fills the key of a record."""
-        return self.ids is not None and self.ids.is_missing(record)
+        if self.ids is None or not self.ids.is_missing(record):
+            return False
+        # A record with a revision was read from a row, so a default such as 0 is its real id.
+        if self.revisions is not None and self.records.get(record, self.ids.field) is not None:
+            return not self.records.get(record, self.revisions.field)
+        return True
 
     async def next_id(self, backend: TxnBackend) -> int:
         """Return an id of the table's sequence."""
@@ -64,7 +69,7 @@ class NumberedRows(NewRows[R]):
 
     async def _with_free_ids(self, txn: AsyncTransaction, ids: Ids[R], records: Sequence[R]) -> list[NewRow[R]]:
         """Prepare rows. Records without an id get one that no stored row and no other record has."""
-        rows = {at: self.given_row(record) for at, record in enumerate(records) if not ids.is_missing(record)}
+        rows = {at: self.given_row(record) for at, record in enumerate(records) if not self.needs_id(record)}
         given = {row.row_key for row in rows.values()}
         backend, stride = backend_of(txn), 0
         while waiting := [at for at in range(len(records)) if at not in rows]:
