@@ -91,10 +91,10 @@ def _defaults_to_none(records: Records[R], name: str) -> bool:
     return default is not None and default() is None
 
 
-def replacement_refused(records: Records[R], field: str, verb: str) -> RowError:
-    """Return the error for a record with an `unset_field` that would or could (`verb`) replace a row."""
+def replacement_refused(records: Records[R], field: str) -> RowError:
+    """Return the error for a record with an `unset_field` that would replace a row."""
     return records.error(
-        f"is part of the key and still has its default None, so this record {verb} replace another one: set it, or "
+        f"is part of the key and still has its default None, so this record would replace another one: set it, or "
         f"declare the table with ids=Sequence({records.table!r}). If None is a real value, remove the default or use "
         "update",
         field,

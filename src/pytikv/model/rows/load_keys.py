@@ -108,7 +108,7 @@ class LoadKeys(Generic[R]):
     def _check_unset_key(self, record: R) -> None:
         unset = [name for name in self._numbering if self._records.get(record, name) is None]
         if unset and self._is_repeated(record):
-            raise replacement_refused(self._records, unset[0], "would")
+            raise replacement_refused(self._records, unset[0])
 
     def _check_new(self, record: R) -> None:
         assert self._ids is not None

@@ -103,7 +103,7 @@ class NumberedRows(NewRows[R]):
         taken = seen.keys() - await self.expired_to_write(txn, seen)
         for row in unset:
             if row.row_key in taken:
-                raise replacement_refused(self.records, row.unset_field, "would")
+                raise replacement_refused(self.records, row.unset_field)
             taken.add(row.row_key)
 
     async def _revised(
