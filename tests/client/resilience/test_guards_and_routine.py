@@ -123,7 +123,13 @@ def test_regions_that_stay_missing_use_the_budget(fleet, rt):
 
 
 @pytest.mark.parametrize(
-    ("options", "hold_s"), [({"adaptive_limit": True}, 0.2), (GUARDS, 0.2), ({"breaker": {"slow_rate": 0.2}}, 1.5)]
+    ("options", "hold_s"),
+    [
+        ({"adaptive_limit": {"initial": 4}}, 0.2),
+        ({"bulkhead": 16}, 0.2),
+        (GUARDS, 0.2),
+        ({"breaker": {"slow_rate": 0.2}}, 1.5),
+    ],
 )
 def test_waits_for_a_lock_do_not_count_against_the_store(fleet, rt, options, hold_s):
     async def vote(txn):

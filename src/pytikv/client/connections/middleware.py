@@ -44,7 +44,7 @@ from pytikv.client.connections.rpcs import (
     REGION_ERROR,
     is_write_name,
 )
-from pytikv.client.resilience.admission import Leftover, admitted_at
+from pytikv.client.resilience.admission import Leftover, LockRequest, admitted_at
 from pytikv.client.resilience.guard import Guard, Guards
 from pytikv.errors import ConnectionFailed, Outcome, TikvError, WrongType
 from pytikv.observe.telemetry import CallRecord, current_record, status_of
@@ -58,8 +58,8 @@ _OLD_S: Final = 1.0
 _ENDING: Final = frozenset(
     rpc.slot for rpc in (KV_COMMIT, KV_BATCH_ROLLBACK, KV_PESSIMISTIC_ROLLBACK, KV_TXN_HEART_BEAT)
 )
-_WAITS_FOR_LOCKS: Final = KV_PESSIMISTIC_LOCK.slot
 _LEFTOVERS: Final = _ENDING | {KV_FLUSH.slot, KV_RESOLVE_LOCK.slot}
+_HOLDERS: Final[dict[int, type]] = {**dict.fromkeys(_LEFTOVERS, Leftover), KV_PESSIMISTIC_LOCK.slot: LockRequest}
 
 
 class Channels(Protocol):
@@ -119,7 +119,7 @@ class MiddlewareChannel:
         channel: ClientChannel | None = None
         try:
             if guard is not None:
-                holder = Leftover() if slot in _LEFTOVERS else object()
+                holder = _HOLDERS.get(slot, object)()
                 ticket = guard.admit(holder, began)
                 if ticket < 0:
                     began, ticket = await self._queue(guard, holder, slot, began, deadline)
@@ -149,7 +149,7 @@ class MiddlewareChannel:
             ended = now()
             if guard is not None:
                 guard.leave(holder)
-                if slot == _WAITS_FOR_LOCKS:
+                if type(holder) is LockRequest:
                     guard.done_untimed(ticket, ended, data)
                 else:
                     answer = data if slot or path.startswith(_STORE_SERVICE) else b""

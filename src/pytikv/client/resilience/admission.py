@@ -15,7 +15,7 @@ from pytikv._context_vars import reset_variable
 from pytikv.errors import Overloaded
 from pytikv.rt.interface import Runtime
 
-__all__ = ["Leftover", "StillQueued", "admitted_at", "gather_parts"]
+__all__ = ["Leftover", "LockRequest", "StillQueued", "admitted_at", "gather_parts"]
 
 T = TypeVar("T")
 
@@ -32,6 +32,10 @@ class StillQueued(Overloaded):
 
 class Leftover:
     """The holder of a slot for a kind of request that may go on after its call has returned, such as a commit."""
+
+
+class LockRequest:
+    """The holder of a slot for a request that may wait at the store for another transaction's lock."""
 
 
 async def gather_parts(rt: Runtime, *parts: Coroutine[Any, Any, T]) -> list[T]:

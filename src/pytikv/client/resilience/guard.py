@@ -15,6 +15,9 @@ The breaker counts these as failures of an address:
 A late response counts as slow only if the store may be the reason. The time of a request that waits for a lock is that
 of another transaction (`done_untimed`). The further parts of a call queue behind its first, so the call is slow once.
 
+Requests for locks have their own slots, which the adaptive limit does not lower. Otherwise those that wait would keep
+out the transaction that they wait for.
+
 Calls share requests to PD, for example those for timestamps, so a silent PD gets only one request every few seconds.
 After `slow_s` without a response, a failure there counts for each call that waits (`Guard.waiting`).
 
@@ -42,7 +45,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from google.protobuf.message import DecodeError
 
-from pytikv.client.resilience.admission import Leftover, StillQueued, admitted_at
+from pytikv.client.resilience.admission import Leftover, LockRequest, StillQueued, admitted_at
 from pytikv.client.resilience.breaker import REFUSED, Breaker, BreakerState
 from pytikv.client.resilience.bulkhead import Bulkhead, QueueFull, QueueTimeout
 from pytikv.client.resilience.limiter import Limiter
@@ -131,11 +134,13 @@ class Guard:
         self._limiter = Limiter(limit) if limit is not None else None
         self._budget = budget
         self._bulkhead: Bulkhead | None = None
+        self._lock_slots: Bulkhead | None = None
         self._max_limit = bulkhead.max_in_flight if bulkhead is not None else 65_536
         if bulkhead is not None or limit is not None:
             queue = bulkhead or BulkheadPolicy()
             places = min(self._max_limit, self._limiter.limit if self._limiter is not None else self._max_limit)
             self._bulkhead = Bulkhead(rt, places, max_queue=queue.max_queue, max_queue_s=queue.max_queue_s)
+            self._lock_slots = Bulkhead(rt, self._max_limit, max_queue=queue.max_queue, max_queue_s=queue.max_queue_s)
         self._rejected = {"open": 0, "queue_full": 0, "queue_timeout": 0}
         self._floor_s = self._next_floor_s = float("inf")
         self._floor_until = float("-inf")
@@ -147,12 +152,15 @@ class Guard:
 
         `holder` is an object that stands for the request. It must `leave` in the end, whatever has happened.
         """
-        breaker, bulkhead = self._breaker, self._bulkhead
+        breaker, bulkhead = self._breaker, self._slots_for(holder)
         if breaker is not None and breaker.state != "closed":
             return self._admit_probe(breaker, holder, now)
         if bulkhead is not None and not bulkhead.try_enter(holder):
             return _QUEUE
         return breaker.epoch if breaker is not None else 0
+
+    def _slots_for(self, holder: object) -> Bulkhead | None:
+        return self._lock_slots if type(holder) is LockRequest else self._bulkhead
 
     def _admit_probe(self, breaker: Breaker, holder: object, now: float) -> int:
         """Admit a request while the breaker is not closed. A probe does not wait for a slot."""
@@ -162,9 +170,10 @@ class Guard:
             self._log(breaker, before)
             if ticket == REFUSED:
                 raise self._refuse_open(breaker, now)
-            if self._bulkhead is not None and not self._bulkhead.try_enter(holder):
+            bulkhead = self._slots_for(holder)
+            if bulkhead is not None and not bulkhead.try_enter(holder):
                 breaker.on_unknown(ticket)
-                raise self._refuse("queue_full", f"all {self._bulkhead.limit} concurrent requests are in use")
+                raise self._refuse("queue_full", f"all {bulkhead.limit} concurrent requests are in use")
         return ticket
 
     async def queue(self, holder: object, deadline: float, *, is_patient: bool = False) -> int:
@@ -173,7 +182,7 @@ class Guard:
         `is_patient`: the request completes other work, as a commit does. It is not refused, and nor are the parts of an
         admitted call. Instead they get StillQueued after half of their attempt's time, and begin another attempt.
         """
-        bulkhead, now = self._bulkhead, self._rt.now()
+        bulkhead, now = self._slots_for(holder), self._rt.now()
         if bulkhead is None:
             return self.admit(holder, now)
         addresses = admitted_at()
@@ -226,8 +235,9 @@ class Guard:
 
     def leave(self, holder: object) -> None:
         """Release the slot of a request, before its result is noted. May be called again."""
-        if self._bulkhead is not None:
-            self._bulkhead.leave(holder)
+        bulkhead = self._slots_for(holder)
+        if bulkhead is not None:
+            bulkhead.leave(holder)
 
     def done(self, ticket: int, now: float, took_s: float, answer: bytes = b"", is_further_part: bool = False) -> None:
         """Note a response after `took_s`. `answer`: its bytes, if it is a store's.
@@ -408,11 +418,12 @@ class Guard:
     def snapshot(self) -> GuardState:
         """Return the current state."""
         breaker, bulkhead = self._breaker, self._bulkhead
+        all_slots = [slots for slots in (bulkhead, self._lock_slots) if slots is not None]
         return GuardState(
             address=self.address,
             breaker=breaker.state if breaker is not None else "closed",
-            in_flight=bulkhead.in_flight if bulkhead is not None else 0,
-            queued=bulkhead.queued if bulkhead is not None else 0,
+            in_flight=sum(slots.in_flight for slots in all_slots),
+            queued=sum(slots.queued for slots in all_slots),
             limit=bulkhead.limit if bulkhead is not None else None,
             rejected=dict(self._rejected),
             transitions=dict(breaker.transitions) if breaker is not None else {},
