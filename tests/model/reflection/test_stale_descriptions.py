@@ -53,6 +53,13 @@ def test_an_export_fails_for_a_field_that_nothing_has_announced(db, tmp_path, su
     assert "Ann" in exported(db, tmp_path / f"rows.{suffix}")
 
 
+def test_a_row_of_a_higher_version_stops_no_export(db, tmp_path):
+    filled(db, release(NAME))
+    new = release(NAME, version=2)
+    new.put(db, new.cls(20, "Ann"))
+    assert exported(db, tmp_path / "rows.csv") == str({"id": "20", "name": "Ann"})
+
+
 def test_a_message_with_unknown_fields_comes_with_its_bytes(db):
     old, new = message(), message(("name", 2, "string"))
     old.put(db, old.cls(id=1))

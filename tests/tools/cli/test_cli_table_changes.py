@@ -86,10 +86,11 @@ def test_a_refused_update_changes_nothing(shop, url, words, says):
 
 
 @pytest.mark.parametrize("command", ["truncate", "drop"])
-def test_deleting_everything_needs_a_confirmation_and_the_module(shop, url, command):
+def test_deleting_everything_needs_a_confirmation(shop, url, command):
     before = stored(url)
     assert "add --yes" in shop("table", command, "user").err
-    assert "--tables" in shop("table", command, "user", "--yes", env={"PYTIKV_TABLES": ""}).err
+    needed = "--tables" if command == "truncate" else "add --yes"
+    assert needed in shop("table", command, "user", env={"PYTIKV_TABLES": ""}).err
     assert stored(url) == before
 
 

@@ -88,8 +88,9 @@ def test_a_row_that_waits_for_an_upgrade_has_its_version(run, write, url):
     with pytikv.TransactionClient.connect(url) as db:
         later.put(db, Order(TWO, Decimal(21)))
 
+    # The description is still that of version 0, so it fits neither the waiting row nor the new one.
     assert run("table", "get", "order", str(ONE), "--json").json() == FIRST | {"@version": 0}
-    assert run("table", "query", "order", "--field", "total").out == "9.50\t0\n21\t\n"
+    assert run("table", "query", "order", "--field", "total").out == "9.50\t0\n21\t1\n"
 
 
 def test_tables_of_one_name_need_a_prefix(run, write):

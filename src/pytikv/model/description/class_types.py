@@ -184,7 +184,7 @@ class ClassTypes:
             return _class_words(cls)
         if issubclass(cls, enum.Enum):
             return with_words(self._enum(cls, within), _code_words(cls))
-        return self._of_class(cls, classes[0], arm, within)
+        return self._of_class(cls, next(iter(classes)), arm, within)
 
     def _of_class(self, cls: type, of_values: type, arm: Any, within: _Within) -> Schema:
         if cls is type(None):

@@ -138,8 +138,8 @@ class _Reader:
             return self._of_class(value)
         if isinstance(value, types.FunctionType) and not is_library(value):
             return self._of_function(value)
-        if hasattr(value, "__wrapped__"):
-            return self.text(value.__wrapped__)
+        if (wrapped := getattr(value, "__wrapped__", None)) is not None:
+            return self.text(wrapped)
         if inspect.isroutine(value):
             return str(getattr(value, "__name__", ""))
         if _package(type(value)) in ("operator", "pathlib", "ipaddress", "zoneinfo", "typing", "types"):

@@ -324,7 +324,10 @@ class TextRows(Generic[R]):
 
     def refuse_extras(self, record: R) -> None:
         """Raise RowError if a reflected row has a member for which the `header` has no place."""
-        if not self.records.has_extras and (names := list(self.records.extras(record))):
+        if self.records.has_extras:
+            return
+        # Reflection adds the version to a row of another release. It is no stored field.
+        if names := [name for name in self.records.extras(record) if name != "@version"]:
             raise self.records.error(
                 f"has a stored field {names[0]!r} that its description lacks, so it has no column: run pytikv table "
                 "apply with the newest classes, or use the format jsonl"

@@ -152,6 +152,18 @@ def truncate(
         output.line(f"{output.amount(done.rows, 'row')} deleted")
 
 
+def _table_to_drop(tables: str | None, name: str, url: str, prefix: str | None) -> Table[Any]:
+    from pytikv.model import SchemaError
+
+    if tables:
+        return readable_table(tables, name, url, prefix)
+    try:
+        # Unlike the commands that read, this one does not search for a namesake under another prefix.
+        return readable_table(None, name, url, prefix or "")
+    except SchemaError as error:
+        raise Failure(str(error)) from error
+
+
 def drop(
     name: NameArgument,
     yes: YesOption = False,
@@ -173,10 +185,7 @@ def drop(
     from pytikv.model.schema.dropping import drop_table
     from pytikv.model.storage.walk import Progress
 
-    if not tables:
-        # Unlike the commands that read, this one does not search for a namesake under another prefix.
-        prefix = prefix or ""
-    table = readable_table(tables, name, url, prefix)
+    table = _table_to_drop(tables, name, url, prefix)
     if not yes:
         confirm_deletion(f"table {name!r} with all its rows", url)
     with transaction_client(url, reads=True) as db, output.progress(known=False) as bar:
