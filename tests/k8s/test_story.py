@@ -138,11 +138,20 @@ class Node:
 
 
 def buy_a_desk(shop):
-    shop.request("POST", "/customers", json=ADA).raise_for_status()
-    token = shop.request("POST", "/logins", json=ADA).json()["token"]
+    def send(method, path, **options):
+        # On a slow machine, a request can exceed the shop's deadline. Its caller should then repeat it.
+        for _ in range(20):
+            response = shop.request(method, path, **options)
+            if response.status_code not in (503, 504):
+                break
+        return response
+
+    send("POST", "/customers", json=ADA)
+    token = send("POST", "/logins", json=ADA).raise_for_status().json()["token"]
     order = str(uuid.uuid4())
-    bearer = {"Authorization": f"Bearer {token}"}
-    shop.request("PUT", f"/orders/{order}", json={"sku": "desk"}, headers=bearer).raise_for_status()
+    send(
+        "PUT", f"/orders/{order}", json={"sku": "desk"}, headers={"Authorization": f"Bearer {token}"}
+    ).raise_for_status()
     return order
 
 

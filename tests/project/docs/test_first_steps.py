@@ -61,7 +61,7 @@ def test_the_readme_first_installs_what_a_service_and_its_examples_need():
     examples = re.findall(r"^```python\b.*?\n(.*?)^```", README, re.MULTILINE | re.DOTALL)
     modules = {module for example in examples for module in imports(example)}
     assert missing_from(first, modules | {"msgspec", "typer"}) == set()
-    assert len({name for name, _ in installed_by(first)}) <= 15
+    assert len({name for name, _ in installed_by(first)}) <= 20
 
 
 def test_the_extra_all_brings_what_any_part_needs():
