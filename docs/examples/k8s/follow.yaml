@@ -25,7 +25,7 @@ spec:
         - name: follow
           image: registry.example.com/orders-app:1
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
-          command: [pytikv, backup, "$(FOLDER)", --follow, --hand-over, --kind, txn, --rate, 20MB, --metrics, "0.0.0.0:9464"]
+          command: [pytikv, backup, "$(FOLDER)", --follow, --kind, txn, --rate, 20MB, --metrics, "0.0.0.0:9464"]
           env:
             - {name: PYTIKV_URL, value: "tikv://orders-pd.shop:2379"}
             - name: POD
