@@ -53,7 +53,6 @@ __all__ = [
     "on_whole_table",
     "reader_of",
     "reading",
-    "reading_pair",
     "recorded",
     "recorded_in_client",
     "refuse_client",
@@ -131,8 +130,13 @@ def in_client(db: object, work: Work[T], *args: object, **options: object) -> An
 # --- operations of a table --------------------------------------------------------------------------------------------
 
 
-def reading(table: TableSchema, operation: str, txn: object, work: Work[T], *args: object) -> Any:
-    """Like `in_transaction`, as an operation of a table."""
+def reading(
+    table: TableSchema, operation: str, txn: object, work: Work[T], *args: object, is_one_pair: bool = False
+) -> Any:
+    """Like `in_transaction`, as an operation of a table.
+
+    `is_one_pair`: `work` reads one key once, for which a client needs no timestamp.
+    """
     if isinstance(txn, _BLOCKING):
         core, rt, is_recorded = unwrap(txn)
         return rt.run(recorded(table, operation, core, work, *args) if is_recorded else work(core, *args))
@@ -140,16 +144,11 @@ def reading(table: TableSchema, operation: str, txn: object, work: Work[T], *arg
         return in_turn(txn, recorded(table, operation, txn, work, *args) if is_observed(txn) else work(txn, *args))
     if isinstance(txn, AsyncSnapshot):
         return recorded(table, operation, txn, work, *args) if is_observed(txn) else work(txn, *args)
-    return reading(table, operation, reader_of(txn), work, *args)
-
-
-def reading_pair(table: TableSchema, operation: str, txn: object, work: Work[T], *args: object) -> Any:
-    """Like `reading`, for `work` that reads one key once. A client needs no timestamp for that."""
-    if isinstance(txn, TransactionClient):
+    if is_one_pair and isinstance(txn, TransactionClient):
         return runtime_of(txn).run(recorded(table, operation, latest_reader(core_of(txn)), work, *args))
-    return reading(
-        table, operation, latest_reader(txn) if isinstance(txn, AsyncTransactionClient) else txn, work, *args
-    )
+    if is_one_pair and isinstance(txn, AsyncTransactionClient):
+        return recorded(table, operation, latest_reader(txn), work, *args)
+    return reading(table, operation, reader_of(txn), work, *args)
 
 
 def writing(table: TableSchema, operation: str, txn: object, work: Work[T], *args: object) -> Any:

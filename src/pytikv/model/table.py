@@ -47,7 +47,6 @@ from pytikv.model.dispatch import (
     listed,
     locking,
     reading,
-    reading_pair,
     writing,
 )
 from pytikv.model.errors import read_only
@@ -254,10 +253,11 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
         `fields` returns a dict of these fields only and reads no group it does not need. A key of several fields is a
         tuple.
         """
-        read = reading_pair if self.rows.reads_one_pair else reading
+        rows = self.rows
         if fields is None:
-            return read(self.schema, "get", txn, self.rows.get, key)
-        return read(self.schema, "get", txn, self._get_fields, key, listed("fields", fields))
+            return reading(self.schema, "get", txn, rows.get, key, is_one_pair=rows.reads_one_pair)
+        fields = listed("fields", fields)
+        return reading(self.schema, "get", txn, self._get_fields, key, fields, is_one_pair=rows.reads_one_pair)
 
     async def _get_fields(self, txn: AsyncReader, key: object, fields: Sequence[str]) -> dict[str, Any] | None:
         return (await self.rows.get_fields(txn, [key], fields))[0]
@@ -324,8 +324,7 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
     def exists(self, txn: AsyncReadable, key: object) -> Coroutine[Any, Any, bool]: ...
     def exists(self, txn: object, key: object) -> object:
         """Return whether there is a row with this key."""
-        read = reading_pair if self.rows.reads_one_pair else reading
-        return read(self.schema, "exists", txn, self.rows.exists, key)
+        return reading(self.schema, "exists", txn, self.rows.exists, key, is_one_pair=self.rows.reads_one_pair)
 
     # --- writing ------------------------------------------------------------------------------------------------------
 

@@ -152,8 +152,8 @@ class RowPages(Generic[R]):
 
     async def _next_rows(self) -> Loaded:
         # The filters may drop a whole page, but an empty result means the end.
-        while pairs := await self.next_stored(_MAX_FETCHED):
-            page = await self._loader.load(list(pairs))
+        while pairs := list(await self.next_stored(_MAX_FETCHED)):
+            page = await self._loader.load(pairs)
             if self._may_drop_rows:
                 page = self._filtered(page)
             if self._left is not None:

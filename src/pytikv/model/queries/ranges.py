@@ -101,7 +101,7 @@ class StoredPages:
             else:
                 break
         # A merge stops at the end of the shortest page, and each result may cost a request for its rows.
-        while most is not None and len(found) < most and self._open and self._open[0].is_merged:
+        while self._open and self._open[0].is_merged and most is not None and len(found) < most:
             await self._fetch_more(most - len(found))
             found = [*found, *self._take(most - len(found))]
         return found
