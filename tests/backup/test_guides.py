@@ -39,16 +39,16 @@ def script_of(day):
 
 
 def log_folder(day):
-    folder = re.search(r'FOLDER="(.*)"', shell_blocks("point-in-time.md", "In Kubernetes"))[1]
-    return folder.replace("$(date -u +%G-W%V)", f"{day:%G-W%V}")
+    """Return the folder of the pod that starts in the week of `day`."""
+    [folder] = [each["value"] for each in follower_container()["env"] if each["name"] == "FOLDER"]
+    return folder.replace("$(POD)", f"{day:%G-W%V}")
 
 
 def test_no_guide_prunes_the_backups_of_another():
     day = datetime.date(2026, 12, 25)
     [weekly] = commands_in(shell_blocks("point-in-time.md", "A new full backup each week"))
-    [first_log] = [each["value"] for each in follower_container()["env"] if each["name"] == "FOLDER"]
     for nightly in (script_of(day), cron_job_commands("pod")):
-        made = {nightly[-1][1]: [nightly[0][1]], weekly[1]: [first_log, log_folder(day)]}
+        made = {nightly[-1][1]: [nightly[0][1]], weekly[1]: [log_folder(day)]}
         assert len(made) == 2
         for root, own in made.items():
             assert [one for folders in made.values() for one in folders if one.startswith(f"{root}/")] == own

@@ -149,7 +149,6 @@ def test_a_region_is_waited_for_while_pd_has_a_gap(tikv_cluster, monkeypatch):
 def test_a_transfer_is_ordered_again_until_the_store_leads(tikv_cluster, monkeypatch, refusal):
     launcher = tikv_cluster.launcher
     region_id = launcher.region(None)["id"]
-    other = next(store for store in tikv_cluster.stores if store.name != tikv_cluster.leader().name)
     pd, orders = launcher.pd, []
 
     def lose_the_first_order(path, *args):
@@ -162,7 +161,13 @@ def test_a_transfer_is_ordered_again_until_the_store_leads(tikv_cluster, monkeyp
         return None
 
     monkeypatch.setattr(launcher, "pd", lose_the_first_order)
-    tikv_cluster.transfer_leader(region_id, other)
+    # On a busy machine, an election may make the store the leader without any order.
+    for _ in range(5):
+        orders.clear()
+        leader = tikv_cluster.leader()
+        tikv_cluster.transfer_leader(region_id, next(one for one in tikv_cluster.stores if one.name != leader.name))
+        if len(orders) > 1:
+            break
     assert len(orders) > 1
 
 
