@@ -9,8 +9,8 @@ import pytest
 from typer.testing import CliRunner
 
 import pytikv
-from pytikv.tools.cli import backup_runs as commands
 from pytikv.tools.cli.app import app
+from pytikv.tools.cli.backup import runs as commands
 
 
 def run(*words, env=None):

@@ -15,7 +15,7 @@ import pytest
 import pytikv
 from pytikv.backup import BackupError, backup, list_backups, prune_backups, verify
 from pytikv.backup.folder.folders import Folder
-from pytikv.tools.cli import backups as cli
+from pytikv.tools.cli.backup import listing as cli
 from tests.backup.running import command, contents, interrupted_backup
 
 pytestmark = pytest.mark.usefixtures("small_parts")

@@ -8,7 +8,7 @@ import pytest
 
 import pytikv
 from pytikv.backup import backup, list_backups, restore, verify
-from pytikv.tools.cli.backup_runs import moment
+from pytikv.tools.cli.backup.runs import moment
 from tests.backup.running import command
 from tests.support.waiting import until
 

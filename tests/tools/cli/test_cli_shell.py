@@ -14,7 +14,7 @@ import pytest
 
 from pytikv.model import Table
 from pytikv.tools.cli.shell_names import banner, names_of
-from pytikv.tools.cli.table_modules import reflected_tables
+from pytikv.tools.cli.table.modules import reflected_tables
 
 MODULE = """
 import dataclasses, datetime

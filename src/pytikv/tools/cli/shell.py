@@ -20,7 +20,7 @@ from pytikv.tools.cli.failures import exit_code, fail
 from pytikv.tools.cli.options import DEFAULT_URL, UrlOption, add_command
 from pytikv.tools.cli.session import raw_client, transaction_client
 from pytikv.tools.cli.shell_names import banner, json_value, names_of
-from pytikv.tools.cli.table_modules import TablesOption, find_tables, reflected_tables
+from pytikv.tools.cli.table.modules import TablesOption, find_tables, reflected_tables
 
 _SCRIPT: Final = "<standard input>"
 

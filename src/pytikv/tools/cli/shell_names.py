@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence, Set
 from typing import TYPE_CHECKING, Any, Final
 
 import pytikv
-from pytikv.tools.cli.table_cells import texts_of
+from pytikv.tools.cli.table.cells import texts_of
 from pytikv.transfer.escape import escape
 
 if TYPE_CHECKING:

@@ -25,7 +25,7 @@ from pytikv.tools.cli.options import (
     add_command,
 )
 from pytikv.tools.cli.session import transaction_client
-from pytikv.tools.cli.table_modules import TablesOption, readable_table
+from pytikv.tools.cli.table.modules import TablesOption, readable_table
 from pytikv.transfer.escape import unescape
 
 if TYPE_CHECKING:

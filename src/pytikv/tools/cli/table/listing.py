@@ -12,7 +12,7 @@ from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
 from pytikv.tools.cli.session import transaction_client
-from pytikv.tools.cli.table_modules import (
+from pytikv.tools.cli.table.modules import (
     NameArgument,
     PrefixOption,
     TablesOption,

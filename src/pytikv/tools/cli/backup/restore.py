@@ -8,7 +8,17 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from pytikv.tools.cli import output
-from pytikv.tools.cli.backup_runs import (
+from pytikv.tools.cli.backup.following import (
+    AnyVersionOption,
+    ApiV1Option,
+    BufferOption,
+    FollowFlags,
+    FollowOption,
+    HoldGcOption,
+    MetricsOption,
+    following,
+)
+from pytikv.tools.cli.backup.runs import (
     EndOption,
     IdentityOption,
     JobsOption,
@@ -26,16 +36,6 @@ from pytikv.tools.cli.backup_runs import (
 )
 from pytikv.tools.cli.confirmation import YesOption, confirm_deletion, keys_text
 from pytikv.tools.cli.failures import FAILED, USAGE, Failure
-from pytikv.tools.cli.following import (
-    AnyVersionOption,
-    ApiV1Option,
-    BufferOption,
-    FollowFlags,
-    FollowOption,
-    HoldGcOption,
-    MetricsOption,
-    following,
-)
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, add_command
 from pytikv.transfer.escape import escape
 

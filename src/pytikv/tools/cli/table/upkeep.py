@@ -15,7 +15,7 @@ from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
 from pytikv.tools.cli.session import transaction_client
-from pytikv.tools.cli.table_modules import NameArgument, TablesOption, find_table, find_tables
+from pytikv.tools.cli.table.modules import NameArgument, TablesOption, find_table, find_tables
 from pytikv.transfer.escape import escape
 
 if TYPE_CHECKING:

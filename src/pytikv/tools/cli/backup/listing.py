@@ -11,7 +11,7 @@ import typer
 
 from pytikv.settings.units import size_text
 from pytikv.tools.cli import output
-from pytikv.tools.cli.backup_runs import duration
+from pytikv.tools.cli.backup.runs import duration
 from pytikv.tools.cli.confirmation import YesOption
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import JsonOption, add_command

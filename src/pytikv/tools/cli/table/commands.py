@@ -11,14 +11,14 @@ import typer
 from pytikv.tools.cli import output
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, add_command, add_group
 from pytikv.tools.cli.session import transaction_client
-from pytikv.tools.cli.table_cells import KeyArgument, cell, check_fields, key_of, no_row, show_row, texts_of
-from pytikv.tools.cli.table_changes import delete, drop, put, truncate, update
-from pytikv.tools.cli.table_files import export, load
-from pytikv.tools.cli.table_listing import ls, show
-from pytikv.tools.cli.table_modules import NameArgument, PrefixOption, TablesOption, readable_table
-from pytikv.tools.cli.table_plan import apply, plan
-from pytikv.tools.cli.table_split import split
-from pytikv.tools.cli.table_upkeep import build_index, check, drop_index, migrate, sweep
+from pytikv.tools.cli.table.cells import KeyArgument, cell, check_fields, key_of, no_row, show_row, texts_of
+from pytikv.tools.cli.table.changes import delete, drop, put, truncate, update
+from pytikv.tools.cli.table.files import export, load
+from pytikv.tools.cli.table.listing import ls, show
+from pytikv.tools.cli.table.modules import NameArgument, PrefixOption, TablesOption, readable_table
+from pytikv.tools.cli.table.plan import apply, plan
+from pytikv.tools.cli.table.split import split
+from pytikv.tools.cli.table.upkeep import build_index, check, drop_index, migrate, sweep
 
 if TYPE_CHECKING:
     from pytikv.model import Explanation, Table
@@ -101,7 +101,7 @@ def query(
     the two conditions beside it, and `not` negates the next one.
     """
     from pytikv.model import Desc, QueryWarning
-    from pytikv.tools.cli.table_conditions import conditions_of
+    from pytikv.tools.cli.table.conditions import conditions_of
 
     table = readable_table(tables, name, url, prefix)
     _check_chosen(table, field)

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Final, NamedTuple
 import typer
 
 from pytikv._signals import handling
-from pytikv.tools.cli.backup_runs import duration
+from pytikv.tools.cli.backup.runs import duration
 from pytikv.tools.cli.failures import USAGE, WANTS_JSON, Failure
 
 if TYPE_CHECKING:

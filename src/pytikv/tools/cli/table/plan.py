@@ -11,8 +11,8 @@ from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import FAILED, Failure, for_commands
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
 from pytikv.tools.cli.session import transaction_client
-from pytikv.tools.cli.table_modules import TablesOption, find_tables
-from pytikv.tools.cli.table_upkeep import BatchOption, JobsOption, RateOption
+from pytikv.tools.cli.table.modules import TablesOption, find_tables
+from pytikv.tools.cli.table.upkeep import BatchOption, JobsOption, RateOption
 
 if TYPE_CHECKING:
     from pytikv.model import Progress, Step

@@ -10,7 +10,7 @@ from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
 from pytikv.tools.cli.session import transaction_client
-from pytikv.tools.cli.table_modules import PrefixOption, TablesOption, find_tables, readable_table, reflected_tables
+from pytikv.tools.cli.table.modules import PrefixOption, TablesOption, find_tables, readable_table, reflected_tables
 
 if TYPE_CHECKING:
     from pytikv.model import Table

@@ -14,8 +14,8 @@ from pytikv.tools.cli.confirmation import YesOption, confirm_deletion
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
 from pytikv.tools.cli.session import transaction_client
-from pytikv.tools.cli.table_cells import KeyArgument, check_fields, key_of, no_row, show_row, texts_of
-from pytikv.tools.cli.table_modules import NameArgument, TablesOption, find_table
+from pytikv.tools.cli.table.cells import KeyArgument, check_fields, key_of, no_row, show_row, texts_of
+from pytikv.tools.cli.table.modules import NameArgument, TablesOption, find_table
 
 if TYPE_CHECKING:
     from pytikv import Transaction

@@ -8,7 +8,18 @@ from typing import Annotated, Literal
 import typer
 
 from pytikv.tools.cli import output
-from pytikv.tools.cli.backup_runs import (
+from pytikv.tools.cli.backup.following import (
+    AnyVersionOption,
+    ApiV1Option,
+    BufferOption,
+    FollowFlags,
+    FollowOption,
+    HandOverOption,
+    HoldGcOption,
+    MetricsOption,
+    following,
+)
+from pytikv.tools.cli.backup.runs import (
     EndOption,
     IdentityOption,
     JobsOption,
@@ -25,17 +36,6 @@ from pytikv.tools.cli.backup_runs import (
     summarize,
 )
 from pytikv.tools.cli.failures import FAILED
-from pytikv.tools.cli.following import (
-    AnyVersionOption,
-    ApiV1Option,
-    BufferOption,
-    FollowFlags,
-    FollowOption,
-    HandOverOption,
-    HoldGcOption,
-    MetricsOption,
-    following,
-)
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, add_command
 
 

@@ -26,7 +26,7 @@ from pytikv.tools.cli.file_options import (
 )
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
 from pytikv.tools.cli.session import transaction_client
-from pytikv.tools.cli.table_modules import NameArgument, PrefixOption, TablesOption, find_table, readable_table
+from pytikv.tools.cli.table.modules import NameArgument, PrefixOption, TablesOption, find_table, readable_table
 
 if TYPE_CHECKING:
     from pytikv.model.bulk import LoadReport

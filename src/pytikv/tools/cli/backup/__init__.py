@@ -1,0 +1,1 @@
+"""The commands `backup`, `verify`, `backups`, `restore` and `copy`."""
