@@ -11,7 +11,7 @@ import pytest
 
 import pytikv
 from pytikv.backup import BackupError, PartsLost, backup, copy, restore, unfinished
-from pytikv.model import Index, SchemaError, Table, UniqueViolation
+from pytikv.model import Index, SchemaError, Table, UniqueViolation, apply
 from pytikv.model.patterns import Sequence
 from pytikv.model.storage.tuples import encode
 from tests.backup.test_advice import damage, fails, succeeds
@@ -102,6 +102,7 @@ def test_the_description_comes_with_a_table(db, folder, shape):
     table, prefix = fill(db, declare(shape=shape)), SHAPES[shape].get("prefix", b"")
     backup(db, folder)
     later = fill(db, declare(shape=shape, version=1), ROWS[:1])
+    apply(db, [later])
     assert Table.reflect(db, "member", prefix=prefix).description == later.description
     restore(folder, db, tables=["member"], prefix=prefix, rename={"member": "before"})
     restore(folder, db, tables=["member"], prefix=prefix, replace=True)

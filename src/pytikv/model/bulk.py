@@ -238,14 +238,10 @@ def load(
     core = core_of(db)
     # The loader cuts the waves, not the writer, because it must know the line of each refused row.
     writer = AsyncBatchWriter(core, max_items=None, max_bytes=1 << 62, concurrency=concurrency, expect_new=True)
-    state = None
-    if checkpoint is not None:
-        state = Checkpoint(Path(checkpoint), f"{source.name} into table {table.name!r}")
+    state = None if checkpoint is None else Checkpoint(Path(checkpoint), f"{source.name} into table {table.name!r}")
     wave_bytes = check_count("max_bytes", max_bytes)
     loader = _Loader(core, table, source, writer, wave_bytes, max_errors, state, split, on_progress, report)
-    if isinstance(db, TransactionClient):
-        return loader.run_blocking(db)
-    return loader.run()
+    return loader.run_blocking(db) if isinstance(db, TransactionClient) else loader.run()
 
 
 # --- the load ---------------------------------------------------------------------------------------------------------

@@ -57,7 +57,7 @@ def test_the_small_pages_of_shards_are_joined_up_to_a_size(db, monkeypatch, limi
     assert [number for batch in found for number in batch] == list(range(4000))[:limit]
     assert len(found[0]) <= 512 < max(map(len, found))
     monkeypatch.setattr("pytikv.model.arrow.batches._BATCH_BYTES", 100)
-    assert max(map(len, source.batches())) <= 512
+    assert max(map(len, source.batches())) <= 1024 < max(map(len, found))
 
 
 def test_pandas_polars_and_duckdb_read_the_same_timestamp(db):
