@@ -10,7 +10,7 @@ import shlex
 
 import pytest
 
-from pytikv.backup import Follow, backup, list_backups
+from pytikv.backup import backup, list_backups
 from tests.backup.following import restored, running
 from tests.backup.running import command, cron_job_commands
 from tests.backup.test_follow_commands import follower_container, probe
@@ -39,16 +39,16 @@ def script_of(day):
 
 
 def log_folder(day):
-    folder = re.search(r'FOLDER="(.*)"', shell_blocks("point-in-time.md", "In Kubernetes"))[1]
-    return folder.replace("$(date -u +%G-W%V)", f"{day:%G-W%V}")
+    """Return the folder of the pod that starts in the week of `day`."""
+    [folder] = [each["value"] for each in follower_container()["env"] if each["name"] == "FOLDER"]
+    return folder.replace("$(POD)", f"{day:%G-W%V}")
 
 
 def test_no_guide_prunes_the_backups_of_another():
     day = datetime.date(2026, 12, 25)
     [weekly] = commands_in(shell_blocks("point-in-time.md", "A new full backup each week"))
-    [first_log] = [each["value"] for each in follower_container()["env"] if each["name"] == "FOLDER"]
     for nightly in (script_of(day), cron_job_commands("pod")):
-        made = {nightly[-1][1]: [nightly[0][1]], weekly[1]: [first_log, log_folder(day)]}
+        made = {nightly[-1][1]: [nightly[0][1]], weekly[1]: [log_folder(day)]}
         assert len(made) == 2
         for root, own in made.items():
             assert [one for folders in made.values() for one in folders if one.startswith(f"{root}/")] == own
@@ -81,12 +81,11 @@ class Shop:
 def test_five_weeks(data, tmp_path, nightly):
     shop, moments, follower = Shop(data, tmp_path / "bucket"), {}, None
     days = [datetime.date(2026, 11, 23) + datetime.timedelta(number) for number in range(35)]
-    flag = "--hand-over" in follower_container()["command"]
     with contextlib.ExitStack() as stack:
         for day in days:
             if day.weekday() == 0:
                 old, folder = follower, shop.local(log_folder(day))
-                follower = stack.enter_context(running(backup, shop.url, folder, Follow(hand_over=flag), kind="txn"))
+                follower = stack.enter_context(running(backup, shop.url, folder, kind="txn"))
                 probe(folder, code=0)
                 if old is not None:
                     old.stop()

@@ -16,13 +16,12 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, Literal
 
 from pytikv.errors import ConfigError
+from pytikv.settings.units import parse_duration
 
 Labels = tuple[tuple[str, str], ...]
 
 _TRUE: Final = frozenset({"1", "true", "yes", "on"})
 _FALSE: Final = frozenset({"0", "false", "no", "off"})
-_UNITS_S: Final = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
-_DURATION: Final = re.compile(r"\s*(\d+(?:\.\d+)?)\s*(ms|s|m|h)\s*")
 _SECRET: Final = re.compile(
     r"pass(word|wd|phrase)?\b|secret|token|credential|api_?key|private_?key|auth", re.IGNORECASE
 )
@@ -103,14 +102,14 @@ def number(low: float, high: float, what: str = "a number") -> Kind:
 
 
 def seconds(low: float = 0.001, high: float = 86_400.0) -> Kind:
-    """Seconds, as a float; in text also with a unit, as in ``500ms``, ``5s``, ``2m``, ``1h``."""
+    """Seconds, as a float; in text also with a unit, as in ``500ms``, ``5s``, ``1h30m``."""
     ranged = number(low, high, "a number of seconds")
     return Kind(ranged.allowed, lambda name, value: ranged(name, _without_unit(value)))
 
 
 def _without_unit(value: Any) -> Any:
-    found = _DURATION.fullmatch(value) if isinstance(value, str) else None
-    return float(found[1]) * _UNITS_S[found[2]] if found else value
+    found = parse_duration(value) if isinstance(value, str) else None
+    return value if found is None else found
 
 
 def integer(low: int, high: int) -> Kind:
@@ -178,7 +177,8 @@ def _read_utf8(name: str, value: Any) -> bytes:
 utf8: Final = Kind("bytes; in text, encoded as UTF-8", _read_utf8)
 
 
-def _pairs(name: str, value: str, wanted: str) -> list[tuple[str, str]]:
+def pairs(name: str, value: str, wanted: str) -> list[tuple[str, str]]:
+    """Split ``a=1,b=2`` into pairs. Raises the ConfigError of `fail`."""
     parts = [part.partition("=") for part in value.split(",") if part]
     if any(not separator for _, separator, _ in parts):
         raise fail(name, wanted, value)
@@ -188,10 +188,10 @@ def _pairs(name: str, value: str, wanted: str) -> list[tuple[str, str]]:
 def _read_labels(name: str, value: Any) -> Labels:
     wanted = labels.allowed
     if isinstance(value, str):
-        return tuple(_pairs(name, value, wanted))
+        return tuple(pairs(name, value, wanted))
     if isinstance(value, Mapping):
         value = tuple(value.items())
-    if not isinstance(value, tuple) or not all(_is_pair_of_text(pair) for pair in value):
+    if not isinstance(value, tuple) or not all(is_pair_of_text(pair) for pair in value):
         raise fail(name, wanted, value)
     return value
 
@@ -199,7 +199,8 @@ def _read_labels(name: str, value: Any) -> Labels:
 labels: Final = Kind("labels such as 'zone=z1,host=h2' or {'zone': 'z1'}", _read_labels)
 
 
-def _is_pair_of_text(pair: Any) -> bool:
+def is_pair_of_text(pair: Any) -> bool:
+    """Return whether a value is a tuple of two strings."""
     return isinstance(pair, tuple) and len(pair) == 2 and all(isinstance(part, str) for part in pair)
 
 
@@ -210,7 +211,7 @@ def seconds_by_name(low: float = 0.001, high: float = 86_400.0) -> Kind:
 
     def read(name: str, value: Any) -> dict[str, float]:
         if isinstance(value, str):
-            value = dict(_pairs(name, value, wanted))
+            value = dict(pairs(name, value, wanted))
         if not isinstance(value, Mapping) or not all(isinstance(key, str) and key for key in value):
             raise fail(name, wanted, value)
         return {key: one(f"{name}.{key}", given) for key, given in value.items()}

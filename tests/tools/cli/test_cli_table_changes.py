@@ -86,10 +86,11 @@ def test_a_refused_update_changes_nothing(shop, url, words, says):
 
 
 @pytest.mark.parametrize("command", ["truncate", "drop"])
-def test_deleting_everything_needs_a_confirmation_and_the_module(shop, url, command):
+def test_deleting_everything_needs_a_confirmation(shop, url, command):
     before = stored(url)
     assert "add --yes" in shop("table", command, "user").err
-    assert "--tables" in shop("table", command, "user", "--yes", env={"PYTIKV_TABLES": ""}).err
+    needed = "--tables" if command == "truncate" else "add --yes"
+    assert needed in shop("table", command, "user", env={"PYTIKV_TABLES": ""}).err
     assert stored(url) == before
 
 
@@ -116,6 +117,16 @@ def test_drop_frees_the_name_for_a_declaration_that_does_not_fit_the_rows(shop, 
     assert shop("table", "drop", "user", "--yes", "--json").json() == {"table": "user", "deleted": 5}
     assert shop("table", "put", "user", row).code == 0
     assert shop("table", "query", "user", "email=a", "--count").out == "1\n"
+
+
+def test_a_table_whose_class_is_gone_can_be_dropped(shop):
+    without = {"env": {"PYTIKV_TABLES": ""}}
+    assert shop("table", "drop", "user", "--yes", "--json", **without).json() == {"table": "user", "deleted": 5}
+    # A namesake under a prefix is not searched for.
+    assert shop("table", "drop", "text", "--yes", **without).code == 1
+    assert shop("table", "drop", "text", "--yes", "--prefix", "app/", **without).code == 0
+    assert [line.split()[0] for line in shop("table", "ls", **without).out.splitlines()] == ["user2"]
+    assert "the store has no table 'user'" in shop("table", "drop", "user", "--yes", **without).err
 
 
 def test_a_watch_sees_each_row_of_a_dropped_table_deleted(db):

@@ -7,10 +7,10 @@ the codec for keys. Both end within the client's `timeout`, and close everything
 from __future__ import annotations
 
 import dataclasses
+import functools
 import logging
 import math
 import weakref
-from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Final, Protocol
 
@@ -19,6 +19,7 @@ from pytikv.calls.interceptors import Interceptor
 from pytikv.client.connections.backoff import RetryRules
 from pytikv.client.connections.middleware import AnyPool, MiddlewarePool
 from pytikv.client.connections.pool import ConnectionPool, PoolSettings
+from pytikv.client.connections.redirected import with_addresses
 from pytikv.client.connections.tokens import AuthorizedPool, TokenSource
 from pytikv.client.pd.client import PdClient
 from pytikv.client.regions.assumed_version import AssumedVersion
@@ -30,6 +31,7 @@ from pytikv.client.regions.refresher import RegionRefresher
 from pytikv.client.regions.store_config import StoreConfigs, agreed_version
 from pytikv.client.regions.stores import StoreCache
 from pytikv.client.resilience.guard import Guards
+from pytikv.client.resilience.hedging import Hedger
 from pytikv.codec import api
 from pytikv.codec.api import KeyCodec
 from pytikv.errors import ConnectionFailed
@@ -38,6 +40,7 @@ from pytikv.observe.state import ClusterStats
 from pytikv.rt.interface import Runtime
 from pytikv.rt.locks import mutex
 from pytikv.rt.tls import TlsContext, load_client_tls
+from pytikv.settings.addresses import advice
 from pytikv.settings.client_config import ClientConfig, check_config
 from pytikv.settings.url import Target
 from pytikv.wire.batch_commands import watch_frames
@@ -76,6 +79,8 @@ class Cluster:
     """Circuit breakers and limits by address, and the retry budget. None if no option needs them."""
     resource_control: ResourceControl | None = None
     """Limits requests to their resource groups. None if the option is off."""
+    hedger: Hedger | None = None
+    """Decides when to send a read a second time. None if the option is off."""
     route: Route | None = None
     """The connection to a cluster in Kubernetes, or None."""
     assumed: AssumedVersion | None = None
@@ -162,7 +167,9 @@ class Cluster:
             self.route.close()
 
 
-def _pool(rt: Runtime, config: ClientConfig, tls: TlsContext | None, feedbacks: HealthFeedbacks) -> ConnectionPool:
+def _pool(
+    rt: Runtime, target: Target, config: ClientConfig, tls: TlsContext | None, feedbacks: HealthFeedbacks
+) -> ConnectionPool:
     channel = ChannelConfig(
         max_message_bytes=config.max_message_bytes,
         keepalive=config.keepalive_time,
@@ -179,6 +186,7 @@ def _pool(rt: Runtime, config: ClientConfig, tls: TlsContext | None, feedbacks: 
         idle_timeout_s=config.idle_timeout,
         connect_timeout_s=config.connect_timeout,
         channel=channel,
+        advice=None if target.port_forward else functools.partial(advice, config.addresses, target.endpoints),
     )
     if config.token_provider is not None:
         return AuthorizedPool(rt, settings, tls, tokens=TokenSource(rt, config.token_provider))
@@ -254,13 +262,14 @@ async def open_cluster(rt: Runtime, target: Target, config: ClientConfig) -> Clu
     deadline = effective(rt.now(), config.timeout)
     tls = None if config.tls is None else load_client_tls(config.tls, server_name=config.tls_server_name)
     if target.scheme != "k8s":
-        return await _open(rt, target.endpoints, tls, config, deadline)
+        return await _open(rt, target, tls, config, deadline)
     # The import is here because few programs connect through Kubernetes.
     from pytikv.client.kubernetes import find_route
 
     route = await find_route(rt, target, config, deadline)
     try:
-        cluster = await _open(route.runtime(rt), route.endpoints, tls or route.tls, config, deadline)
+        found = dataclasses.replace(target, endpoints=route.endpoints)
+        cluster = await _open(route.runtime(rt), found, tls or route.tls, config, deadline)
     except BaseException:
         await rt.run_blocking(route.close)
         raise
@@ -268,17 +277,16 @@ async def open_cluster(rt: Runtime, target: Target, config: ClientConfig) -> Clu
     return cluster
 
 
-async def _open(
-    rt: Runtime, endpoints: Sequence[str], tls: TlsContext | None, config: ClientConfig, deadline: float
-) -> Cluster:
+async def _open(rt: Runtime, target: Target, tls: TlsContext | None, config: ClientConfig, deadline: float) -> Cluster:
+    rt = with_addresses(rt, config.addresses)
     feedbacks = HealthFeedbacks(rt)
-    pool = _pool(rt, config, tls, feedbacks)
+    pool = _pool(rt, target, config, tls, feedbacks)
     guards = _guards(rt, config)
     rules = RetryRules.of(config.retry, guards.budget if guards is not None else None)
     pd = PdClient(
         rt,
         pool,
-        endpoints,
+        target.endpoints,
         timeout_s=config.pd_timeout,
         use_query_region=config.use_query_region,
         rules=rules,
@@ -307,7 +315,8 @@ async def _open(
         # The controller is innermost, so that only requests that are really sent cost units.
         interceptors = (*interceptors, control)
     configs = StoreConfigs(rt, stores, pool)
-    cluster = Cluster(rt, pool, pd, stores, regions, locator, configs, interceptors, guards, control)
+    hedger = None if config.hedge_after_ms is None else Hedger(config.hedge_after_ms, config.hedge_ratio)
+    cluster = Cluster(rt, pool, pd, stores, regions, locator, configs, interceptors, guards, control, hedger)
     cluster.observe(bool(telemetry.sinks()))
     return cluster
 

@@ -13,6 +13,8 @@ from google.protobuf.message import DecodeError, EncodeError, Message
 from pytikv.model.errors import SchemaError, explained
 from pytikv.model.records.classes import Field, Records
 from pytikv.model.records.hints import is_pydantic_dataclass, member_hints
+from pytikv.model.records.nested_defaults import storing_defaults
+from pytikv.model.records.renames import resolved, stored_renames, with_old_names
 
 __all__ = ["REFUSALS", "Body", "body_of"]
 
@@ -104,7 +106,7 @@ class _MapBody(Body[R]):
         self._defstruct = msgspec.defstruct
         self._asdict: Callable[[Any], dict[str, Any]] = msgspec.structs.asdict
         self._parts: dict[tuple[_Names, _Names], Callable[[bytes], Any]] = {}
-        self._encode, self._join = plain.encode, plain.encode_unsorted
+        self._encode, self._join = storing_defaults(records.cls, plain.encode), plain.encode_unsorted
         self._raw: Callable[[bytes], dict[str, Any]] = plain.decoder(dict[str, msgspec.Raw])
         self._wire_names = records.wire_names
         self._encoded_fields = frozenset[str]()
@@ -123,7 +125,7 @@ class _MapBody(Body[R]):
         arguments = [field for field in records.fields.values() if field.is_argument]
         self._is_native = records.kind != "pydantic" and len(arguments) == len(member_hints(records.cls))
         if self._is_native:
-            self.encode_whole = plain.encode_quickly
+            self.encode_whole = storing_defaults(records.cls, plain.encode_quickly)
 
     def _decoders(self) -> _Decoders:
         decoder, cls = self._plain.decoder, self._records.cls
@@ -245,8 +247,7 @@ class _MapBody(Body[R]):
         return self._join(self._with_old_names(self._raw(body), renamed))
 
     def _with_old_names(self, members: dict[str, Any], renamed: Mapping[str, str]) -> dict[str, Any]:
-        wires = {old: self._wire_names.get(new, new) for old, new in renamed.items()}
-        return members | {old: members[wire] for old, wire in wires.items() if wire in members}
+        return with_old_names(members, stored_renames(renamed, self._wire_names))
 
     def updated(
         self, stored: Sequence[bytes | None], before: list[bytes], after: list[bytes], renamed: Mapping[str, str]
@@ -279,13 +280,9 @@ class _MapBody(Body[R]):
     def _merge(self, bodies: list[bytes], renamed: Mapping[str, str]) -> dict[str, Any]:
         """Return the undecoded fields of all bodies by their current stored names."""
         merged: dict[str, Any] = {}
+        renames = stored_renames(renamed, self._wire_names)
         for body in bodies:
-            members = self._raw(body)
-            # Programs that know a new name write all names. So if the values differ, the oldest name has the newest.
-            for old in reversed(list(renamed)):
-                if old in members:
-                    members[self._wire_names.get(renamed[old], renamed[old])] = members.pop(old)
-            merged.update(members)
+            merged.update(resolved(self._raw(body), renames))
         return merged
 
     def decode_fields(self, bodies: list[bytes], renamed: Mapping[str, str], names: Iterable[str]) -> dict[str, Any]:

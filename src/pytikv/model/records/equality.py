@@ -5,7 +5,8 @@ This is `==`, with these differences:
 * Records are compared field by field, whatever their own `__eq__` ignores. Only `__post_init__` of a dataclass may
   give another value to a field with `compare=False`.
 * NaN equals NaN, and two times are equal if they are the same instant, also in the hour that occurs twice.
-* A value that did not have its declared type may have been converted to it.
+* A value that did not have its declared type may have been converted to it, if that kept all its parts. Text and
+  bytes must have the same content in UTF-8.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ import enum
 import operator
 import typing
 from collections import deque
-from collections.abc import Callable, Mapping, Set
+from collections.abc import Callable, Iterable, Mapping, Set
 from typing import Any, Final, NamedTuple
 
 from pytikv.model.records.hints import (
@@ -34,6 +35,9 @@ from pytikv.model.records.hints import (
 __all__ = ["Change", "Comparer", "comparer_of", "is_kept"]
 
 _SEQUENCES: Final = (list, tuple, deque)
+_UNORDERED: Final = (*_SEQUENCES, set, frozenset)
+"""The classes that pydantic converts to a set, and a set to."""
+_BYTES: Final = (bytes, bytearray, memoryview)
 _MISSING: Final = object()
 
 
@@ -51,12 +55,15 @@ class Comparer:
     def __init__(self, cls: type) -> None:
         self.hints = member_hints(cls)
         self._is_model = is_model(cls)
-        fields = dataclasses.fields(cls) if dataclasses.is_dataclass(cls) else ()
-        unstored = unstored_fields(cls) if fields else []
+        fields: tuple[dataclasses.Field[Any], ...] = ()
+        unstored: list[str] = []
+        if dataclasses.is_dataclass(cls):
+            fields, unstored = dataclasses.fields(cls), unstored_fields(cls)
         self._private = [one.name for one in fields if one.compare and one.name in unstored]
         self._recomputed = {one.name for one in fields if not one.compare and hasattr(cls, "__post_init__")}
         for name in unstored:
             del self.hints[name]
+        # `==` would use the `__eq__` of nested records, which may ignore fields.
         self._nested = {name: hint for name, hint in self.hints.items() if _has_records(hint)}
         simple = [name for name in self.hints if name not in self._nested]
         self._simple = _getter(simple)
@@ -118,7 +125,11 @@ comparer_of: Final = per_class(Comparer)
 
 def _getter(names: list[str]) -> Callable[[Any], tuple[Any, ...]]:
     """Return a function that returns some attributes as a tuple. A single name is repeated to get a tuple."""
-    return operator.attrgetter(*names * (2 if len(names) == 1 else 1)) if names else lambda record: ()
+    if not names:
+        return lambda record: ()
+    if len(names) == 1:
+        return operator.attrgetter(names[0], names[0])
+    return operator.attrgetter(*names)
 
 
 def _has_records(hint: Any) -> bool:
@@ -194,20 +205,77 @@ def _is_instance(value: Any, cls: type | None) -> bool:
 
 def _converted(given: Any, back: Any, hint: Any) -> bool:
     """Tell whether a conversion kept all parts of a value."""
-    kind: type = type(back)
-    if is_record(kind) and not getattr(kind, "__pydantic_root_model__", False):
-        if is_record(type(given)):
-            given = {name: getattr(given, name) for name in member_hints(type(given))}
-        if not isinstance(given, Mapping):
-            return True
-        hints = comparer_of(kind).hints
-        names = dict(zip(getattr(kind, "__struct_encode_fields__", ()), hints, strict=False))
-        named = ((str(names.get(name, name)), value) for name, value in given.items())
-        return all(is_kept(value, getattr(back, name, _MISSING), hints.get(name, Any)) for name, value in named)
+    if _has_fields(back):
+        return _converted_to_record(given, back)
+    if _has_fields(given) and isinstance(back, Mapping):
+        # A struct may leave out its defaults, so only the members that were written count.
+        fields = _field_values(given)
+        stored = getattr(given, "__struct_encode_fields__", fields)
+        given = {name: value for name, value in zip(stored, fields.values(), strict=True) if name in back}
+        back = {name: back[name] for name in given}
     for kinds in (_SEQUENCES, Mapping):
         if isinstance(given, kinds) and isinstance(back, kinds):
             return _same_parts(given, back, hint)
+    if isinstance(given, _UNORDERED) and isinstance(back, _UNORDERED):
+        return _contents(given) == _contents(back) or not any(map(_is_bytes, (*given, *back)))
+    if _is_bytes(given) or _is_bytes(back):
+        # JSON has bytes as base64, so it takes bytes and text for each other and changes their content.
+        contents = _contents([given, back])
+        return len(contents) == 1 or None in contents
     return True
+
+
+def _converted_to_record(given: Any, back: Any) -> bool:
+    if is_record(type(given)):
+        given = _field_values(given)
+    if not isinstance(given, Mapping):
+        # A validator has made the record of another form, such as a text.
+        return True
+    hints = comparer_of(type(back)).hints
+    names = dict(zip(getattr(back, "__struct_encode_fields__", ()), hints, strict=False))
+    named = ((str(names.get(name, name)), value) for name, value in given.items())
+    return all(is_kept(value, getattr(back, name, _MISSING), hints.get(name, Any)) for name, value in named)
+
+
+def _has_fields(value: Any) -> bool:
+    """Tell whether a value is a record that is stored by its fields, unlike a root model."""
+    return is_record(type(value)) and not _is_root_model(value)
+
+
+def _is_root_model(value: Any) -> bool:
+    return bool(getattr(type(value), "__pydantic_root_model__", False))
+
+
+def _field_values(record: Any) -> dict[str, Any]:
+    return {name: getattr(record, name) for name in member_hints(type(record))}
+
+
+def _unwrapped(value: Any) -> Any:
+    """Return the value that a root model or a secret holds, and the text of a path."""
+    if _is_root_model(value):
+        value = value.root
+    if hasattr(value, "get_secret_value"):
+        return value.get_secret_value()
+    if hasattr(value, "__fspath__"):
+        return value.__fspath__()
+    return value
+
+
+def _is_bytes(value: Any) -> bool:
+    return isinstance(_unwrapped(value), _BYTES)
+
+
+def _contents(values: Iterable[Any]) -> set[bytes | None]:
+    """Return the bytes of some values, with texts in UTF-8. None stands for values of other types."""
+    found: set[bytes | None] = set()
+    for value in map(_unwrapped, values):
+        if isinstance(value, str):
+            found.add(value.encode())
+        elif isinstance(value, _BYTES):
+            found.add(bytes(value))
+        else:
+            found.add(None)
+    return found
 
 
 def _same_parts(given: Any, back: Any, hint: Any) -> bool:
@@ -224,18 +292,29 @@ def _same_parts(given: Any, back: Any, hint: Any) -> bool:
 def _arm_of(hint: Any, value: Any) -> Any:
     """Return the alternative of a type that a container belongs to, or Any if that is unclear."""
     found = [arm for arm in arms(hint) if _is_instance(value, class_of(arm))]
-    return found[0] if len(found) == 1 else Any
+    if len(found) == 1:
+        return found[0]
+    return Any
 
 
 def _element_hints(hint: Any, sequence: Any) -> list[Any]:
     arm = _arm_of(hint, sequence)
     hints = list(member_hints(arm).values()) or [one for one in typing.get_args(arm) if one is not ...]
-    return hints if len(hints) == len(sequence) else [hints[0] if len(hints) == 1 else Any] * len(sequence)
+    # A tuple has a type for each element, and a list one for all.
+    if len(hints) == len(sequence):
+        return hints
+    if len(hints) == 1:
+        return hints * len(sequence)
+    return [Any] * len(sequence)
 
 
 def _same_items(given: Mapping[Any, Any], back: Mapping[Any, Any], arm: Any) -> bool:
     named, declared = member_hints(arm), typing.get_args(arm)
-    key_hint, value_hint = declared if len(declared) == 2 and not named else (Any, Any)
+    key_hint: Any = Any
+    value_hint: Any = Any
+    # The arguments of a generic typed dict are not the types of its keys and values.
+    if len(declared) == 2 and not named:
+        key_hint, value_hint = declared
     pairs = _matched(given.keys(), back.keys(), key_hint)
     if pairs is None or (type(given) is type(back) and hasattr(given, "move_to_end") and list(given) != list(back)):
         return False
@@ -249,14 +328,18 @@ def _matched(given: Set[Any], back: Set[Any], hint: Any) -> list[tuple[Any, Any]
     equal = {one: one for one in back}
     by_text = {_text(one): one for one in back if one not in given}
     pairs = [(one, equal[one] if one in equal else by_text.pop(_text(one), _MISSING)) for one in given]
-    return pairs if all(is_kept(old, new, hint) for old, new in pairs) else None
+    if all(is_kept(old, new, hint) for old, new in pairs):
+        return pairs
+    return None
 
 
 def _text(value: Any) -> str:
     """Return a text that a value shares with its converted form."""
     if isinstance(value, datetime.datetime) and value.utcoffset() is not None:
         return str(value.timestamp())
-    return str(value.value if isinstance(value, enum.Enum) else value)
+    if isinstance(value, enum.Enum):
+        return str(value.value)
+    return str(value)
 
 
 def _same_scalars(given: Any, back: Any) -> bool:
@@ -264,8 +347,10 @@ def _same_scalars(given: Any, back: Any) -> bool:
         return back.is_nan()
     if given == back:
         return True
+    # NaN is unequal to itself, but has the same text.
     if isinstance(given, (float, complex)) and isinstance(back, (float, complex)):
         return str(given) == str(back)
+    # In the hour that occurs twice, `==` is false for times of different zones, but their difference is right.
     if isinstance(given, datetime.datetime) and isinstance(back, datetime.datetime):
         return None not in (given.utcoffset(), back.utcoffset()) and not given - back
     has_no_equality = type(given) is type(back) and not _has_equality(type(given))

@@ -1,0 +1,136 @@
+"""What `backup --follow` and `copy --follow` share: their options, the signals that stop them, and their metrics."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import os
+import signal
+import time
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Annotated, Final, NamedTuple
+
+import typer
+
+from pytikv._signals import handling
+from pytikv.tools.cli.backup.runs import duration
+from pytikv.tools.cli.failures import USAGE, WANTS_JSON, Failure
+
+if TYPE_CHECKING:
+    from pytikv.backup import Follow
+
+_PANEL: Final = "Following"
+_ECHO_S: Final = 0.2
+"""`timeout` and other wrappers send one signal twice: to the process and to its group."""
+_STOPPING: Final = "catching up to this moment; a second signal leaves at once"
+
+FollowOption = Annotated[
+    bool,
+    typer.Option("--follow", help="Go on with the later commits, until Ctrl-C or SIGTERM.", rich_help_panel=_PANEL),
+]
+HoldGcOption = Annotated[
+    str | None,
+    typer.Option(
+        metavar="TIME",
+        help="Hold garbage collection back for so long after the last progress. Default: 24h.",
+        rich_help_panel=_PANEL,
+    ),
+]
+BufferOption = Annotated[
+    int | None, typer.Option(min=4096, help="Memory for changes. Default: 32 MiB.", rich_help_panel=_PANEL)
+]
+ApiV1Option = Annotated[
+    bool,
+    typer.Option(
+        "--api-v1", help="Allow API v1, where a raw put into a watched region can crash TiKV.", rich_help_panel=_PANEL
+    ),
+]
+AnyVersionOption = Annotated[
+    bool,
+    typer.Option("--any-version", help="Allow the versions of TiKV that a watch can crash.", rich_help_panel=_PANEL),
+]
+HandOverOption = Annotated[
+    bool | None,
+    typer.Option(
+        "--hand-over/--no-hand-over",
+        help="At the stop, end the log for good if a newer one runs in a folder beside it. Default: hand over.",
+        show_default=False,
+        rich_help_panel=_PANEL,
+    ),
+]
+MetricsOption = Annotated[
+    str | None,
+    typer.Option(
+        metavar="[HOST:]PORT",
+        help="Serve metrics for Prometheus. The host defaults to 127.0.0.1.",
+        rich_help_panel=_PANEL,
+    ),
+]
+
+
+class FollowFlags(NamedTuple):
+    """The options of a follower, as they were given."""
+
+    follow: bool
+    hold_gc: str | None
+    buffer_bytes: int | None
+    api_v1: bool
+    any_version: bool
+    metrics: str | None
+    hand_over: bool | None = None
+
+
+@contextlib.contextmanager
+def following(flags: FollowFlags) -> Iterator[Follow | None]:
+    """Give the block the request's `follow`. Meanwhile, serve the metrics and turn a signal into `Follow.stop`."""
+    if not flags.follow:
+        for name, given in flags._asdict().items():
+            if given:
+                raise Failure(f"--{name.replace('_', '-')} needs --follow", code=USAGE)
+        yield None
+        return
+    options = _options(flags)
+    with contextlib.nullcontext() if flags.metrics is None else _serve(flags.metrics), _stopping_at_signals(options):
+        yield options
+
+
+def _options(flags: FollowFlags) -> Follow:
+    from pytikv.backup import Follow
+
+    options = Follow(api_v1=flags.api_v1, any_version=flags.any_version, hand_over=flags.hand_over is not False)
+    if flags.buffer_bytes:
+        options = dataclasses.replace(options, buffer_bytes=flags.buffer_bytes)
+    if flags.hold_gc is None:
+        return options
+    if (hold := duration(flags.hold_gc)) is None:
+        raise Failure(f"--hold-gc must be a duration such as 90m, 24h or 3d, not {flags.hold_gc!r}", code=USAGE)
+    return dataclasses.replace(options, hold_gc=hold.total_seconds())
+
+
+def _serve(address: str) -> contextlib.AbstractContextManager[object]:
+    host, _, port = address.rpartition(":")
+    if not (port.isascii() and port.isdigit()):
+        raise Failure(f"--metrics must be a port or HOST:PORT, such as 0.0.0.0:9464, not {address!r}", code=USAGE)
+    from pytikv.observe import metrics
+
+    return metrics.serve(int(port), host.strip("[]") or "127.0.0.1")
+
+
+@contextlib.contextmanager
+def _stopping_at_signals(options: Follow) -> Iterator[None]:
+    line = f'{{"note": "{_STOPPING}"}}\n' if WANTS_JSON.get() else f"{_STOPPING}\n"
+    stopped_at = 0.0
+
+    def stop(number: int, frame: object) -> None:
+        nonlocal stopped_at
+        if not options.is_stopped:
+            stopped_at = time.monotonic()
+            options.stop()
+            # The handler may have interrupted a write to `sys.stderr`, which must not be entered twice.
+            with contextlib.suppress(OSError):
+                os.write(2, line.encode())
+        elif time.monotonic() > stopped_at + _ECHO_S:
+            raise KeyboardInterrupt
+
+    with handling(stop, signal.SIGINT, signal.SIGTERM):
+        yield

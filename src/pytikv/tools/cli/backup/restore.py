@@ -1,0 +1,201 @@
+"""`restore` and `copy`: write a backup or another store into a store."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from pytikv.tools.cli import output
+from pytikv.tools.cli.backup.following import (
+    AnyVersionOption,
+    ApiV1Option,
+    BufferOption,
+    FollowFlags,
+    FollowOption,
+    HoldGcOption,
+    MetricsOption,
+    following,
+)
+from pytikv.tools.cli.backup.runs import (
+    EndOption,
+    IdentityOption,
+    JobsOption,
+    KindOption,
+    PrefixOption,
+    RateOption,
+    SourceArgument,
+    StartOption,
+    StartOverOption,
+    ToOption,
+    log_moment,
+    running,
+    scope_of,
+    summarize,
+)
+from pytikv.tools.cli.confirmation import YesOption, confirm_deletion, keys_text
+from pytikv.tools.cli.failures import FAILED, USAGE, Failure
+from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, add_command
+from pytikv.transfer.escape import escape
+
+if TYPE_CHECKING:
+    from pytikv.backup import PartsLost
+
+ReplaceOption = Annotated[
+    bool, typer.Option("--replace", help="First delete the data that is in the way. Asks before it begins.")
+]
+
+
+def restore(
+    source: SourceArgument,
+    tables: Annotated[
+        list[str] | None,
+        typer.Option("--table", metavar="NAME", help="Only this table, with its indexes. May be repeated."),
+    ] = None,
+    new_name: Annotated[
+        str | None, typer.Option("--as", metavar="NAME", help="Restore the table under this name.")
+    ] = None,
+    replace: ReplaceOption = False,
+    yes: YesOption = False,
+    skip_damaged: Annotated[
+        bool, typer.Option("--skip-damaged", help="Restore the sound files, name what is lost, and exit with code 1.")
+    ] = False,
+    allow_partial: Annotated[
+        bool, typer.Option("--allow-partial", help="Restore a range although it has only a part of a table.")
+    ] = False,
+    identity: IdentityOption = None,
+    prefix: PrefixOption = None,
+    start: StartOption = None,
+    end: EndOption = None,
+    kind: KindOption = None,
+    rate: RateOption = None,
+    jobs: JobsOption = 4,
+    start_over: StartOverOption = False,
+    url: UrlOption = DEFAULT_URL,
+    as_json: JsonOption = False,
+    to: ToOption = None,
+) -> None:
+    """Write a backup, or one of its tables, into a store that has no data there.
+
+    The same command continues an interrupted restore. With --table, --prefix is the prefix of the table.
+    """
+    from pytikv.backup import PartsLost
+    from pytikv.backup.commands.restore import run_restore
+    from pytikv.backup.plan.requests import RestoreRequest
+
+    request = RestoreRequest(
+        source=source,
+        store=url,
+        scope=scope_of(prefix, start, end, kind, rate, jobs),
+        start_over=start_over,
+        tables=tables or None,
+        rename=_renaming(tables, new_name),
+        replace=replace,
+        skip_damaged=skip_damaged,
+        identity=identity,
+        allow_partial=allow_partial,
+        to=log_moment(to),
+    )
+    if replace and not yes:
+        names = [f"table {name}" for name in request.names.values()]
+        confirm_deletion(" and ".join(names) or f"{keys_text(prefix, start, end)} in the backup's range", url)
+    try:
+        with running("restore", as_json=as_json) as on_progress:
+            report = run_restore(request, on_progress)
+    except PartsLost as error:
+        _show_losses(error, as_json=as_json)
+        raise typer.Exit(FAILED) from None
+    summarize("restored", report, as_json=as_json)
+
+
+def _renaming(tables: list[str] | None, new_name: str | None) -> dict[str, str] | None:
+    if new_name is None:
+        return None
+    if tables is None or len(tables) != 1:
+        raise Failure("--as needs exactly one --table", code=USAGE)
+    return {tables[0]: new_name}
+
+
+def _show_losses(error: PartsLost, *, as_json: bool) -> None:
+    if as_json:
+        lost = [{"kind": span.kind, "start": escape(span.start), "end": escape(span.end)} for span in error.lost]
+        record = {"pairs": error.pairs, "lost": lost, "tables": error.tables, "problems": error.problems}
+        output.print_json(record | {"unknown": error.unknown})
+        return
+    output.line(f"restored {output.amount(error.pairs, 'pair')}")
+    output.line("\n".join([*error.problems, *(f"lost: {span}" for span in error.lost)]))
+    for doubt in error.unknown:
+        output.line(f"unknown: {doubt}")
+    for name in error.tables:
+        output.line(
+            f"table {name} has lost keys: restore it from another backup with --table {name} --replace, or keep what "
+            "is left with `pytikv table check --repair`"
+        )
+    what = "damaged file" if error.unknown else "damaged part"
+    output.note(f"error: the restore has finished without {output.amount(len(error.problems), what)}")
+
+
+def copy(
+    from_url: Annotated[str, typer.Argument(help="The store to read.", show_default=False)],
+    to_url: Annotated[str, typer.Argument(help="The store to write. Its range must be empty.", show_default=False)],
+    replace: ReplaceOption = False,
+    yes: YesOption = False,
+    allow_old: Annotated[
+        bool, typer.Option("--allow-old", help="Continue a copy that began more than an hour ago.")
+    ] = False,
+    prefix: PrefixOption = None,
+    start: StartOption = None,
+    end: EndOption = None,
+    kind: KindOption = None,
+    rate: RateOption = None,
+    jobs: JobsOption = 4,
+    start_over: StartOverOption = False,
+    as_json: JsonOption = False,
+    follow: FollowOption = False,
+    hold_gc: HoldGcOption = None,
+    buffer_bytes: BufferOption = None,
+    api_v1: ApiV1Option = False,
+    any_version: AnyVersionOption = False,
+    metrics: MetricsOption = None,
+) -> None:
+    """Copy a keyspace into another one, like backup and restore without files.
+
+    The stores may differ in kind and API version. The same command continues an interrupted copy, at its timestamp.
+    With --follow, it then applies all commits. Ctrl-C or SIGTERM catches up to that moment, and finishes the copy.
+    """
+    from pytikv.backup.commands.copy import run_copy
+    from pytikv.backup.plan.requests import CopyRequest
+
+    if replace and not yes:
+        confirm_deletion(keys_text(prefix, start, end), to_url)
+    with following(FollowFlags(follow, hold_gc, buffer_bytes, api_v1, any_version, metrics)) as how:
+        request = CopyRequest(
+            source=from_url,
+            target=to_url,
+            scope=scope_of(prefix, start, end, kind, rate, jobs),
+            start_over=start_over,
+            replace=replace,
+            allow_old=allow_old,
+            follow=how,
+        )
+        with running("copy", as_json=as_json) as on_progress:
+            report = run_copy(request, on_progress)
+    summarize("copied", report, as_json=as_json)
+
+
+def register(app: typer.Typer) -> None:
+    examples: dict[Callable[..., None], list[str]] = {
+        restore: [
+            "pytikv restore /mnt/nightly --url embedded:///var/lib/drill",
+            "pytikv restore /mnt/nightly --table user --as user_before",
+            "pytikv restore /mnt/nightly --table user --replace",
+            "pytikv restore s3://backups/shop/logs/week-52 --to 2026-12-25T14:30:00Z",
+        ],
+        copy: [
+            "pytikv copy embedded:///var/lib/app tikv://pd1:2379/shop",
+            "pytikv copy tikv://old-pd:2379/shop tikv://new-pd:2379/shop --follow",
+        ],
+    }
+    for command, lines in examples.items():
+        add_command(app, command, *lines, panel="Backup")

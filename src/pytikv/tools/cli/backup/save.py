@@ -1,0 +1,164 @@
+"""`backup` and `verify`: save everything in a store, and check what was saved."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Annotated, Literal
+
+import typer
+
+from pytikv.tools.cli import output
+from pytikv.tools.cli.backup.following import (
+    AnyVersionOption,
+    ApiV1Option,
+    BufferOption,
+    FollowFlags,
+    FollowOption,
+    HandOverOption,
+    HoldGcOption,
+    MetricsOption,
+    following,
+)
+from pytikv.tools.cli.backup.runs import (
+    EndOption,
+    IdentityOption,
+    JobsOption,
+    KindOption,
+    PrefixOption,
+    RateOption,
+    StartOption,
+    StartOverOption,
+    ToOption,
+    log_moment,
+    moment,
+    running,
+    scope_of,
+    summarize,
+)
+from pytikv.tools.cli.failures import FAILED
+from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, add_command
+
+
+def backup(
+    destination: Annotated[
+        str, typer.Argument(help="New or empty folder: a path, or a URL such as s3://BUCKET/NAME.", show_default=False)
+    ],
+    prefix: PrefixOption = None,
+    start: StartOption = None,
+    end: EndOption = None,
+    kind: Annotated[
+        Literal["txn", "raw", "auto"] | None,
+        typer.Option(help="Only transactional or only raw data. Needed with API v1; auto takes what is there."),
+    ] = None,
+    rate: RateOption = None,
+    jobs: JobsOption = 4,
+    start_over: StartOverOption = False,
+    at: Annotated[
+        str | None,
+        typer.Option(
+            metavar="TIME", help="Save a past moment: a time with a zone, a timestamp, or 5m for five minutes ago."
+        ),
+    ] = None,
+    encrypt_to: Annotated[
+        list[str] | None,
+        typer.Option(metavar="RECIPIENT", help="Encrypt to this public key of age or SSH. May be repeated."),
+    ] = None,
+    url: UrlOption = DEFAULT_URL,
+    as_json: JsonOption = False,
+    follow: FollowOption = False,
+    hold_gc: HoldGcOption = None,
+    buffer_bytes: BufferOption = None,
+    api_v1: ApiV1Option = False,
+    any_version: AnyVersionOption = False,
+    metrics: MetricsOption = None,
+    hand_over: HandOverOption = None,
+) -> None:
+    """Save a keyspace while programs use it: transactional data at one timestamp, raw data with its expiry times.
+
+    The same command continues an interrupted backup. With --follow, it then writes all commits into a log, for
+    `restore --to`. Ctrl-C or SIGTERM catches up to that moment, and the same command continues the log.
+    """
+    from pytikv.backup.commands.save import run_backup
+    from pytikv.backup.plan.requests import BackupRequest
+
+    with following(FollowFlags(follow, hold_gc, buffer_bytes, api_v1, any_version, metrics, hand_over)) as how:
+        request = BackupRequest(
+            store=url,
+            destination=destination,
+            scope=scope_of(prefix, start, end, None if kind == "auto" else kind, rate, jobs),
+            guesses_kind=kind == "auto",
+            start_over=start_over,
+            at=None if at is None else moment("--at", at),
+            encrypt_to=encrypt_to,
+            follow=how,
+        )
+        with running("backup", as_json=as_json) as on_progress:
+            report = run_backup(request, on_progress)
+    summarize("saved", report, as_json=as_json)
+
+
+def verify(
+    source: Annotated[
+        str, typer.Argument(help="Folder of the backup, or the URL of a copy's source.", show_default=False)
+    ],
+    against: Annotated[str | None, typer.Option(metavar="URL", help="Compare the contents with this store.")] = None,
+    same_ts: Annotated[
+        bool, typer.Option("--same-ts", help="Compare with the saved store as of the backup's timestamp, or of --to.")
+    ] = False,
+    identity: IdentityOption = None,
+    prefix: PrefixOption = None,
+    start: StartOption = None,
+    end: EndOption = None,
+    kind: KindOption = None,
+    rate: RateOption = None,
+    jobs: JobsOption = 4,
+    as_json: JsonOption = False,
+    to: ToOption = None,
+) -> None:
+    """Read a whole backup and check it. The exit code is 1 if anything is damaged, missing or different.
+
+    With the URL of a store in place of the folder, it compares the copy --against with that store, even while the
+    copy follows.
+    """
+    from pytikv.backup import VerifyFailed
+    from pytikv.backup.commands.verify import run_verify
+    from pytikv.backup.plan.requests import VerifyRequest
+
+    request = VerifyRequest(
+        source=source,
+        against=against,
+        scope=scope_of(prefix, start, end, kind, rate, jobs),
+        same_ts=same_ts,
+        identity=identity,
+        to=log_moment(to),
+    )
+    try:
+        with running("verify", as_json=as_json) as on_progress:
+            report = run_verify(request, on_progress)
+    except VerifyFailed as error:
+        if as_json:
+            output.print_json({"problem_count": error.count, "problems": error.problems})
+        else:
+            output.line("\n".join(error.problems))
+            shown = f"; the first {len(error.problems)} are shown" if error.count > len(error.problems) else ""
+            output.note(f"error: {output.amount(error.count, 'problem')} found{shown}")
+        raise typer.Exit(FAILED) from None
+    summarize("verified", report, as_json=as_json)
+
+
+def register(app: typer.Typer) -> None:
+    examples: dict[Callable[..., None], list[str]] = {
+        backup: [
+            "pytikv backup s3://backups/shop/nightly/2026-12-25 --rate 20MB",
+            "pytikv backup /mnt/nightly --kind txn",
+            "pytikv backup before-the-delete --at 5m",
+            "pytikv backup s3://backups/shop/logs/week-52 --follow",
+        ],
+        verify: [
+            "pytikv verify /mnt/nightly",
+            "pytikv verify /mnt/nightly --against embedded:///var/lib/drill",
+            "pytikv verify tikv://old-pd:2379/shop --against tikv://new-pd:2379/shop",
+        ],
+    }
+    for command, lines in examples.items():
+        add_command(app, command, *lines, panel="Backup")

@@ -1,0 +1,189 @@
+"""The group `table`, and its commands `get` and `query`."""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from pytikv.tools.cli import output
+from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, add_command, add_group
+from pytikv.tools.cli.session import transaction_client
+from pytikv.tools.cli.table.cells import KeyArgument, cell, check_fields, key_of, no_row, show_row, texts_of
+from pytikv.tools.cli.table.changes import delete, drop, put, truncate, update
+from pytikv.tools.cli.table.files import export, load
+from pytikv.tools.cli.table.listing import ls, show
+from pytikv.tools.cli.table.modules import NameArgument, PrefixOption, TablesOption, readable_table
+from pytikv.tools.cli.table.plan import apply, plan
+from pytikv.tools.cli.table.split import split
+from pytikv.tools.cli.table.upkeep import build_index, check, drop_index, migrate, sweep
+
+if TYPE_CHECKING:
+    from pytikv.model import Explanation, Table
+
+__all__ = ["register"]
+
+FieldsOption = Annotated[
+    list[str] | None, typer.Option("--field", metavar="NAME", help="Print only this field. Can be repeated.")
+]
+
+
+def get(
+    name: NameArgument,
+    key: KeyArgument,
+    field: FieldsOption = None,
+    prefix: PrefixOption = None,
+    tables: TablesOption = None,
+    url: UrlOption = DEFAULT_URL,
+    as_json: JsonOption = False,
+) -> None:
+    """Print a row, one field per line. The exit code is 1 if the row does not exist."""
+    table = readable_table(tables, name, url, prefix)
+    _check_chosen(table, field)
+    wanted = key_of(table, key)
+    with transaction_client(url, reads=True) as db:
+        row = table.get(db.snapshot(), wanted)
+    if row is None:
+        raise no_row(table, key)
+    show_row(_chosen(texts_of(table).to_builtins(row), field), as_json=as_json)
+
+
+def _is_open(table: Table[Any]) -> bool:
+    """Tell whether rows may have members that are no fields: those of a reflected table come as they are stored."""
+    return table.rows.records.kind == "reflected"
+
+
+def _check_chosen(table: Table[Any], fields: Sequence[str] | None) -> None:
+    if not (_is_open(table) and table.rows.records.has_extras):
+        check_fields(table, fields or ())
+
+
+def _chosen(row: dict[str, Any], fields: Sequence[str] | None) -> dict[str, Any]:
+    """Return some fields of a row. A row that waits for an upgrade keeps its version, which explains its values."""
+    if not fields:
+        return row
+    from pytikv.model.reflection.dicts import VERSION
+
+    return {field: row.get(field) for field in fields} | ({VERSION: row[VERSION]} if VERSION in row else {})
+
+
+def query(
+    name: NameArgument,
+    conditions: Annotated[
+        list[str] | None,
+        typer.Argument(
+            metavar="CONDITION",
+            help="field=value, field!=value, field>=value (also <, <=, >), field=low..high (high excluded; either can "
+            "be omitted), field==text (never a range), field^=prefix, field~=part or element.",
+        ),
+    ] = None,
+    limit: Annotated[int, typer.Option(min=0, help="Maximum number of rows. 0: all.")] = 100,
+    order_by: Annotated[
+        list[str] | None, typer.Option(metavar="FIELD", help="Order by FIELD or FIELD:desc. Can be repeated.")
+    ] = None,
+    reverse: Annotated[bool, typer.Option("--reverse", help="Print in descending order.")] = False,
+    index: Annotated[str | None, typer.Option(metavar="NAME", help="Name of the index to use.")] = None,
+    scan: Annotated[bool, typer.Option("--scan", help="Read the whole table if no index fits.")] = False,
+    count: Annotated[bool, typer.Option("--count", help="Print only the number of rows.")] = False,
+    explain: Annotated[bool, typer.Option("--explain", help="Describe how the query would run.")] = False,
+    analyze: Annotated[bool, typer.Option("--analyze", help="Run it, and count the rows read and returned.")] = False,
+    field: FieldsOption = None,
+    prefix: PrefixOption = None,
+    tables: TablesOption = None,
+    url: UrlOption = DEFAULT_URL,
+    as_json: JsonOption = False,
+) -> None:
+    """Print the rows that meet all conditions, in the given order or that of the index that is used.
+
+    Quote a condition that has < or >. To search for several values of a field, repeat its condition with =. `or` joins
+    the two conditions beside it, and `not` negates the next one.
+    """
+    from pytikv.model import Desc, QueryWarning
+    from pytikv.tools.cli.table.conditions import conditions_of
+
+    table = readable_table(tables, name, url, prefix)
+    _check_chosen(table, field)
+    texts = texts_of(table)
+    wanted = conditions_of(table, texts, conditions or [])
+    options: dict[str, Any] = {"reverse": reverse, "scan": scan, "index": index}
+    if order_by:
+        columns = [(table.c[word.removesuffix(":desc")], word.endswith(":desc")) for word in order_by]
+        options["order_by"] = [Desc(column) if is_descending else column for column, is_descending in columns]
+    # Here an option cannot be meant for a field of the same name.
+    with warnings.catch_warnings(action="ignore", category=QueryWarning):
+        if explain:
+            _show_explanation(table.explain(*wanted, **options), as_json=as_json)
+            return
+        with transaction_client(url, reads=True) as db:
+            if analyze:
+                _show_explanation(table.explain(db, *wanted, limit=limit or None, **options), as_json=as_json)
+            elif count:
+                output.line(str(table.count(db, *wanted, **options)))
+            else:
+                found = table.query(db, *wanted, limit=limit or None, **options)
+                rows = (_chosen(texts.to_builtins(row), field) for row in found)
+                _show_rows(table, rows, field, as_json=as_json)
+
+
+def _show_explanation(found: Explanation, *, as_json: bool) -> None:
+    if not as_json:
+        output.line(found)
+        return
+    counts = {"rows_read": found.rows_read, "rows_returned": found.rows_returned}
+    output.print_json({"table": found.table, "index": found.index_name, "plan": str(found), **counts})
+
+
+def _show_rows(
+    table: Table[Any], rows: Iterable[dict[str, Any]], chosen: Sequence[str] | None, *, as_json: bool
+) -> None:
+    if as_json:
+        for row in rows:
+            output.print_json(row)
+        return
+    found, fields = list(rows), chosen or list(table.rows.records.fields)
+    if _is_open(table):
+        fields = list(dict.fromkeys([*fields, *(name for row in found for name in row)]))
+    output.table(fields, [[cell(row.get(name)) for name in fields] for row in found], records=True)
+
+
+def tables_group(ctx: typer.Context) -> None:
+    """Work with tables of typed records.
+
+    --tables (or PYTIKV_TABLES) names the Python module that declares them: an import path or a file. ls, show,
+    get, query and export also work without it.
+    """
+    if ctx.invoked_subcommand is None:
+        output.line(ctx.get_help())
+
+
+def register(app: typer.Typer) -> None:
+    """Add the commands of this module."""
+    group: Any = typer.Typer()
+    panel = "Tables"
+    add_command(
+        group, ls, "pytikv table ls --tables shop.tables", "pytikv table ls --sizes --url tikv://pd1:2379", panel=panel
+    )
+    add_command(group, show, "pytikv table show user", "pytikv table show user --tables tables.py", panel=panel)
+    add_command(group, get, "pytikv table get flight UA 15 --json", panel=panel)
+    add_command(group, put, """pytikv table put user '{"id": 7, "email": "ann@example.com"}'""", panel=panel)
+    add_command(group, update, "pytikv table update user 7 --set city=Oslo --set age=37", panel=panel)
+    add_command(group, delete, "pytikv table delete flight UA 15", panel=panel)
+    add_command(group, query, "pytikv table query user 'age>=18' city=Rome city=Oslo --limit 10", panel=panel)
+    add_command(group, truncate, "pytikv table truncate user --tables shop.tables", panel=panel)
+    add_command(group, drop, "pytikv table drop user --tables shop.tables --yes", panel=panel)
+    add_command(group, plan, "pytikv table plan --tables shop.tables", panel=panel)
+    add_command(group, apply, "pytikv table apply --tables shop.tables", panel=panel)
+    add_command(group, check, "pytikv table check user --repair", panel=panel)
+    add_command(group, build_index, "pytikv table build-index user age", panel=panel, name="build-index")
+    add_command(group, drop_index, "pytikv table drop-index user age", panel=panel, name="drop-index")
+    add_command(group, migrate, "pytikv table migrate user", panel=panel)
+    add_command(group, split, "pytikv table split order", panel=panel)
+    add_command(group, sweep, "pytikv table sweep login", "pytikv table sweep login --every 60", panel=panel)
+    add_command(
+        group, load, "pytikv table load flight flights.csv.zip --null NA --max-errors 100 --resume state", panel=panel
+    )
+    add_command(group, export, "pytikv table export flight flights.jsonl.gz", panel=panel)
+    examples = ["pytikv table ls", "pytikv table query user email^=ann", "pytikv table plan --tables shop.tables"]
+    add_group(app, group, tables_group, *examples, panel="Tables", name="table")

@@ -1,0 +1,58 @@
+"""`table split`: give the rows, indexes and shards of a table their own regions."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from pytikv.tools.cli import output
+from pytikv.tools.cli.failures import USAGE, Failure
+from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
+from pytikv.tools.cli.session import transaction_client
+from pytikv.tools.cli.table.modules import PrefixOption, TablesOption, find_tables, readable_table, reflected_tables
+
+if TYPE_CHECKING:
+    from pytikv.model import Table
+
+__all__ = ["split"]
+
+
+def split(
+    name: Annotated[str | None, typer.Argument(metavar="[TABLE]", help="Name of the table. Default: all.")] = None,
+    prefix: PrefixOption = None,
+    tables: TablesOption = None,
+    url: UrlOption = DEFAULT_URL,
+    as_json: JsonOption = False,
+) -> None:
+    """Split regions so that the rows, each index and each shard of a table have their own, and spread the new ones.
+
+    No data changes. Shards then take load in parallel, and `pytikv heat` can tell the parts apart. After an hour, PD
+    may merge regions again that are small and not hot.
+    """
+    from pytikv.tools.heat.parts import split_keys_of
+
+    chosen = _chosen(name, prefix, tables, url)
+    with transaction_client(url, reads=True) as db:
+        for label, table in chosen.items():
+            made = db.split(split_keys_of(table), scatter=True)
+            if as_json:
+                output.print_json({"table": label, "new_regions": made})
+            else:
+                output.line(f"{label}: {output.amount(len(made), 'new region')}")
+
+
+def _chosen(name: str | None, prefix: str | None, module: str | None, url: str) -> dict[str, Table[Any]]:
+    """Return the named table, or else all of the module or the store."""
+    if name is not None:
+        # A prefix wins over PYTIKV_TABLES, so that the commands that `heat` prints work in every shell.
+        return {name: readable_table(module if prefix is None else None, name, url, prefix)}
+    if prefix is not None:
+        raise Failure("--prefix needs a table", code=USAGE)
+    if module:
+        return find_tables(module)
+    with transaction_client(url, reads=True) as db:
+        found = reflected_tables(db)
+    if not found:
+        raise Failure("the store has no tables", advice="check the keyspace in the URL")
+    return found

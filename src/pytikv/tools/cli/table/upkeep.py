@@ -1,0 +1,244 @@
+"""`table check`, `build-index`, `drop-index`, `migrate` and `sweep`: maintenance of tables in use."""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from pytikv.tools.cli import output
+from pytikv.tools.cli.failures import USAGE, Failure
+from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
+from pytikv.tools.cli.session import transaction_client
+from pytikv.tools.cli.table.modules import NameArgument, TablesOption, find_table, find_tables
+from pytikv.transfer.escape import escape
+
+if TYPE_CHECKING:
+    from pytikv.model import CheckReport, Problem, Progress, Table
+
+__all__ = ["build_index", "check", "drop_index", "migrate", "sweep"]
+
+_PROBLEMS_SHOWN = 10
+
+BatchOption = Annotated[int, typer.Option(metavar="ROWS", min=1, max=10_240, help="Rows in a transaction.")]
+JobsOption = Annotated[int, typer.Option(metavar="N", min=1, max=64, help="Ranges of rows to work on at once.")]
+RateOption = Annotated[float | None, typer.Option(metavar="ROWS", min=1, help="Limit for rows per second.")]
+
+
+def check(
+    name: Annotated[str | None, typer.Argument(metavar="[TABLE]", help="Name of the table. Default: all.")] = None,
+    repair: Annotated[bool, typer.Option("--repair", help="Repair the indexes.")] = False,
+    batch: BatchOption = 256,
+    jobs: JobsOption = 1,
+    rate: RateOption = None,
+    after: Annotated[
+        str, typer.Option(metavar="POSITION", help="Continue an interrupted check at the position that it printed.")
+    ] = "",
+    tables: TablesOption = None,
+    url: UrlOption = DEFAULT_URL,
+    as_json: JsonOption = False,
+) -> None:
+    """Compare the rows with the entries of all indexes. The exit code is 1 if they differ."""
+    if after and name is None:
+        raise Failure("--after needs a table", code=USAGE)
+    chosen = find_tables(tables) if name is None else {name: find_table(tables, name)}
+    reports: dict[str, CheckReport] = {}
+    with transaction_client(url, reads=True) as db:
+        for label, table in chosen.items():
+            with _check_progress(table.name, after) as tell:
+                reports[label] = table.check(
+                    db, repair=repair, batch=batch, jobs=jobs, rate=rate, after=_position(after), on_progress=tell
+                )
+            _show_report(label, reports[label], is_named=name is None, as_json=as_json)
+    if unfit := [table for table, report in reports.items() if _has_unreadable(report)]:
+        advice = "replace them with `pytikv table put`, or remove them with `pytikv table delete`"
+        fault = "have rows that do not fit their class" if unfit[1:] else "has rows that do not fit its class"
+        raise Failure(f"{_named(unfit)} {fault}", advice=advice)
+    if unsound := [table for table, report in reports.items() if not report.is_sound]:
+        advice = "" if repair else "repair the indexes with --repair"
+        raise Failure(f"rows and indexes of {_named(unsound)} do not agree", advice=advice)
+
+
+def _has_unreadable(report: CheckReport) -> bool:
+    return any(one.kind == "unreadable" for one in report.problems)
+
+
+def _named(tables: list[str]) -> str:
+    return f"table{'s' if tables[1:] else ''} {', '.join(map(repr, tables))}"
+
+
+def _show_report(table: str, report: CheckReport, *, is_named: bool, as_json: bool) -> None:
+    for index in report.skipped:
+        output.note(f"index {index} of table {table} is not built, so it was not checked")
+    if as_json:
+        counts = {"rows": report.rows, "entries": report.entries, "found": report.found, "repaired": report.repaired}
+        result = {"sound": report.is_sound, "problems": [_described(one) for one in report.problems]}
+        output.print_json(({"table": table} if is_named else {}) | counts | result)
+        return
+    for one in report.problems[:_PROBLEMS_SHOWN]:
+        output.note(one.reason or f"{one.kind} entry of index {one.index}: {escape(one.key)}")
+    output.line(
+        f"{f'{table}: ' if is_named else ''}{output.amount(report.rows, 'row')}, {report.entries:,} entries, "
+        f"{report.found:,} wrong, {report.repaired:,} repaired"
+    )
+
+
+def _position(text: str) -> bytes:
+    try:
+        return bytes.fromhex(text)
+    except ValueError:
+        raise Failure(f"--after takes the position that a check has printed, not {text!r}", code=USAGE) from None
+
+
+@contextlib.contextmanager
+def _check_progress(name: str, after: str) -> Iterator[Callable[[Progress], None]]:
+    """Show the progress of a check, and how to continue it. A job that is killed has that in its log."""
+    reached = ""
+
+    def tell(at: Progress) -> None:
+        nonlocal reached
+        reached = at.position.hex() if at.position else after
+        hint = f", continue with --after {reached}" if reached and not bar.console.is_terminal else ""
+        bar.update(task, detail=f"{at.rows:,} rows{hint}")
+
+    try:
+        with output.progress(known=False) as bar:
+            task = bar.add_task(f"check {name}", total=None, detail="")
+            yield tell
+    except BaseException:
+        if reached:
+            output.note(f"to continue the check of table {name}, add --after {reached}")
+        raise
+
+
+def _described(problem: Problem) -> dict[str, str]:
+    described = {"kind": problem.kind, "index": problem.index, "key": escape(problem.key)}
+    return described | {"reason": problem.reason} if problem.reason else described
+
+
+def build_index(
+    name: NameArgument,
+    index: Annotated[str, typer.Argument(help="Name of the index.")],
+    batch: BatchOption = 256,
+    jobs: JobsOption = 1,
+    rate: RateOption = None,
+    tables: TablesOption = None,
+    url: UrlOption = DEFAULT_URL,
+    as_json: JsonOption = False,
+) -> None:
+    """Build an index of a table in use. After an interruption, run the command again to continue."""
+    table = find_table(tables, name)
+    if index not in table.schema.indexes:
+        raise Failure(
+            f"table {name!r} has no index {index!r}; it has {', '.join(table.schema.indexes) or 'none'}", code=USAGE
+        )
+    with transaction_client(url, reads=True) as db, output.progress(known=False) as bar:
+        task = bar.add_task(f"build {name}.{index}", total=None, detail="")
+        progress = table.build_index(
+            db,
+            index,
+            batch=batch,
+            jobs=jobs,
+            rate=rate,
+            on_progress=lambda at: bar.update(task, detail=f"{at.rows:,} rows"),
+        )
+    if as_json:
+        output.print_json({"table": name, "index": index, "rows": progress.rows, "entries": progress.changed})
+    else:
+        output.line(
+            f"index {index} is ready: {output.amount(progress.rows, 'row')} seen, {progress.changed:,} entries written"
+        )
+
+
+def drop_index(
+    name: NameArgument,
+    index: Annotated[str, typer.Argument(help="Name of the index.")],
+    batch: BatchOption = 256,
+    tables: TablesOption = None,
+    url: UrlOption = DEFAULT_URL,
+    as_json: JsonOption = False,
+) -> None:
+    """Delete the entries of an index that no program declares any more."""
+    table = find_table(tables, name)
+    with transaction_client(url, reads=True) as db, output.progress(known=False) as bar:
+        task = bar.add_task(f"drop {name}.{index}", total=None, detail="")
+        progress = table.drop_index(
+            db, index, batch=batch, on_progress=lambda at: bar.update(task, detail=f"{at.rows:,} entries")
+        )
+    if as_json:
+        output.print_json({"table": name, "index": index, "entries": progress.changed})
+    else:
+        output.line(f"index {index} is dropped: {progress.changed:,} entries deleted")
+
+
+def migrate(
+    name: NameArgument,
+    batch: BatchOption = 256,
+    jobs: JobsOption = 1,
+    rate: RateOption = None,
+    tables: TablesOption = None,
+    url: UrlOption = DEFAULT_URL,
+    as_json: JsonOption = False,
+) -> None:
+    """Rewrite the rows of older versions of the class. After an interruption, run the command again to continue.
+
+    Removed fields and groups are deleted, and new fields get their defaults.
+    """
+    table = find_table(tables, name)
+    with transaction_client(url, reads=True) as db, output.progress(known=False) as bar:
+        task = bar.add_task(f"migrate {name}", total=None, detail="")
+        progress = table.migrate(
+            db, batch=batch, jobs=jobs, rate=rate, on_progress=lambda at: bar.update(task, detail=f"{at.rows:,} rows")
+        )
+    if as_json:
+        output.print_json({"table": name, "version": table.version, "rows": progress.rows, "written": progress.changed})
+    else:
+        seen = output.amount(progress.rows, "row")
+        output.line(f"table {name} has version {table.version}: {seen} seen, {progress.changed:,} written")
+
+
+def sweep(
+    name: NameArgument,
+    every: Annotated[
+        float | None, typer.Option(metavar="SECONDS", min=0.01, max=43_200, help="Sweep at this interval until Ctrl-C.")
+    ] = None,
+    full: Annotated[bool, typer.Option("--full", help="Begin at the start of the index on the time.")] = False,
+    batch: BatchOption = 256,
+    tables: TablesOption = None,
+    url: UrlOption = DEFAULT_URL,
+    as_json: JsonOption = False,
+) -> None:
+    """Delete the expired rows of a table.
+
+    With --every, the first sweep runs at once. Later sweeps take turns with other sweepers of the table, and their
+    errors do not end the command.
+    """
+    from pytikv.model import Sweeper
+
+    def show(_: Table[Any], progress: Progress) -> None:
+        if as_json:
+            output.print_json({"table": name, "deleted": progress.changed})
+        else:
+            output.line(f"{output.amount(progress.changed, 'expired row')} deleted")
+        sys.stdout.flush()
+
+    table = find_table(tables, name)
+    if table.schema.expires is None:
+        raise Failure(f"table {name!r} has no rows that expire", advice="declare it with expires='FIELD'", code=USAGE)
+    with transaction_client(url, reads=True) as db:
+        with output.progress(known=False) as bar:
+            task = bar.add_task(f"sweep {name}", total=None, detail="")
+            progress = table.sweep(
+                db, full=full, batch=batch, on_progress=lambda at: bar.update(task, detail=f"{at.changed:,} rows")
+            )
+        show(table, progress)
+        if every is not None:
+            # A sweeper starts with a sweep, and the first one has just ended.
+            time.sleep(every)
+            with Sweeper(db, [table], every_s=every, batch=batch, on_sweep=show):
+                threading.Event().wait()
