@@ -25,10 +25,14 @@ R = TypeVar("R")
 class NumberedRows(NewRows[R]):
     """The part of `Rows` for tables with `ids` or `revision`."""
 
-    @cached_property
+    @property
     def has_revisions(self) -> bool:
         """Whether a put depends on the row that it replaces: by its revision, or because its key may be unset."""
-        return self.revisions is not None or (self.ids is None and bool(numbering_fields(self.schema, self.records)))
+        return self.revisions is not None or self._may_have_unset_keys
+
+    @cached_property
+    def _may_have_unset_keys(self) -> bool:
+        return self.ids is None and bool(numbering_fields(self.schema, self.records))
 
     def needs_id(self, record: R) -> bool:
         """Tell whether the table's sequence fills the key of a record."""
