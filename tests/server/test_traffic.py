@@ -123,7 +123,7 @@ def test_doctor_finds_a_hot_region_even_if_pd_lists_none(server, run, monkeypatc
     read_much(server)
     checks = run("doctor", "--url", server.url, "--json").json()["checks"]
     (check,) = (check for check in checks if check["check"] == "hotspots")
-    assert "100% of the read traffic of hot regions: 1.9 MiB/s, on store" in json.dumps(check)
+    assert "100% of the read traffic of hot regions: 2.0 MB/s, on store" in json.dumps(check)
     assert "pytikv heat" in json.dumps(check)
 
 

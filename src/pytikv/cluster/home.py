@@ -28,6 +28,7 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlencode
 
+from pytikv._version import __version__
 from pytikv.cluster.certificates import certificate_files
 from pytikv.cluster.errors import ClusterError
 from pytikv.cluster.members import Member
@@ -196,7 +197,7 @@ class Home:
         except (ValueError, TypeError, KeyError, AttributeError):
             # The contents were not written by `write`.
             pass
-        raise ClusterError(f"cannot read {path}: it is damaged, or was written by a newer version of pytikv")
+        raise ClusterError(f"cannot read {path}: it is damaged, or was written by a pytikv newer than {__version__}")
 
     def _as_own(self, description: Description) -> Description:
         """Adapt a description that may have been written in another folder. A copy is never deleted by itself."""

@@ -7,6 +7,7 @@ import signal
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
 
+from pytikv._version import __version__
 from pytikv.cluster.control import Control
 from pytikv.cluster.errors import ClusterError
 from pytikv.cluster.local import LocalCluster
@@ -86,7 +87,7 @@ def perform(cluster: LocalCluster, wanted: Mapping[str, Any]) -> Any:
         store = _store(cluster, options["server"])
         cluster.transfer_leader(options["region"], store)
         return f"{store.name} is the leader of region {options['region']}"
-    raise ClusterError(f"unknown command {command!r}: the cluster was started by another version of pytikv")
+    raise ClusterError(f"unknown command {command!r}: the cluster was started by another pytikv than {__version__}")
 
 
 def _outcome(command: str, options: Mapping[str, Any]) -> str:

@@ -40,7 +40,7 @@ class OtherWriters:
         self.close()
         self.untouched_until, self._keys = marker.untouched_until or 0, set()
         if not self.untouched_until:
-            return self._give_up("an earlier version of pytikv has worked on this copy")
+            return self._give_up("pytikv before 0.2.0 has worked on this copy")
         [span] = marker.spans
         with self._watching():
             self._watch = watch_log(
