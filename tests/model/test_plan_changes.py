@@ -180,6 +180,14 @@ def test_protobuf_fields_are_compared_by_their_numbers():
     assert changes(old, message(("size", 2, "int32"), ("age", 3, "int64"))) == [(Change.TYPE_CHANGED, "size")]
 
 
+def test_a_field_must_keep_its_stored_name():
+    old, new = (
+        of_class(msgspec.defstruct("Item", [("id", int), ("first_name", str, "")], rename=rename))
+        for rename in (None, "camel")
+    )
+    assert (Change.NUMBER_CHANGED, "first_name") in changes(old, new)
+
+
 def test_only_silent_errors_count_as_misreads():
     def reason(old, new):
         return next((one.reason for one in misreads(old.description, new.description)), "")

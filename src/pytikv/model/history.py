@@ -9,7 +9,7 @@ from typing import Any, Final
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import InvalidArgument
 from pytikv.model.description.evidence import records_within
-from pytikv.model.description.matching import TOP, Matching
+from pytikv.model.description.matching import TOP, Matching, NameChange
 from pytikv.model.description.value import Description
 from pytikv.model.errors import RowError
 from pytikv.model.samples import Tally
@@ -32,23 +32,24 @@ class History:
         self._before = before
         self._misfits = misfits
         self._shared: list[str] = []
-        self._lost_names: dict[str, str] = {}
+        self._added: set[str] = set()
+        self._name_changes: list[NameChange] = []
         self._nested_added: set[str] = set()
         if before is not None:
             matching = Matching(before, declared)
             self._shared = [new.name for _, new in matching.top.pairs]
             self._nested_added = {field.stored_name for one in matching.records[1:] for field in one.added}
-            kept = {field.stored_name for field in declared.fields.values()}
-            renames = before.renames.items()
-            self._lost_names = {old: new for old, new in renames if new in kept and old not in declared.renamed}
+            self._added = {field.name for field in matching.top.added if not field.may_be_absent and not field.number}
+            self._name_changes = [change for change in matching.name_changes() if not change.is_rollback]
         self._in_main: set[str] = set()
         self._in_groups: set[str] = set()
         self.in_place = Tally()
         """The rows in which a new upgrade changes a field that the release before has too."""
         self.converted: set[str] | None = None
+        self.unconverted: set[str] = set()
         self.lacking: set[tuple[str, str]] = set()
         self.present: set[tuple[str, str]] = set()
-        """These three are as in `Evidence`."""
+        """These four are as in `Evidence`."""
 
     def look(self, rows: Iterable[Upgraded]) -> None:
         """Check the rows that a `Trial` could read."""
@@ -63,7 +64,7 @@ class History:
                 self._in_main.update(self._values(row.values[:1]))
                 self._in_groups.update(self._values(row.values[1:]))
             return
-        if self._lost_names:
+        if self._name_changes:
             self._look_at_names(row)
         stored = self._values(row.values)
         converted = stored if upgraded is row.values else self._values(upgraded)
@@ -73,14 +74,16 @@ class History:
         version = self._rows.codec.version_of(row.values[0])
         if upgraded is not row.values and version > max(self._before.upgrades, default=-1):
             self._look_at_upgrade(row, stored, converted)
+        if upgraded is row.values:
+            self.unconverted |= self._added - stored.keys()
 
     def _look_at_names(self, row: StoredRow) -> None:
-        codec = self._rows.codec
-        plain = plain_fields(codec, self._rows.records, row.values)
-        for old, new in self._lost_names.items():
-            if old in plain and (new not in plain or plain[new] != plain[old]):
-                fault = f"have this field's value only under its old name {old!r}"
-                self._misfits.add(codec.body.present_name(new), fault, row_text(row))
+        plain = plain_fields(self._rows.codec, self._rows.records, row.values)
+        for field, *lists in self._name_changes:
+            before, after = ([name for name in names if name in plain] for names in lists)
+            if before and (not after or plain[after[0]] != plain[before[0]]):
+                fault = f"have this field's value only under its old name {before[0]!r}, which renamed must list first"
+                self._misfits.add(field, fault, row_text(row))
 
     def _look_at_upgrade(self, row: StoredRow, stored: dict[str, Any], converted: dict[str, Any]) -> None:
         names = stored.keys() | converted.keys()

@@ -204,6 +204,7 @@ class _Findings:
         oldest = row.oldest_version(MAX_TIMESTAMP)
         in_use = [name for name, state in row.indexes.items() if state == READY and not marked_version(name)]
         blocked = declaration.duty(row).blocked
+        wrong = [self.table.schema.indexes[name] for name, _ in self.trial.wrong_entries.found(self.trial.seen)]
         return Evidence(
             memory=row.memory,
             former_names=declaration.renames(row).keys() & row.renamed.keys(),
@@ -214,6 +215,8 @@ class _Findings:
             lacking=self.history.lacking,
             present=self.history.present,
             converted=self.history.converted,
+            unconverted=self.history.unconverted,
+            wrongly_covered={field for index in wrong for field in index.covering},
             unbuilt={name for name, status in self.report.items() if status.state != "ready"},
             changed={name: change for name in in_use if (change := declaration.change(row, name))},
             blocked={name: blocked[name] for name in in_use if name in blocked},

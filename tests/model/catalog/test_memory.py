@@ -1,17 +1,21 @@
 """A table remembers the names, upgrades and migrations of all its releases."""
 
 import dataclasses
+import itertools
 import json
+import uuid
 
+import pydantic
 import pytest
 
 from pytikv.model import Index, RowError, Table, Upgrade, apply, plan
 from pytikv.model.description.changes import Change
+from pytikv.model.description.differences import differences
 from pytikv.model.storage import registry
 from pytikv.model.trial import Trial
 
 OF_THE_PAST = {Change.NAME_REUSED, Change.VALUES_FOUND, Change.RENAME_NEEDED, Change.UPGRADE_NEEDED}
-OF_THE_PAST |= {Change.APPLY_SKIPPED}
+OF_THE_PAST |= {Change.APPLY_SKIPPED, Change.UPGRADE_SKIPPED}
 """The kinds of change that the tests below show."""
 
 NAME, CREDIT, CENTS = ("name", str, ""), ("credit", float, 0), ("cents", int, 0)
@@ -110,6 +114,64 @@ def test_the_old_name_may_stay_as_a_property_for_good(db):
         assert "build" not in [step.action for step in apply(db, [table])]
 
 
+def named(*names, **options):
+    """Declare a release that reads one field under these names, the present one last."""
+    return release((names[-1], str, ""), renamed=dict.fromkeys(names[:-1], names[-1]), **options)
+
+
+LATER_NAMES = [names for count in (1, 2, 3) for names in itertools.permutations("abc", count) if names != ("c",)]
+
+
+@pytest.mark.parametrize("sample", [2, None])
+@pytest.mark.parametrize("writers", ["a", "ba", "b"])
+def test_any_later_list_of_names_is_unsafe_or_reads_the_same_values(db, writers, sample):
+    releases = {"a": filled(db, named("a"), 5), "b": named("a", "b")}
+    apply(db, [releases["b"]])
+    for key in (0, 4):
+        releases["b"].update(db, key, b="")
+    for key, name in itertools.product((1, 2, 3), writers):
+        releases[name].update(db, key, **{name: f"by {name}"})
+    wanted = [row.b for row in releases["b"].query(db)]
+
+    for names in LATER_NAMES:
+        later = named(*names)
+        is_right = [getattr(row, names[-1]) for row in later.query(db)] == wanted
+        is_unsafe = "unsafe" in [action for action, _, _ in warnings(db, later, sample=sample)]
+        assert is_right or is_unsafe, names
+        assert not is_unsafe or names not in [("a",), ("a", "b"), ("a", "b", "c")]
+
+
+def test_a_rename_does_not_take_over_a_field_that_exists(db):
+    legal = ("legal", str, "")
+    filled(db, release(NAME, legal), name="Ann", legal="Anna")
+    assert warnings(db, release(legal, renamed={"name": "legal"})) == [("unsafe", "legal", "before")]
+
+
+def test_a_class_with_extra_fields_must_keep_its_rename(db):
+    cls = pydantic.create_model("User", id=int, legal=(str, ""), __config__={"extra": "allow"})
+    Table("user", cls, key="id", renamed={"name": "legal"}).put(db, cls(id=1, legal="Ann"))
+    assert warnings(db, Table("user", cls, key="id")) == [("unsafe", "legal", "later")]
+
+
+@pytest.mark.parametrize("unique", [False, True])
+def test_a_migration_stores_the_new_name_in_covering_entries(db, unique):
+    def covered(*names, version):
+        index = Index("id", covering=names[-1:], unique=unique, name="cover")
+        return named(*names, index=[index], version=version)
+
+    first, second, last = covered("a", version=1), covered("a", "b", version=1), covered("b", version=2)
+    first.put_many(db, [first.cls(key, "Ann") for key in range(3)])
+    apply(db, [second])
+    second.put_many(db, list(second.query(db)))
+    assert warnings(db, last) == [("unsafe", "b", "later")]
+
+    raised = covered("a", "b", version=2)
+    raised.put(db, raised.get(db, 0))
+    apply(db, [raised], batch=2)
+    assert (raised.check(db).is_sound, warnings(db, last)) == (True, [])
+    assert list(last.query(db, index="cover", fields=["b"])) == [{"b": "Ann"}] * 3
+
+
 @pytest.mark.parametrize("source", ["name", "legal"])
 @pytest.mark.parametrize("target", ["name", "legal"])
 def test_an_upgrade_sees_a_renamed_field_as_readers_do(db, source, target):
@@ -167,6 +229,59 @@ def test_a_row_is_refused_if_its_upgrade_is_gone(db, is_applied):
     assert (third.get(db, 19).cents, second.get(db, 20).cents, first.get(db, 20).credit) == (100, 1250, 12.5)
     third.put(db, third.cls(20, 1.0, 100))
     assert third.check(db).is_sound
+
+
+@pytest.mark.parametrize("upgrade", [TO_CENTS[1], TO_CENTS[1].function], ids=["declared", "bare"])
+@pytest.mark.parametrize("past", [(1,), (2,), (1, 2), (1, 2, 1), (1, 3, 2)], ids=str)
+def test_a_new_upgrade_is_unsafe_unless_it_converts_the_rows(db, past, upgrade):
+    filled(db, release(CREDIT, version=past[0]), 2, credit=1.0)
+    for version in past:
+        apply(db, [release(CREDIT, version=version)])
+    for old, version in itertools.combinations(range(5), 2):
+        new = release(CREDIT, CENTS, version=version, upgrade={old: upgrade})
+        is_unsafe = "unsafe" in [action for action, _, _ in warnings(db, new)]
+        assert is_unsafe == (new.get(db, 0).cents != 100), (old, version)
+
+
+def test_the_rows_of_the_new_release_need_no_upgrade(db):
+    filled(db, release(CREDIT), 2)
+    new = filled(db, release(CREDIT, CENTS, version=2, upgrade=TO_CENTS), 1)
+    assert warnings(db, new) == []
+    assert warnings(db, release(CREDIT, CENTS, NAME, version=2, upgrade=TO_CENTS)) == [("note", "", "before")]
+
+
+PLACES = {
+    "field": (lambda cls: cls, False),
+    "optional": (lambda cls: cls | None, True),
+    "list": (lambda cls: list[cls], True),
+    "dict": (lambda cls: dict[str, cls], True),
+    "field in a list": (lambda cls: list[dataclasses.make_dataclass("Outer", [("inner", cls)])], True),
+}
+"""Types around a record, each with whether `update` can add such a record to a row."""
+COMPUTED = ("uid", uuid.UUID, dataclasses.field(default_factory=uuid.uuid4))
+
+
+@pytest.mark.parametrize(("around", "may_be_added"), PLACES.values(), ids=PLACES)
+def test_a_new_version_does_not_cover_the_records_that_the_old_release_adds(around, may_be_added):
+    def with_lines(*fields, **options):
+        return release(("lines", around(dataclasses.make_dataclass("Line", [("sku", str), *fields]))), **options)
+
+    def verdicts(table):
+        found = differences(with_lines().description, table.description)
+        return [one.change.verdict for one in found if one.change.verdict != "safe"]
+
+    required = with_lines(("tax", int), version=2, upgrade={1: Upgrade(dict, changes=["lines"])})
+    assert verdicts(required) == ["unsafe"] * may_be_added
+    assert verdicts(with_lines(COMPUTED, version=2)) == ["note"] * may_be_added
+
+
+def test_with_text_keys_a_computed_default_needs_migrate(db):
+    filled(db, release(keys="text"), 1)
+    new = release(COMPUTED, keys="text", version=2)
+    (note,) = [step for step in plan(db, [new]) if step.action == "note"]
+    assert note.reason.endswith("raise the version and call migrate")
+    new.migrate(db)
+    assert new.get(db, 0) == new.get(db, 0)
 
 
 def test_one_table_follows_the_past_of_each_store(db, new_place):

@@ -43,7 +43,7 @@ class Change(enum.Enum):
     FIELD_RENAMED = "rename a field", "safe"
     RENAME_REMOVED = "remove a rename when all rows have the new name", "safe"
     RENAME_NEEDED = "remove a rename earlier", "unsafe", LATER
-    NUMBER_CHANGED = "change the number of a protobuf field", "unsafe"
+    NUMBER_CHANGED = "change the number or stored name of a field", "unsafe"
     TYPE_CHANGED = "change a type", "unsafe"
     LIMIT_CHANGED = "change a constraint", "unsafe"
     MEMBER_ADDED = "append a member to an enumeration", "unsafe"
@@ -62,6 +62,7 @@ class Change(enum.Enum):
     VERSION_RAISED = "raise the version", "safe"
     VERSION_LOWERED = "lower the version", "note"
     UPGRADE_ADDED = "convert into a new field", "safe"
+    UPGRADE_SKIPPED = "add an upgrade for a version that rows have passed", "unsafe"
     CONVERTED_IN_PLACE = "convert a field in place", "unsafe", STOPPED
     UPGRADE_REMOVED = "remove an upgrade that no row needs", "safe"
     UPGRADE_NEEDED = "remove an upgrade earlier", "unsafe", LATER

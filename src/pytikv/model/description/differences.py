@@ -10,7 +10,7 @@ from pytikv.model.description.changes import Change, Difference
 from pytikv.model.description.evidence import Evidence
 from pytikv.model.description.field_differences import field_differences
 from pytikv.model.description.fingerprints import changed_labels
-from pytikv.model.description.matching import Matching
+from pytikv.model.description.matching import Matching, NameChange
 from pytikv.model.description.value import Description
 from pytikv.model.storage.table_schema import Part
 
@@ -46,7 +46,7 @@ def differences(stored: Description, declared: Description, evidence: Evidence =
         *field_differences(matching, evidence),
         *_of_versions(stored, declared),
         *_of_upgrades(stored, declared, evidence),
-        *_of_renames(stored, declared, names, evidence),
+        *_of_renames(matching, evidence),
         *_of_groups(stored, declared, names),
         *_of_indexes(stored, declared, names, evidence),
         *stopped_queries(stored, declared, evidence),
@@ -89,9 +89,15 @@ def _of_versions(stored: Description, declared: Description) -> Iterator[Differe
 
 
 def _of_upgrades(stored: Description, declared: Description, evidence: Evidence) -> Iterator[Difference]:
+    known = {*stored.upgrades, *evidence.memory.upgrades}
     if set(declared.upgrades) - set(stored.upgrades):
         yield Difference(Change.UPGRADE_ADDED)
-    known = {*stored.upgrades, *evidence.memory.upgrades}
+    if (added := set(declared.upgrades) - known) and max(added) < stored.version:
+        reason = (
+            f"upgrade[{max(added)}] is new, but does not convert the rows of the release before: declare it as "
+            f"upgrade[{stored.version}], with version={stored.version + 1}"
+        )
+        yield Difference(Change.UPGRADE_SKIPPED, "", reason)
     for version in sorted(known - set(declared.upgrades)):
         if version < declared.version and evidence.oldest_version <= version and not evidence.has_all_rows:
             reason = (
@@ -107,26 +113,31 @@ def _of_upgrades(stored: Description, declared: Description, evidence: Evidence)
             yield Difference(Change.CODE_CHANGED, "", reason)
 
 
-def _of_renames(
-    stored: Description, declared: Description, names: dict[str, str], evidence: Evidence
-) -> Iterator[Difference]:
+def _of_renames(matching: Matching, evidence: Evidence) -> Iterator[Difference]:
+    stored, declared = matching.stored, matching.declared
     stored_names = {field.stored_name for field in stored.fields.values()}
     for old, field in declared.renamed.items():
         if old not in stored.renamed and old not in stored_names:
             yield Difference(Change.FIELD_RENAMED, field)
-    for old, field in stored.renamed.items():
-        kept = declared.fields.get(names.get(field, ""))
-        if old in declared.renamed or kept is None:
-            continue
-        # A rollback reads the old name.
-        if evidence.has_all_rows or evidence.is_rewritten or kept.stored_name == old:
-            yield Difference(Change.RENAME_REMOVED, kept.name)
-        else:
-            reason = (
-                f"rows outside the sample may have its value only under the old name {old!r}: first raise the version "
-                "and run apply, or let plan read all rows"
-            )
-            yield Difference(Change.RENAME_NEEDED, kept.name, reason)
+    for change in matching.name_changes():
+        reason = _need_of_names(change, declared, evidence)
+        yield Difference(Change.RENAME_NEEDED if reason else Change.RENAME_REMOVED, change.name, reason)
+
+
+def _need_of_names(change: NameChange, declared: Description, evidence: Evidence) -> str:
+    """Return why a field still needs its names as they were, or an empty text."""
+    if change.is_rollback:
+        return ""
+    oldest = change.before[0]
+    if declared.has_extras and oldest not in change.after:
+        return f"{oldest!r} would become an extra field, whose stale value the release before reads: keep the rename"
+    advice = "keep all old names in renamed, oldest first, until you have raised the version and run apply"
+    if change.name in evidence.wrongly_covered:
+        return f"covering indexes may have its value only under the old name {oldest!r}: {advice}"
+    if evidence.has_all_rows or evidence.is_rewritten:
+        return ""
+    fault = f"rows outside the sample may have its value only under the old name {oldest!r}"
+    return f"{fault}: {advice}, or let plan read all rows"
 
 
 def _of_groups(stored: Description, declared: Description, names: dict[str, str]) -> Iterator[Difference]:

@@ -37,6 +37,10 @@ class Evidence:
     """The fields that some row of the sample stores, other than by an upgrade."""
     converted: Collection[str] | None = None
     """The fields of the class that new upgrades change in the sample. None: they were tried on no row."""
+    unconverted: Collection[str] = ()
+    """The new fields that some row of the sample lacks, although its version is above those of all upgrades."""
+    wrongly_covered: Collection[str] = ()
+    """The covered fields of the indexes in which the sample has wrong entries."""
     unbuilt: Collection[str] = ()
     """The declared indexes that queries cannot use yet."""
     changed: Mapping[str, str] = dataclasses.field(default_factory=dict)

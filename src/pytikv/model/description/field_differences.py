@@ -43,12 +43,13 @@ class _Judge:
     # --- records ------------------------------------------------------------------------------------------------------
 
     def of_record(self, record: RecordMatch) -> Iterator[Difference]:
-        renumbered = {field.name for field in record.added if field.number} & {one.name for one in record.removed}
+        removed = {field.name: field for field in record.removed}
         for field in record.removed:
             yield self._removed(record, field)
         for field in record.added:
-            if field.name in renumbered:
-                reason = "has another number than before, so the stored values are not found"
+            old = removed.get(field.name)
+            if old is not None and (field.number or record.path_of(field)[0] not in self._converted):
+                reason = f"was stored as {old.identity!r}, so its values are not found under {field.identity!r}"
                 yield Difference(Change.NUMBER_CHANGED, record.name_of(field), reason)
             else:
                 yield from self._added(record, field)
@@ -88,7 +89,11 @@ class _Judge:
         name, evidence = record.name_of(field), self._evidence
         is_converted = record.path_of(field)[0] in self._converted
         hint = "" if is_converted else self._rename_hint(record, field)
-        if field.is_required and not is_converted and not self._may_convert_any:
+        may_be_converted = is_converted or self._may_convert_any
+        if may_be_converted and name in evidence.unconverted:
+            reason = "is new, and rows that lack it are above the version of its upgrade: use a version that no row has"
+            yield Difference(Change.UPGRADE_SKIPPED, name, reason)
+        if field.is_required and (record.may_be_added or not may_be_converted):
             reason = "is new and has no default, so the rows that the release before writes cannot be read"
             yield Difference(Change.REQUIRED_ADDED, name, f"{reason}. {hint}" if hint else reason)
             return
@@ -105,10 +110,17 @@ class _Judge:
         elif (record.new_name, field.stored_name) in evidence.present and not is_known:
             reason = "is new, but stored rows already have values under this name, and this release reads them"
             yield Difference(Change.VALUES_FOUND, name, reason)
-        is_raised = self._declared.version > self._stored.version
-        if "factory" in field.code and evidence.has_rows and not is_raised:
-            reason = "has a computed default, which old rows get anew at each read: raise the version to store it"
+        if "factory" in field.code and evidence.has_rows and (advice := self._way_to_store(record)):
+            reason = f"has a computed default, which old rows get anew at each read: {advice}"
             yield Difference(Change.COMPUTED_ADDED, name, reason)
+
+    def _way_to_store(self, record: RecordMatch) -> str:
+        """Return how all rows get a new field of a record. Empty: `apply` stores it after this release."""
+        if self._declared.keys == "text":
+            return "raise the version and call migrate"
+        if record.may_be_added:
+            return "the release before can add such records to any row, so raise the version once it has stopped"
+        return "" if self._declared.version > self._stored.version else "raise the version to store it"
 
     def _rename_hint(self, record: RecordMatch, field: FieldDescription) -> str:
         """Return a sentence about a removed field that a new one may continue, or an empty text."""
@@ -119,8 +131,6 @@ class _Judge:
         old = next((one for one in fitting if one.schema == field.schema), fitting[0])
         if field.number:
             advice = "keep its number"
-        elif old.name == field.name:
-            advice = f"keep its stored name {old.stored_name!r}"
         elif record.path:
             advice = "convert the rows with an upgrade"
         else:
@@ -132,7 +142,7 @@ class _Judge:
         retired = set(self._evidence.memory.retired.get(record.old_name, ()))
         names = [field.identity]
         if record.old_name == TOP:
-            retired.update(self._stored.renamed)
+            retired.update(self._stored.renamed, (one.identity for one in record.removed))
             # A program notes its renames before its description is stored.
             old_names = [old for old, new in self._declared.renamed.items() if new == field.name]
             names += [old for old in old_names if old not in self._evidence.former_names or old in self._stored.renamed]

@@ -7,7 +7,7 @@ the table's class.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 from pytikv.model.description.field_types import CLASS, CODE, DECLARED, LIMITS, MEMBERS, RANK, Schema, record_name
@@ -15,7 +15,7 @@ from pytikv.model.description.stored_form import fields_in
 from pytikv.model.description.value import Description, FieldDescription
 from pytikv.model.records.renames import names_for
 
-__all__ = ["TOP", "FieldMatch", "Matching", "RecordMatch", "arms_of", "has_upgrade", "tags_of"]
+__all__ = ["TOP", "FieldMatch", "Matching", "NameChange", "RecordMatch", "arms_of", "has_upgrade", "tags_of"]
 
 FieldPair = tuple[FieldDescription, FieldDescription]
 """One field, as it is stored and as it is declared."""
@@ -43,6 +43,8 @@ class RecordMatch(NamedTuple):
     pairs: list[FieldPair]
     is_ambiguous: bool = False
     """Whether it is in a union with other records, and only their fields tell them apart."""
+    may_be_added: bool = False
+    """Whether an update can add such a record to a stored row, as to a list. The row then keeps its version."""
 
     @property
     def added(self) -> list[FieldDescription]:
@@ -87,6 +89,20 @@ class FieldMatch(NamedTuple):
         return self.record.path_of(self.new)
 
 
+class NameChange(NamedTuple):
+    """A field of the table's class whose names were `before`, oldest first. A reader takes the first that a row has."""
+
+    name: str
+    before: list[str]
+    after: list[str]
+    """Those of these names that the declaration has, in its order."""
+
+    @property
+    def is_rollback(self) -> bool:
+        """Whether only the newest names are gone, so that both releases find the same value."""
+        return self.after == self.before[: len(self.after)]
+
+
 def has_upgrade(earlier: Description, later: Description) -> bool:
     """Tell whether the later release converts the rows that the earlier one writes."""
     return any(version >= earlier.version for version in later.upgrades)
@@ -129,6 +145,14 @@ class Matching:
             {field.identity for field in one.old_fields} == {field.identity for field in one.new_fields}
             for one in self.records
         )
+
+    def name_changes(self) -> Iterator[NameChange]:
+        """Yield the fields that lose one of their names, or have them in another order."""
+        for old, new in self.top.pairs:
+            before = names_for(old.identity, self.stored.renames)
+            after = [name for name in names_for(new.identity, self.declared.renames) if name in before]
+            if after != before:
+                yield NameChange(new.name, before, after)
 
     def _match_types(self, field: FieldMatch, old: Schema, new: Schema) -> None:
         # Earlier versions of pytikv allowed any value for all that they could not describe.
@@ -207,7 +231,8 @@ class Matching:
         before, after = fields_in(old), fields_in(new)
         pairs = _pairs(before, after, {}, {})
         match = RecordMatch(field.name, field.path, old_name, new_name, old, new, before, after, pairs, is_ambiguous)
-        self.records.append(match)
+        is_in_every_row = field.old.is_required and "$ref" in field.old.schema and not field.record.may_be_added
+        self.records.append(match._replace(may_be_added=not is_in_every_row))
 
 
 def _pairs(

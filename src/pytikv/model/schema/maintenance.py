@@ -30,7 +30,7 @@ from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.writes import read_to_write
 from pytikv.model.schema.builds import Build
-from pytikv.model.schema.checks import CheckReport, Problem
+from pytikv.model.schema.checks import CheckReport, Claims, Problem
 from pytikv.model.schema.dropping import shared_entries
 from pytikv.model.schema.footprint import Place
 from pytikv.model.schema.job_records import note_position, revise
@@ -121,6 +121,7 @@ class Maintenance(Generic[R]):
         async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
             old = self._stored.all_at({key: value for key, value in found if self._is_older(key, value)})
             changed = await self._rewrite(txn, old, convert, keeps_unknown)
+            await self._rename_in_entries(txn, [row_key for row_key, _ in found])
 
             def edit(row: CatalogRow) -> None:
                 row.upgraded |= dict.fromkeys(sorted(changed), upgrades_to)
@@ -192,6 +193,27 @@ class Maintenance(Generic[R]):
             await self._rows.replace(txn, records, are_changed=convert is not None)
             await self._delete_groups(txn, old, duty.other_groups)
         return changed
+
+    async def _rename_in_entries(self, txn: AsyncTransaction, row_keys: Sequence[bytes]) -> None:
+        """Store the present names of covered fields. A write does that only if it changes one of them."""
+        renamed, indexes = set(self._rows.codec.renamed.values()), self._rows.schema.indexes
+        names = [name for name, index in indexes.items() if renamed.intersection(index.covering)]
+        if not names or not row_keys:
+            return
+        usable = (await self._catalog.duty(txn, is_upkeep=True)).usable
+        for name in usable.keys() & names:
+            claims = Claims(self._rows, txn, name)
+            held = await claims.of_rows(row_keys)
+            entries = [(key, one) for key, of_row in held.items() if not of_row.is_guess for one in of_row.entries]
+            there = await read_to_write(txn, [entry.key for _, entry in entries]) if entries else {}
+            outdated = {
+                entry.key: entry.value
+                for row_key, entry in entries
+                if there.get(entry.key, entry.value) != entry.value
+                and claims.owner(entry.key, there[entry.key]) == row_key
+            }
+            if outdated:
+                await write_all(txn, outdated)
 
     async def _delete_groups(self, txn: AsyncTransaction, rows: Sequence[StoredRow], groups: Collection[str]) -> None:
         keys = [self._layout.group_key(row.encoded_key, group) for row in rows for group in groups]
