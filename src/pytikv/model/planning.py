@@ -243,7 +243,7 @@ class _Findings:
         """Judge an index for which the code of the class gives other entries than the rows have."""
         if self.stored is None or not self.stored.description.has_meanings:
             reason = (
-                "either a validator, property or condition has changed, or an earlier version of pytikv has computed "
+                "either a validator, property or condition has changed, or pytikv before 0.2.0 has computed "
                 "other entries: queries miss these rows until apply has run"
             )
             yield Difference(Change.CODE_CHANGED, name, reason)
