@@ -173,3 +173,22 @@ def test_gc_at_regular_intervals(run: Run, monkeypatch: pytest.MonkeyPatch) -> N
     assert done.code == 130
     assert len(done.json_lines()) == 2
     assert "failed, will be retried: busy" in done.err
+
+
+def test_only_a_word_that_begins_with_a_hash_is_a_comment(run):
+    run("txn", "put", "user", "A", "put", "user#1", "B")
+    program = "# don't run twice\ndelete user#1\nput url /a#top # isn't new\nput '#' \"a #b\"#c\n"
+    assert run("txn", "-", stdin=program).code == 0
+    assert run("txn", "scan", "").out == "#\ta #b#c\nurl\t/a#top\nuser\tA\n"
+
+
+def test_an_unclosed_quote_is_reported_with_its_line(run):
+    done = run("txn", "-", stdin="put a 1\nput name O'Brien\n")
+    assert (done.code, "line 2" in done.err) == (2, True)
+
+
+@pytest.mark.parametrize("count", [100, 101])
+def test_scan_says_if_there_are_more_pairs(run, count):
+    run("txn", "-", stdin="".join(f"put k{n} v\n" for n in range(count)))
+    done = run("txn", "scan", "k")
+    assert (len(done.out.splitlines()), "stopped after 100 pairs" in done.err) == (100, count > 100)

@@ -10,6 +10,7 @@ because of a conflict, all operations are repeated. Results are printed only aft
 from __future__ import annotations
 
 import dataclasses
+import re
 import shlex
 import sys
 from collections.abc import Callable, Iterable, Iterator
@@ -33,13 +34,15 @@ from pytikv.tools.cli.options import (
     add_command,
 )
 from pytikv.tools.cli.session import transaction_client
-from pytikv.transfer.escape import unescape
+from pytikv.transfer.escape import escape, unescape
 
 if TYPE_CHECKING:
     from pytikv import Snapshot, Transaction
 
 
 _SCAN_LIMIT = 100
+# As in a shell, `#` begins a comment only at the start of a word. shlex would also cut `user#1`.
+_BEFORE_COMMENT = re.compile(r"""(?:'[^']*'|"[^"]*"|(?<=\S)#|[^#])*+""")
 Pair = tuple[bytes, bytes | None]
 
 
@@ -55,8 +58,10 @@ def _get(txn: Transaction | Snapshot, key: bytes) -> list[Pair]:
 
 
 def _scan(txn: Transaction | Snapshot, prefix: bytes) -> list[Pair]:
-    pairs = txn.scan_prefix(prefix) if prefix else txn.scan()
-    return list(islice(pairs, _SCAN_LIMIT))
+    pairs: list[Pair] = list(islice(txn.scan_prefix(prefix) if prefix else txn.scan(), _SCAN_LIMIT + 1))
+    if len(pairs) > _SCAN_LIMIT:
+        output.note(f"the scan of '{escape(prefix)}' stopped after {_SCAN_LIMIT} pairs; a longer prefix shows others")
+    return pairs[:_SCAN_LIMIT]
 
 
 def _put(txn: Transaction, key: bytes, value: bytes) -> list[Pair]:
@@ -191,11 +196,21 @@ def _words(arguments: list[str]) -> Iterator[str]:
         if word != "-":
             yield word
             continue
-        for line in sys.stdin:
-            # Quotes work as in a shell, but backslashes belong to our escapes.
-            lexer = shlex.shlex(line, posix=True, punctuation_chars=False)
-            lexer.whitespace_split, lexer.escape, lexer.commenters = True, "", "#"
-            yield from lexer
+        for number, line in enumerate(sys.stdin, 1):
+            yield from _words_of_line(line, number)
+
+
+def _words_of_line(line: str, number: int) -> list[str]:
+    code = _BEFORE_COMMENT.match(line)
+    assert code is not None  # the pattern also matches an empty text
+    # Quotes work as in a shell, but backslashes belong to our escapes.
+    lexer = shlex.shlex(code[0], posix=True, punctuation_chars=False)
+    lexer.whitespace_split, lexer.escape, lexer.commenters = True, "", ""
+    try:
+        return list(lexer)
+    except ValueError:
+        advice = "put a word that contains a quote in quotes of the other kind"
+        raise Failure(f"line {number} has a quote that is not closed", advice=advice, code=USAGE) from None
 
 
 def _parse(words: Iterable[str]) -> list[_Operation]:
