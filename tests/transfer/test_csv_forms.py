@@ -192,3 +192,8 @@ def test_a_damaged_gzip_file_is_named(tmp_path: Path, damage: Callable[[bytes], 
     path.write_bytes(damage(gzip.compress(text.encode())))
     with pytest.raises(InvalidArgument, match=r"x\.csv\.gz is damaged or incomplete"):
         rows_of_file(path)
+
+
+@pytest.mark.parametrize(("header", "is_padded"), [('id,"city, state"\n', False), ('id, "city, state"\n', True)])
+def test_a_separator_inside_a_name_is_no_sign_of_padding(header, is_padded):
+    assert find_head([header], PEOPLE).is_padded == is_padded

@@ -58,3 +58,9 @@ def test_extended_json_of_mongodb() -> None:
     assert plain_member({"$date": {"$numberLong": "-1000"}}) == "1969-12-31T23:59:59Z"
     assert plain_member({"$numberLong": "7"}) == "7"
     assert plain_member({"x": 1}) == {"x": 1}
+
+
+def test_an_array_that_is_cut_anywhere_has_one_bad_row():
+    text = '[\n{"a": [1]},\n{"a": "]"}\n]'
+    for end in range(1, len(text) + 1):
+        assert sum(isinstance(found, BadRow) for found in objects(text[:end])) == (end < len(text)), text[:end]

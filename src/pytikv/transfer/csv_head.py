@@ -19,6 +19,7 @@ __all__ = ["DELIMITERS", "MAX_ABOVE", "Head", "Wanted", "find_head", "head_of_co
 
 DELIMITERS: Final = (",", ";", "\t", "|")
 _SEPARATOR_LINE: Final = re.compile(r'"?sep=(.)"?,*\s*', re.IGNORECASE)
+_QUOTED: Final = re.compile(r'"[^"]*"')
 MAX_ABOVE: Final = 20  # records above the header
 _NAMED: Final = {"\t": "tab", " ": "space"}
 
@@ -147,7 +148,8 @@ def _named(lines: Sequence[str], cells: list[str], delimiter: str, end: int, wan
     names = tuple(cell.strip() for cell in cells)
     text = "".join(lines).strip("\r\n")
     is_quoted = text.startswith('"') and text.endswith('"') and text.count('"') >= 2 * len(names)
-    is_padded = f"{delimiter} " in text or any(name != cell for name, cell in zip(names, cells, strict=True))
+    bare = _QUOTED.sub('""', text)
+    is_padded = f"{delimiter} " in bare or any(name != cell for name, cell in zip(names, cells, strict=True))
     return Head(delimiter, names, wanted.columns_of(names), end, is_padded, is_quoted)
 
 

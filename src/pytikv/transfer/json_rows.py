@@ -70,6 +70,7 @@ class _Objects:
         self._at = 0
         self._line = line  # the line at position `at`
         self._column = 0  # number of characters of its first line that the buffer no longer has
+        self._in_array = False
 
     def read(self) -> Iterator[Found]:
         while self._skip(_GAP):
@@ -79,11 +80,14 @@ class _Objects:
                 raise
             except (ValueError, RecursionError) as error:
                 yield BadRow(self._line, explained(error))
-                self._skip_to_next_object()
+                if not self._skip_to_next_object():
+                    return
                 continue
             record = self._buffer[self._at : end]
             self._go_to(end)
             yield (self._line, record) if record[0] == "{" else BadRow(self._line, "not a JSON object")
+        if self._in_array:
+            yield BadRow(self._line, "the array is not closed, so the file may be incomplete")
 
     def _go_to(self, at: int) -> None:
         self._line += self._buffer.count("\n", self._at, at)
@@ -105,6 +109,8 @@ class _Objects:
         """Go past the text that matches. Return False at the end of the input."""
         while True:
             if gap := pattern.match(self._buffer, self._at):
+                if "[" in gap[0] or "]" in gap[0]:
+                    self._in_array = gap[0].rfind("[") > gap[0].rfind("]")
                 self._go_to(gap.end())
             if self._at < len(self._buffer):
                 return True
@@ -122,11 +128,12 @@ class _Objects:
                     error.colno += self._column if error.lineno == 1 else 0
                     raise
 
-    def _skip_to_next_object(self) -> None:
-        """After invalid JSON, continue at the next line that begins with a bracket."""
+    def _skip_to_next_object(self) -> bool:
+        """After invalid JSON, continue at the next line that begins with a bracket. Return False if there is none."""
         while self._to_next_line():
             if self._skip(_BLANK) and self._buffer[self._at] in "{[":
-                return
+                return True
+        return False
 
     def _to_next_line(self) -> bool:
         while (end := self._buffer.find("\n", self._at)) < 0:

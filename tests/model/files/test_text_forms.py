@@ -124,3 +124,22 @@ def test_names_of_forms() -> None:
     for read in (date_order, decimal_mark):
         with pytest.raises(ValueError, match="'whatever'"):
             read("whatever")
+
+
+@pytest.mark.parametrize(
+    ("read", "text"),
+    [
+        *[(read_time, text) for text in ("09.30", "14,5", "T0930.5", "09:30.5")],
+        *[(read_datetime, f"2026-03-25{rest}") for rest in (" 09.30", "T09:30.5", "+01:00", "-05:00")],
+        (read_float, "10³"),
+        (read_int, "５²"),
+    ],
+)
+def test_texts_that_would_be_misread_are_refused(read, text):
+    with pytest.raises(ValueError, match="write a"):
+        read(text)
+
+
+@pytest.mark.parametrize(("text", "value"), [("0,125", 0.125), ("-0,125", -0.125), ("1,5E-03", 0.0015)])
+def test_a_comma_that_cannot_separate_thousands_is_a_decimal_mark(text, value):
+    assert read_float(text) == read_float(text, Form(decimal=",")) == value

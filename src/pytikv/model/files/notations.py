@@ -18,6 +18,7 @@ __all__ = [
     "TRUTH",
     "ColumnForm",
     "Form",
+    "check_iso",
     "date_order",
     "decimal_mark",
     "for_one_value",
@@ -52,8 +53,10 @@ ANY_FORM: Final = Form()
 
 
 def _plain(text: str) -> str:
-    """Strip a text, and replace full-width letters, digits and signs by ASCII."""
-    return text.strip() if text.isascii() else unicodedata.normalize("NFKC", text).strip()
+    """Strip a text, and replace full-width letters, digits and signs by ASCII. `10³` does not become `103`."""
+    if text.isascii() or "No" in map(unicodedata.category, text):
+        return text.strip()
+    return unicodedata.normalize("NFKC", text).strip()
 
 
 # --- booleans ---------------------------------------------------------------------------------------------------------
@@ -77,8 +80,8 @@ def read_bool(text: str) -> bool:
 # --- numbers ----------------------------------------------------------------------------------------------------------
 
 _GROUP_SPACE: Final = re.compile(r"(?<=\d)[ \u00a0\u2009\u202f'’](?=\d{3}(?!\d))")
-_POINT: Final = re.compile(r"[+-]?(?:\d{1,3}(?:,\d{3})+|\d*)(?:\.\d*)?")
-_COMMA: Final = re.compile(r"[+-]?(?:\d{1,3}(?:\.\d{3})+|\d*)(?:,\d*)?")
+_POINT: Final = re.compile(r"[+-]?(?:(?!0,)\d{1,3}(?:,\d{3})+|\d*)(?:\.\d*)?")
+_COMMA: Final = re.compile(r"[+-]?(?:(?!0\.)\d{1,3}(?:\.\d{3})+|\d*)(?:,\d*)?|[+-]?\d,\d+[eE][+-]?\d+")
 _THOUSANDS: Final = re.compile(r"[+-]?\d{1,3}\.\d{3}")
 _NEGATIVE: Final = re.compile(r"\((\d[^()+-]*)\)|(\d[^()+-]*)-")
 _CUT: Final = re.compile(r"[+-]?\d([.,]\d+)?[eE]\+?\d+")
@@ -182,6 +185,8 @@ _NAMED_DATE: Final = re.compile(
     re.IGNORECASE,
 )
 _TIME: Final = re.compile(r"(\d{1,2}):(\d\d)(?::(\d\d)(?:\.(\d{1,6}))?)?\s*([AaPp][Mm])?(Z|[+-]\d\d(?::?\d\d)?)?")
+_FRACTION_WITHOUT_SECONDS: Final = re.compile(r"[T ]\d\d(?::?\d\d)?[.,]\d")
+_DAY_WITH_OFFSET: Final = re.compile(r"-\d\d-\d\d[+-](?!00:00)\d\d:\d\d$", re.MULTILINE)
 _DATE_FORMS: Final = "write a date as 2026-03-25, 20260325, 25.03.2026 or 25/03/2026"
 _WHICH_ORDER: Final = "day and month may be in either order: pass date_format='DD/MM/YYYY' or 'MM/DD/YYYY'"
 
@@ -233,6 +238,16 @@ def in_zone(moment: datetime.datetime, zone: datetime.tzinfo | None) -> datetime
     return before
 
 
+def check_iso(text: str) -> str:
+    """Return a text, which may have several lines. Raises ValueError if `fromisoformat` would misread a line.
+
+    It reads the time `09.30` as 09:00:00.3, and the offset of `2026-03-25+01:00` as a time.
+    """
+    if _FRACTION_WITHOUT_SECONDS.search(text) or _DAY_WITH_OFFSET.search(text):
+        raise ValueError("this is not ISO 8601")
+    return text
+
+
 def _read_moment(text: str, form: Form) -> datetime.datetime:
     text = _plain(text)
     if text.startswith("0000-00-00"):
@@ -242,7 +257,7 @@ def _read_moment(text: str, form: Form) -> datetime.datetime:
     if text.isdigit():
         return datetime.datetime.fromisoformat(text[:8] + ("T" + text[8:] if len(text) > 8 else ""))
     try:
-        return datetime.datetime.fromisoformat(text)
+        return datetime.datetime.fromisoformat(check_iso(text))
     except ValueError:
         match = _DATE.match(text) or _NAMED_DATE.match(text)
     if match is None:
@@ -289,7 +304,7 @@ def _time_of(text: str) -> datetime.time:
 def read_time(text: str, form: Form = ANY_FORM) -> datetime.time:
     """Parse a time of day."""
     try:
-        return datetime.time.fromisoformat(text.strip())
+        return datetime.time.fromisoformat(check_iso("T" + text.strip().removeprefix("T")))
     except ValueError:
         return _time_of(text.strip())
 
@@ -339,6 +354,8 @@ class ColumnForm:
         self._doubtful = ""
         self._clear: dict[str, str] = {}  # an example of each format
         self.has_dates = has_dates
+        self.pointed = ""
+        """A value such as `1.250`. Its point is taken for a decimal mark, unless the column has a decimal comma."""
 
     def look(self, texts: Sequence[str]) -> None:
         """Take some values into account."""
@@ -358,6 +375,8 @@ class ColumnForm:
             found = set(readings(text))
             if len(found) > 1 and not self._doubtful and (self.has_dates or "," in text):
                 self._doubtful = text.strip()
+            if len(found) > 1 and not self.has_dates and "." in text:
+                self.pointed = self.pointed or text.strip()
             if len(found) == 1:
                 self._clear.setdefault(next(iter(found)), text.strip())
             if found:

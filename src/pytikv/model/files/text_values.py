@@ -27,6 +27,7 @@ from typing import Any, Final
 from pytikv.model.files.notations import (
     TRUTH,
     Form,
+    check_iso,
     in_zone,
     read_bool,
     read_date,
@@ -182,6 +183,7 @@ def _with_plain_numbers(texts: Sequence[str]) -> Sequence[str]:
 def _many_datetimes(texts: Sequence[str]) -> list[datetime.datetime]:
     if True in map(str.isdigit, texts):
         raise ValueError
+    check_iso("\n".join(texts))
     return list(map(datetime.datetime.fromisoformat, texts))
 
 
