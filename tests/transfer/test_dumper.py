@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gzip
+import os
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -12,7 +13,7 @@ from hypothesis import strategies as st
 
 from pytikv.errors import InvalidArgument
 from pytikv.transfer.checkpoint import Checkpoint
-from pytikv.transfer.dumper import dump
+from pytikv.transfer.dumper import dump, replace_atomically
 from pytikv.transfer.readers import Row, RowSource, open_source, read_rows
 
 PAIRS = [(b"a\x00", b"1,2"), (b"b", b'"quoted"\n'), (b"c", b"")]
@@ -100,3 +101,23 @@ def test_checkpoint(tmp_path: Path) -> None:
 def test_a_file_named_zip_is_an_archive(tmp_path):
     dump(PAIRS, str(tmp_path / "pairs.csv.zip"))
     assert read_back(tmp_path / "pairs.csv.zip") == PAIRS
+
+
+def test_only_the_content_of_an_existing_file_is_replaced(tmp_path):
+    path, link = tmp_path / "private.csv", tmp_path / "latest.csv"
+    path.touch(0o600)
+    link.symlink_to(path.name)
+    dump(PAIRS, str(link))
+    assert (link.is_symlink(), path.stat().st_mode & 0o777, read_back(path)) == (True, 0o600, PAIRS)
+
+
+@pytest.mark.parametrize("make", [os.mkfifo, os.mkdir])
+def test_a_target_that_is_no_file_is_refused(tmp_path, make):
+    make(tmp_path / "out.csv")
+    with pytest.raises(InvalidArgument, match="not a regular file"):
+        dump(PAIRS, str(tmp_path / "out.csv"))
+
+
+def test_the_unfinished_file_of_a_process_with_the_same_id_is_no_obstacle(tmp_path):
+    with replace_atomically(tmp_path / "out.csv"):
+        assert dump(PAIRS, str(tmp_path / "out.csv")) == len(PAIRS)

@@ -238,7 +238,7 @@ def load(
     core = core_of(db)
     # The loader cuts the waves, not the writer, because it must know the line of each refused row.
     writer = AsyncBatchWriter(core, max_items=None, max_bytes=1 << 62, concurrency=concurrency, expect_new=True)
-    state = None if checkpoint is None else Checkpoint(Path(checkpoint), f"{source.name} into table {table.name!r}")
+    state = None if checkpoint is None else source.checkpoint(Path(checkpoint), table.name, report.tell)
     wave_bytes = check_count("max_bytes", max_bytes)
     loader = _Loader(core, table, source, writer, wave_bytes, max_errors, state, split, on_progress, report)
     return loader.run_blocking(db) if isinstance(db, TransactionClient) else loader.run()

@@ -49,7 +49,7 @@ from pytikv.model.regions import TablePart, part_pages, part_plan, table_parts
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.table import Table
 from pytikv.transfer.csv_writer import BY_NAME, CsvWriter, delimiter_for
-from pytikv.transfer.dumper import exported_file, replace_atomically
+from pytikv.transfer.dumper import check_target, exported_file, replace_atomically
 from pytikv.transfer.formats import output_format
 
 __all__ = ["ExportReport", "export"]
@@ -146,7 +146,7 @@ def export(
             apostrophe, so such a file is no copy of the data.
 
     Raises:
-        InvalidArgument: The target belongs to an unfinished export of other data.
+        InvalidArgument: The target belongs to an unfinished export of other data, or would keep old parts.
         RowError: A value would not be loaded back equal.
         ConfigError: Parquet needs the extra `arrow`.
         SnapshotTooOld: Garbage collection removed data of this timestamp.
@@ -273,6 +273,8 @@ async def _to_files(
     concurrency: int,
     on_progress: OnExport | None,
 ) -> ExportReport:
+    if not is_directory:
+        check_target(target)
     work = await _open_work(db, table, form, target, ts)
     report = ExportReport(work.parts[0].ts, len(work.parts))
     manifest = _read_manifest(work.path)
@@ -315,7 +317,7 @@ def _tell(report: ExportReport, count: int, on_progress: OnExport | None) -> Non
 
 async def _open_work(db: AsyncTransactionClient, table: Table[Any], form: Files, target: Path, ts: int | None) -> _Work:
     """Open the working directory of an earlier run, or create one."""
-    path = target.with_name(f".{target.name}.export")
+    path = target.parent / f".{target.name}.export"
     store = f"{db.cluster_id}/{db.config.keyspace or ''}"
     if (path / _MANIFEST).is_file():
         held = _read_manifest(path)
@@ -326,9 +328,20 @@ async def _open_work(db: AsyncTransactionClient, table: Table[Any], form: Files,
             raise InvalidArgument(f"{path} belongs to an unfinished export of other data: finish or delete it")
         return work
     work = _Work(path, await table_parts(db, table, ts), form, store)
+    _refuse_surplus_parts(work, target)
     path.mkdir(exist_ok=True)
     _write_manifest(work, {})
     return work
+
+
+def _refuse_surplus_parts(work: _Work, target: Path) -> None:
+    """Raise InvalidArgument if a target directory would keep old parts, which its readers would take for new rows."""
+    for path in sorted(target.glob(f"{'[0-9]' * 5}.{work.form.suffix}")):
+        if int(path.name[:5]) >= len(work.parts):
+            raise InvalidArgument(
+                f"{path} is a part of an earlier export that this one would not replace: "
+                "delete the old parts, or name another directory"
+            )
 
 
 def _write_manifest(work: _Work, counts: dict[int, int], formulas: int = 0) -> None:

@@ -3,12 +3,17 @@
 The file contains the name of the input and the number of acknowledged rows. It is replaced atomically, at most a few
 times a second, and always *after* the rows were acknowledged. A crash in between can make the next run write some rows
 again, but never skip one. The file is removed when the load is complete.
+
+The input may change between two runs, because that is how a bad row is corrected. The user is told of it, since rows
+are skipped by their number.
 """
 
 from __future__ import annotations
 
 import json
+import os
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 from pytikv.errors import InvalidArgument
@@ -20,9 +25,13 @@ _INTERVAL_SECONDS = 0.5
 
 
 class Checkpoint:
-    """The progress file `path` for the input `source`."""
+    """The progress file `path` for the input `source`. `note` is told if the input's `file` has changed."""
 
-    def __init__(self, path: Path, source: str) -> None:
+    def __init__(
+        self, path: Path, source: str, *, file: str | None = None, note: Callable[[str], None] = lambda _: None
+    ) -> None:
+        self._stamp = _stamp_of(file)
+        self._note = note
         self._path = path
         self._source = source
         self._written_at = 0.0
@@ -40,16 +49,29 @@ class Checkpoint:
             raise InvalidArgument(
                 f"{self._path} belongs to an import of {source}, not {self._source}: choose another file"
             )
+        if rows and state.get("stamp", self._stamp) != self._stamp:
+            self._note(
+                f"the input has changed since the earlier run, but rows up to {rows:,} are skipped: "
+                f"if they differ too, load it again without {self._path}"
+            )
         return rows
 
     def save(self, acknowledged: int, *, now: bool = False) -> None:
         """Store the number of acknowledged rows. Without `now`, do so at most every half second."""
         if not now and time.monotonic() - self._written_at < _INTERVAL_SECONDS:
             return
+        state = {"source": self._source, "acknowledged": acknowledged, "stamp": self._stamp}
         with replace_atomically(self._path) as out:
-            out.write(json.dumps({"source": self._source, "acknowledged": acknowledged}).encode())
+            out.write(json.dumps(state).encode())
         self._written_at = time.monotonic()
 
     def remove(self) -> None:
         """Remove the file, because the load is complete."""
         self._path.unlink(missing_ok=True)
+
+
+def _stamp_of(file: str | None) -> list[int] | None:
+    if file is None or not os.path.isfile(file):
+        return None
+    found = os.stat(file)
+    return [found.st_size, found.st_mtime_ns]

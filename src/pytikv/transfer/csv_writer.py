@@ -14,6 +14,7 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
+from pytikv.errors import InvalidArgument
 from pytikv.transfer.csv_rows import FILE_NULLS
 
 __all__ = ["BY_NAME", "CsvWriter", "delimiter_for"]
@@ -43,6 +44,8 @@ class CsvWriter:
 
     def __init__(self, delimiter: str = ",", null: str | None = None, *, spreadsheet: bool = False) -> None:
         special = delimiter + '"\r\n'
+        if null and not set(special).isdisjoint(null):
+            raise InvalidArgument(f"the text for None must not contain the separator, a quote or a line end: {null!r}")
         if null == r"\N":
             special += "\\"
         if spreadsheet:
@@ -53,7 +56,7 @@ class CsvWriter:
         self._null = null or ""
         self._nulls = frozenset[str]() if null is None else FILE_NULLS | {null}
         self._spreadsheet = spreadsheet
-        self.variant = ("\t" if delimiter == "\t" else "") + ("'" if spreadsheet else "")
+        self.variant = delimiter.replace(",", "") + ("'" if spreadsheet else "") + (f" null={null}" if null else "")
         """Tells apart lines that must not be joined in one file."""
         self.formulas = 0
         """Number of cells so far that a spreadsheet would run."""

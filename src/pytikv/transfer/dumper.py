@@ -11,6 +11,7 @@ import gzip
 import io
 import json
 import os
+import shutil
 import sys
 import zipfile
 from collections.abc import Callable, Iterable, Iterator
@@ -21,7 +22,7 @@ from pytikv.errors import InvalidArgument
 from pytikv.transfer.csv_writer import CsvWriter
 from pytikv.transfer.template import encode_bytes
 
-__all__ = ["dump", "exported_file", "replace_atomically"]
+__all__ = ["check_target", "dump", "exported_file", "replace_atomically"]
 
 Pair = tuple[bytes, bytes]
 
@@ -100,10 +101,23 @@ def _target(name: str) -> Iterator[BinaryIO]:
         yield out
 
 
+def check_target(path: Path) -> None:
+    """Raise InvalidArgument if an export would replace something that is no file, such as a pipe or a device."""
+    if path.exists() and not path.is_file():
+        raise InvalidArgument(f"{path} is not a regular file: name a file, or - for standard output")
+
+
 @contextlib.contextmanager
 def exported_file(path: Path) -> Iterator[BinaryIO]:
-    """Like `replace_atomically`, but if the name ends in `.zip`, write the only file of such an archive."""
-    with replace_atomically(path) as out:
+    """Like `replace_atomically`, but if the name ends in `.zip`, write the only file of such an archive.
+
+    If a file exists, only its content changes: its permissions and a symbolic link to it stay.
+    """
+    check_target(path)
+    with replace_atomically(Path(os.path.realpath(path)) if path.is_symlink() else path) as out:
+        # There may be no such file yet, and some file systems have no permissions.
+        with contextlib.suppress(OSError):
+            shutil.copymode(path, out.name)
         if path.suffix.lower() != ".zip":
             yield out
             return
@@ -117,7 +131,8 @@ def exported_file(path: Path) -> Iterator[BinaryIO]:
 @contextlib.contextmanager
 def replace_atomically(path: Path) -> Iterator[BinaryIO]:
     """Open a temporary file that replaces `path` at the end of the block, synced. If the block raises, delete it."""
-    temporary = path.with_name(f".{path.name}.{os.getpid()}.part")
+    # The process id is not unique: a container that starts again after a kill has the same one.
+    temporary = path.with_name(f".{path.name}.{os.urandom(4).hex()}.part")
     try:
         with temporary.open("xb") as out:
             yield out

@@ -170,3 +170,31 @@ def test_parts_with_asyncio(remote: Any, server_url: str) -> None:
     found = [row.number for part in parts for row in driver.rows(scan_part(driver.db, flights, part))]
     driver.close()
     assert sorted(found) == list(range(1000))
+
+
+@pytest.mark.parametrize("options", [{"delimiter": ";"}, {"null": "NA"}])
+def test_an_export_is_not_resumed_in_another_form(db, tmp_path, options):
+    load(db, flights, made(10))
+    with pytest.raises(ZeroDivisionError):
+        export(db, flights, tmp_path / "out.csv", on_progress=lambda report: 1 / 0)
+    with pytest.raises(InvalidArgument, match="unfinished export of other data"):
+        export(db, flights, tmp_path / "out.csv", **options)
+
+
+def test_a_folder_never_has_parts_of_two_exports(db, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    load(db, flights, made(10))
+    surplus = tmp_path / "00999.csv"
+    surplus.touch()
+    with pytest.raises(InvalidArgument, match=r"00999\.csv"):
+        export(db, flights, ".", format="csv")
+    assert list(tmp_path.iterdir()) == [surplus]
+    surplus.unlink()
+    for _ in range(2):
+        assert export(db, flights, ".", format="csv").files == sorted(Path().iterdir())
+
+
+@pytest.mark.parametrize("null", [",", '"', "a\nb"])
+def test_a_null_that_would_need_quotes_is_refused(db, tmp_path, null):
+    with pytest.raises(InvalidArgument, match="text for None"):
+        export(db, flights, tmp_path / "out.csv", null=null)

@@ -295,3 +295,15 @@ def test_duplicate_keys_are_counted(db: Any, tmp_path: Path, max_bytes: int) -> 
     rows, report = loaded(db, TABLES["Order"], tmp_path / "x.csv", text, max_bytes=max_bytes)
     assert ([row.name for row in rows], report.duplicates) == (["b", "d"], 2)
     assert report.notes == ["2 rows have a duplicate key: of the rows with one key, the last one is kept"]
+
+
+def test_a_column_of_times_with_points_is_not_read_as_fractions_of_seconds(db, tmp_path):
+    text = "id;updated\n1;2026-03-25 09.30\n2;2026-03-25 09:30:00.5\n"
+    rows, report = loaded(db, TABLES["Order"], tmp_path / "x.csv", text, max_errors=1)
+    assert ([row.id for row in rows], [line for line, _ in report.errors]) == ([2], [2])
+
+
+@pytest.mark.parametrize(("amount", "share", "notes"), [("1.250", "2,5", 1), ("1.250", "2.5", 0), ("1.25", "2,5", 0)])
+def test_a_point_that_may_separate_thousands_is_reported_beside_decimal_commas(db, tmp_path, amount, share, notes):
+    _, report = loaded(db, TABLES["Order"], tmp_path / "x.csv", f"id;amount;share\n1;{amount};{share}\n")
+    assert ["decimal='comma'" in note for note in report.notes] == [True] * notes

@@ -21,6 +21,7 @@ from pytikv.model.files.text_rows import TextRows
 from pytikv.model.files.text_values import has_dates, has_numbers
 from pytikv.model.files.typed_cells import typed_reader
 from pytikv.model.records.classes import Records
+from pytikv.transfer.checkpoint import Checkpoint
 from pytikv.transfer.dump_text import read_dump
 from pytikv.transfer.formats import WORKBOOKS, input_format
 from pytikv.transfer.json_rows import read_json
@@ -59,6 +60,11 @@ class RowStream(NamedTuple):
 
     name: str
     open: Callable[[], contextlib.AbstractContextManager[OpenedRows]]
+    file: str | None = None
+
+    def checkpoint(self, path: Path, table: str, note: Note) -> Checkpoint:
+        """Return the progress file of a load of these rows into a table."""
+        return Checkpoint(path, f"{self.name} into table {table!r}", file=self.file, note=note)
 
 
 def row_source(records: Records[Any], rows: Any, reading: Reading, note: Note) -> RowStream:
@@ -83,12 +89,12 @@ def _file_source(texts: TextRows[Any], name: str, reading: Reading, note: Note) 
         files = parquet_files(name)
         # A checkpoint counts rows, so it must not outlive a change of the folder.
         place = f"{place} (files {fingerprint(files)})" if is_folder else place
-        return RowStream(place, functools.partial(_opened_parquet, texts, name, files, reading, note))
+        return RowStream(place, functools.partial(_opened_parquet, texts, name, files, reading, note), name)
     for column in texts.wanted.columns_of(list(partitions_above(name)) if name != "-" else []):
         if column in texts.fields:
             note(f"the folder {column}=... is ignored: only Parquet files get columns from the names of folders")
     opened = functools.partial(_opened_file, texts, name, format, reading, note)
-    return RowStream(place if reading.sheet is None else f"sheet {reading.sheet!r} of {place}", opened)
+    return RowStream(place if reading.sheet is None else f"sheet {reading.sheet!r} of {place}", opened, name)
 
 
 def _text_rows(records: Records[Any], reading: Reading) -> TextRows[Any]:
@@ -162,7 +168,7 @@ def _csv_rows(
     if looks and source.again is not None:
         again = source.again()
         try:
-            forms |= _detected(opened(again).records.pieces(), looks, given)
+            forms |= _detected(opened(again).records.pieces(), looks, given, note)
         finally:
             again.close()
     return read_by_pieces(file.records.pieces(), texts.columns(head.columns, forms, note if dump is None else None))
@@ -174,7 +180,7 @@ def _sheet_rows(texts: TextRows[Any], name: str, format: str, reading: Reading, 
     texts.note_ignored(columns, note)
     forms = dict.fromkeys(columns, given)
     if looks := _column_forms(texts.records, columns, given):
-        forms |= _detected(sheet.pieces(), looks, given)
+        forms |= _detected(sheet.pieces(), looks, given, note)
     reader = typed_reader(texts, columns, forms, note, has_null_texts=True)
     return OpenedRows(read_by_pieces(sheet.pieces(), reader), sheet.size_bytes, sheet.position)
 
@@ -223,7 +229,7 @@ def _column_forms(records: Records[Any], columns: tuple[str, ...], given: Form) 
     return found
 
 
-def _detected(pieces: Pieces, looks: Looks, given: Form) -> dict[str, Form]:
+def _detected(pieces: Pieces, looks: Looks, given: Form, note: Note) -> dict[str, Form]:
     """Look at the whole file. Return the formats by column. Raises InvalidArgument if a column is ambiguous."""
     for piece in pieces:
         if isinstance(piece, BadRow):
@@ -232,7 +238,15 @@ def _detected(pieces: Pieces, looks: Looks, given: Form) -> dict[str, Form]:
         for at, _, look in looks:
             if at < len(texts):
                 look.look([cell for cell in texts[at] if isinstance(cell, str)])
-    return dict(_forms(looks, given))
+    forms = dict(_forms(looks, given))
+    has_commas = any(form.decimal == "," for form in forms.values())
+    for _, name, look in looks:
+        if has_commas and look.pointed and forms[name].decimal is None:
+            note(
+                f"column {name!r} contains {look.pointed!r}, and other columns have a decimal comma: "
+                "if the point separates thousands, pass decimal='comma'"
+            )
+    return forms
 
 
 def _forms(looks: Looks, given: Form) -> Iterator[tuple[str, Form]]:

@@ -104,7 +104,7 @@ def import_(
         columns=tuple(columns.split(",")) if columns else None,
     )
     place = os.path.abspath(file) if sheet is None else f"sheet {sheet!r} of {os.path.abspath(file)}"
-    checkpoint = Checkpoint(resume, place) if resume else None
+    checkpoint = Checkpoint(resume, place, file=file, note=output.note) if resume else None
     if checkpoint is not None and skip == 0:
         skip = checkpoint.load()
     options = LoadOptions(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Iterable, Sequence
+from itertools import islice
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
@@ -122,9 +123,12 @@ def query(
             elif count:
                 output.line(str(table.count(db, *wanted, **options)))
             else:
-                found = table.query(db, *wanted, limit=limit or None, **options)
-                rows = (_chosen(texts.to_builtins(row), field) for row in found)
+                # One more row shows whether the output is complete.
+                found = iter(table.query(db, *wanted, limit=limit + 1 if limit else None, **options))
+                rows = (_chosen(texts.to_builtins(row), field) for row in islice(found, limit or None))
                 _show_rows(table, rows, field, as_json=as_json)
+                if limit and next(found, None) is not None:
+                    output.note(f"stopped after {output.amount(limit, 'row')}; --limit 0 shows all")
 
 
 def _show_explanation(found: Explanation, *, as_json: bool) -> None:

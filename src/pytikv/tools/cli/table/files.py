@@ -189,6 +189,7 @@ def export(
     table = readable_table(tables, name, url, prefix)
     with transaction_client(url, reads=True) as db, output.progress(known=True) as bar:
         task = bar.add_task(f"export {name}", total=None, detail="")
+        start_ts = db.current_timestamp()
         report = export_rows(
             db,
             table,
@@ -203,6 +204,11 @@ def export(
             on_progress=lambda now: bar.update(
                 task, total=now.parts, completed=now.done_parts, detail=f"{now.rows:,} rows"
             ),
+        )
+    if at is None and report.ts < start_ts:
+        output.warn(
+            "this run continued an unfinished export, so the rows are as they were when that one began: "
+            "run the command again for the present rows"
         )
     warn_of_formulas(report.formulas)
     files = [str(path) for path in report.files]
