@@ -97,7 +97,10 @@ def forget_the_moment(db):
     db.run(lambda txn: txn.put(marker.key, json.dumps(fields).encode()))
 
 
-@pytest.mark.parametrize("why", ["collected", "many keys", "earlier release", "API v1"])
+COLLECTED = pytest.param("collected", marks=pytest.mark.own_server("the follower's barrier holds a shared cluster"))
+
+
+@pytest.mark.parametrize("why", [COLLECTED, "many keys", "earlier release", "API v1"])
 def test_all_pairs_are_compared_if_a_watch_cannot_tell(data, monkeypatch, caplog, why):
     source, target = data.filled(raw=0), data.new("?api_version=1" if why == "API v1" else "")
     with running(copy, source, target):
@@ -118,6 +121,7 @@ def test_all_pairs_are_compared_if_a_watch_cannot_tell(data, monkeypatch, caplog
     assert data.txn(target) == data.txn(source)
 
 
+@pytest.mark.own_server("TiKV may resolve the moment of the stop before it reports the later commit")
 def test_a_copy_warns_if_it_meets_a_commit_from_after_the_stop(data, monkeypatch, caplog):
     source, target, late = data.filled(txn=3, raw=0), data.new(), [{b"late": b"1"}]
     current_timestamp = pytikv.TransactionClient.current_timestamp
