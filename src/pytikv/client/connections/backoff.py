@@ -16,7 +16,7 @@ deadline:
 `RetryRules` (from the options `retry` and `retry_budget`) can change bases, caps and jitter by kind, limit the attempts
 or the waiting of a call, and limit all retries of the client together. A call that reaches such a limit raises its
 present error, which is still `retryable`, and the text names the limit. Waiting for other transactions (`_NOT_RETRIES`)
-does not count. A call's first wait for a region is not taken from the budget, because healthy clusters move regions.
+does not count.
 
 Kinds, bases and caps are client-go's (config/retry/config.go), with two shorter bases for interactive use: a busy store
 is asked again after 100 ms instead of 2 s, and PD after 50 ms instead of 500 ms. Unlike in client-go, waits for a busy
@@ -236,7 +236,6 @@ class Backoffer:
         used = self._used.get(kind, 0)
         self._used[kind] = used + 1
         rt = self._rt
-        is_free = is_free or (kind is REGION_MISS and not used)
         row = kind if self.rules is None else self._allowed(self.rules, kind, is_free)
         seconds = max(row.sleep_ms(used, rt.rng) / 1000, at_least_s)
         if self.rules is not None:

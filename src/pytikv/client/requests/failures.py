@@ -320,10 +320,10 @@ class FailureHandler:
         backoffer = request.call.backoffer
         current = [region_of(meta) for meta in error.epoch_not_match.current_regions]
         if self._regions.apply_epoch_not_match(request.region, current, peer.store_id, self._rt.now()):
-            await backoffer.backoff(backoff.REGION_MISS, "the store is behind the region's epoch")
+            await _wait_for_moved_region(backoffer, "the store is behind the region's epoch")
             return
         if not current or not self._may_retry_at_once(request.call):
-            await backoffer.backoff(backoff.REGION_MISS, "epoch not match")
+            await _wait_for_moved_region(backoffer, "epoch not match")
         raise RegionStale
 
     async def _on_busy(self, request: Request, peer: Peer, verdict: Verdict) -> None:
@@ -336,8 +336,19 @@ class FailureHandler:
         """Invalidate the region, wait, and return the exception to raise."""
         self._regions.invalidate(request.region, self._rt.now())
         kind = verdict.rule.wait if verdict is not None else None
-        await request.call.backoffer.backoff(kind or backoff.REGION_MISS, cause)
+        if kind is backoff.REGION_MISS:
+            await _wait_for_moved_region(request.call.backoffer, cause)
+        else:
+            await request.call.backoffer.backoff(kind or backoff.REGION_MISS, cause)
         return RegionStale()
+
+
+async def _wait_for_moved_region(backoffer: backoff.Backoffer, cause: str) -> None:
+    """Wait because a store has said that a region has changed.
+
+    Healthy clusters move regions, so a call's first such wait is not taken from the retry budget.
+    """
+    await backoffer.backoff(backoff.REGION_MISS, cause, is_free=not backoffer.uses(backoff.REGION_MISS))
 
 
 def _prefer_others(request: Request, peer: Peer) -> None:
