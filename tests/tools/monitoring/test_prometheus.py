@@ -114,7 +114,8 @@ def questions() -> dict[str, str]:
 @pytest.mark.breaks_protocol
 def test_every_panel_and_rule_has_data(tmp_path: Path, prometheus: StartPrometheus) -> None:
     with ServerProcess(str(tmp_path / "store")) as server, demo(server.url) as metrics:
-        words = ["init", str(tmp_path), "--target", metrics, "--url", server.url, "--scrape-interval", "500ms"]
+        # The interval is also the time limit of a scrape, and the demonstration keeps its process busy.
+        words = ["init", str(tmp_path), "--target", metrics, "--url", server.url, "--scrape-interval", "2s"]
         done = CliRunner().invoke(app, ["monitoring", *words])
         assert done.exit_code == 0, done.stderr
         prom = prometheus(tmp_path)
