@@ -21,7 +21,7 @@ from pytikv.proto import metapb_pb2 as metapb
 from pytikv.server.pd.state.region_map import RegionMap
 from pytikv.tools.cli.app import app
 from tests.support import every_call
-from tests.support.older_tikv import RELEASES
+from tests.support.older_tikv import RELEASES, Later
 from tests.support.paths import ROOT
 
 EVERY_RELEASE = pytest.mark.tikv(None, *RELEASES)
@@ -194,6 +194,7 @@ def test_the_docs_list_the_versions_that_a_watch_can_crash():
 
 
 @pytest.mark.tikv(None, "7.5")
+@pytest.mark.needs(Later("6.6.0", "keyspaces; a cluster that is wiped between tests keeps no locks in memory"))
 def test_pessimistic_locks_are_listed_or_a_warning_says_why_not(db, tikv_has, caplog):
     leave_pessimistic_locks(db, b"a", b"b")
     is_listed = tikv_has(Feature.LISTED_PESSIMISTIC_LOCKS)
