@@ -41,7 +41,8 @@ def check(programs: Path, source: str) -> None:
 
 
 def main() -> None:
-    url = f"git+{ROOT.as_uri()}@{run('git', 'rev-parse', 'HEAD')}"
+    # Older versions of pip refuse a git URL without a host.
+    url = f"git+{ROOT.as_uri().replace('file://', 'file://localhost', 1)}@{run('git', 'rev-parse', 'HEAD')}"
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         programs = new_environment(folder / "from-wheel")
