@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -156,7 +157,7 @@ def test_a_follower_that_cannot_begin_does_not_hold_back_garbage_collection(data
         function(source, folder if function is backup else data.new(), follow=True)
     with pytikv.TransactionClient.connect(source) as db:
         # The barrier of the snapshot lasts only for minutes.
-        db.delete_gc_barrier(db.gc(life_time=0).blocker)
+        db.delete_gc_barrier(re.search(r"pytikv-(backup|copy)-\d+", db.gc(life_time=0).blocker)[0])
         assert not db.gc(life_time=0).blocker
 
 
