@@ -22,7 +22,7 @@ _LIMITS: Final = (
     *("max_digits", "decimal_places", "allow_inf_nan", "uuid_version"),
 )
 _DOCUMENTING: Final = ("Doc", "DocInfo", "deprecated", "Examples", "SkipJsonSchema", "WithJsonSchema", "Strict")
-"""The annotations that change no value that is read. Tables always read in pydantic's lax mode."""
+"""Annotations that do not affect what a read returns. Tables always read in pydantic's lax mode."""
 _DOCUMENTING_SETTINGS: Final = (
     *("arbitrary_types_allowed", "defer_build", "hide_input_in_errors", "ignored_types", "loc_by_alias"),
     *("protected_namespaces", "use_attribute_docstrings", "validation_error_cause", "registry"),

@@ -21,7 +21,7 @@ FieldPair = tuple[FieldDescription, FieldDescription]
 """One field, as it is stored and as it is declared."""
 
 TOP: Final = ""
-"""Stands for the table's class among the names of records."""
+"""The record name that is used for the table's own class."""
 
 _INNER: Final = ("items", "additionalProperties", "x-keys", DECLARED)
 _COMPARED_LATER: Final = ("enum", "prefixItems", "x-tuple", "x-generic", MEMBERS, LIMITS, CODE, RANK, *_INNER)
@@ -76,7 +76,7 @@ class FieldMatch(NamedTuple):
     arms: list[tuple[Schema, Schema]]
     """The alternatives that both types have, with those of elements, keys and values."""
     unmatched: list[Schema]
-    """The declared types within the field that allow other values than the stored ones."""
+    """The parts of the field's declared type that allow different values than the stored description does."""
 
     @property
     def name(self) -> str:

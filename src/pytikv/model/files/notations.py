@@ -239,7 +239,7 @@ def in_zone(moment: datetime.datetime, zone: datetime.tzinfo | None) -> datetime
 
 
 def check_iso(text: str) -> str:
-    """Return a text, which may have several lines. Raises ValueError if `fromisoformat` would misread a line.
+    """Return `text` unchanged, or raise ValueError if `fromisoformat` would misread one of its lines.
 
     It reads the time `09.30` as 09:00:00.3, and the offset of `2026-03-25+01:00` as a time.
     """
