@@ -121,23 +121,25 @@ def test_all_pairs_are_compared_if_a_watch_cannot_tell(data, monkeypatch, caplog
     assert data.txn(target) == data.txn(source)
 
 
-@pytest.mark.own_server("TiKV may resolve the moment of the stop before it reports the later commit")
 def test_a_copy_warns_if_it_meets_a_commit_from_after_the_stop(data, monkeypatch, caplog):
-    source, target, late = data.filled(txn=3, raw=0), data.new(), [{b"late": b"1"}]
+    source, target = data.filled(txn=3, raw=0), data.new()
     current_timestamp = pytikv.TransactionClient.current_timestamp
-
-    def just_before_a_write(db):
-        ts = current_timestamp(db)
-        if late:
-            data.put(source, late.pop())
-        return ts
+    moments = []
 
     def stop():
         follower.on_report = lambda: None
-        monkeypatch.setattr(pytikv.TransactionClient, "current_timestamp", just_before_a_write)
+        # A real race would not always show the commit to the copy, so the stop gets a moment from before the commit.
+        monkeypatch.setattr(
+            pytikv.TransactionClient,
+            "current_timestamp",
+            lambda db: moments.pop() if moments else current_timestamp(db),
+        )
         follower.follow.stop()
 
     with running(copy, source, target) as follower:
+        moments.append(follower.catch_up())
+        data.put(source, {b"late": b"1"})
+        follower.catch_up()
         follower.on_report = stop
         follower.result()
     assert "was still writing" in caplog.text

@@ -434,7 +434,7 @@ def test_the_description_is_json_that_others_may_read():
     record = json.loads((home.path / "cluster.json").read_text())
     assert record["members"][0]["address"] == PD.address
     (home.path / "cluster.json").write_text(json.dumps(record | {"format": 2}))
-    with pytest.raises(ClusterError, match="newer version"):
+    with pytest.raises(ClusterError, match="written by a pytikv newer than"):
         home.read()
     home.release()
 
