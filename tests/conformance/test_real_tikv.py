@@ -27,11 +27,18 @@ FIELDS_SINCE_9 = [
 RULES_SINCE_9 = {"pd-gc-order": "an older PD lets the GC safe point pass that of transactions"}
 REQUIRED = {"pipelined": Feature.PIPELINED, "cluster_id": Later("8.0.0", "a check of the cluster's id")}
 """The features behind the words in a scenario's `requires`."""
+NAMED = {
+    "mismatch_peer_id": Later("7.4.0", "a check of the peer's id"),
+    "for_update_ts_constraints": Feature.FORCE_LOCK,
+    "PD.BatchScanRegions": Later("8.2.0", "BatchScanRegions"),
+}
+"""The features behind the calls and fields in a scenario's steps."""
 
 
 def needs_of(scenario):
     """Return the marks for the later features that a scenario uses."""
     features = [REQUIRED[word] for word in scenario["requires"] if word in REQUIRED]
+    features += [feature for name, feature in NAMED.items() if name in str(scenario["steps"])]
     listed = [str(step.get("response")) for step in scenario["steps"] if step.get("rpc") == "KvScanLock"]
     if any("PessimisticLock" in locks for locks in listed):
         features.append(Feature.LISTED_PESSIMISTIC_LOCKS)
