@@ -48,7 +48,7 @@ class PartsLost(BackupDamaged):
 
 
 class ChangesLost(BackupError):
-    """A follower cannot go on without a gap, for example after garbage collection. It must begin anew."""
+    """A follower cannot go on without a gap, for example after garbage collection. It must start over."""
 
 
 class Paused(BackupError):

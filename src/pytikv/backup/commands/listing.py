@@ -35,7 +35,7 @@ class _Found(NamedTuple):
     label: Label | None = None
     finished: str = ""
     is_followed: bool = False
-    """Whether the last follower has not said that it stops."""
+    """Whether a follower may still be running: the last one has not recorded a stop."""
 
 
 def list_backups(root: Location, *, storage_options: Mapping[str, Any] | None = None) -> list[BackupInfo]:
@@ -80,7 +80,7 @@ def prune_backups(
         return infos
     if confirm is not None and not confirm(infos):
         return []
-    # The question may have taken long, and an unfinished backup may have gone on meanwhile.
+    # `confirm` may have waited long, and an unfinished backup may have continued meanwhile.
     return [each.info for each in expired if _delete(each)]
 
 

@@ -1,1 +1,1 @@
-"""All that reads or writes files."""
+"""Reading and writing the files of a backup."""

@@ -173,7 +173,7 @@ class Archive:
             raise BackupDamaged(f"{self.folder.path(MANIFEST)} is damaged: {gap}")
 
     def damage(self, part: Part) -> str | None:
-        """Return what is wrong with a part, as far as that shows without reading it."""
+        """Return what the listing shows to be wrong with a part. The part is not read."""
         return self._lost.get(part) or size_problem(self.folder, self._sizes, part)
 
     def has_data(self, span: Span) -> bool:

@@ -31,7 +31,7 @@ class Loss(NamedTuple):
 
 
 class Reading(NamedTuple):
-    """What reading a log has shown. `problems` also has the damaged files whose segments were found elsewhere."""
+    """The result of reading a log. `problems` also has the damaged files whose segments were found elsewhere."""
 
     changes: int
     losses: list[Loss]

@@ -53,7 +53,7 @@ class Merger:
         self._requests = self._merge_all(log, open_run)
 
     def work(self, seconds: float) -> None:
-        """Make at least one request, and go on for about so long."""
+        """Make at least one request, and continue for about `seconds`."""
         end = time.monotonic() + seconds
         try:
             for _ in self._requests or ():

@@ -1,4 +1,4 @@
-"""The two things that a follower keeps in its source.
+"""The GC barrier and the note that a follower keeps in its source.
 
 A GC barrier at the position keeps the history. A note (`client/txn/followers.py`) names the one process that may
 follow, and the newest commit that was passed on. A range delete removes the note, and a source that is put back to an

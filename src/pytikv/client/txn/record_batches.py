@@ -94,7 +94,7 @@ class RowWriter(Protocol):
         ...
 
     @property
-    def has_revisions(self) -> bool:
+    def put_needs_old_row(self) -> bool:
         """Whether a put depends on the row that it replaces."""
         ...
 
@@ -207,7 +207,7 @@ class AsyncBatchWriter:
         else:
             operation = table.rows.put_operation(record, None, self._is_load)
             # The record's revision must be compared with the result of the earlier write, so that cannot be dropped.
-            if table.rows.has_revisions and operation.place in self._waiting and not self._is_closed:
+            if table.rows.put_needs_old_row and operation.place in self._waiting and not self._is_closed:
                 await self.flush()
             item = self._add(operation)
         if self.is_full:
@@ -419,7 +419,7 @@ class BatchWriter:
         If the table has a `revision`, a stale record is not written, and the result lists its StaleRow.
         """
         # By hand: only ids, revisions and a full batch need the runtime.
-        if table.rows.needs_id(record) or table.rows.has_revisions:
+        if table.rows.needs_id(record) or table.rows.put_needs_old_row:
             return self._rt.run(self._core.put(table, record))
         item = self._core.add(table, record)
         if self._core.is_full or self._rt.is_closed:

@@ -22,7 +22,7 @@ TIMES: Final = {
     LATER: "in a later release",
     STOPPED: "with the old release stopped",
 }
-"""When a step can be due, each with its words in the output of `plan`."""
+"""The times at which a step can be due, and how `plan` prints each."""
 
 
 class Change(enum.Enum):

@@ -39,7 +39,7 @@ def field_notes(cls: Any, name: str) -> list[Any]:
 
 
 def note_words(notes: Iterable[Any], owner: type) -> dict[str, Any]:
-    """Return the members of a schema for the arguments of `Annotated`."""
+    """Translate the arguments of `Annotated` into keywords of a JSON Schema."""
     limits: dict[str, Any] = {}
     others: list[Any] = []
     for note in _flattened(notes):

@@ -46,7 +46,7 @@ _WRAPPERS: Final = (typing.Final, typing.Required, typing.NotRequired)
 
 
 class _Within(NamedTuple):
-    """Where a type stands."""
+    """The context of a type: the records and types that enclose it."""
 
     owner: type
     extra: str = "ignore"
@@ -65,7 +65,7 @@ class ClassTypes:
         self._encode = Plain("json", cls).encode
 
     def of_table(self, view: ClassView) -> tuple[list[FieldDescription], dict[str, Any]]:
-        """Return the fields of the table's class, and the further members of its schema."""
+        """Return the fields of the table's class, and the other keywords of its schema."""
         within = _Within(view.cls, class_traits.extra_setting(view.cls, "ignore"))
         words = _code_words(view.cls)
         if (tag := _tag_field(view.cls)) is not None:

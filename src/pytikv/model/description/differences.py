@@ -125,7 +125,7 @@ def _of_renames(matching: Matching, evidence: Evidence) -> Iterator[Difference]:
 
 
 def _need_of_names(change: NameChange, declared: Description, evidence: Evidence) -> str:
-    """Return why a field still needs its names as they were, or an empty text."""
+    """Return why a field's former names cannot change yet, or an empty string."""
     if change.is_rollback:
         return ""
     oldest = change.before[0]
@@ -175,7 +175,7 @@ def _of_indexes(
 
 
 def changed_index_code(stored: Description, declared: Description) -> list[str]:
-    """Return the indexes that both releases compute with code, and not with the same."""
+    """Return the computed indexes whose code differs between the two releases."""
     labels = [label for label in changed_labels(stored.code, declared.code) if label.startswith("index ")]
     return [label.removeprefix("index ") for label in labels if label in stored.code and label in declared.code]
 

@@ -27,7 +27,7 @@ class Evidence:
     oldest_version: int = 0
     """A version that all rows are known to have reached."""
     is_rewritten: bool = False
-    """Whether all rows were written after the last field of the stored description came."""
+    """Whether all rows were written after the stored description got its newest field."""
     has_all_rows: bool = False
     """Whether the sample was the whole table."""
     has_rows: bool = True
@@ -49,7 +49,7 @@ class Evidence:
     """The indexes in use that the declaration cannot maintain, each with the reason."""
 
     def all_rows_store(self, record: str, stored_name: str) -> bool:
-        """Tell whether no row is without a field of the stored description."""
+        """Tell whether every row is known to store this field of the stored description."""
         return (record, stored_name) not in self.lacking and (self.has_all_rows or self.is_rewritten)
 
 

@@ -115,7 +115,7 @@ class _Judge:
             yield Difference(Change.COMPUTED_ADDED, name, reason)
 
     def _way_to_store(self, record: RecordMatch) -> str:
-        """Return how all rows get a new field of a record. Empty: `apply` stores it after this release."""
+        """Return advice on how to store a new field in all rows. It is empty if a later `apply` does that."""
         if self._declared.keys == "text":
             return "raise the version and call migrate"
         if record.may_be_added:
@@ -123,7 +123,7 @@ class _Judge:
         return "" if self._declared.version > self._stored.version else "raise the version to store it"
 
     def _rename_hint(self, record: RecordMatch, field: FieldDescription) -> str:
-        """Return a sentence about a removed field that a new one may continue, or an empty text."""
+        """Return a hint if a new field may be a removed one under another name, or an empty string."""
         removed = [one for one in record.removed if record.path or one.name not in self._converted]
         fitting = [one for one in removed if _fits(one.schema, field.schema)]
         if not fitting:
@@ -138,7 +138,7 @@ class _Judge:
         return f"If it was {record.name_of(old)!r}, which is gone, {advice}, or its values are lost"
 
     def _reused(self, record: RecordMatch, field: FieldDescription, own: Collection[str]) -> Difference | None:
-        """Return a difference if a field reads a retired name, other than those that are its `own`."""
+        """Return a difference if a field reuses another field's former name. `own` has its own former names."""
         retired = set(self._evidence.memory.retired.get(record.old_name, ()))
         names = [field.identity]
         if record.old_name == TOP:
@@ -217,7 +217,7 @@ class _Judge:
         return old.default == new.default and not {*changed_labels(old.code, new.code)} & {*_OF_DEFAULT}
 
     def _is_same_value(self, old: Any, new: Any) -> bool:
-        """Compare two defaults. If they contain a record, a field that comes or goes there is judged on its own."""
+        """Compare two defaults. Fields that were added to or removed from a nested record are ignored."""
         if isinstance(old, dict) and isinstance(new, dict):
             is_alike = self._unshared >= old.keys() ^ new.keys()
             return is_alike and all(self._is_same_value(old[name], new[name]) for name in old.keys() & new.keys())

@@ -89,7 +89,7 @@ def _stored_form(arm: Schema) -> str:
 
 
 def with_words(schema: Schema, words: Mapping[str, Any]) -> Schema:
-    """Return a type with further members, each a dict, in all its alternatives except None."""
+    """Add keywords to all alternatives of a type except None. The value of each keyword is a dict."""
     if "anyOf" in schema:
         return {"anyOf": [arm if arm == NULL else with_words(arm, words) for arm in schema["anyOf"]]}
     return {**schema, **{word: {**schema.get(word, {}), **held} for word, held in words.items() if held}}

@@ -102,7 +102,7 @@ def attributes_of(value: Any) -> dict[str, Any]:
 
 
 class _Reader:
-    """Writes down one value with all that it uses."""
+    """Builds the text for the fingerprint of one value and everything that it uses."""
 
     def __init__(self, owner: type | None) -> None:
         self._owner = owner

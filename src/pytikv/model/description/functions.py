@@ -153,7 +153,7 @@ def _variables(function: _Function) -> dict[str, str]:
 
 
 def _tree_text(node: Any, variables: Mapping[str, str]) -> str:
-    """Like `ast.dump`. That also prints empty fields, and each Python has further ones."""
+    """Like `ast.dump`, but without empty fields, because each version of Python adds some."""
     if isinstance(node, list):
         return f"[{','.join(_tree_text(one, variables) for one in node if not _is_docstring(one))}]"
     if isinstance(node, ast.Name):

@@ -1,4 +1,4 @@
-"""Find out which records, fields and types of two descriptions belong together, at any depth. No I/O.
+"""Pair the records, fields and types of two descriptions, at any depth. No I/O.
 
 This judges nothing. `field_differences`, `misreads` and `memory` all start from it, so they treat a nested record like
 the table's class.
@@ -120,7 +120,7 @@ def tags_of(record: Schema) -> dict[str, Any]:
 
 
 class Matching:
-    """All that two descriptions have in common. `top` is the table's class, and the first of `records`."""
+    """The matched records and fields of two descriptions. `top` is the table's class, and the first of `records`."""
 
     def __init__(self, stored: Description, declared: Description) -> None:
         self.stored = stored
@@ -170,7 +170,7 @@ class Matching:
                     self._match_arms(field, one, other)
 
     def _by_kind(self, description: Description, schema: Schema) -> dict[str, list[Schema]]:
-        """Group the alternatives of a type by what they are, without regard to the types within them."""
+        """Group the alternatives of a type by kind, such as list or record, ignoring the types inside them."""
         ignored = _COMPARED_LATER if self.stored.has_meanings else (*_COMPARED_LATER, CLASS)
         kinds: dict[str, list[Schema]] = {}
         for arm in arms_of(schema):

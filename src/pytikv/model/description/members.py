@@ -13,7 +13,7 @@ __all__ = ["Move", "member_differences", "moves"]
 
 
 class Move(NamedTuple):
-    """A stored value or a position that has gone to another member."""
+    """A stored value or a position that now means another member."""
 
     value: Any
     text: str
@@ -90,7 +90,7 @@ def _of_names(
     name: str, new: Schema, before: dict[str, list[str]], after: dict[str, list[str]]
 ) -> Iterator[Difference]:
     renamed = [value for value, names in before.items() if value in after and names[:1] != after[value][:1]]
-    # A text says itself what it means, and so does a name that stays as an alias.
+    # A string value shows its own meaning, and so does a name that is kept as an alias.
     replaced = [
         value
         for value in renamed

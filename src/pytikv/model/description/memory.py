@@ -29,7 +29,7 @@ class Memory:
     Attributes:
         retired: The names that fields have had. Rows and backups may still have values under them.
         upgrades: The versions whose rows need an upgrade function.
-        reshaped: The highest version with which a field came or went. A row of a higher version stores all described
+        reshaped: The highest version that added or removed a field. A row of a higher version stores all described
             fields. None: the description's own version.
         undescribed: The fields that programs have written since the description was stored, and that it lacks.
         ignores_expiry: Whether such a program does not expire rows as described.
@@ -45,7 +45,7 @@ class Memory:
 
     @staticmethod
     def decode(held: Mapping[str, Any]) -> Memory:
-        """Return the memory of a catalog row's member."""
+        """Read the memory from its member of the catalog row."""
         return Memory(
             _joined(held.get("retired", {}).items()),
             frozenset(held.get("upgrades", ())),
@@ -74,7 +74,7 @@ class Memory:
         return stored.version if self.reshaped is None else self.reshaped
 
     def after_write(self, stored: Description, writer: Description) -> Memory:
-        """Return the memory after a program has written whose description is not the stored one."""
+        """Return the memory after a write by a program whose description differs from the stored one."""
         matching = Matching(stored, writer)
         added = [(one.old_name, [field.identity for field in one.added]) for one in matching.records]
         new_names = [new.identity for old, new in matching.top.pairs if new.identity not in _names_in(stored, old.name)]

@@ -47,7 +47,7 @@ class Misread(NamedTuple):
     is_described_as_bytes: bool = False
     is_codec: bool = False
     name: str = ""
-    """The field for a step of `plan`."""
+    """The field's name as `plan` prints it."""
 
     def text(self, table: str) -> str:
         """Return the message of the error."""

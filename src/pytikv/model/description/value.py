@@ -36,7 +36,7 @@ class FieldDescription(NamedTuple):
 
     @property
     def identity(self) -> str:
-        """What finds the field in a stored value: its stored name, or its protobuf number as in `#3`."""
+        """The key of the field in a stored value: its stored name, or its protobuf number as in `#3`."""
         return f"#{self.number}" if self.number else self.stored_name
 
 
@@ -84,7 +84,7 @@ class Description:
     descriptor: bytes = b""
     """A `FileDescriptorSet` with that message and all that it uses."""
     class_words: Schema = dataclasses.field(default_factory=dict)
-    """The further members of the schema of a row: the fingerprints of the class, and the tag of a struct."""
+    """The other keywords of a row's schema: the fingerprints of the class, and the tag of a struct."""
     changes: Mapping[str, tuple[str, ...]] = dataclasses.field(default_factory=dict)
     """The fields that each `Upgrade` may change, by its version as a text."""
     code: Mapping[str, str] = dataclasses.field(default_factory=dict)

@@ -57,7 +57,10 @@ class Condition:
 
     @classmethod
     def of_chain(cls, terms: Sequence[Condition], depth: int) -> Condition:
-        """Return the one condition of this class that a chain of terms stands for."""
+        """Return the one condition of this class that a chain of terms stands for.
+
+        Only `AllOf`, `AnyOf` and the classes with a `list_subject` are built from chains, and they override this.
+        """
         raise NotImplementedError
 
     def __and__(self, other: Condition) -> Condition:

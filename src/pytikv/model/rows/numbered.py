@@ -26,7 +26,7 @@ class NumberedRows(NewRows[R]):
     """The part of `Rows` for tables with `ids` or `revision`."""
 
     @property
-    def has_revisions(self) -> bool:
+    def put_needs_old_row(self) -> bool:
         """Whether a put depends on the row that it replaces: by its revision, or because its key may be unset."""
         return self.revisions is not None or self._may_have_unset_keys
 
