@@ -1,5 +1,6 @@
 """Tests of the shop. pytikv's fixtures give each test a new, real store."""
 
+import asyncio
 import json
 import queue
 from concurrent.futures import ThreadPoolExecutor
@@ -151,6 +152,21 @@ def test_a_store_that_cannot_watch_gets_one_warning_and_its_orders_are_confirmed
     lines = [json.loads(line) for line in capsys.readouterr().err.splitlines()]
     (warning,) = (line["message"] for line in lines if "API v2" in line["message"] + str(line.get("error")))
     assert warning.startswith("a watch needs API v2: start `pytikv serve`")
+
+
+def test_the_shop_stops_although_its_job_fails_at_that_moment(async_tikv_db, monkeypatch):
+    async def follow_orders(db, lease):
+        started.put(True)
+        try:
+            await asyncio.Future()
+        finally:
+            raise ConnectionError("the mail server is down")
+
+    started = queue.Queue()
+    monkeypatch.setattr(jobs, "follow_orders", follow_orders)
+    with TestClient(make_app(lambda: async_tikv_db)):
+        started.get(timeout=30)
+    assert started.empty()
 
 
 def test_logs_have_the_trace_id_and_metrics_count_calls(async_tikv_db, capsys):
