@@ -98,6 +98,19 @@ def test_a_rollback_without_keys_is_refused_before_it_is_sent(db):
         send(db, rpcs.KV_PESSIMISTIC_ROLLBACK, b"k", request)
 
 
+@pytest.mark.own_server("changes the version of a store in our PD")
+def test_a_store_that_was_just_downgraded_gets_no_rollback_without_keys(place, db):
+    pd = place.server.server.pd
+    pd.put_store(metapb.Store(id=99, address="127.0.0.1:1", version="8.5.7"))
+    backend = db._core._backend
+    db._rt.run(backend._cluster.stores.refresh_all(backend.rt.now() + 20))
+    pd.put_store(metapb.Store(id=99, address="127.0.0.1:1", version="7.5.7"))
+    assert backend.supports(Feature.REGION_ROLLBACK)
+    request = kvrpcpb.PessimisticRollbackRequest(start_version=1, for_update_ts=1)
+    with pytest.raises(pytikv.UnsupportedByServer, match=r"TiKV 7\.5\.7"):
+        send(db, rpcs.KV_PESSIMISTIC_ROLLBACK, b"k", request)
+
+
 @pytest.mark.tikv("5.4")
 def test_an_isolation_level_that_the_store_cannot_parse_is_refused(db):
     snapshot = db.snapshot(isolation="RCCheckTS")

@@ -49,7 +49,8 @@ class Feature(enum.Enum):
     RC_CHECK_TS = "6.0.0", 'isolation="RCCheckTS"'
     ONLY_IF_EXISTS = "6.3.0", "only_if_exists"
     # TiKV has the mode since 6.5, but only 7.1 checks `for_update_ts_constraints`, which reveal a lost lock.
-    FORCE_LOCK = "7.1.0", "fair_locking"
+    # 7.1 still panics on such a lock if a late request takes it after the commit (fixed by tikv commit a24d9d6838).
+    FORCE_LOCK = "7.2.0", "fair_locking"
     # TiKV 7.3 has the request, but ignores its region and silently ends all subscriptions with that request id.
     DEREGISTER = "7.4.0", "ending single subscriptions of a watch"
     REGION_ROLLBACK = "7.6.0", "rollback of a transaction's pessimistic locks in a whole region"

@@ -27,6 +27,8 @@ class Form(NamedTuple):
     is_used: Callable[[Any], bool]
     optional_field: str = ""
     """The field to clear if a store lacks the feature. Empty if the request cannot do without the feature."""
+    is_fatal: bool = False
+    """Whether the form crashes an older store. PD is then asked each time, in case a store was downgraded."""
 
 
 def _always(request: object) -> bool:
@@ -62,7 +64,7 @@ FORMS: Final[dict[str, Sequence[Form]]] = {
     ),
     rpcs.KV_PREWRITE.name: (Form(Feature.SHARED_LOCKS, _prewrites_shared_lock),),
     # Before 7.6, the scheduler panics: "write lock is expected" in src/storage/txn/scheduler.rs.
-    rpcs.KV_PESSIMISTIC_ROLLBACK.name: (Form(Feature.REGION_ROLLBACK, _has_no_keys),),
+    rpcs.KV_PESSIMISTIC_ROLLBACK.name: (Form(Feature.REGION_ROLLBACK, _has_no_keys, is_fatal=True),),
     rpcs.KV_FLUSH.name: (Form(Feature.PIPELINED, _always),),
     rpcs.KV_BUFFER_BATCH_GET.name: (Form(Feature.PIPELINED, _always),),
 }
@@ -74,6 +76,8 @@ async def fit_to_stores(request: Any, forms: Sequence[Form], stores: StoreCache,
     for form in forms:
         if not form.is_used(request):
             continue
+        if form.is_fatal:
+            await stores.refresh_all(deadline)
         if not form.optional_field:
             await form.feature.require(stores, deadline)
         elif form.feature.missing_at(stores) is not None:

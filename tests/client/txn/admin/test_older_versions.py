@@ -67,8 +67,8 @@ def test_the_main_tests_run_under_each_profile(pytestconfig: pytest.Config) -> N
 @pytest.mark.parametrize(
     ("feature", "version", "git_hash", "lacks"),
     [
-        (Feature.FORCE_LOCK, "7.0.0", "abc", True),
-        (Feature.FORCE_LOCK, "v7.1.0", "abc", False),
+        (Feature.FORCE_LOCK, "7.1.6", "abc", True),
+        (Feature.FORCE_LOCK, "v7.2.0", "abc", False),
         (Feature.PIPELINED, "7.6.0", "abc", True),
         (Feature.PIPELINED, "10.0.0", "abc", False),
         (Feature.SHARED_LOCKS, "8.5.5-20260101-abc", "abc", True),
@@ -161,7 +161,7 @@ def test_a_late_lock_request_hides_no_lost_lock(
             txn.commit()
     assert db.snapshot().get(b"n") == b"20"
     is_forced = kvrpcpb.PessimisticLockRequest.FromString(rpc.request).wake_up_mode == kvrpcpb.WakeUpModeForceLock
-    assert is_forced is (tikv_profile is None or tikv_profile.release >= "7.1")
+    assert is_forced is (tikv_profile is None or tikv_profile.release >= "7.2")
 
 
 @pytest.mark.tikv("5.4", None)

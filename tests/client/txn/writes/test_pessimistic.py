@@ -613,6 +613,46 @@ def test_a_lock_that_is_taken_after_its_release_is_released_again(store: Store) 
     store.run(run(), node)
 
 
+@pytest.mark.parametrize("others", [(), (b"b", b"z")], ids=["alone", "with other keys"])
+@pytest.mark.parametrize("asked", ["value", "existence", "insert"])
+@pytest.mark.parametrize("cause", ["option", "conflict"])
+def test_a_lock_that_a_cancelled_call_gets_later_hides_no_commit(
+    store: Store, cause: str, asked: str, others: tuple[bytes, ...]
+) -> None:
+    """In force-lock mode, the store grants such a lock above the transaction's for_update_ts."""
+    node = store.node()
+
+    async def run() -> None:
+        txn = await node.begin(pessimistic=True, fair_locking=cause == "option")
+        await txn.lock_keys([b"a"])
+        if cause == "conflict":
+            async with node.begin() as deleting:
+                await deleting.delete(b"k")
+        # The request in force-lock mode is delayed until another transaction has committed.
+        forced = 2 if cause == "conflict" else 1
+        repeats = Fault("KvPessimisticLock", "drop request", when=lambda request: request.wake_up_mode)
+        node.faults = [Fault("KvPessimisticLock", 0.5, forced), repeats]
+        with pytest.raises(TimeoutError):
+            await node.rt.with_deadline(txn.get_for_update(b"k"), node.rt.now() + 0.05)
+        node.faults = []
+        await txn.lock_keys([b"c"])
+        await write(node, k=b"new")
+        await node.rt.sleep(0.5)
+        assert store.locks() == 3
+
+        if asked == "insert":
+            with pytest.raises(KeyExists):
+                await txn.insert(b"k", b"mine")
+        elif asked == "existence":
+            assert await txn.exists_for_update(b"k")
+        assert await txn.batch_get_for_update([*others, b"k"]) == {b"k": b"new"}
+        await txn.put(b"k", b"newer")
+        await txn.commit()
+        assert await node.read(b"k") == [b"newer"]
+
+    store.run(run(), node)
+
+
 @pytest.mark.parametrize("served", [False, True])
 def test_a_cancelled_rollback_continues_in_the_background(store: Store, served: bool) -> None:
     node = store.node()

@@ -77,6 +77,7 @@ def test_reads_go_through_buffer_flushed_locks_and_snapshot(store: Store) -> Non
         ]
         found = await txn.batch_get([b"zz", b"g", b"e", b"c", b"a", b"none"])
         assert list(found.items()) == [(b"zz", b"old"), (b"g", b"newer"), (b"e", b"old"), (b"a", b"buffered")]
+        assert all(list(request.keys) == sorted(request.keys) for request in node.requests("KvBufferBatchGet"))
         asked = len(node.requests("KvBufferBatchGet"))
         # The key is above all flushed keys, so no request for flushed data is needed.
         assert await txn.get(b"zzz") is None

@@ -27,7 +27,11 @@ order. The prewrite states the for_update_ts of each such lock. If the lock was 
 may have taken another lock above a foreign write; the store notices the difference and refuses the prewrite. Without
 the option `fair_locking`, a call uses this mode for a key where it met a newer version, and locks that key before the
 others. Otherwise, on a busy key, a client that has just committed would lock it again before those that wait. Shared
-locks never use the mode, and the backend turns the mode off for TiKV before 7.1 (`regions.features`).
+locks never use the mode, and the backend turns the mode off for TiKV before 7.2 (`regions.features`).
+
+A key that was requested in this mode is *always requested in this mode*. The request of a cancelled call stays in the
+store's queue, and may get the lock above the transaction's for_update_ts. An ordinary request would find that lock,
+check no conflict, and return an old value.
 
 *The primary* is the smallest key of the first call that locked something. That key is locked before the other keys,
 because all locks refer to the primary and its heartbeat keeps them alive. A shared lock cannot be the primary.
@@ -123,8 +127,6 @@ class _Taking:
         self.found: dict[bytes, Found] = {}
         self.waits = 0
         """How often another transaction's lock was met."""
-        self.conflict_key: bytes | None = None
-        """The key where a newer version was met last."""
 
 
 class PessimisticLocks:
@@ -145,6 +147,8 @@ class PessimisticLocks:
         self.for_update_ts = start_ts
         self.expected: dict[bytes, int] = {}
         """The for_update_ts of locks in force-lock mode, by user key."""
+        self._fair_keys: set[bytes] = set()
+        """The wire keys that are locked alone and in force-lock mode, from now on."""
         self._locked_at: dict[bytes, int] = {}
         """The timestamp at which each lock was granted, by user key. No version is newer while the lock is held."""
         self._values: dict[bytes, bytes] = {}
@@ -280,6 +284,8 @@ class PessimisticLocks:
     # --- one call -----------------------------------------------------------------------------------------------------
 
     async def _take_all(self, taking: _Taking) -> None:
+        if self._options.fair_locking and len(taking.keys) == 1:
+            self._fair_keys.add(taking.keys[0])
         while True:
             if self._needs_new_ts:
                 now_ts = await self._backend.timestamp(taking.call.backoffer.deadline)
@@ -289,7 +295,7 @@ class PessimisticLocks:
                 await self._take_missing(taking)
             except _NewerVersion as met:
                 self._needs_new_ts = True
-                taking.conflict_key = met.key
+                self._fair_keys.add(met.key)
                 if taking.wish.wait_s != 0 and self._backend.rt.now() >= taking.wait_until:
                     raise LockTimeout("could not lock the keys in time, because others kept writing them") from None
                 continue
@@ -301,8 +307,9 @@ class PessimisticLocks:
             await self._take_keys([self.primary], taking)
             self.beat = Beat(self.primary, self._start_ts)
             Heartbeats.of(self._backend).begin(self.beat)
-        if taking.conflict_key in taking.missing and len(taking.missing) > 1:
-            await self._take_keys([taking.conflict_key], taking)
+        if self._fair_keys:
+            for key in [key for key in taking.missing if key in self._fair_keys]:
+                await self._take_keys([key], taking)
         if taking.missing:
             await self._take_keys(list(taking.missing), taking)
 
@@ -340,10 +347,7 @@ class PessimisticLocks:
 
     def _request(self, batch: Sequence[bytes], taking: _Taking) -> kvrpcpb.PessimisticLockRequest:
         wish, now = taking.wish, self._backend.rt.now()
-        is_fair = (self._options.fair_locking and len(taking.keys) == 1) or (
-            len(batch) == 1 and batch[0] == taking.conflict_key
-        )
-        is_fair = is_fair and not wish.is_shared
+        is_fair = len(batch) == 1 and batch[0] in self._fair_keys and not wish.is_shared
         elapsed_ms = int((now - self._begun_s) * 1000)
         request = kvrpcpb.PessimisticLockRequest(
             primary_lock=self.primary or b"",

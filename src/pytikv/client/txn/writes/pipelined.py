@@ -173,7 +173,8 @@ class Pipeline:
     async def read(self, keys: Sequence[bytes], call: Call) -> dict[bytes, bytes | None]:
         """Return the flushed values of user keys, None for a deletion. Keys that were not flushed are left out."""
         encode = self._backend.codec.encode_key
-        wanted = [wire for key in keys if self._low <= (wire := encode(key)) < self._high]
+        # TiKV 8.0.0 reads these keys with a cursor that only moves forward.
+        wanted = sorted(wire for key in keys if self._low <= (wire := encode(key)) < self._high)
         found: dict[bytes, bytes | None] = {}
         if wanted:
             await for_each_batch(self._backend, wanted, call, partial(self._read_batch, found), stops=True)
