@@ -119,6 +119,25 @@ def test_three_pds(binaries, home_of_clusters, monkeypatch):
 
 
 @pytest.mark.long
+def test_heal_starts_stores_once_the_leader_of_several_pds_serves(binaries, home_of_clusters, monkeypatch):
+    """TiKV exits if PD refuses its first timestamp."""
+    with LocalCluster(1, binaries=str(binaries), pds=3) as cluster:
+        launcher, missing = cluster.launcher, {}
+        spawn = launcher.spawn
+
+        def record_and_spawn(member):
+            if not member.is_pd:
+                missing[member.name] = launcher.missing_pd()
+            spawn(member)
+
+        monkeypatch.setattr(launcher, "spawn", record_and_spawn)
+        for server in (*cluster.pds, *cluster.stores):
+            server.kill()
+        cluster.heal()
+        assert missing == {"store-1": None}
+
+
+@pytest.mark.long
 def test_a_store_deletes_a_replica_whose_group_has_moved_away_completely(home_of_clusters):
     """All members that the replica knows are gone, so nobody tells the replica of its removal."""
     with LocalCluster(6, timeout=30) as cluster:

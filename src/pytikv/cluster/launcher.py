@@ -219,6 +219,13 @@ class Launcher:
         except (ClusterError, OSError) as error:
             return str(error)
 
+    def wait_for_pd_leader(self) -> None:
+        """Wait until stores can start. With a single PD they can at once, because they wait for it themselves."""
+        pds = self.description.pds
+        if len(pds) > 1:
+            # A follower names the leader before that one serves. TiKV exits if its first timestamp is refused.
+            self.wait(self.missing_pd, pds)
+
     def missing_pd(self) -> str | None:
         """Return why PD's leader does not serve yet, or None."""
         try:

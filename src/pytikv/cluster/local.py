@@ -141,9 +141,7 @@ class LocalCluster:
         launcher.write_configs(description.members)
         for member in description.pds:
             self._spawn_new(member)
-        if len(description.pds) > 1:
-            # A follower names the leader before that one serves. TiKV exits if its first timestamp is refused.
-            launcher.wait(launcher.missing_pd, description.pds)
+        launcher.wait_for_pd_leader()
         for member in description.stores:
             self._spawn_new(member)
         # The write below needs this module, so it is loaded while the servers start.
@@ -333,9 +331,9 @@ class LocalCluster:
         for server in (*self.pds, *self.stores):
             if server.state == "paused":
                 server.resume()
-        for server in (*self.pds, *self.stores):
-            if server.state != "running":
-                server.restart(wait=False)
+        _restart_stopped(self.pds)
+        launcher.wait_for_pd_leader()
+        _restart_stopped(self.stores)
         members = launcher.description.members
         launcher.wait(lambda: launcher.missing(members), members)
 
@@ -419,3 +417,9 @@ class LocalCluster:
 
 def _ids(launcher: Launcher) -> set[int]:
     return {entry["store"]["id"] for entry in launcher.pd("stores")["stores"]}
+
+
+def _restart_stopped(servers: Iterable[LocalServer]) -> None:
+    for server in servers:
+        if server.state != "running":
+            server.restart(wait=False)
