@@ -11,12 +11,14 @@ from typer.testing import CliRunner
 import pytikv
 from pytikv.tools.cli.app import app
 from pytikv.tools.cli.backup import runs as commands
+from tests.support.older_tikv import OWN_REGIONS
 
 
 def run(*words, env=None):
     return CliRunner().invoke(app, list(map(str, words)), env=env, catch_exceptions=False)
 
 
+@pytest.mark.needs(OWN_REGIONS)
 def test_each_command_prints_a_summary(data, folder):
     source, target = data.filled(), data.new()
     done = run("backup", folder, "--url", source, "--rate", "1.5GiB")

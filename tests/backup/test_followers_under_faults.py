@@ -19,6 +19,7 @@ from pytikv.client.txn.reads.visibility import Visibility
 from pytikv.cluster import LocalCluster
 from tests.backup.following import Process, restored
 from tests.backup.running import command
+from tests.support.older_tikv import KEYSPACES
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.long(on_tikv=True), pytest.mark.process, pytest.mark.timeout(900)]
@@ -67,6 +68,7 @@ class Bank:
                 step()
 
 
+@pytest.mark.needs(KEYSPACES)
 def test_all_moments_and_sums_are_exact_despite_kills_and_gc(
     real_binaries, folder, tmp_path, monkeypatch, record_property
 ):

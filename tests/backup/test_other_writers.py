@@ -12,6 +12,7 @@ import pytikv
 from pytikv.backup import RangeChanged, TakenOver, backup, copy, restore, unfinished
 from pytikv.backup.store import marking
 from pytikv.backup.store.marking import Markers
+from tests.support.older_tikv import OWN_REGIONS
 
 pytestmark = pytest.mark.usefixtures("small_parts")
 
@@ -155,6 +156,7 @@ def test_a_marker_of_the_first_format_is_continued(data, run, kind):
     assert len(getattr(data, kind)(target)) == 40
 
 
+@pytest.mark.needs(OWN_REGIONS)
 def test_a_run_that_was_killed_while_it_deleted_is_not_continued(data, run, monkeypatch):
     target = data.filled(raw=0)
     monkeypatch.setattr("pytikv.client.txn.range_deletes._MOST_PAIRS", 50)

@@ -8,6 +8,7 @@ import pytest
 
 import pytikv
 from pytikv.backup import BackupError, backup, copy, restore, verify
+from tests.support.older_tikv import KEYSPACES
 
 V1 = "?api_version=1"
 
@@ -108,6 +109,7 @@ def test_the_short_time_limits_of_a_service_do_not_apply_to_its_backup(data, key
         assert backup(db, folder).pairs == 262
 
 
+@pytest.mark.needs(KEYSPACES)
 def test_the_default_keyspace_is_the_same_with_and_without_its_name(keyspaces, folder):
     url = keyspaces().rpartition("/")[0]
     backup(url, folder)

@@ -11,6 +11,7 @@ import pytest
 import pytikv
 from pytikv.client.pages import Paging
 from pytikv.observe import telemetry
+from tests.support.older_tikv import OWN_REGIONS
 
 PAIRS = {b"k%04d" % n: b"v" * (n % 40 if n > 2500 else 9) for n in range(3000)}
 EAGER = Paging(first=4, long_after=4, most=64)
@@ -78,6 +79,7 @@ def test_a_blocking_scan_reads_ahead_between_calls_and_can_be_dropped(start, kin
         list(scan)
 
 
+@pytest.mark.needs(OWN_REGIONS)
 def test_an_asyncio_scan_is_sent_before_the_caller_works_and_can_be_dropped(start, kind):
     url, sent = start("2"), []
 
@@ -122,6 +124,7 @@ def test_a_transaction_scans_what_it_had_written_at_the_start(start):
         assert found == few | {b"k0200": b"own"}
 
 
+@pytest.mark.needs(OWN_REGIONS)
 def test_each_request_is_observed_once(start, kind):
     class Sink(telemetry.Sink):
         def on_step(self, record, step):

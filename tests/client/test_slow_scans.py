@@ -13,6 +13,7 @@ from pytikv.observe import telemetry
 from pytikv.rt.clock import ambient_clock
 from pytikv.testing.sim import World
 from pytikv.tools.simulation.fleet import URL, Fleet
+from tests.support.older_tikv import OWN_REGIONS
 
 KINDS = {"raw": pytikv.AsyncRawClient, "txn": pytikv.AsyncTransactionClient}
 PAIRS = {b"k%03d" % n: bytes(1 if n < 150 else 1000) for n in range(300)}
@@ -111,6 +112,7 @@ def test_a_refused_page_is_no_error(kind, place, new_place, statuses):
 
 
 @pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.needs(OWN_REGIONS)
 def test_a_caller_that_blocks_the_loop_for_longer_than_the_timeout(kind, new_place, statuses, monkeypatch):
     url = new_place("served v2").url
     clock, skipped = time.monotonic, []

@@ -126,6 +126,9 @@ class Profile:
                 routes[_SCATTER] = older_behaviour.scatter_route(routes[_SCATTER], pd)
             return routes | self.pd.routes(rt, pd)
 
+        if self._numbers < (6, 6):
+            # Regions do not begin at the borders of keyspaces yet.
+            monkeypatch.setattr(serve, "split_at", lambda store, borders: None)
         if self._numbers < (8, 5):
             older_behaviour.count_locks_of_whole_regions(monkeypatch)
         monkeypatch.setattr(store_host, "VERSION", self.version)
@@ -289,6 +292,10 @@ class Later(NamedTuple):
 
     def is_missing_in(self, version: str, git_hash: str) -> bool:
         return _numbers(version) < _numbers(self.since)
+
+
+KEYSPACES = Later("6.6.0", "keyspaces other than the default one, and regions that begin at their borders")
+OWN_REGIONS = Later("6.6.0", "a keyspace for each test; without one, a test gets the regions that others have split")
 
 
 def _numbers(version: str) -> tuple[int, ...]:

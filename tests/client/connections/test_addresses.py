@@ -20,6 +20,7 @@ from pytikv.testing.server import ServerProcess
 from pytikv.tools.cli.app import app
 from tests.support.kube.certificates import Authority
 from tests.support.namespaces import NoNamespaces, network
+from tests.support.older_tikv import KEYSPACES
 from tests.support.paths import ROOT
 from tests.support.ports import free_port
 from tests.support.waiting import until
@@ -153,6 +154,7 @@ def serves(url):
 @pytest.mark.real_server
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.timeout(300)
+@pytest.mark.needs(KEYSPACES)
 def test_the_compose_file_of_the_guide(real_binaries, tmp_path):
     with contextlib.ExitStack() as stack:
         ports = start_compose(stack, tmp_path, real_binaries)

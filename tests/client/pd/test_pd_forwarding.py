@@ -17,6 +17,7 @@ from pytikv.errors import ConnectionFailed, DeadlineExceeded, ServerError
 from pytikv.proto import keyspacepb_pb2 as keyspacepb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.wire.errors import RpcError, Status
+from tests.support.older_tikv import KEYSPACES
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.breaks_connections
@@ -196,6 +197,7 @@ def test_a_forwarded_timestamp_that_goes_back_is_refused(fakes, with_pd):
 
 
 @pytest.mark.real_server
+@pytest.mark.needs(KEYSPACES)
 def test_real_followers_forward_while_the_leader_is_cut_off(real_binaries):
     config = {"keyspace": {"pre-alloc": ["shop"]}}
     with LocalCluster(1, 2, real_binaries, pds=3, pd_config=config, proxies=True) as cluster:

@@ -47,14 +47,16 @@ def send(db, rpc, key, request):
 def leave_pessimistic_locks(db, *keys, ttl_ms=1):
     """Lock keys like a client that then dies. The first is the primary. Return the start_ts."""
     start_ts, encode = db.current_timestamp(), db._core._backend.codec.encode_key
-    request = kvrpcpb.PessimisticLockRequest(
-        mutations=[kvrpcpb.Mutation(op=kvrpcpb.PessimisticLock, key=encode(key)) for key in keys],
-        primary_lock=encode(keys[0]),
-        start_version=start_ts,
-        for_update_ts=start_ts,
-        lock_ttl=ttl_ms,
-    )
-    assert not send(db, rpcs.KV_PESSIMISTIC_LOCK, keys[0], request).errors
+    # The keys may be in different regions, so each gets a request.
+    for key in keys:
+        request = kvrpcpb.PessimisticLockRequest(
+            mutations=[kvrpcpb.Mutation(op=kvrpcpb.PessimisticLock, key=encode(key))],
+            primary_lock=encode(keys[0]),
+            start_version=start_ts,
+            for_update_ts=start_ts,
+            lock_ttl=ttl_ms,
+        )
+        assert not send(db, rpcs.KV_PESSIMISTIC_LOCK, key, request).errors
     return start_ts
 
 

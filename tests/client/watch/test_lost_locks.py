@@ -9,6 +9,7 @@ from pytikv.client.regions.features import Feature
 from pytikv.client.txn.writes import committer
 from pytikv.client.watch import stalls
 from tests.client.watch.conftest import QUICK, read_up_to, write
+from tests.support.older_tikv import OWN_REGIONS
 from tests.support.places import _leave_locks
 from tests.support.waiting import until
 
@@ -98,6 +99,7 @@ def test_the_store_counts_the_lock_for_a_later_subscription(new_place, quick, ot
 
 
 @pytest.mark.tikv(None, "7.5")
+@pytest.mark.needs(OWN_REGIONS)
 def test_a_lock_outside_the_range_holds_a_watch_back_only_on_older_stores(db, tikv_has):
     with db.watch(b"order_") as watch:
         start_ts = _leave_locks(db, [b"account"])

@@ -5,6 +5,9 @@ from __future__ import annotations
 import json
 import urllib.request
 
+import pytest
+
+from tests.support.older_tikv import KEYSPACES
 from tests.support.serving import Serving
 
 FIRST_BORDERS = {"", "7200000000000000FB", "7200000100000000FB", "7800000000000000FB", "7800000100000000FB"}
@@ -22,6 +25,7 @@ def borders_of(shown):
     return {region["start_key"] for region in shown["regions"]}
 
 
+@pytest.mark.needs(KEYSPACES)
 def test_a_new_store_with_api_v1_has_five_regions(new_place):
     place = new_place("served v1", unsplit=True)
     assert borders_of(ask(place.url, "v1/regions")) == FIRST_BORDERS

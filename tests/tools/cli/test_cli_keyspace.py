@@ -10,6 +10,7 @@ from pytikv.client import keyspaces
 from pytikv.cluster.certificates import certificate_files, write_certificates
 from pytikv.errors import Outcome
 from pytikv.server.pd.errors import PdError
+from tests.support.older_tikv import KEYSPACES
 from tests.support.places import EMBEDDED
 from tests.support.serving import Serving
 
@@ -21,6 +22,7 @@ def name():
 
 
 @pytest.mark.parametrize("kind", [pytest.param("embedded", marks=EMBEDDED), "served v2"])
+@pytest.mark.needs(KEYSPACES)
 def test_a_new_keyspace_is_listed_and_has_its_own_keys(run, new_place, kind, name):
     place = new_place(kind)
     env = {"PYTIKV_URL": place.url}
@@ -42,6 +44,7 @@ def test_a_new_keyspace_is_listed_and_has_its_own_keys(run, new_place, kind, nam
     assert accepted == listed | {"url": created.out.strip(), "is_new": False}
 
 
+@pytest.mark.needs(KEYSPACES)
 def test_the_keyspace_of_the_url_need_not_exist(run, new_place, name):
     url = "/".join([*new_place("served v2").url.split("/")[:3], name])
     with pytest.raises(pytikv.ConfigError, match="pytikv keyspace create"):
@@ -50,6 +53,7 @@ def test_the_keyspace_of_the_url_need_not_exist(run, new_place, name):
     assert f"\n{name}\t" in run("keyspace", "ls", "--url", url).out
 
 
+@pytest.mark.needs(KEYSPACES)
 def test_all_pages_are_listed(new_place, monkeypatch, name):
     url = new_place("served v2").url
     for number in range(2):
@@ -60,6 +64,7 @@ def test_all_pages_are_listed(new_place, monkeypatch, name):
     assert [one.name for one in whole[-2:]] == [f"{name}-0", f"{name}-1"]
 
 
+@pytest.mark.needs(KEYSPACES)
 def test_a_wrong_name_is_refused(new_place):
     url = new_place("served v2").url
     before = keyspaces.list_keyspaces(url)

@@ -10,6 +10,7 @@ import pytest
 
 import pytikv
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+from tests.support.older_tikv import KEYSPACES
 
 Place = Any  # defined in conftest
 LeaveLocks = Callable[..., int]
@@ -61,7 +62,7 @@ def test_gc_keeps_newer_versions(db: pytikv.TransactionClient) -> None:
     assert versions(db, b"k") == [b"2", b"1", b"0"]
 
 
-def test_gc_resolves_locks_first(db: pytikv.TransactionClient, place: Place, leave_locks: LeaveLocks) -> None:
+def test_gc_resolves_locks_first(db: pytikv.TransactionClient, place: Place, leave_locks: LeaveLocks, tikv_has) -> None:
     put(db, {b"a": b"1", b"b": b"1"})
     leave_locks(db, [b"a", b"b"])
     later = db.begin(pessimistic=True)
@@ -69,7 +70,8 @@ def test_gc_resolves_locks_first(db: pytikv.TransactionClient, place: Place, lea
     # A real cluster may have locks that earlier tests left in other keyspaces.
     assert report.resolved_locks >= 2 if place.is_real else report.resolved_locks == 2
     # PD splits regions at the borders of keyspaces, and garbage collection visits them all.
-    assert report.regions >= 5 if place.has_regions else report.regions == 1
+    if tikv_has(KEYSPACES):
+        assert report.regions >= 5 if place.has_regions else report.regions == 1
     assert db.list_locks() == []
     assert db.snapshot().batch_get([b"a", b"b"]) == {b"a": b"1", b"b": b"1"}
     later.rollback()
@@ -235,7 +237,7 @@ def test_unbounded_ranges_end_with_the_keyspace(db: pytikv.TransactionClient) ->
 
 
 def test_regions_are_split_where_they_are_not_yet(
-    db: pytikv.TransactionClient, place: Place, leave_locks: LeaveLocks
+    db: pytikv.TransactionClient, place: Place, leave_locks: LeaveLocks, tikv_has
 ) -> None:
     at_first = db.resolve_locks().regions
     made = db.split([b"m", b"c", b"m"])
@@ -246,7 +248,7 @@ def test_regions_are_split_where_they_are_not_yet(
     db.scatter(made, wait=True)
     assert db.split([b"y"], scatter=True, wait=True) != [] or not place.has_regions
     assert db.split([]) == []
-    assert at_first == (5 if place.options.get("api_version") == 1 else 1)
+    assert at_first == (5 if place.options.get("api_version") == 1 and tikv_has(KEYSPACES) else 1)
     regions = at_first + 4 if place.has_regions else 1
     seen: list[pytikv.Progress] = []
     # Each lock is its own primary. Another region could remove a shared primary before it is found and counted.

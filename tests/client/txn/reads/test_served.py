@@ -532,6 +532,7 @@ def test_threads_that_meet_the_same_locks_ask_together(db: Db, monkeypatch: pyte
 # --- garbage collection -----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.needs(Feature.LISTED_PESSIMISTIC_LOCKS)
 def test_for_gc(db: Db) -> None:
     """All locks below a safe point are resolved, even if they have not expired."""
     db.put_long_ago(OLD)
