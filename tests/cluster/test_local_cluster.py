@@ -120,7 +120,7 @@ def test_three_pds(binaries, home_of_clusters, monkeypatch):
 
 @pytest.mark.long
 def test_heal_starts_stores_once_the_leader_of_several_pds_serves(binaries, home_of_clusters, monkeypatch):
-    """TiKV exits if PD refuses its first timestamp."""
+    """A starting TiKV exits if its first request for a timestamp fails."""
     with LocalCluster(1, binaries=str(binaries), pds=3) as cluster:
         launcher, missing = cluster.launcher, {}
         spawn = launcher.spawn

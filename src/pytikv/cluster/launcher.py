@@ -220,10 +220,10 @@ class Launcher:
             return str(error)
 
     def wait_for_pd_leader(self) -> None:
-        """Wait until stores can start. With a single PD they can at once, because they wait for it themselves."""
+        """Wait until PD's leader serves. Returns at once for a single PD, because the stores wait for it themselves."""
         pds = self.description.pds
         if len(pds) > 1:
-            # A follower names the leader before that one serves. TiKV exits if its first timestamp is refused.
+            # Followers name the leader before it serves, and TiKV exits if its first request for a timestamp fails.
             self.wait(self.missing_pd, pds)
 
     def missing_pd(self) -> str | None:

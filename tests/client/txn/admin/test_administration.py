@@ -70,8 +70,8 @@ def test_gc_resolves_locks_first(db: pytikv.TransactionClient, place: Place, lea
     # A real cluster may have locks that earlier tests left in other keyspaces.
     assert report.resolved_locks >= 2 if place.is_real else report.resolved_locks == 2
     # PD splits regions at the borders of keyspaces, and garbage collection visits them all.
-    if tikv_has(KEYSPACES):
-        assert report.regions >= 5 if place.has_regions else report.regions == 1
+    least = 5 if tikv_has(KEYSPACES) else 1
+    assert report.regions >= least if place.has_regions else report.regions == 1
     assert db.list_locks() == []
     assert db.snapshot().batch_get([b"a", b"b"]) == {b"a": b"1", b"b": b"1"}
     later.rollback()
