@@ -53,4 +53,4 @@ def test_a_lost_forwarded_write_that_is_reported_as_not_applied_is_found(monkeyp
 def test_a_forwarded_write_that_is_repeated_and_returns_later_is_found(monkeypatch):
     careful = Rpc.may_repeat
     monkeypatch.setattr(Rpc, "may_repeat", lambda rpc, **facts: careful(rpc, **facts | {"is_forwarded": False}))
-    assert any("has returned" in run_zones_raw(seed).describe() for seed in range(20))
+    assert any("has returned" in run_zones_raw(seed).describe() for seed in range(60))

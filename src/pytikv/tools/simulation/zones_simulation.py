@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import itertools
 import random
 from collections.abc import Sequence
 from typing import Any, Final
 
+from pytikv.client.raw.client import AsyncRawClient
 from pytikv.errors import Outcome, TikvError
 from pytikv.testing.sim import Link, SimRuntime
 from pytikv.tools.simulation.cluster_nemesis import ClusterNemesis
@@ -33,10 +35,10 @@ _CHOICES: Final[dict[str, Sequence[Any]]] = {
 _TIMES: Final = {"fault_every_seconds": 1.0, "fault_lasts_seconds": 3.0, "storm_seconds": 10.0, "pause_seconds": 0.1}
 _SLOW_S: Final = (0.05, 0.2)
 _SOLE_WRITER: Final = "sole writer"
-_SOLE_KEY: Final = b"a sole writer"
+_SOLE_KEYS: Final = tuple(b"a sole writer %d" % number for number in range(16))
 _SOLE_ATTEMPT_S: Final = 0.3
 _SOLE_CALL_S: Final = 5.0
-_SOLE_PAUSE_S: Final = 0.05
+_SOLE_PAUSE_S: Final = 0.2
 _FIND_WAY_S: Final = 1.0
 _FROZEN_S: Final = (1.5, 3.0)
 
@@ -112,6 +114,31 @@ class _ZonesNemesis(ClusterNemesis):
             self.world.network.set_link(link, store, client)
 
 
+class _SoleWriter:
+    """Writes keys that nobody else writes, so that a write may be applied twice but never late."""
+
+    def __init__(self, client: AsyncRawClient) -> None:
+        self._client = client
+        self._latest: dict[bytes, bytes] = {}
+        self._undetermined: set[bytes] = set()
+
+    async def put(self, key: bytes, value: bytes) -> None:
+        try:
+            await self._client.put(key, value)
+            self._latest[key] = value
+        except TikvError as error:
+            if error.outcome is not Outcome.NOT_APPLIED:
+                self._undetermined.add(value)
+
+    async def check(self) -> None:
+        """Raise BrokenPromise if a key has a value that was replaced."""
+        found = await self._client.batch_get(self._latest)
+        for key, latest in self._latest.items():
+            value = found.get(key)
+            if value != latest and value not in self._undetermined:
+                raise BrokenPromise(f"the write of {value!r} has returned after that of {latest!r}")
+
+
 class _ZonesRaw(ClusterRawRun):
     nemesis_type = _ZonesNemesis
 
@@ -124,24 +151,18 @@ class _ZonesRaw(ClusterRawRun):
         self.spawn(rt, self._write_alone(rt), name=_SOLE_WRITER)
 
     async def _write_alone(self, rt: SimRuntime) -> None:
-        """Write and read a key that nobody else writes, so that a write may be applied twice but never late."""
         owner = await self.open(rt)
         client = owner.with_options(retry_lost_writes=True, rpc_timeout=_SOLE_ATTEMPT_S, timeout=_SOLE_CALL_S)
-        latest: bytes | None = None
-        undetermined: set[bytes] = set()
+        writer = _SoleWriter(client)
+        keys = itertools.cycle(_SOLE_KEYS)
         while self.running:
-            value = b"%f" % rt.now()
-            try:
-                await client.put(_SOLE_KEY, value)
-                latest = value
-            except TikvError as error:
-                if error.outcome is not Outcome.NOT_APPLIED:
-                    undetermined.add(value)
+            # A forwarder usually freezes during this pause. It then holds the first write, which the second replaces.
             await rt.sleep(_SOLE_PAUSE_S)
+            key = next(keys)
+            await writer.put(key, b"first at %f" % rt.now())
+            await writer.put(key, b"second at %f" % rt.now())
             with contextlib.suppress(TikvError):
-                found = await client.get(_SOLE_KEY)
-                if found != latest and found not in undetermined:
-                    raise BrokenPromise(f"the write of {found!r} has returned after that of {latest!r}")
+                await writer.check()
         with contextlib.suppress(TikvError):
             await owner.close()
 
