@@ -24,9 +24,16 @@ class Registers(Work):
 
     async def client(self, db, name, rt, rng):
         process = next(self._processes)
-        for _ in range(self.operations):
+        for done in range(10 * self.operations):
+            # With slow links and frequent crashes, nearly all calls time out.
+            if done >= self.operations and self.has_read_a_write():
+                break
             await self.calls.call(db, process, rng)
             await rt.sleep(rng.random() * 0.05)
+
+    def has_read_a_write(self):
+        reads = (op for op in self.calls.history if op.kind is Kind.GET and op.status is Status.OK)
+        return bool(self.calls.writes()) and any(op.read for op in reads)
 
     async def finish(self, db):
         await self.calls.judge(db)
@@ -38,8 +45,7 @@ def test_histories_under_faults_are_linearizable(seed):
     work = Registers()
     faults = run(seed, work, gc=False, clients=4)
     assert faults
-    assert work.calls.writes()
-    assert any(op.kind is Kind.GET and op.status is Status.OK and op.read for op in work.calls.history)
+    assert work.has_read_a_write()
 
 
 def test_the_judge_notices_reads_of_the_past():
