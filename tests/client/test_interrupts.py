@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import contextlib
 import contextvars
 import functools
@@ -12,6 +13,7 @@ import signal
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 
@@ -352,3 +354,32 @@ def test_a_handler_closes_the_client_during_a_call(new_place, monkeypatch, where
             assert raised is SystemExit or not exits
             until(lambda kv=kv: "closed" in repr(kv))
     assert number > 3
+
+
+# --- the rule, read from the source -----------------------------------------------------------------------------------
+
+CALLERS_CODE = "backup client embedded model rt wire server/services server/storage"
+ONLY_ON_ASYNCIO = {"rt/fault_proxy.py", "wire/server.py", "server/services/forwarding.py"}
+
+
+def swallows_timeouts(node):
+    """Return whether `node` catches a TimeoutError without asking where it came from."""
+    if isinstance(node, ast.Call) and ast.unparse(node.func).endswith("suppress"):
+        return "TimeoutError" in map(ast.unparse, node.args)
+    if not isinstance(node, ast.ExceptHandler) or node.type is None or "TimeoutError" not in ast.unparse(node.type):
+        return False
+    return ast.unparse(node.body[-1]) != "raise" and "_interrupt(" not in ast.unparse(node)
+
+
+def test_no_code_in_a_callers_thread_takes_an_interrupt_for_its_own_timeout():
+    """The tests above reach only some of these places, because most need a real timeout."""
+    paths = [path for folder in CALLERS_CODE.split() for path in Path(PACKAGE, folder).rglob("*.py")]
+    places = [
+        f"{name}:{node.lineno}"
+        for path in paths
+        if (name := path.relative_to(PACKAGE).as_posix()) not in ONLY_ON_ASYNCIO
+        and "TimeoutError" in (text := path.read_text(encoding="utf-8"))
+        for node in ast.walk(ast.parse(text))
+        if swallows_timeouts(node)
+    ]
+    assert not places

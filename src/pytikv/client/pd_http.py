@@ -16,6 +16,7 @@ import ssl
 import tempfile
 from typing import Any, Final
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.client.requests.cluster import Cluster
 from pytikv.codec.address import split_address
 from pytikv.errors import ConnectionFailed, DeadlineExceeded, Outcome
@@ -48,8 +49,10 @@ async def ask_pd(
             await rt.wait(response.ended, deadline, transport)
         return response.parse()
     except TimeoutError:
+        pass_interrupt()
         raise DeadlineExceeded(f"PD at {address} did not respond to {path} in time", outcome=outcome) from None
     except (OSError, http.client.HTTPException) as error:
+        pass_interrupt()
         raise ConnectionFailed(f"the request for {path} to PD at {address} failed: {error}", outcome=outcome) from error
 
 

@@ -32,6 +32,7 @@ import os
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.calls.current import end_of_call
 from pytikv.codec import api
 from pytikv.codec.api import KeyCodec
@@ -322,6 +323,7 @@ class EmbeddedView:
         try:
             await self._flushes.submit(ticket, end_of_call(rt.now(), self.config) if deadline is None else deadline)
         except TimeoutError:
+            pass_interrupt()
             text = "the write was applied, but the disk did not confirm it in time"
             raise DeadlineExceeded(text, outcome=Outcome.UNDETERMINED) from None
 

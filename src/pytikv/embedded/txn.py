@@ -30,6 +30,7 @@ from typing import Any, Final, TypeVar
 
 from google.protobuf.message import Message
 
+from pytikv._interrupts import ignore_timeout
 from pytikv.calls.current import end_of_call
 from pytikv.client.connections.backoff import Backoffer, RetryRules
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
@@ -178,7 +179,7 @@ class EmbeddedTxn(EmbeddedPd):
         except self.rt.Cancelled:
             is_cancelled = True
             if begun:
-                with contextlib.suppress(TikvError, TimeoutError):
+                with ignore_timeout(), contextlib.suppress(TikvError):
                     done = await self.rt.wait(ended, self.rt.now() + _LOCKING_S)
                     if isinstance(done, Waiting):
                         done.cancel()

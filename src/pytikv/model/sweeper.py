@@ -15,6 +15,7 @@ import os
 from collections.abc import Callable, Iterable
 from typing import Any, Final, Self
 
+from pytikv._interrupts import ignore_timeout
 from pytikv.calls.current import forget_ambient
 from pytikv.client.arguments import check_count, check_seconds
 from pytikv.client.txn.access import backend_of, core_of, runtime_of
@@ -128,7 +129,7 @@ class Sweeper:
     async def _release(self, leases: Iterable[Lease]) -> None:
         deadline = self._rt.now() + _STOP_S
         # A lease that cannot be released ends by itself.
-        with contextlib.suppress(TikvError, TimeoutError):
+        with ignore_timeout(), contextlib.suppress(TikvError):
             for lease in leases:
                 if lease.token:
                     await self._rt.with_deadline(lease.release(self._db), deadline)

@@ -428,7 +428,6 @@ class PdClient:
                 self._queries = None
         except (ConnectionFailed, Overloaded, TimeoutError, ServerError):
             pass_interrupt()
-            pass
         return None
 
     async def scan_regions(self, start_key: bytes, end_key: bytes, limit: int, deadline: float) -> list[Region]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Protocol
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.errors import TikvError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.rt.interface import Runtime
@@ -44,6 +45,7 @@ async def probe_leader(
             channel = await channel_to(peer.store_id)
             data = await channel.unary(b"/tikvpb.Tikv/KvScanLock", request.SerializeToString(), deadline=deadline)
         except (TikvError, RpcError, OSError, TimeoutError):
+            pass_interrupt()
             return False
         return not kvrpcpb.ScanLockResponse.FromString(data).HasField("region_error")
 

@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable
 from operator import attrgetter
 from typing import Final
 
+from pytikv._interrupts import ignore_timeout
 from pytikv.calls.current import effective, forget_ambient
 from pytikv.client.watch import decisions
 from pytikv.client.watch.changes import Lag, LagReason
@@ -148,11 +149,11 @@ class Feed:
         """Like `stop`, then wait for the tasks and store the last confirmed position."""
         is_first = self._running.pop(self, False) is None
         self.stop(error)
-        with contextlib.suppress(TimeoutError):
+        with ignore_timeout():
             await self._rt.wait(self._ended, self._rt.now() + 2 * _CLOSE_S)
         if is_first and self.keeper is not None:
             # A barrier that cannot be moved now stays where it is, which loses nothing.
-            with contextlib.suppress(TimeoutError, ClientClosed):
+            with ignore_timeout(), contextlib.suppress(ClientClosed):
                 await self._rt.with_deadline(self.keeper.store(), self._rt.now() + _CLOSE_S)
 
     def abandon(self) -> None:
@@ -186,7 +187,7 @@ class Feed:
                 readers = self._subscriptions.close()
                 self._frontier.spill.clear()
             deadline = self._rt.now() + _CLOSE_S
-            with contextlib.suppress(TimeoutError):
+            with ignore_timeout():
                 for reader in readers:
                     await self._rt.wait(reader, deadline)
         finally:
@@ -238,7 +239,7 @@ class Feed:
                 await self._subscribe(part)
             if not due:
                 later = [part.due_at for part in idle if part.due_at > now]
-                with contextlib.suppress(TimeoutError):
+                with ignore_timeout():
                     await self._rt.wait(self._woken, min([*later, now + 2 * TICK_S]))
 
     async def _subscribe(self, part: Part) -> None:

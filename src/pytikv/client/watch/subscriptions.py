@@ -6,12 +6,12 @@ tasks of a watch run in one event loop, so nothing here needs a lock.
 
 from __future__ import annotations
 
-import contextlib
 import logging
 from collections import Counter
 from collections.abc import Callable, Iterable
 from typing import Final
 
+from pytikv._interrupts import ignore_timeout
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.watch import decisions
 from pytikv.client.watch.frontier import Frontier, Part
@@ -193,7 +193,7 @@ class Subscriptions:
     async def _read(self, stream: Stream, link: Link) -> None:
         """Process messages for one turn."""
         rows = 0
-        with contextlib.suppress(TimeoutError):
+        with ignore_timeout():
             while rows < _TURN_ROWS:
                 message = await link.receive(self._rt.now() + _WAIT_S)
                 stream.heard_at = self._rt.now()

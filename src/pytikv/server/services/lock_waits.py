@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, Protocol
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SharedFuture
 from pytikv.server.storage.txn_runner import CallLater
@@ -30,6 +31,7 @@ async def answer_of(rt: Runtime, waiting: Waiting, deadline: float) -> Done:
         try:
             return await rt.wait(answer, deadline)
         except TimeoutError:
+            pass_interrupt()
             waiting.expire()
             return await rt.wait(answer, rt.now() + _RESUMING_S)
     except BaseException:
@@ -88,7 +90,7 @@ class LockWaits:
                     # The end of the last wait also wakes this task.
                     await self._rt.wait(self._wake, due)
                 except TimeoutError:
-                    pass
+                    pass_interrupt()
                 else:
                     self._wake = SharedFuture()
                 self._call_due()
