@@ -219,7 +219,7 @@ class EmbeddedRaw(EmbeddedView):
 
         def check_time() -> None:
             if self.rt.now() >= deadline:
-                raise DeadlineExceeded("the time for the call is over")
+                raise DeadlineExceeded("the call timed out")
 
         check_time()
         ranges = [self.codec.encode_range(start, end)]

@@ -291,7 +291,7 @@ class EmbeddedView:
             self._check_process()
         now = self.rt.now()
         if now >= end_of_call(now, self.config):
-            raise DeadlineExceeded("the time for the call was over before it began")
+            raise DeadlineExceeded("the deadline had passed before the call began")
 
     async def _begin(self, keys: float = 1) -> None:
         """Check the time, and count the keys of a call that is about to begin."""

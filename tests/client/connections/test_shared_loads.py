@@ -15,7 +15,7 @@ from pytikv.rt.aio import AioRuntime
 def test_errors_of_the_first_caller(error: Exception, is_shared: bool) -> None:
     async def main() -> None:
         rt = AioRuntime()
-        loads, begun, joined = SharedLoads(rt), asyncio.Event(), asyncio.Event()
+        loads, begun, joined = SharedLoads(rt, "loading"), asyncio.Event(), asyncio.Event()
 
         async def fail() -> int:
             begun.set()

@@ -316,7 +316,7 @@ def test_a_call_whose_time_is_over_neither_asks_nor_blames_pd(fakes, with_pd) ->
 
     async def main(pd, rt):
         await pd.tso.get(rt.now() + 5)
-        with pytest.raises(DeadlineExceeded, match=r"^the time for the call is over$"):
+        with pytest.raises(DeadlineExceeded, match=r"^the call timed out$"):
             await pd.tso.get(rt.now())
         await pd.tso.get(rt.now() + 5)
         assert cluster.tso.requests == [2, 2]

@@ -283,10 +283,10 @@ class Backoffer:
             told = (self._main_cause, *told)
         causes = f"; last causes: {'; '.join(told)}" if told else ""
         if not self._slept_ms:
-            return DeadlineExceeded(f"the time for the call is over{causes}", outcome=outcome)
+            return DeadlineExceeded(f"the call timed out{causes}", outcome=outcome)
         kind = self._longest()
         waits = ", ".join(f"{kind.name} {count}x" for kind, count in (self._used or {}).items())
-        text = f"{kind.text}, and the time for the call is over (waited {self.total_slept_s:.3g} s: {waits}){causes}"
+        text = f"{kind.text}, and the call timed out (waited {self.total_slept_s:.3g} s: {waits}){causes}"
         error = kind.error(text)
         error.retryable = True
         if outcome is not None:

@@ -38,7 +38,7 @@ class SharedChannels:
         self.connector = Connector(rt, settings, tls, self._pop_idle)
         self._addresses = self.connector.addresses
         self._slots = self.connector.slots
-        self._loads = SharedLoads(rt)
+        self._loads = SharedLoads(rt, "connecting to a server")
         self._timer: Timer | None = None
         self._streams: dict[ClientChannel, int] = {}
         self._unchecked_below = settings.busy_in_flight

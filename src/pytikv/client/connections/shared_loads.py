@@ -35,10 +35,14 @@ class _Failed(Exception):
 
 
 class SharedLoads:
-    """The running requests by key. Safe across threads and event loops."""
+    """The running requests by key. Safe across threads and event loops.
 
-    def __init__(self, rt: Runtime) -> None:
+    `activity` completes the error message "timed out while ...".
+    """
+
+    def __init__(self, rt: Runtime, activity: str) -> None:
         self._rt = rt
+        self._activity = activity
         self._loads = SingleFlight(rt)
         self._callers: deque[None] = deque()  # `append` and `pop` are atomic, unlike `+=`
 
@@ -79,4 +83,4 @@ class SharedLoads:
                     raise copy.copy(failed.error) from failed.error
             except TimeoutError:
                 pass_interrupt()
-                raise DeadlineExceeded("the time for the call ended during a look-up") from None
+                raise DeadlineExceeded(f"timed out while {self._activity}") from None

@@ -122,7 +122,7 @@ class PdClient:
         self._timeout_s = timeout_s
         self._members = Members(endpoints, uses_tls=pool.uses_tls, cluster_id=cluster_id)
         self._guards = guards
-        self.loads = SharedLoads(rt)
+        self.loads = SharedLoads(rt, "waiting for PD")
         """The running look-ups, also those of regions by `RegionLoader`."""
         self._refresh_at = float("inf")
         self._forwarding = forwarding
@@ -279,7 +279,7 @@ class PdClient:
     def _unreachable(found: Round, *, is_fair: bool) -> TikvError:
         """Return the error if no leader was found. `is_fair`: PD had enough time to respond."""
         if found.timeouts == len(found.failures) > 0 and not is_fair:
-            return DeadlineExceeded(f"the time for the call ended before PD's leader was found: {found.reasons()}")
+            return DeadlineExceeded(f"timed out while looking for PD's leader: {found.reasons()}")
         return ConnectionFailed(f"could not reach PD's leader: {found.reasons()}")
 
     async def _refresh(self, addresses: Sequence[str]) -> None:
@@ -359,7 +359,7 @@ class PdClient:
                 await backoffer.backoff(backoff.PD_RPC, cause)
             except ConnectionFailed as error:
                 if silences == failures and rt.now() < fair_at:
-                    raise DeadlineExceeded(f"the time for the call ended while waiting for PD; {error}") from None
+                    raise DeadlineExceeded(f"timed out while waiting for PD; {error}") from None
                 raise
 
     async def _ask(self, way: Way, path: str, request: bytes, response: Callable[[bytes], R], deadline: float) -> R:

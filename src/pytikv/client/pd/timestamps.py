@@ -180,7 +180,7 @@ class TsoClient:
         if until > deadlines[0] - _MARGIN_S:
             if deadlines[0] <= now:
                 # A request without time would only close the stream, and the error would blame PD.
-                raise DeadlineExceeded("the time for the call is over")
+                raise DeadlineExceeded("the call timed out")
             # End a little before that deadline, so that the error has the reason and is not only a timeout.
             until = min(until, deadlines[0] - min(_MARGIN_S, (deadlines[0] - now) / 10))
         exchange = self._stream.exchange(_request(cluster_id, count), until)

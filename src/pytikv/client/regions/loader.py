@@ -57,7 +57,7 @@ class RegionLoader:
         self._rules = rules
         self._pd = pd
         self._regions = regions
-        self._loads = loads or SharedLoads(rt)
+        self._loads = loads or SharedLoads(rt, "asking PD for the region")
         self._checks: list[None] = []  # one entry for each running check; append and pop are atomic
 
     async def locate(self, key: bytes, deadline: float, until: bytes | None = None) -> CachedRegion:

@@ -151,7 +151,7 @@ class StoreCache:
         self._prober = prober
         self._stores: dict[int, CachedStore] = {}
         self._lock = mutex()
-        self._loads = SharedLoads(rt)
+        self._loads = SharedLoads(rt, "looking up a store")
         self._refreshing: dict[int, _Refresh] = {}
         self._probing: set[int] = set()
 

@@ -62,7 +62,7 @@ class AsyncSnapshot(AsyncScans, ReadOnly):
             # The request is not shared: a running request may return a timestamp below an acknowledged commit.
             return await self._load()
         if self._loads is None:
-            self._loads = SharedLoads(self._backend.rt)
+            self._loads = SharedLoads(self._backend.rt, "asking PD for a timestamp")
         deadline = end_of_call(self._backend.rt.now(), self._backend.config)
         return await self._loads.run("begin", self._load, deadline)
 

@@ -63,7 +63,7 @@ class _Connection:
         """By the wire key of the catalog row. The connections to one embedded store share it."""
         self.by_key: dict[bytes, Leases] = {}
         """The same by the row's key, which saves encoding it for each transaction."""
-        self.loads = SharedLoads(backend.rt)
+        self.loads = SharedLoads(backend.rt, "reading a table's catalog")
 
 
 _of_stores: Final[weakref.WeakKeyDictionary[object, dict[bytes, Leases]]] = weakref.WeakKeyDictionary()
@@ -170,7 +170,7 @@ class Leases:
         left_s = deadline - backend.rt.now()
         if left_s <= 0:
             raise DeadlineExceeded(
-                f"the time for the call ended while other programs had {LEASE_S:g} s to notice a change of a table's "
-                "indexes: no row was written, try again"
+                f"timed out while giving other programs {LEASE_S:g} s to notice a change of a table's indexes: "
+                "no row was written, try again"
             )
         await backend.rt.sleep(min(seconds, left_s))

@@ -30,7 +30,7 @@ class _Block:
         self.next = self.end = 0
         self.floor = 0
         """Lower ids are skipped, also those of a reservation that is still on its way."""
-        self.reservations = SharedLoads(rt)
+        self.reservations = SharedLoads(rt, "reserving ids")
 
     def take(self, most: int) -> range:
         begin = max(self.next, self.floor)

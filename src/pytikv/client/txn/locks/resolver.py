@@ -94,7 +94,7 @@ class LockResolver:
         self._backend = backend
         self._rt = backend.rt
         self._limit = backend.config.batch_concurrency
-        self._loads = SharedLoads(backend.rt)
+        self._loads = SharedLoads(backend.rt, "resolving another transaction's locks")
         self._removal = LockRemoval(backend, self._loads)
         self.statuses = TxnStatusCache()
         """Final statuses of transactions met so far."""

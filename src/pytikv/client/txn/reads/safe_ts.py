@@ -61,7 +61,7 @@ class SafeTimestamp:
         self._cluster = cluster
         self._rt = cluster.rt
         self._visibility = visibility
-        self._loads = SharedLoads(cluster.rt)
+        self._loads = SharedLoads(cluster.rt, "asking for the safe timestamp")
         self._lock = mutex()
         self._value = 0
         self._addresses: list[str] = []

@@ -37,7 +37,7 @@ class Visibility:
     def __init__(self, backend: TxnBackend) -> None:
         self._backend = backend
         self._rt = backend.rt
-        self._loads = SharedLoads(backend.rt)
+        self._loads = SharedLoads(backend.rt, "reading the GC safe point")
         self._lock = mutex()
         self._refreshing = False
         self._refresh_at = float("-inf")
