@@ -1,8 +1,8 @@
 """What older releases of TiKV and PD do differently with the requests that they know. `older_tikv` applies it.
 
 Sources: TiKV 7.5.7 src/storage/txn/scheduler.rs, src/storage/mod.rs (scan_lock) and components/cdc/src/delegate.rs;
-PD 7.5.7 pkg/schedule/scatter/region_scatterer.go; PD release-8.5 pkg/gc/safepoint.go and
-pkg/storage/endpoint/gc_safe_point.go.
+PD 6.5.12 and 7.3.0 server/api/router.go; PD 7.5.7 pkg/schedule/scatter/region_scatterer.go; PD release-8.5
+pkg/gc/safepoint.go and pkg/storage/endpoint/gc_safe_point.go.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from pytikv.server.feed.hub import Queue
 from pytikv.server.feed.rows import CHANGING_LOCKS
 from pytikv.server.feed.subscription import Subscription
 from pytikv.server.mvcc.records import decode_lock
+from pytikv.server.pd.http import api
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import Unary
 
@@ -52,6 +53,13 @@ def scatter_route(route: Unary, pd: Any) -> Unary:
         return route.handler(data, info)
 
     return Unary(handle)
+
+
+def remove_http_paths(monkeypatch: Any, prefix: bytes) -> None:
+    """Let PD respond with 404 to the paths that begin with `prefix`."""
+    segments = tuple(prefix.split(b"/"))
+    kept = {path: methods for path, methods in api._ROUTES.items() if path[: len(segments)] != segments}
+    monkeypatch.setattr(api, "_ROUTES", kept)
 
 
 def count_locks_of_whole_regions(monkeypatch: Any) -> None:

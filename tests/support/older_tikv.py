@@ -129,6 +129,9 @@ class Profile:
         if self._numbers < (6, 6):
             # Regions do not begin at the borders of keyspaces yet.
             monkeypatch.setattr(serve, "split_at", lambda store, borders: None)
+            older_behaviour.remove_http_paths(monkeypatch, b"pd/api/v2/keyspaces")
+        if self._numbers < (7, 3):
+            older_behaviour.remove_http_paths(monkeypatch, b"pd/api/v1/hotspot/buckets")
         if self._numbers < (8, 5):
             older_behaviour.count_locks_of_whole_regions(monkeypatch)
         monkeypatch.setattr(store_host, "VERSION", self.version)

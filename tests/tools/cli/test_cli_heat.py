@@ -163,6 +163,23 @@ def test_a_cluster_without_transactions(run, new_place):
     assert "the keys from m up to o." in written["finding"]
 
 
+@OWN
+@pytest.mark.tikv("6.5")
+def test_a_pd_that_lists_neither_keyspaces_nor_buckets(run, new_place, monkeypatch):
+    regions = sampling._regions
+
+    async def with_buckets(*args):
+        async for start, end, region in regions(*args):
+            yield start, end, region | {"buckets": [region["start_key"], region["end_key"]]}
+
+    monkeypatch.setattr(sampling, "_regions", with_buckets)
+    place = new_place("served v2")
+    with place.connect_raw() as raw:
+        # With the four bytes of the keyspace, these are 2,000 bytes.
+        raw.put(b"n", b"x" * 1995)
+    assert hot(heat(run, place), "written")["bytes_per_second"] == 1000
+
+
 def test_a_sample_that_fails_leaves_a_gap(run, new_place, monkeypatch, tmp_path):
     sample, attempts = sampling.sample, itertools.count()
 

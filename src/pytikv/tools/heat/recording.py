@@ -16,7 +16,7 @@ from pytikv.client.kubernetes import plain_target
 from pytikv.client.pd_http import ask_pd
 from pytikv.client.regions.store_config import agreed_version
 from pytikv.client.requests.cluster import Cluster, open_cluster
-from pytikv.errors import ConfigError, ServerError, TikvError
+from pytikv.errors import ConfigError, ServerError, TikvError, UnsupportedByServer
 from pytikv.rt.aio import AioRuntime
 from pytikv.settings.client_config import ClientConfig
 from pytikv.tools.doctor.heartbeats import DEFAULT_HEARTBEAT_S, heartbeat_s
@@ -102,7 +102,8 @@ class _Pd(NamedTuple):
             self.cluster.pd.leader_failed(leader)
             raise
         if status != 200:
-            raise ServerError(f"PD at {leader} responded to {path.partition('?')[0]} with {status}: {body!r:.200}")
+            kind = UnsupportedByServer if status == 404 else ServerError
+            raise kind(f"PD at {leader} responded to {path.partition('?')[0]} with {status}: {body!r:.200}")
         return body
 
 
@@ -132,7 +133,11 @@ async def _keyspaces(pd: _Pd, only: str) -> dict[str, int]:
         return {only: await pd.cluster.pd.load_keyspace(only, pd.deadline)}
     if version == 1:
         return {}
-    return {"DEFAULT": 0} | {one.name: one.id for one in await keyspaces_of(pd.cluster, pd.config, pd.deadline)}
+    found = {"DEFAULT": 0}
+    # PD before 6.6 cannot list keyspaces, and cannot create any either.
+    with contextlib.suppress(UnsupportedByServer):
+        found |= {one.name: one.id for one in await keyspaces_of(pd.cluster, pd.config, pd.deadline)}
+    return found
 
 
 class _Recorder:

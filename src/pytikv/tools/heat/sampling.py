@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote
 
-from pytikv.errors import ServerError
+from pytikv.errors import ServerError, UnsupportedByServer
 from pytikv.tools.heat.parts import END
 from pytikv.tools.heat.repeats import Repeats
 from pytikv.tools.heat.spans import Span
@@ -94,11 +94,15 @@ def _range(found: Any) -> tuple[bytes, bytes]:
 async def _hot_buckets(get: Get, regions: Sequence[Span]) -> Any:
     if not regions:
         return {}
-    if len(regions) <= _ALL_BUCKETS_UP_TO:
-        return await get("/pd/api/v1/hotspot/buckets") or {}
-    busiest = heapq.nlargest(_BUSIEST, regions, key=lambda span: span.written + span.read)
-    query = "&".join(f"region_id={span.region_id}" for span in busiest)
-    return await get(f"/pd/api/v1/hotspot/buckets?{query}") or {}
+    path = "/pd/api/v1/hotspot/buckets"
+    if len(regions) > _ALL_BUCKETS_UP_TO:
+        busiest = heapq.nlargest(_BUSIEST, regions, key=lambda span: span.written + span.read)
+        path += "?" + "&".join(f"region_id={span.region_id}" for span in busiest)
+    try:
+        return await get(path) or {}
+    except UnsupportedByServer:
+        # PD before 7.3 does not list buckets, so all traffic counts for the region.
+        return {}
 
 
 def _by_buckets(region: Span, buckets: Sequence[Any]) -> list[Span]:
