@@ -10,7 +10,7 @@ import msgspec
 import pydantic
 import pytest
 
-from pytikv.model import Index, Table
+from pytikv.model import Index, RowError, Table
 
 KINDS = ("dataclass", "struct", "pydantic")
 every_class_and_codec = pytest.mark.parametrize(
@@ -188,3 +188,50 @@ def test_a_default_does_not_replace_the_value_under_an_old_name(db):
     db.run(Table("user", user, key="id", renamed={"mail": "email"}).put, user(2))
     update(db, Table("user", user, key="id"), visits=1)
     assert Table("user", user, key="id", renamed={"mail": "email"}).get(db.snapshot(), 1).email == "a"
+
+
+@dataclasses.dataclass
+class Shared:
+    id: int
+    owner: str
+    readers: list[str]
+
+    def __post_init__(self):
+        if self.owner not in self.readers:
+            self.readers.append(self.owner)
+
+
+def test_an_update_stores_what_the_class_changes_in_place(db):
+    table = Table("shared", Shared, key="id")
+    table.put(db, Shared(1, "ada", []))
+    for owner in ("bob", "cy", "dan"):
+        returned = table.update(db, 1, owner=owner)
+    assert table.get(db, 1).readers == returned.readers == ["ada", "bob", "cy", "dan"]
+
+
+def test_the_rows_of_update_where_share_no_value(db):
+    table, changes = Table("shared", Shared, key="id"), {"readers": []}
+    table.put_many(db, [Shared(id, owner, ["guest"]) for id, owner in enumerate(["ada", "bob", "cy"])])
+    table.update_where(db, changes, table.c.id >= 0)
+    assert [row.readers for row in table.query(db)] == [["ada"], ["bob"], ["cy"]]
+    assert changes == {"readers": []}
+
+
+def test_an_update_is_refused_if_a_part_of_it_would_not_be_read(db):
+    class Before(pydantic.BaseModel):
+        id: int
+        limits: dict[str, int]
+
+    class After(Before):
+        @pydantic.field_validator("limits")
+        @classmethod
+        def currencies(cls, limits):
+            return {name.upper(): amount for name, amount in limits.items()}
+
+    Table("account", Before, key="id").put(db, Before(id=1, limits={"eur": 100}))
+    table, wanted = Table("account", After, key="id"), {"EUR": 5, "GBP": 7}
+    with pytest.raises(RowError, match="replace the row with put"):
+        table.update(db, 1, limits=wanted)
+    assert table.get(db, 1).limits == {"EUR": 100}
+    table.put(db, After(id=1, limits=wanted))
+    assert table.get(db, 1).limits == wanted

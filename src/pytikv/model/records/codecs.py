@@ -216,13 +216,13 @@ class RowCodec(Framing[R]):
         return self.closed(body, self.version_of(written))
 
     def _refuse_lost_changes(self, old: R, new: R, bodies: list[bytes]) -> None:
-        """Raise RowError if a change has no effect, because a validator prefers a stored member of an older form."""
+        """Raise RowError if any part of a change is lost, because a validator prefers an older stored member."""
         back = self.decode([self.closed(body, 0) for body in bodies])
         if self._comparer is None or self._comparer.change(new, back) is None:
             return
         for name in self._records.fields:
             was, wanted, found = (getattr(record, name) for record in (old, new, back))
-            if is_kept(was, found) and not is_kept(wanted, found):
+            if not is_kept(was, wanted) and not is_kept(wanted, found):
                 text = (
                     f"would still be read as {shown(found)}, because of other stored fields: replace the row with put"
                 )

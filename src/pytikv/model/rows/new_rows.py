@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import copy
 import dataclasses
 import functools
 import types
@@ -164,7 +166,12 @@ class NewRows(RowReads[R]):
             old, values = self._readable(stored, changes)
         except RowError as error:
             raise self.stored.named(error, places[0]) from error.__cause__
-        new = self.records.replace(old, changes)
+        if self.records.runs_code:
+            # That code may change values in place. `old` must stay as it is stored, and `changes` may serve more rows.
+            second = self.codec.decode([value for value in values if value is not None])
+            new = self.records.replace(second, _copied(changes))
+        else:
+            new = self.records.replace(old, changes)
         if counts and self.revisions is not None:
             new = self.revisions.changed(new, self.revisions.of(old) + 1)
         row = self.new_row(new)
@@ -219,3 +226,12 @@ class NewRows(RowReads[R]):
     def encoded_of(self, record: R) -> bytes:
         """Return the encoded key of a record."""
         return self.layout.encoded_key(self.layout.key_of(record))
+
+
+def _copied(changes: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a deep copy. A value that cannot be copied stays, so that the class converts or refuses it."""
+    copies = dict(changes)
+    for name, value in changes.items():
+        with contextlib.suppress(TypeError, RecursionError):
+            copies[name] = copy.deepcopy(value)
+    return copies
