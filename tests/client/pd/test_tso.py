@@ -214,10 +214,17 @@ def test_a_stream_that_stalls_is_replaced(fakes, with_pd) -> None:
     with_pd(cluster.endpoints, main, timeout_s=0.2)
 
 
-def test_nobody_responds_by_the_deadline(fakes, with_pd) -> None:
+@pytest.mark.parametrize("wakes_late", [False, True])
+def test_nobody_responds_by_the_deadline(fakes, with_pd, monkeypatch, wakes_late) -> None:
     cluster = fakes.cluster(2)
 
     async def main(pd, rt):
+        async def oversleep(backoffer, kind, cause, **limits):
+            backoffer.note(cause)
+            await rt.sleep(max(0, backoffer.deadline - rt.now()) + 0.2)
+
+        if wakes_late:
+            monkeypatch.setattr("pytikv.client.connections.backoff.Backoffer.backoff", oversleep)
         for member in cluster.members:
             member.stop()
         start = rt.now()

@@ -154,6 +154,9 @@ class TsoClient:
                 # The breakers of all members are open.
                 raise copy.copy(error) from error
             except (ConnectionFailed, Overloaded, DeadlineExceeded) as error:
+                if backoffer is not None and isinstance(error, DeadlineExceeded) and deadline <= self._rt.now():
+                    # The last attempt may have had no time, so only the earlier ones tell what is wrong.
+                    raise backoffer.exhausted(to_keep(error)) from error
                 if deadline - self._rt.now() <= _MARGIN_S:
                     # The error is copied because all waiting callers got the same object.
                     raise copy.copy(error) from error
