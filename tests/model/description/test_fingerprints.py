@@ -86,3 +86,37 @@ def test_bytecode_is_compared_only_within_one_python():
     plus, minus = (fingerprint(eval(f"lambda a, b: a {sign} b")) for sign in "+-")
     assert changed_labels({"f": plus}, {"f": minus}) == ["f"]
     assert changed_labels({"f": "cpython-30:0"}, {"f": minus}) == []
+
+
+NESTED = """\
+import dataclasses, enum
+class Status(enum.Enum):
+    NEW, HELD = 1, 2
+    @property
+    def is_open(self):
+        return self.value < 2
+@dataclasses.dataclass
+class Line:
+    LIMIT = 100
+    amount: int
+    def is_large(self):
+        return self.amount > self.LIMIT
+    def unused(self):
+        return 7
+@dataclasses.dataclass
+class Order:
+    status: Status
+    lines: list[Line]
+def is_listed(order):
+    return order.status.is_open and any(line.is_large() for line in order.lines)
+"""
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "counts"),
+    [("< 2", "< 3", True), ("amount >", "amount >=", True), ("100", "200", True), ("return 7", "return 8", False)],
+)
+def test_the_methods_that_it_calls_on_fields_count(tmp_path, monkeypatch, old, new, counts):
+    modules = [load(source, tmp_path, monkeypatch) for source in (NESTED, NESTED.replace(old, new))]
+    before, after = (fingerprint(module.is_listed, module.Order) for module in modules)
+    assert (before != after) == counts

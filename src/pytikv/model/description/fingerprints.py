@@ -24,7 +24,7 @@ from pytikv._interrupts import pass_interrupt
 from pytikv.model.description.functions import UNKNOWN, assignment_text, codes_of, references, source_text
 from pytikv.model.description.stored_form import checksum
 from pytikv.model.records.fields import kind_of
-from pytikv.model.records.hints import is_model
+from pytikv.model.records.hints import class_of, is_model, reachable
 from pytikv.model.records.scalars import BY_CLASS
 
 __all__ = ["attributes_of", "changed_labels", "fingerprint", "is_data", "is_library"]
@@ -38,7 +38,10 @@ _CONTAINERS: Final = (list, tuple, set, frozenset)
 
 
 def fingerprint(value: Any, owner: type | None = None) -> str:
-    """Return a short text that changes with a value or its code. Functions may use the methods of `owner`."""
+    """Return a short text that changes with a value or its code.
+
+    Functions may use methods of `owner` and of the classes within it.
+    """
     reader = _Reader(owner)
     try:
         text = reader.text(value)
@@ -190,8 +193,19 @@ class _Reader:
         return ""
 
     def _of_attribute(self, name: str) -> str:
-        """Return the text of a method or constant of the owner, as in `self.clean()`."""
-        member = inspect.getattr_static(self._owner, name.removeprefix("."), None) if self._owner else None
+        """Return the text of each method or constant that a name may mean, as in `self.status.is_open`."""
+        return "".join(self._of_member(cls, name) for cls in self._classes)
+
+    @functools.cached_property
+    def _classes(self) -> list[type]:
+        """The owner, and the program's classes within it."""
+        if self._owner is None:
+            return []
+        found = [cls for cls in map(class_of, reachable(self._owner)) if cls is not None and not is_library(cls)]
+        return list(dict.fromkeys([self._owner, *sorted(found, key=lambda cls: cls.__name__)]))
+
+    def _of_member(self, cls: type, name: str) -> str:
+        member = inspect.getattr_static(cls, name.removeprefix("."), None)
         is_code = isinstance(member, (types.FunctionType, property, classmethod, staticmethod))
         if is_code or (name.isupper() and member is not None and is_data(member)):
             return self.text(member)
