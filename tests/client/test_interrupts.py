@@ -89,9 +89,10 @@ def problems_of(clients, use, kinds, first, step, monkeypatch, is_sent):
             with Interrupt(number, kind, within=PACKAGE, is_sent=is_sent) as interrupt:
                 run_now(use(clients))
         except BaseException as error:
+            if not interrupt.has_come:
+                raise
             raised = type(error)
         if not interrupt.has_come:
-            assert raised is None
             return problems
         if raised is not kind and kind not in in_destructors:
             problems.add(f"{kind.__name__} became {raised} at {interrupt.place}")
