@@ -190,6 +190,20 @@ def test_a_refused_command_of_the_embedded_store_keeps_no_latch(new_place, monke
                 break
 
 
+@pytest.mark.own_server("it is about the embedded store")
+def test_at_every_point_of_a_lock_wait_that_expires(new_place):
+    queues = os.path.join(PACKAGE, "server", "storage", "lock_waiting.py")
+    for number in itertools.count():
+        with new_place().connect() as db, db.begin(pessimistic=True) as holder, db.begin(pessimistic=True) as txn:
+            holder.lock_keys([b"k"])
+            interrupt = Interrupt(number, TimeLimit, within=queues)
+            with pytest.raises((TimeLimit, pytikv.LockTimeout)), interrupt:
+                txn.lock_keys([b"k"], wait=0.01)
+            txn.rollback()
+        if not interrupt.has_come:
+            break
+
+
 @pytest.mark.parametrize("kind", [RuntimeError, OSError])
 @pytest.mark.own_server("it is about the embedded store")
 def test_a_store_on_disk_does_not_take_it_for_a_failure_of_the_disk(kind, tmp_path, monkeypatch):

@@ -284,11 +284,13 @@ class LockWaitQueues:
 
     def _remove(self, waiter: Waiter) -> None:
         queue = self._queues[waiter.key]
-        queue.waiters.remove(waiter)
+        place = queue.waiters.index(waiter)
+        # An interrupt arrives only at a call, so the following steps happen together.
+        waiter.state = WaiterState.ENDED
+        del queue.waiters[place]
         if not queue.waiters:
             del self._queues[waiter.key]
         self._count -= 1
-        waiter.state = WaiterState.ENDED
 
     def _expired(self, waiter: Waiter, now_s: float) -> Expired:
         self._forget_edges(waiter)
