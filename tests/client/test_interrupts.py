@@ -21,6 +21,7 @@ import pytikv
 from pytikv._interrupts import is_interrupt
 from pytikv.observe import telemetry
 from pytikv.rt import caller
+from pytikv.server.storage.latches import Latches
 from tests.support.every_call import CALLS, Clients, prepare, run_now
 from tests.support.interrupts import Interrupt, send, send_in_library
 from tests.support.waiting import until
@@ -202,6 +203,21 @@ def test_at_every_point_of_a_lock_wait_that_expires(new_place):
             txn.rollback()
         if not interrupt.has_come:
             break
+
+
+def test_a_thread_gets_its_latch_although_an_interrupt_kept_it_from_being_woken():
+    def interrupted():
+        raise TimeLimit
+
+    latches = Latches()
+    first = latches.take([b"k"])
+    with ThreadPoolExecutor(1) as pool:
+        second = pool.submit(latches.take, [b"k"])
+        until(lambda: b"k" in latches._queues and latches._queues[b"k"][0].callback)
+        latches._queues[b"k"][0].callback = interrupted
+        with pytest.raises(TimeLimit):
+            first.release()
+        second.result().release()
 
 
 @pytest.mark.parametrize("kind", [RuntimeError, OSError])

@@ -30,6 +30,7 @@ from pytikv.rt.locks import mutex
 T = TypeVar("T")
 
 _LONGEST_WAIT_S: Final = 10.0
+_LOOKS: Final = 100
 
 
 class KeysBusy(Exception):
@@ -108,10 +109,12 @@ class Latches:
                 turn = threading.Lock()
                 turn.acquire()
                 hold.on_turn(turn.release)
-                if not turn.acquire(timeout=_LONGEST_WAIT_S):
-                    text = f"another write of the same keys did not end within {_LONGEST_WAIT_S:g} s"
-                    raise DeadlineExceeded(f"{text}; nothing was written")
-                return hold
+                # An interrupt can stop the other thread after it has passed the latches on, and before it wakes us.
+                for _ in range(_LOOKS):
+                    if turn.acquire(timeout=_LONGEST_WAIT_S / _LOOKS) or not hold.missing:
+                        return hold
+                text = f"another write of the same keys did not end within {_LONGEST_WAIT_S:g} s"
+                raise DeadlineExceeded(f"{text}; nothing was written")
         except BaseException:
             hold.release()
             raise
