@@ -148,11 +148,15 @@ def test_pieces_of_successive_blocking_calls_are_begun_together() -> None:
                 all_began.set_result(None)
             await rt.wait(all_began, rt.now() + 30)
 
-        async def submit_some() -> None:
-            for _ in range(3):
-                await work.submit(piece, "piece")
+        async def occupy_the_thread() -> None:
+            submitted.wait(30)
 
-        rt.run(submit_some())
+        # The time for collecting jobs begins when the thread is free, so a slow caller cannot miss it.
+        submitted = threading.Event()
+        rt.spawn(occupy_the_thread(), name="occupy")
+        for _ in range(3):
+            rt.run(work.submit(piece, "piece"))
+        submitted.set()
         assert rt.run(work.drain(rt.now() + 30))
         assert len(scopes) == 3
         # The jobs have one scope, so they share leased connections.
