@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import datetime
+import typing
 import zoneinfo
 from collections.abc import Callable
 from typing import Any
 
+import pydantic
 import pytest
 
 import pytikv
@@ -254,3 +256,37 @@ def test_a_large_limit_requests_no_more_pairs_than_it_needs(db, new_prefix, monk
     assert table.page(db.snapshot(), limit=1600).rows == items[:1600]
     assert sum(requested) == 1601, "one more row shows that there is a next page"
     assert list(table.query(db.snapshot(), limit=1600, where=lambda item: item.id >= 90)) == items[90:1690]
+
+
+@pytest.mark.parametrize("fields", [None, ["id", "kind", "note"]])
+@pytest.mark.parametrize("conditions", [{}, {"id": list(range(200))}, {"kind": (0, 9)}], ids=["range", "keys", "index"])
+def test_read_committed_returns_each_row_as_one_commit_left_it(db, new_prefix, conditions, fields):
+    cls = dataclasses.make_dataclass("Item", [("id", int), ("kind", int), ("note", str, "")])
+    table = Table("item", cls, key="id", index=["kind"], groups={"rest": ["note"]}, prefix=new_prefix())
+    table.put_many(db, [cls(id, 1, "1") for id in range(200)])
+    with db.begin(isolation="RC") as txn:
+        for at, row in enumerate(table.query(txn, fields=fields, **conditions)):
+            if at == 0:
+                table.put_many(db, [cls(id, 2, "2") for id in range(0, 200, 2)])
+                table.delete_many(db, range(1, 200, 4))
+            values = row if fields else vars(row)
+            assert values["note"] == str(values["kind"])
+
+
+@pytest.mark.parametrize(
+    ("hint", "kept", "other"),
+    [
+        (pydantic.HttpUrl, "https://example.org/kept", "https://example.org/"),
+        (pydantic.IPvAnyAddress, "10.0.0.1", "::1"),
+    ],
+)
+@pytest.mark.parametrize("validator", [str, lambda same: same], ids=["to text", "as parsed"])
+def test_an_address_is_found_whether_the_record_has_it_parsed_or_as_text(db, new_prefix, hint, kept, other, validator):
+    hint = typing.Annotated[hint, pydantic.AfterValidator(validator)]
+    cls = pydantic.create_model("Hook", id=(int, ...), target=(hint, ...), spares=(list[hint], ...))
+    table = Table("hook", cls, key="id", prefix=new_prefix())
+    table.put_many(db, [cls(id=1, target=kept, spares=[other]), cls(id=2, target=other, spares=[kept])])
+    assert [row.id for row in table.query(db, target=kept, scan=True)] == [1]
+    assert [row.id for row in table.query(db, table.c.spares.contains(kept), scan=True)] == [2]
+    table.delete_where(db, table.c.target != kept, scan=True)
+    assert [row.id for row in table.query(db)] == [1]

@@ -26,6 +26,7 @@ __all__ = ["Between", "Contains", "HasElement", "Leaf", "OneOf", "StartsWith", "
 _BELOW: Final = cast("dict[bool, Callable[[object, object], bool]]", {False: operator.lt, True: operator.le})
 """The comparison with a bound, by whether the range includes the bound."""
 _OR_EQUAL: Final = {False: "", True: "="}
+_ADDRESS_MODULES: Final = ("ipaddress", "pydantic.networks")
 
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
@@ -94,6 +95,8 @@ def one_of(subject: Subject, values: Iterable[object]) -> OneOf:
     """Return the condition that a field equals one of some values."""
     # NaN equals nothing, but `in` would find the same object.
     kept = tuple([value for value in values if not is_nan(value)])
+    # A validator may have turned a URL or an IP address into its text, as `AfterValidator(str)` does.
+    kept += tuple([str(value) for value in kept if type(value).__module__ in _ADDRESS_MODULES])
     if len(kept) < 2:
         return OneOf(subject, kept)
     try:

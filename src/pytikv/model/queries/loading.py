@@ -14,7 +14,7 @@ import functools
 import itertools
 import types
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Final, Generic, TypeVar, cast
+from typing import Any, Final, Generic, TypeVar, cast
 
 from pytikv.client.txn.access import Reader, batch_get_as_of, reads_newest
 from pytikv.client.txn.buffer import FrozenWrites
@@ -29,7 +29,7 @@ from pytikv.model.storage.stored_rows import Read
 from pytikv.model.storage.table_schema import IndexSchema
 from pytikv.model.storage.walk import Found
 
-__all__ = ["Loaded", "Loader"]
+__all__ = ["Loaded", "Loader", "rereads_rows"]
 
 R = TypeVar("R")
 
@@ -48,6 +48,11 @@ class Loaded:
         """Return the rows at the places where `wanted` is true."""
         wanted = list(wanted)
         return Loaded(list(itertools.compress(self.pairs, wanted)), list(itertools.compress(self.rows, wanted)))
+
+
+def rereads_rows(txn: Reader, rows: Rows[R], needs: Needs) -> bool:
+    """Tell whether main values must be read again with their groups, which would otherwise have a later timestamp."""
+    return bool(rows.schema.groups) and reads_newest(txn) and bool(needed_groups(rows, needs))
 
 
 class Loader(Generic[R]):
@@ -84,6 +89,8 @@ class Loader(Generic[R]):
         """Return the rows of some pairs, without those that are missing or expired."""
         index, fields = self._plan.index, self._needs.fields
         if index is None:
+            if rereads_rows(self._txn, self._rows, self._needs):
+                return await self._read_again(pairs)
             if fields is None:
                 return await self._records(pairs)
             return await self._fields(pairs, fields)
@@ -101,6 +108,16 @@ class Loader(Generic[R]):
         return Loaded(pairs, dicts).only(not is_expired(row[expires], now) for row in dicts)
 
     # --- by the key ---------------------------------------------------------------------------------------------------
+
+    async def _read_again(self, pairs: Sequence[Found]) -> Loaded:
+        rows = await self._fetched(list(map(self._encoded_key, pairs)))
+        return Loaded(pairs, rows).only([row is not None for row in rows])
+
+    async def _fetched(self, encoded_keys: Sequence[bytes]) -> Sequence[Any]:
+        """Return the records or the needed fields of rows, from one read. None for missing rows."""
+        if self._needs.fields is None:
+            return await self._rows.load(self._txn, encoded_keys, self._read)
+        return await self._rows.load_fields(self._txn, self._read, encoded_keys, self._needs.fields)
 
     async def _fields(self, pairs: Sequence[Found], fields: Sequence[str]) -> Loaded:
         """Decode some fields, and read only the groups that have them."""
@@ -154,15 +171,10 @@ class Loader(Generic[R]):
 
     async def _rows_of_entries(self, index: IndexSchema, pairs: Sequence[Found], entries: EntryPage) -> Loaded:
         """Fetch the rows of some entries, and check them: a program that ignores the catalog leaves stale entries."""
-        fields = self._needs.fields
-        loaded: Sequence[object]
-        records: Sequence[object]
-        if fields is None:
-            loaded = records = await self._rows.load(self._txn, entries.encoded_keys, self._read)
-        else:
-            loaded = dicts = await self._rows.load_fields(self._txn, self._read, entries.encoded_keys, fields)
+        loaded = records = await self._fetched(entries.encoded_keys)
+        if self._needs.fields is not None:
             # The layout takes the values of an index from attributes.
-            records = [None if row is None else types.SimpleNamespace(**row) for row in dicts]
+            records = [None if row is None else types.SimpleNamespace(**row) for row in loaded]
 
         # Nearly always all entries are right, and one comparison of the whole page shows that.
         missing = [record for record in records if record is None]

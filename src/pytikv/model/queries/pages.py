@@ -20,7 +20,7 @@ from pytikv.client.pages import Paging
 from pytikv.client.txn.access import Reader, has_writes, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.queries.conditions import AllOf, RowValues
-from pytikv.model.queries.loading import Loaded, Loader
+from pytikv.model.queries.loading import Loaded, Loader, rereads_rows
 from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.query import Query
 from pytikv.model.queries.ranges import FIRST_PAGE, KeysAlong, StoredPages
@@ -210,7 +210,7 @@ class RowPages(Generic[R]):
 
     def _groups_along(self) -> KeysAlong | None:
         """Return the function that gives the keys of the groups that are needed with a row's main value, if any."""
-        if self.plan.index is not None or not self.schema.groups:
+        if self.plan.index is not None or not self.schema.groups or rereads_rows(self.txn, self._rows, self.needs):
             return None
         layout, groups = self._rows.layout, needed_groups(self._rows, self.needs)
         return lambda row_key: [layout.group_key(layout.encoded_of_row(row_key), group) for group in groups]
