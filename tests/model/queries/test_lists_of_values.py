@@ -8,7 +8,7 @@ import random
 import pytest
 
 from pytikv.errors import InvalidArgument
-from pytikv.model import Desc, RowError, Table
+from pytikv.model import Desc, Index, RowError, Table
 from pytikv.model.queries import planner, ranges
 from pytikv.model.queries.planner import Planner
 
@@ -174,3 +174,27 @@ def test_large_rows_of_a_list_are_read_in_small_waves(db, new_prefix, monkeypatc
     monkeypatch.setattr(ranges, "LARGE_PAGE_BYTES", 8000)
     assert len(list(documents.query(db, documents.c.id.in_(range(60))))) == 60
     assert 4000 < max(sizes) <= 8100
+
+
+@pytest.mark.parametrize(
+    ("key", "unique", "wanted", "ids"),
+    [
+        ("id", [], {"id": 10}, [10]),
+        ("id", [], {"id": [30, 10, 11]}, [10, 30]),
+        (("shop", "id"), ["code"], {"code": 110}, [10]),
+        (("shop", "id"), ["code"], {"code": [130, 110], "order_by": "code"}, [10, 30]),
+    ],
+)
+def test_a_whole_key_is_read_directly_although_an_index_has_more_conditions(db, new_prefix, key, unique, wanted, ids):
+    table = Table("item", Item, key=key, unique=unique, index=[Index("shop", "kind")], prefix=new_prefix())
+    table.put_many(db, ITEMS[:40])
+    assert [item.id for item in table.query(db, shop=1, kind=0, **wanted)] == ids
+    assert table.explain(db, shop=1, kind=0, **wanted).rows_read <= 3
+
+
+def test_a_cursor_of_an_index_continues_now_that_the_keys_are_read_directly(db, new_prefix):
+    table = Table("item", Item, key="id", index=[Index("shop", "kind")], prefix=new_prefix())
+    table.put_many(db, ITEMS[:40])
+    query = {"id": [5, 10, 20], "shop": 1, "kind": 0, "limit": 2}
+    cursor = table.page(db, index="shop_kind", **query).cursor
+    assert table.page(db, cursor=cursor, **query).rows == [ITEMS[20]]

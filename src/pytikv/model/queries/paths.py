@@ -4,6 +4,7 @@ The table's key and each index are possible *access paths*. A path can use the c
 number of values or lists of values, followed by ranges or prefixes of one part. The path that uses most conditions
 wins; `!=` and `~` exclude few rows, so they count half. Among equals, the best is one that does not end in a range,
 then the key, a unique index, and the one with the fewest parts. The remaining conditions are checked for each row.
+A path that needs only single keys replaces the winner if it gives the rows in the same order.
 
 A partial index is used only if it is named (`index=`), because it lacks rows. The same is true for an index over
 elements, unless there is a condition on them. If no path can use any condition, the query must read the whole table,
@@ -75,9 +76,9 @@ class AccessPath:
         return is_unique and self.served == len(self.parts) and not self.ends_in_range
 
 
-def choose_path(layout: Layout, records: Records[R], shape: Shape) -> AccessPath:
+def choose_path(layout: Layout, records: Records[R], shape: Shape, *, prefers_keys: bool) -> AccessPath:
     """Return the best path for a query. Raises RowError if there is none, and says what would help."""
-    return _Choice(layout, records, shape).best()
+    return _Choice(layout, records, shape).best(prefers_keys=prefers_keys)
 
 
 class _Choice(Generic[R]):
@@ -93,13 +94,16 @@ class _Choice(Generic[R]):
         self._fixed = {field for field, kind in shape.kinds if kind in SINGLE and field not in self._elements}
         self._order = [part for part in shape.order if part.field not in self._fixed]
 
-    def best(self) -> AccessPath:
+    def best(self, *, prefers_keys: bool) -> AccessPath:
         shape = self._shape
         for part in shape.order:
             if part.field in self._elements:
                 raise self._records.error("is indexed by its elements, so order_by cannot use it", part.field)
         paths = [path for index in self._candidates() if (path := self._in_order(self._path(index))) is not None]
         best = max(paths, key=self._rank, default=None)
+        if best is not None and prefers_keys and not self._reads_single_keys(best):
+            direct = [path for path in paths if self._reads_single_keys(path) and self._keeps_order(path, best)]
+            best = max(direct, key=self._rank, default=best)
         if best is not None and (best.served or self._may_read_all()):
             return best
         # With text keys, even an order by fields with a single value rules out indexes.
@@ -119,6 +123,10 @@ class _Choice(Generic[R]):
         is_wide = path.ends_in_range and self._kinds[path.parts[path.served - 1].field] == "except"
         served = path.served - is_wide / 2
         return (served, not path.ends_in_range, not path.merged, path.index is None, is_unique, -len(path.parts))
+
+    def _reads_single_keys(self, path: AccessPath) -> bool:
+        # Any number of rows may have None in a unique index.
+        return path.finds_single_keys and all(self._kinds[part.field] != "none" for part in path.parts)
 
     def _candidates(self) -> Iterator[IndexSchema | None]:
         name, indexes = self._shape.named, self._schema.indexes
@@ -168,6 +176,17 @@ class _Choice(Generic[R]):
 
     def _has_one_row(self, path: AccessPath) -> bool:
         return path.finds_single_keys and all(self._kinds[part.field] in ("value", "number") for part in path.parts)
+
+    def _keeps_order(self, path: AccessPath, other: AccessPath) -> bool:
+        """Tell whether a path that finds single keys gives its rows in the order of another path."""
+        if self._has_one_row(path):
+            return True
+        own, others = self._deciding_parts(path), self._deciding_parts(other)
+        return bool(own) and path.is_backward == other.is_backward and own == others[: len(own)]
+
+    def _deciding_parts(self, path: AccessPath) -> list[Part]:
+        parts = dict.fromkeys(self._sorted_by(path, path.merged))
+        return [part for part in parts if part.field not in self._fixed]
 
     def _direction(self, path: AccessPath, merged: int) -> bool | None:
         """Tell whether a path must be read backward to give the order. None: it does not give the order."""

@@ -86,7 +86,7 @@ class Planner(Generic[R]):
         """Yield the plans that the first page of a query may have had, the most likely one first."""
         yield from _with_fewer_indexes(best)
         if self._has_points:
-            # Earlier versions turned a long list of keys into a filter.
+            # Earlier versions turned a long list of keys into a filter, and preferred an index with more conditions.
             earlier_planner = Planner(self._layout, self._types, has_points=False)
             with contextlib.suppress(RowError):
                 yield from earlier_planner.plans_for_cursor(query, earlier_planner.plan(query))
@@ -147,7 +147,8 @@ class Planner(Generic[R]):
     def _choose(self, shape: Shape) -> AccessPath:
         if len(self._paths) >= MAX_SHAPES:
             self._paths.clear()
-        path = self._paths[shape] = choose_path(self._layout, self._records, shape)
+        path = choose_path(self._layout, self._records, shape, prefers_keys=self._has_points)
+        self._paths[shape] = path
         return path
 
     def _without(
