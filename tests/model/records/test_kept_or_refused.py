@@ -203,6 +203,24 @@ class Envelope(BaseModel):
         return {"id": found["id"], **found["data"]}
 
 
+def unordered(hint, value):
+    """Return a record whose field has `compare=False`, and whose `__post_init__` changes nothing."""
+    fields = [("id", int), ("value", hint, dataclasses.field(compare=False))]
+    return dataclasses.make_dataclass("Data", fields, namespace={"__post_init__": lambda self: None})(1, value)
+
+
+@pydantic.dataclasses.dataclass
+class Stock:
+    id: int
+    count: int
+    is_sold_out: bool = False
+
+    @pydantic.model_validator(mode="after")
+    def mark(self):
+        self.is_sold_out = self.count == 0
+        return self
+
+
 KEPT = {
     "init=False of a foreign class": Rule(1, "a+"),
     "compare=False": Stamped(1),
@@ -223,6 +241,7 @@ KEPT = {
     "pattern": model(typing.Pattern, "[a-z]+"),
     "complex": model(complex, 1 + 2j),
     "enum values": model(Kind, Kind.CAT, use_enum_values=True),
+    "strict enum values": model(Kind, Kind.CAT, use_enum_values=True, strict=True),
     "strict": model(tuple[uuid.UUID, Kind, set[int]], (uuid.UUID(int=1), Kind.CAT, {1}), strict=True),
     "None in Any with a default": dataclasses.make_dataclass("Data", [("id", int), ("value", Any, 5)])(1, None),
     "empty bytes with a default": dataclasses.make_dataclass("Data", [("id", int), ("value", bytes, b"x")])(1, b""),
@@ -254,6 +273,8 @@ REFUSED = {
     "subclass": (model(Dog, Puppy(chip="a", weeks=3)), "value"),
     "serialized as any": (model(pydantic.SerializeAsAny[Dog], Puppy(chip="a")), "value"),
     "tuple in Any": (data(dict[str, Any], {"a": (1, 2)}), "value"),
+    "compare=False with a tuple in Any": (unordered(dict[str, Any], {"a": (1, 2)}), "value"),
+    "compare=False with a subclass": (unordered(Dog, Puppy(chip="a", weeks=3)), "value"),
     "record in Any": (data(Any, Address()), "value"),
     "enum or text": (model(Kind | str, Kind.CAT), "value"),
     "UUID in Any": (data(Any, uuid.UUID(int=1)), "value"),
@@ -565,3 +586,18 @@ def test_well_known_messages_of_protobuf_pass_through_files(db, tmp_path):
         db.run(table.delete_many, [0, 1])
         assert load(db, table, tmp_path / name).errors == []
         assert list(table.query(db.snapshot())) == rows
+
+
+def test_update_keeps_what_a_validator_of_a_pydantic_dataclass_sets_in_another_field(db):
+    table = Table("stock", Stock, key="id")
+    table.put(db, Stock(1, 2))
+    assert table.update(db, 1, count=0).is_sold_out
+    assert table.get(db, 1) == Stock(1, 0)
+
+
+def test_update_of_a_strict_model_is_strict_with_the_changes(db):
+    record = model(int, 1, strict=True)
+    table = Table("strict", type(record), key="id")
+    table.put(db, record)
+    with pytest.raises(RowError, match="field 'value'"):
+        table.update(db, 1, value="2")

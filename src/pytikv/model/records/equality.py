@@ -11,6 +11,7 @@ This is `==`, with these differences:
 
 from __future__ import annotations
 
+import copy
 import dataclasses
 import datetime
 import decimal
@@ -108,9 +109,9 @@ class Comparer:
             doubtful = self.hints
         for name, hint in doubtful.items():
             old, new = getattr(given, name, _MISSING), getattr(back, name, _MISSING)
-            if name in self._recomputed and new is not None:  # JSON writes null for NaN
+            if old is _MISSING or is_kept(old, new, hint):
                 continue
-            if old is not _MISSING and not is_kept(old, new, hint):
+            if name not in self._recomputed or not _is_replaced_by_hook(back, name, old):
                 return Change(name, old, new)
         if self._is_model and (given.__pydantic_extra__ or given.__pydantic_private__):
             return _undeclared_change(given, back)
@@ -121,6 +122,17 @@ class Comparer:
 
 
 comparer_of: Final = per_class(Comparer)
+
+
+def _is_replaced_by_hook(record: Any, name: str, value: Any) -> bool:
+    """Tell whether `__post_init__` would give a field another value, even if the codec had kept `value`."""
+    trial = copy.copy(record)
+    object.__setattr__(trial, name, copy.deepcopy(value))
+    try:
+        trial.__post_init__()
+    except (AttributeError, LookupError, TypeError, ValueError):
+        return False
+    return not is_kept(value, getattr(trial, name))
 
 
 def _getter(names: list[str]) -> Callable[[Any], tuple[Any, ...]]:

@@ -13,7 +13,7 @@ from typing import Any, Final, TypeVar
 from pytikv.model.errors import SchemaError, explained, shown
 from pytikv.model.records.classes import Records, require_msgspec
 from pytikv.model.records.fields import ClassView, kind_of, view_of
-from pytikv.model.records.hints import accepts_aliases, is_pydantic_dataclass, resolved_hints
+from pytikv.model.records.hints import accepts_aliases, aliases_of, is_pydantic_dataclass, resolved_hints
 
 __all__ = ["records_of"]
 
@@ -52,10 +52,13 @@ class _Dataclass(Records[R]):
         try:
             others = {name: getattr(record, name) for name in self.fields if name not in changes}
             new = self.create(others | dict(changes))
-            # The constructor may convert its arguments again, as that of a pydantic dataclass does.
-            return self._assigned(new, {name: old for name, old in others.items() if getattr(new, name) is not old})
+            return self._assigned(new, {name: others[name] for name in self._converted_again(new, others)})
         except (TypeError, ValueError) as error:
             raise self.error(f"rejects the change: {explained(error)}", self.field_of(error)) from error
+
+    def _converted_again(self, new: R, given: Mapping[str, Any]) -> list[str]:
+        """Return the fields that must get their `given` values back, because the constructor has converted them."""
+        return [name for name, value in given.items() if getattr(new, name) is not value]
 
 
 class _PydanticDataclass(_Dataclass[R]):
@@ -68,6 +71,11 @@ class _PydanticDataclass(_Dataclass[R]):
         from pytikv.model.records.pydantic_dataclasses import constructed
 
         return typing.cast("R", constructed(self.cls, values))
+
+    def _converted_again(self, new: R, given: Mapping[str, Any]) -> list[str]:
+        from pytikv.model.records.pydantic_dataclasses import converted_again
+
+        return converted_again(new, given)
 
     def typed_changes(self, changes: Mapping[str, Any]) -> Mapping[str, Any]:
         # A validator must get the value that the program gave.
@@ -150,9 +158,24 @@ class _Pydantic(Records[R]):
         encoded = self._form.encoded - changes.keys()
         values |= self._form.inputs(record, encoded, self._to_plain)
         try:
-            return typing.cast("R", self._validate(values | dict(changes), strict=False if encoded else None))
+            if encoded:
+                return self.create(values | dict(changes))
+            return self._strict_in_changes(values, changes)
         except ValueError as error:
             raise self.error(f"rejects the change: {explained(error)}", self.field_of(error)) from error
+
+    def _strict_in_changes(self, values: dict[str, Any], changes: Mapping[str, Any]) -> R:
+        """Validate a changed record. A strict model may refuse values that it holds, as with `use_enum_values`."""
+        import pydantic
+
+        try:
+            return typing.cast("R", self._validate(values | dict(changes), strict=None))
+        except pydantic.ValidationError as error:
+            places = [str(next(iter(one["loc"]), "")) for one in error.errors(include_input=False)]
+            refused = {aliases_of(self.cls).get(place, place) for place in places}
+            if not refused <= self.fields.keys() - changes.keys():
+                raise
+        return self.create(values | dict(changes))
 
 
 class _Protobuf(Records[R]):
