@@ -14,7 +14,8 @@ from pytikv.client.txn.access import backend_of
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import WrongType
-from pytikv.model.catalog.descriptions import save_description
+from pytikv.model.catalog.descriptions import note_repair, save_description
+from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.transitions import Transitions
 from pytikv.model.dispatch import in_client
 from pytikv.model.errors import SchemaError, read_only, shown
@@ -140,9 +141,7 @@ async def _carry_out(
         logger.warning("applying a change that plan reports: %s", step)
     # This makes the indexes of an empty table ready, before an older release writes the first row.
     await Transitions(table.rows.catalog.declaration, backend_of(db)).introduce()
-    # Until the entries are repaired, the store keeps the fingerprints of the code that has computed them.
-    unrepaired = dataclasses.replace(table.description, code={**table.description.code, **planned.old_index_code})
-    await save_description(backend_of(db), unrepaired)
+    await save_description(backend_of(db), table.description)
     steps = [step for step in planned.due if step.action != "drop"]
     repaired: Progress | None = None
     for step in steps:
@@ -162,14 +161,16 @@ async def _carry_out(
                 report(repaired)
     if planned.lacks_mark:
         await Maintenance(table.rows).migrate(db, keeps_unknown=True, **dataclasses.asdict(pace))
-    if planned.old_index_code:
-        await save_description(backend_of(db), table.description)
+    if planned.recoded:
+        await note_repair(backend_of(db), table.description, planned.recoded)
     return steps
 
 
 async def _repair(
     db: AsyncTransactionClient, table: Table[Any], pace: Pace, on_progress: OnProgress | None
 ) -> Progress:
+    # A program with other code notes its writes in the catalog only once it has seen the new description.
+    await Leases.of(backend_of(db), table.rows.catalog.key).outwait(backend_of(db))
     report = await table.check(db, repair=True, on_progress=on_progress, **dataclasses.asdict(pace))
     if not report.is_sound:
         raise SchemaError(

@@ -15,7 +15,7 @@ from pytikv.model.catalog.descriptions import read_stored
 from pytikv.model.catalog.duties import IndexStatus
 from pytikv.model.catalog.row import READY, CatalogRow, marked_version
 from pytikv.model.description.changes import AFTER, BEFORE, LATER, STOPPED, TIMES, Change, Difference
-from pytikv.model.description.differences import GROUP_MOVE, changed_index_code, differences, stopped_queries
+from pytikv.model.description.differences import GROUP_MOVE, differences, stopped_queries
 from pytikv.model.description.evidence import Evidence
 from pytikv.model.description.matching import Matching
 from pytikv.model.description.misreads import misreads
@@ -69,8 +69,8 @@ class Plan:
     """The other unsafe steps, and the notes."""
     due: list[Step] = dataclasses.field(default_factory=list)
     """In the order in which they must be done."""
-    old_index_code: dict[str, str] = dataclasses.field(default_factory=dict)
-    """The stored fingerprints of the indexes whose code has changed."""
+    recoded: frozenset[str] = frozenset()
+    """The indexes whose entries other code may have computed."""
     lacks_mark: bool = False
     """Whether no migration is due, and the catalog does not say so yet. Later samples may not be the whole table."""
 
@@ -161,14 +161,12 @@ class _Findings:
             )
         warnings = self._warnings({one.name for one in misfits})
 
-        code = {}
-        if self.stored is not None and self.trial.seen:
-            old = self.stored.description
-            code = {name: old.code[f"index {name}"] for name in changed_index_code(old, self.table.description)}
-        due = [*self._describing(), *self._upkeep(list(code), migrates=migrates)]
+        before = None if self.stored is None else self.stored.description
+        recoded = self.row.memory.to_repair(before, self.table.description)
+        due = [*self._describing(), *self._upkeep(recoded, migrates=migrates)]
         marks = self.table.rows.catalog.declaration.marks
         lacks_mark = not migrates and any(self.row.indexes.get(mark) != READY for mark in marks[-1:])
-        return Plan(misfits, warnings, due, {f"index {name}": one for name, one in code.items()}, lacks_mark)
+        return Plan(misfits, warnings, due, recoded, lacks_mark)
 
     def _step(self, action: str, name: str, reason: str, when: str) -> Step:
         return Step(self.table.name, action, name, reason, when)
@@ -272,7 +270,7 @@ class _Findings:
             advice = ", so plan misses some changes: run apply with the classes that wrote the rows"
             yield self._step("describe", "", reason + advice, BEFORE)
 
-    def _upkeep(self, recoded: list[str], *, migrates: bool) -> Iterator[Step]:
+    def _upkeep(self, recoded: frozenset[str], *, migrates: bool) -> Iterator[Step]:
         for name, reason in self.trial.misplaced.found(self.trial.seen):
             yield self._step("repair", name, reason, AFTER)
         if migrates:
@@ -281,7 +279,8 @@ class _Findings:
         for name, status in self.report.items():
             if status.state not in ("ready", "undeclared", "unmigrated"):
                 yield self._step("build", name, status.reason, self._time_of_build(name, migrates=migrates))
-        wrong = dict.fromkeys(recoded, "its entries were computed by other code")
+        suspect = sorted(recoded & self.report.keys()) if self.trial.seen else []
+        wrong = dict.fromkeys(suspect, "other code may have computed some of its entries")
         for name, reason in (wrong | dict(self.trial.wrong_entries.found(self.trial.seen))).items():
             if self.report[name].state == "ready":
                 yield self._step("repair", name, reason, AFTER)

@@ -7,6 +7,7 @@ tells them when to read the description.
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
@@ -23,6 +24,7 @@ from pytikv.model.errors import SchemaError
 
 __all__ = [
     "delete_description",
+    "note_repair",
     "note_writer",
     "read_description",
     "read_stored",
@@ -74,6 +76,19 @@ async def note_writer(txn: AsyncTransaction, writer: Description, stored: Stored
     key = catalog_key(writer.name, writer.prefix, writer.keys)
     # The digest may be missing, because the first releases drop it when they write the catalog row.
     await _note(txn, key, stored.digest, lambda memory: memory.after_write(stored.description, writer))
+
+
+async def note_repair(backend: TxnBackend, description: Description, indexes: frozenset[str]) -> None:
+    """Note that some indexes were repaired after `description` was stored. If another is stored now, do nothing."""
+    key = catalog_key(description.name, description.prefix, description.keys)
+
+    async def note(txn: AsyncTransaction) -> None:
+        row = CatalogRow.decode(await txn.get(key))
+        if row.description == digest_of(description):
+            row.memory = dataclasses.replace(row.memory, unrepaired=row.memory.unrepaired - indexes)
+            await txn.put(key, row.encode())
+
+    await run_repeatable(backend, note)
 
 
 async def _note(txn: AsyncTransaction, key: bytes, digest: str, remember: Callable[[Memory], Memory]) -> None:

@@ -10,11 +10,12 @@ from pytikv.model.description.changes import Change, Difference
 from pytikv.model.description.evidence import Evidence
 from pytikv.model.description.field_differences import field_differences
 from pytikv.model.description.fingerprints import changed_labels
+from pytikv.model.description.index_code import changed_index_code
 from pytikv.model.description.matching import Matching, NameChange
 from pytikv.model.description.value import Description
 from pytikv.model.storage.table_schema import Part
 
-__all__ = ["COMPARED", "GROUP_MOVE", "changed_index_code", "differences", "stopped_queries"]
+__all__ = ["COMPARED", "GROUP_MOVE", "differences", "stopped_queries"]
 
 COMPARED: Final = frozenset(
     {
@@ -172,12 +173,6 @@ def _of_indexes(
     for name in changed_index_code(stored, declared):
         reason = f"its condition or property has changed, so queries miss rows of the other release: {_NEW_NAME}"
         yield Difference(Change.VALIDATOR_CHANGED, name, reason)
-
-
-def changed_index_code(stored: Description, declared: Description) -> list[str]:
-    """Return the computed indexes whose code differs between the two releases."""
-    labels = [label for label in changed_labels(stored.code, declared.code) if label.startswith("index ")]
-    return [label.removeprefix("index ") for label in labels if label in stored.code and label in declared.code]
 
 
 def stopped_queries(stored: Description | None, declared: Description, evidence: Evidence) -> Iterator[Difference]:

@@ -176,7 +176,7 @@ class _Judge:
             return
         yield from self._of_default(field)
         if self._stored.has_meanings:
-            yield from _of_code(name, _without_default(old), _without_default(new))
+            yield from _of_code(name, old.validators, new.validators)
             for pair in field.arms:
                 yield from _of_words(name, *pair)
 
@@ -228,10 +228,6 @@ class _Judge:
 
 def _forbids(record: Schema) -> bool:
     return record.get("additionalProperties") is False
-
-
-def _without_default(field: FieldDescription) -> dict[str, str]:
-    return {label: one for label, one in field.code.items() if label not in _OF_DEFAULT}
 
 
 def _of_words(name: str, old: Schema, new: Schema) -> Iterator[Difference]:

@@ -10,6 +10,7 @@ import dataclasses
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
+from pytikv.model.description.index_code import recoded_indexes
 from pytikv.model.description.matching import TOP, Matching
 from pytikv.model.description.stored_form import digest_of
 from pytikv.model.description.value import Description
@@ -34,6 +35,9 @@ class Memory:
         undescribed: The fields that programs have written since the description was stored, and that it lacks.
         ignores_expiry: Whether such a program does not expire rows as described.
         writers: The digests of the first few such programs.
+        recoded: The indexes whose entries such a program computes with other code.
+        unrepaired: The indexes that may have entries of other code from before the description was stored. They are
+            kept apart from `recoded`, because a repair does not cover what is written while it runs.
     """
 
     retired: Names = dataclasses.field(default_factory=dict)
@@ -42,6 +46,8 @@ class Memory:
     undescribed: Names = dataclasses.field(default_factory=dict)
     ignores_expiry: bool = False
     writers: frozenset[str] = frozenset()
+    recoded: frozenset[str] = frozenset()
+    unrepaired: frozenset[str] = frozenset()
 
     @staticmethod
     def decode(held: Mapping[str, Any]) -> Memory:
@@ -53,6 +59,8 @@ class Memory:
             _joined(held.get("undescribed", {}).items()),
             bool(held.get("ignores_expiry")),
             frozenset(held.get("writers", ())),
+            frozenset(held.get("recoded", ())),
+            frozenset(held.get("unrepaired", ())),
         )
 
     def encode(self) -> dict[str, Any]:
@@ -63,6 +71,8 @@ class Memory:
             "undescribed": {record: sorted(names) for record, names in sorted(self.undescribed.items())},
             "ignores_expiry": self.ignores_expiry,
             "writers": sorted(self.writers),
+            "recoded": sorted(self.recoded),
+            "unrepaired": sorted(self.unrepaired),
         }
         given: dict[str, Any] = {name: value for name, value in held.items() if value}
         if self.reshaped is not None:
@@ -72,6 +82,13 @@ class Memory:
     def reshaped_at(self, stored: Description) -> int:
         """Return the highest version whose rows may lack a field of the stored description."""
         return stored.version if self.reshaped is None else self.reshaped
+
+    def to_repair(self, stored: Description | None, declared: Description) -> frozenset[str]:
+        """Return the indexes that may have entries which the declaration's code does not compute."""
+        noted = self.recoded | self.unrepaired
+        if stored is None:
+            return noted
+        return noted | recoded_indexes(Matching(stored, declared))
 
     def after_write(self, stored: Description, writer: Description) -> Memory:
         """Return the memory after a write by a program whose description differs from the stored one."""
@@ -86,13 +103,16 @@ class Memory:
             _joined([*self.undescribed.items(), *added, (TOP, new_names)]),
             self.ignores_expiry or (stored.expires is not None and expiry != [writer.expires]),
             self.writers | {digest_of(writer)} if len(self.writers) < _MAX_WRITERS else self.writers,
+            self.recoded | recoded_indexes(matching),
+            self.unrepaired,
         )
 
     def after_storing(self, stored: Description | None, declared: Description) -> Memory:
         """Return the memory after a description has replaced the `stored` one, which may be the same."""
+        unrepaired = self.to_repair(stored, declared)
         if stored is None:
             retired = _joined([*self.retired.items(), (TOP, declared.renamed)])
-            return Memory(retired, self.upgrades.union(declared.upgrades))
+            return Memory(retired, self.upgrades.union(declared.upgrades), unrepaired=unrepaired)
 
         matching = Matching(stored, declared)
         # A nested class may have another name now.
@@ -107,7 +127,7 @@ class Memory:
         reshaped = self._reshaped(matching)
         if reshaped is None and declared.version != stored.version:
             reshaped = stored.version
-        return Memory(_joined(gone), upgrades, reshaped)
+        return Memory(_joined(gone), upgrades, reshaped, unrepaired=unrepaired)
 
     def _reshaped(self, matching: Matching) -> int | None:
         if matching.has_same_names:

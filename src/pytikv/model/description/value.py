@@ -35,6 +35,11 @@ class FieldDescription(NamedTuple):
     """The fingerprints of its validators, and of a "default" or "factory" that is not described."""
 
     @property
+    def validators(self) -> dict[str, str]:
+        """The fingerprints in `code`, without that of the default."""
+        return {label: one for label, one in self.code.items() if label not in ("default", "factory")}
+
+    @property
     def identity(self) -> str:
         """The key of the field in a stored value: its stored name, or its protobuf number as in `#3`."""
         return f"#{self.number}" if self.number else self.stored_name

@@ -1,0 +1,90 @@
+"""After `apply`, all entries are those that its code computes, whichever releases have written before."""
+
+import dataclasses
+import itertools
+from concurrent.futures import ThreadPoolExecutor
+from typing import Annotated
+
+import pydantic
+import pytest
+
+from pytikv.model import Index, Table, apply, plan
+from tests.model.catalog.test_memory import NAME, filled, release
+
+ROWS, SAMPLE = 12, 2
+"""The sample has only the first and the last row."""
+
+
+def with_property(convert):
+    return release(NAME, members={"login": property(lambda row: convert(row.name))}, index=["login"])
+
+
+def with_condition(convert):
+    return release(NAME, index=[Index("name", where=lambda row: convert(row.name) == row.name)])
+
+
+def with_post_init(convert):
+    members = {"__post_init__": lambda row: setattr(row, "name", convert(row.name))}
+    return release(NAME, members=members, index=["name"])
+
+
+def with_validator(convert):
+    cls = pydantic.create_model("User", id=int, name=(Annotated[str, pydantic.AfterValidator(convert)], ""))
+    return Table("user", cls, key="id", index=["name"])
+
+
+def write(db, table, key):
+    table.put(db, table.cls(id=key, name="Ann"))
+
+
+@pytest.fixture(autouse=True)
+def releases_are_separate_programs(monkeypatch):
+    monkeypatch.setattr("pytikv.model.table.register", lambda schema: None)
+
+
+@pytest.mark.parametrize("declare", [with_property, with_condition, with_post_init, with_validator])
+def test_apply_repairs_the_entries_of_other_code_outside_the_sample(db, declare):
+    old, new = declare(str.strip), declare(str.lower)
+    events = itertools.product((old, new), ("write", "apply"))
+    for *history, last in itertools.product(*[list(events)] * 2, (old, new)):
+        old.put_many(db, [old.cls(id=key) for key in range(ROWS)])
+        apply(db, [old])
+        for key, (table, event) in enumerate(history, start=5):
+            if event == "write":
+                write(db, table, key)
+            else:
+                apply(db, [table], sample=SAMPLE)
+        apply(db, [last], sample=SAMPLE)
+        assert (last.check(db).problems, plan(db, [last])) == ([], [])
+
+
+def test_a_write_of_other_code_during_a_repair_needs_another_one(db):
+    old, new = filled(db, with_property(str.strip), ROWS), with_property(str.lower)
+    waiting = [5]
+
+    def write_behind_the_repair(step, progress):
+        if progress.rows == ROWS and waiting:
+            with ThreadPoolExecutor() as other:  # a callback cannot use the client in its own thread
+                other.submit(write, db, old, waiting.pop()).result()
+
+    apply(db, [new], sample=SAMPLE, on_progress=write_behind_the_repair)
+    assert [step.action for step in plan(db, [new], sample=SAMPLE)] == ["repair"]
+    apply(db, [new], sample=SAMPLE)
+    assert (new.count(db, login="ann"), plan(db, [new])) == (1, [])
+
+
+def test_a_table_that_was_empty_needs_no_repair(db):
+    apply(db, [with_property(str.strip)])
+    new = with_property(str.lower)
+    assert [step.action for step in apply(db, [new])] == ["describe"]
+    assert plan(db, [filled(db, new)]) == []
+
+
+def test_code_that_an_index_does_not_depend_on_needs_no_repair(db):
+    def with_home(convert):
+        members = {"__post_init__": lambda home: setattr(home, "city", convert(home.city))}
+        home = dataclasses.make_dataclass("Home", [("city", str)], namespace=members)
+        return release(NAME, ("home", home | None, None), index=["name"])
+
+    filled(db, with_home(str.strip))
+    assert [step.action for step in apply(db, [filled(db, with_home(str.lower))])] == ["describe"]
