@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import csv
 import gzip
 import io
 import zipfile
@@ -9,9 +10,11 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
 
 from pytikv.errors import InvalidArgument
-from pytikv.transfer.csv_head import Wanted, find_head, head_of_columns
+from pytikv.transfer.csv_head import DELIMITERS, Wanted, find_head, head_of_columns
 from pytikv.transfer.csv_rows import BadRow, CsvRecords, QuotedText, escapes_by_backslash, null_texts
 from pytikv.transfer.csv_writer import CsvWriter
 from pytikv.transfer.encodings import check_encoding, find_encoding
@@ -61,6 +64,38 @@ def test_column_names_of_the_caller_determine_the_separator() -> None:
         head_of_columns(["1;2,3\n"], ("id", "name"))
 
 
+CELLS = st.sampled_from(["a", "b c", "12,50", "a;b", "x\ny"])
+ENDS = st.sampled_from(["whole", "whole", "short", "separator"])
+
+
+def written(rows, delimiter):
+    """Write rows of three cells. Some lack the last one, or have a separator after it."""
+    text = io.StringIO(newline="")
+    ended = [{"whole": cells, "short": cells[:2], "separator": [*cells, ""]}[end] for cells, end in rows]
+    csv.writer(text, delimiter=delimiter).writerows(ended)
+    return text.getvalue()
+
+
+ROWS = st.lists(st.tuples(st.tuples(st.just("key"), CELLS, CELLS).map(list), ENDS), min_size=1, max_size=4)
+
+
+@given(ROWS, st.sampled_from(DELIMITERS))
+@example([(["key", "a", "12,50"], "separator")], "|")
+def test_the_separator_of_a_file_without_a_header_is_found_or_asked_for(rows, delimiter):
+    lines = written(rows, delimiter).splitlines(keepends=True)
+    try:
+        found = head_of_columns(lines, ("id", "name", "price")).delimiter
+    except InvalidArgument as error:
+        found = str(error)
+    has_others = any(one in "".join(lines) for one in DELIMITERS if one != delimiter)
+    assert found == delimiter or (has_others and "pass delimiter=" in found)
+
+
+def test_a_separator_that_fits_one_row_but_splits_fewer_is_not_taken():
+    with pytest.raises(InvalidArgument, match="pass delimiter="):
+        head_of_columns(["1;Desk\n", "2;red,green,blue\n"], ("id", "name", "price"))
+
+
 def records(text: str, width: int = 3, **options: object) -> list[object]:
     lines = iter(io.StringIO(text, newline=""))
     return list(CsvRecords(lines, delimiter=",", width=width, **options))  # type: ignore[arg-type]  # as the test says
@@ -80,10 +115,22 @@ def test_many_open_quotes_lose_only_their_lines() -> None:
 
 def test_rows_of_separators_and_missing_ends() -> None:
     assert records("1,Ann\n,,\n  \n2,Bob,Oslo,,\n3,a,b,c\n") == [
-        (1, ["1", "Ann"]),
+        (1, ["1", "Ann", ""]),
         (4, ["2", "Bob", "Oslo"]),
         BadRow(5, "4 fields, but the header has 3"),
     ]
+
+
+@given(ROWS, st.booleans())
+@example([(["key", "x\ny", "a"], "short")], False)
+def test_every_record_has_a_cell_for_each_column(rows, is_pipe):
+    expected = [[*cells[:2], "" if end == "short" else cells[2]] for cells, end in rows]
+    assert [cells for _, cells in records(written(rows, ","), is_pipe=is_pipe)] == expected
+
+
+def test_two_stray_quotes_do_not_join_rows_to_a_short_one():
+    bad, row = records('1,"Ann,Rome\n2,Bob,5"\n')
+    assert (type(bad), bad.line, row) == (BadRow, 1, (2, ["2", "Bob", '5"']))
 
 
 def test_quotes_escaped_by_a_backslash() -> None:
@@ -126,6 +173,13 @@ def test_the_encoding_is_found(data: bytes, encoding: str) -> None:
 def test_other_code_pages_are_refused(text: str, encoding: str) -> None:
     with pytest.raises(InvalidArgument, match=r"line 2 is not UTF-8.*encoding="):
         find_encoding([b"id,name\n" + text.encode(encoding)])
+
+
+@pytest.mark.parametrize("cut", [0, 12])
+def test_a_file_in_two_encodings_is_refused(cut):
+    data = "1,Müller\n2,".encode() + "José\n".encode("cp1252")
+    with pytest.raises(InvalidArgument, match=r"line 2 is not UTF-8, unlike earlier.*encoding="):
+        find_encoding([data[:cut], data[cut:]])
 
 
 def test_names_of_encodings() -> None:
@@ -197,3 +251,14 @@ def test_a_damaged_gzip_file_is_named(tmp_path: Path, damage: Callable[[bytes], 
 @pytest.mark.parametrize(("header", "is_padded"), [('id,"city, state"\n', False), ('id, "city, state"\n', True)])
 def test_a_separator_inside_a_name_is_no_sign_of_padding(header, is_padded):
     assert find_head([header], PEOPLE).is_padded == is_padded
+
+
+@given(st.lists(st.text(',;\t| "a', min_size=1, max_size=3), min_size=1, max_size=2), st.sampled_from(DELIMITERS))
+@example(["a,"], ";")
+@example([" ", " "], ",")
+def test_what_is_written_is_read_back_without_options(tmp_path_factory, cells, delimiter):
+    names = ["key", "value"][: len(cells)]
+    writer = CsvWriter(delimiter)
+    path = tmp_path_factory.mktemp("csv") / "x.csv"
+    path.write_text(writer.line(names) + writer.line(cells))
+    assert rows_of_file(path, value=names[-1])[0] == [Row(2, cells[0].encode(), cells[-1].encode())]

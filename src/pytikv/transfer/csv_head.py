@@ -87,14 +87,18 @@ def find_head(sample: Sequence[str], wanted: Wanted, delimiters: Sequence[str] =
 def head_of_columns(sample: Sequence[str], columns: Sequence[str], delimiters: Sequence[str] = DELIMITERS) -> Head:
     """Return how to read a file without a header. The caller names the columns.
 
-    The separator is the one that gives this number of cells. Raises InvalidArgument if several do.
+    The separator is the one that gives this number of cells most often. Raises InvalidArgument if another one does as
+    well, or splits more records.
     """
     width = len(columns)
-    fitting = [one for one in delimiters if _widths(sample, one) == {width}]
-    if len(fitting) > 1 and width > 1:
-        both = " or ".join(repr(_NAMED.get(one, one)) for one in fitting)
+    scores = {one: _score(sample, one, width) for one in delimiters}
+    best = max(delimiters, key=scores.__getitem__)
+    _, split = scores[best]
+    rivals = [one for one, score in scores.items() if score == scores[best] or score[1] > split]
+    if len(rivals) > 1 and width > 1 and split:
+        both = " or ".join(repr(_NAMED.get(one, one)) for one in rivals)
         raise InvalidArgument(f"the separator may be {both}: pass delimiter=...")
-    return Head(fitting[0] if fitting else delimiters[0], tuple(columns), tuple(columns))
+    return Head(best, tuple(columns), tuple(columns))
 
 
 def head_of_rows(rows: Sequence[tuple[int, Sequence[str]]], wanted: Wanted) -> Head:
@@ -113,9 +117,13 @@ def _ignored(lines: Sequence[int]) -> tuple[str, ...]:
     return tuple(f"line {line} is above the header and is ignored" for line in lines)
 
 
-def _widths(sample: Sequence[str], delimiter: str) -> set[int]:
-    whole = sample[:-1] if len(sample) > 1 else sample  # the last record may continue after the sample
-    return {len(cells) for cells in csv.reader(whole, delimiter=delimiter) if cells}
+def _score(sample: Sequence[str], delimiter: str, width: int) -> tuple[float, float]:
+    """Return the share of the records that have `width` cells, and the share of those that have several."""
+    records = list(filter(None, csv.reader(sample, delimiter=delimiter))) or [[]]
+    # In a single column, a separator at the end of a line may be a part of the text.
+    fitting = sum(len(cells) == width or (1 < width < len(cells) and not any(cells[width:])) for cells in records)
+    split = sum(len(cells) > 1 for cells in records)
+    return fitting / len(records), split / len(records)
 
 
 def _head(sample: Sequence[str], above: int, delimiter: str, wanted: Wanted) -> Head | None:

@@ -124,8 +124,8 @@ def _only_quotes_escaped(line: str) -> str:
 class CsvRecords:
     """The records of CSV. Iterate over `pieces`, or over the object itself for one `Record` or `BadRow` at a time.
 
-    `line`: number of lines before them. `width`: number of columns. A record may be too short; the missing cells are
-    left out. Records that contain only separators are skipped, unless there are `nulls` and a cell is quoted.
+    `line`: number of lines before them. `width`: number of columns. Each record has that many cells: missing ones are
+    empty. Blank records are skipped, unless a cell is quoted.
     `is_pipe`: return each record before the next line is read.
     """
 
@@ -176,21 +176,16 @@ class CsvRecords:
 
     def _one_by_one(self, end: float) -> Iterator[Piece | BadRow]:
         """Read up to the record that contains the line `end`."""
-        reader, width = self._reader, self._width
+        reader = self._reader
         kept = reader.kept
         while self._line < end:
             try:
-                for cells in reader.records():
-                    if len(kept) > 1 and len(cells) != width:
-                        break  # an unclosed quote has joined several records
+                for found in reader.records():
+                    cells = _without_empty_end(found, self._width)
+                    if self._is_joined(cells, kept):
+                        break
                     self._line += len(kept)
-                    if len(cells) > width:
-                        cells = _without_empty_end(cells, width)
-                    if len(cells) > width:
-                        yield BadRow(self._line, f"{len(cells)} fields, but the header has {width}")
-                    elif "".join(cells).strip() or (cells and width == 1) or (self._nulls and '"' in kept[0]):
-                        cells = self._with_nulls(cells, kept)
-                        yield (self._line,), ([cell.strip() for cell in cells] if self._is_padded else cells,)
+                    yield from self._record(cells, kept)
                     kept.clear()
                     if self._line >= end:
                         return
@@ -205,6 +200,22 @@ class CsvRecords:
             yield BadRow(self._line, reason)
             reader.push_back(kept[spoiled:])
             kept.clear()
+
+    def _is_joined(self, cells: list[str], lines: Sequence[str]) -> bool:
+        """Tell whether an unclosed quote has joined several records: they have more separators than one."""
+        if len(lines) == 1 or len(cells) == self._width:
+            return False
+        return "".join(lines).count(self._delimiter) >= self._width
+
+    def _record(self, cells: list[str], lines: Sequence[str]) -> Iterator[Piece | BadRow]:
+        """Yield the record that has just ended, unless it is blank."""
+        width = self._width
+        has_quoted_text = '"' in lines[0] and (self._nulls or any(cells))
+        if len(cells) > width:
+            yield BadRow(self._line, f"{len(cells)} fields, but the header has {width}")
+        elif "".join(cells).strip() or (cells and width == 1) or has_quoted_text:
+            cells = self._with_nulls(cells, lines) + [""] * (width - len(cells))
+            yield (self._line,), ([cell.strip() for cell in cells] if self._is_padded else cells,)
 
     def _with_nulls(self, cells: list[str], lines: Sequence[str]) -> list[str]:
         """Replace quoted cells that look like null by `QuotedText`."""

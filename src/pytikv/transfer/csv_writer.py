@@ -1,8 +1,8 @@
 """Write CSV that reads back the same, or that is safe to open in a spreadsheet.
 
-A cell is quoted if it contains the separator, a quote or a line end. If a file has nulls, blank texts and texts that
-look like null are quoted too, so that pytikv and PostgreSQL can distinguish them. With `\\N` as null, texts with a
-backslash are quoted as well: otherwise the file would look like the text dump of a database.
+A cell is quoted if it is blank or contains the separator, a quote or a line end. If a file has nulls, texts that look
+like null are quoted too, so that pytikv and PostgreSQL can distinguish them. With `\\N` as null, so are texts with a
+backslash.
 
 A spreadsheet runs a cell that begins with `=`, `+`, `-` or `@` as a formula, whether it is quoted or not. An apostrophe
 before the cell prevents that. Source: OWASP, "CSV Injection".
@@ -11,10 +11,11 @@ before the cell prevents that. Source: OWASP, "CSV Injection".
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Sequence
 from typing import Final
 
 from pytikv.errors import InvalidArgument
+from pytikv.transfer.csv_head import DELIMITERS
 from pytikv.transfer.csv_rows import FILE_NULLS
 
 __all__ = ["BY_NAME", "CsvWriter", "delimiter_for"]
@@ -61,11 +62,12 @@ class CsvWriter:
         self.formulas = 0
         """Number of cells so far that a spreadsheet would run."""
 
-    def line(self, cells: Iterable[str | None]) -> str:
+    def line(self, cells: Sequence[str | None]) -> str:
         """Return the line of a record."""
-        return self._delimiter.join(map(self._cell, cells)) + "\n"
+        is_alone = len(cells) == 1
+        return self._delimiter.join([self._cell(text, is_alone) for text in cells]) + "\n"
 
-    def _cell(self, text: str | None) -> str:
+    def _cell(self, text: str | None, is_alone: bool) -> str:
         if text is None:
             return self._null
         if _FORMULA.match(text) and not _NUMBER.fullmatch(text):
@@ -73,6 +75,8 @@ class CsvWriter:
                 text = "'" + text
             else:
                 self.formulas += 1
-        if text in self._nulls or self._must_quote(text) or (self._nulls and text.isspace()):
+        # The header of a single column does not show the separator, so a reader may take any.
+        may_be_split = is_alone and any(one in text for one in DELIMITERS)
+        if text in self._nulls or self._must_quote(text) or text.isspace() or may_be_split:
             return '"' + text.replace('"', '""') + '"'
         return text

@@ -46,17 +46,23 @@ def find_encoding(pieces: Iterable[bytes]) -> FoundEncoding:
     """Return the encoding of a file. Raises InvalidArgument if it cannot be determined."""
     decoder = codecs.getincrementaldecoder("utf-8")()
     line = 1
-    first = True
+    first = is_ascii = True
     for piece in pieces:
         if first and (marked := _marked(piece)):
             return marked
         first = False
         try:
-            decoder.decode(piece)
+            is_ascii &= decoder.decode(piece).isascii()
         except UnicodeDecodeError as error:
             data: bytes = error.object
             start = data.rfind(b"\n", 0, error.start) + 1
-            return _western(data[start:], line + data.count(b"\n", 0, start))
+            line += data.count(b"\n", 0, start)
+            if is_ascii and data[:start].isascii():
+                return _western(data[start:], line)
+            raise InvalidArgument(
+                f"line {line} is not UTF-8, unlike earlier lines: correct it, or name the file's encoding, as in "
+                "encoding='cp1252'"
+            ) from None
         line += piece.count(b"\n")
     return FoundEncoding("utf-8")
 

@@ -214,7 +214,7 @@ def _csv_rows(
 ) -> Iterator[Row | BadRow]:
     key_of = compile_spec(source.key, head.columns, null)
     value_of = json_object(head.names, null) if source.whole_row else compile_spec(source.value, head.columns, null)
-    return _decoded(_watched(head, pieces, empty), key_of, value_of, source, len(head.names))
+    return _decoded(_watched(head, pieces, empty), key_of, value_of, source)
 
 
 def _watched(head: Head, pieces: Iterable[Piece | BadRow], empty: _EmptyCells) -> Iterator[Piece | BadRow]:
@@ -223,7 +223,7 @@ def _watched(head: Head, pieces: Iterable[Piece | BadRow], empty: _EmptyCells) -
     for piece in pieces:
         if not isinstance(piece, BadRow):
             for at, name in columns:
-                for line in [line for line, cells in zip(*piece, strict=True) if at < len(cells) and not cells[at]]:
+                for line in [line for line, cells in zip(*piece, strict=True) if not cells[at]]:
                     empty.found(name, line)
         yield piece
     empty.finish()
@@ -234,15 +234,12 @@ def _decoded(
     key_of: Callable[[Sequence[str]], str],
     value_of: Callable[[Sequence[str]], str],
     source: RowSource,
-    width: int,
 ) -> Iterator[Row | BadRow]:
     decode, decode_all = decode_text(source.text_encoding), decode_texts(source.text_encoding)
 
     def row_of(line: int, cells: Sequence[str]) -> Row | BadRow:
         try:
             return Row(line, decode(key_of(cells)), decode(value_of(cells)))
-        except IndexError:
-            return BadRow(line, f"{len(cells)} fields, but the header has {width}")
         except ValueError as error:
             return BadRow(line, str(error))
 
@@ -257,7 +254,7 @@ def _decoded(
         try:
             keys, values = (decode_all(list(map(text_of, rows))) for text_of in (key_of, value_of))
             found: Iterable[Row | BadRow] = list(map(Row, lines, keys, values))
-        except (IndexError, ValueError):
+        except ValueError:
             found = map(row_of, lines, rows)
         yield from found
 

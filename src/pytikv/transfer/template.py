@@ -105,8 +105,7 @@ def _index(name: str, columns: Sequence[str]) -> int:
 def json_object(columns: Sequence[str], null: str | None = None) -> Callable[[Fields], str]:
     """Return a function that converts the fields of a row to a compact JSON object of strings.
 
-    Fields that are `null` become null. Columns without a name are left out. Missing fields at the end of a row are
-    empty.
+    Fields that are `null` become null. Columns without a name are left out.
     """
     quote = _quote if null is None else lambda cell: "null" if _is_null(cell, null) else _quote(cell)
     layout = "{" + ",".join(_quote(column).replace("%", "%%") + ":%s" for column in columns if column) + "}"
@@ -114,8 +113,6 @@ def json_object(columns: Sequence[str], null: str | None = None) -> Callable[[Fi
     width = len(columns)
 
     def text_of(fields: Fields) -> str:
-        if len(fields) < width:
-            fields = [*fields, *[""] * (width - len(fields))]
         return layout % tuple(map(quote, fields if len(named) == width else [fields[at] for at in named]))
 
     return text_of

@@ -48,9 +48,10 @@ class Sheet:
     def pieces(self) -> Iterator[tuple[Sequence[int], Sequence[list[Any]]]]:
         """Yield the records by the hundreds: their lines and their cells. Empty rows are left out."""
         rows = (row for row in _rows(self._cells, self._corrections) if row[0] > self.head.lines)
+        missing = [""] * (len(self.head.names) - self._cells.width)
         while piece := list(itertools.islice(rows, _PIECE_ROWS)):
             self._line = piece[-1][0]
-            yield [line for line, _ in piece], [list(map(self._value, cells)) for _, cells in piece]
+            yield [line for line, _ in piece], [[*map(self._value, cells), *missing] for _, cells in piece]
 
     def _value(self, cell: Any) -> Any:
         if type(cell) is float:

@@ -307,3 +307,10 @@ def test_a_column_of_times_with_points_is_not_read_as_fractions_of_seconds(db, t
 def test_a_point_that_may_separate_thousands_is_reported_beside_decimal_commas(db, tmp_path, amount, share, notes):
     _, report = loaded(db, TABLES["Order"], tmp_path / "x.csv", f"id;amount;share\n1;{amount};{share}\n")
     assert ["decimal='comma'" in note for note in report.notes] == [True] * notes
+
+
+@pytest.mark.parametrize("row", ["1", "1,", "1,,", "1,,,"])
+def test_missing_cells_are_empty_cells(db, tmp_path, row):
+    cls = dataclasses.make_dataclass("Row", [("id", int), ("note", str | None), ("size", int | None, 5)])
+    rows, _ = loaded(db, Table("row", cls, key="id"), tmp_path / "x.csv", f"id,note,size\n{row}\n")
+    assert rows == [cls(1, None, None)]

@@ -229,6 +229,7 @@ def test_a_sheet_is_chosen_only_if_the_choice_is_clear(db, items, path):
 def test_a_sheet_without_a_header(db, items, tmp_path):
     path = write_workbook(tmp_path / "a.xlsx", [[1, "a"], [2, "b"]])
     assert load(db, items, path, columns=("id", "code")).rows == 2
+    assert load(db, items, path, columns=("id", "code", "price")).rows == 2
     with pytest.raises(InvalidArgument, match="has 2 columns, but 1 are named"):
         load(db, items, path, columns=("id",))
 

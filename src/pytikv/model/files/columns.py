@@ -128,7 +128,6 @@ class RowReader(Generic[R]):
         self._records = records
         self._columns = columns
         self._make = make
-        self._required = {name for name, field in records.fields.items() if field.is_required}
 
     @property
     def used(self) -> list[int]:
@@ -143,10 +142,6 @@ class RowReader(Generic[R]):
         """Return the record of a row. Raises RowError."""
         values = {}
         for at, name, column in self._columns:
-            if at >= len(cells):
-                if name in self._required:
-                    raise self._records.error("is missing: the row has too few cells", name)
-                continue
             try:
                 value = column.one(cells[at])
             except (ValueError, TypeError) as error:
@@ -156,7 +151,7 @@ class RowReader(Generic[R]):
         return self._make(values)
 
     def many(self, rows: Sequence[Sequence[Any]]) -> Sequence[R] | None:
-        """Return the records of complete rows, or None if they must be read one by one, perhaps to find a bad one."""
+        """Return the records of rows, or None if they must be read one by one, perhaps to find a bad one."""
         create = self._create_many
         if create is None or len(rows) == 1:
             return None

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import itertools
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
@@ -234,10 +233,8 @@ def _detected(pieces: Pieces, looks: Looks, given: Form, note: Note) -> dict[str
     for piece in pieces:
         if isinstance(piece, BadRow):
             continue
-        texts = list(itertools.zip_longest(*piece[1], fillvalue=""))
         for at, _, look in looks:
-            if at < len(texts):
-                look.look([cell for cell in texts[at] if isinstance(cell, str)])
+            look.look([cells[at] for cells in piece[1] if isinstance(cells[at], str)])
     forms = dict(_forms(looks, given))
     has_commas = any(form.decimal == "," for form in forms.values())
     for _, name, look in looks:
