@@ -23,6 +23,7 @@ from pytikv.model.queries.paths import AccessPath, Shape, choose_path
 from pytikv.model.queries.plans import IndexFacts, Plan
 from pytikv.model.queries.query import Query
 from pytikv.model.queries.searches import FILTER, Kind, Search, searches_of
+from pytikv.model.records.fields import has_records
 from pytikv.model.records.scalars import SCALARS
 from pytikv.model.storage.layout import Layout, Range, Span
 from pytikv.model.storage.table_schema import MAX_SHARDS, IndexSchema
@@ -65,7 +66,10 @@ class Planner(Generic[R]):
             return _NOTHING
         keyed = [self._types.of(field) for field in (*index.fields, *self._layout.schema.key_fields)]
         kept = [one for one in keyed if _KEPT_BY_KEYS.issuperset(one.classes or (object,)) and not one.is_rounded]
-        return frozenset({*index.covering, *(one.subject.field for one in kept)})
+        # A release with another nested class writes entries without the members that its update keeps in the row.
+        fields = self._records.fields
+        covered = [name for name in index.covering if name in fields and not has_records(fields[name].hint)]
+        return frozenset({*covered, *(one.subject.field for one in kept)})
 
     def plan(self, query: Query) -> Plan:
         """Plan a query. Raises RowError: unknown index, no suitable index, or too many ranges."""

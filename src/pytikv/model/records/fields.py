@@ -18,10 +18,20 @@ import typing
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
-from pytikv.model.records.hints import is_model, is_pydantic_dataclass, member_hints, unstored_fields
+from pytikv.model.records.hints import is_model, is_pydantic_dataclass, member_hints, reachable, unstored_fields
 from pytikv.model.records.scalars import BY_CLASS, PYDANTIC_TYPES
 
-__all__ = ["CONSTANT_FACTORIES", "ClassView", "Field", "classes_of", "is_flat", "kind_of", "property_of", "view_of"]
+__all__ = [
+    "CONSTANT_FACTORIES",
+    "ClassView",
+    "Field",
+    "classes_of",
+    "has_records",
+    "is_flat",
+    "kind_of",
+    "property_of",
+    "view_of",
+]
 
 CONSTANT_FACTORIES: Final = (list, dict, set, frozenset, tuple, str, bytes, int, float, bool, collections.deque)
 """The default factories that always return an equal value."""
@@ -239,6 +249,11 @@ def _instances_of(cls: type) -> tuple[type, ...] | None:
     if cls in (Any, object) or hasattr(cls, "__required_keys__") or getattr(cls, "_is_protocol", False):
         return None
     return (cls,)
+
+
+def has_records(hint: Any) -> bool:
+    """Tell whether values of a type may contain records, at any depth."""
+    return any(kind_of(typing.get_origin(arm) or arm) for arm in reachable(hint))
 
 
 def is_flat(hint: Any) -> bool:

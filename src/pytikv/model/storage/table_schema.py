@@ -77,7 +77,8 @@ class Index:
             contain computed or nested values. They must depend on the record alone. If the result for an old record
             changes, give the index another name.
         unique: Whether two rows may not have the same values. Rows with None in one of them are not checked.
-        covering: Further fields to store in the index, so that queries for them read no rows.
+        covering: Further fields to store in the index, so that queries for them read no rows. A field with
+            nested records is still read from the row.
         where: Function of a record. Only rows for which it is true get an entry (a partial index). It must always
             return the same result for the same record, and does not see fields that are stored in groups.
         each: A field that contains a list: each of its distinct elements gets an entry.
