@@ -99,7 +99,7 @@ class _MapBody(Body[R]):
 
         self._restored = restored
         self._plain = plain = Plain(codec, records.cls)
-        self._merger = Merger(plain.library, records.cls)
+        self._merger = Merger(plain.library, records.cls, runs_code=records.runs_code)
         self._records = records
         self._msgspec_error = msgspec.EncodeError
         self._unset = msgspec.UNSET

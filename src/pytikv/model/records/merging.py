@@ -13,11 +13,13 @@ from __future__ import annotations
 
 import typing
 from collections import Counter, defaultdict, deque
+from collections.abc import Set
 from typing import Any
 
 import msgspec
 
-from pytikv.model.records.hints import member_hints, reachable
+from pytikv.model.records.fields import is_flat
+from pytikv.model.records.hints import class_of, member_hints, reachable
 
 __all__ = ["Members", "Merger"]
 
@@ -26,9 +28,12 @@ Members = dict[Any, msgspec.Raw]
 
 
 class Merger:
-    """Merges the values of one codec within the class `cls`. `library` is `msgspec.json` or `msgspec.msgpack`."""
+    """Merges the values of one codec within the class `cls`. `library` is `msgspec.json` or `msgspec.msgpack`.
 
-    def __init__(self, library: Any, cls: type) -> None:
+    `runs_code`: the class may change what it reads, such as the order of a list.
+    """
+
+    def __init__(self, library: Any, cls: type, *, runs_code: bool) -> None:
         self._encode = library.Encoder().encode
         self._decode = library.Decoder(dict[Any, msgspec.Raw] | list[msgspec.Raw]).decode
         self._shapes: list[set[str]] = []
@@ -36,6 +41,8 @@ class Merger:
         self._first_names: set[str] = set()
         self._tags: set[tuple[str, bytes]] = set()
         """The members that tell the classes of a union apart, with their encoded values."""
+        self._keeps_order = not runs_code and not any(map(_is_set_of_containers, reachable(cls)))
+        """Whether each record within a list is read at its stored position."""
         for arm in reachable(cls):
             names, tags = _names_and_tags(arm)
             self._shapes.append({*names, *tags})
@@ -73,9 +80,22 @@ class Merger:
             if any(seen.keys() <= shape for shape in self._shapes):
                 filled = seen | filled
         elif type(held) is list and type(seen) is list and len(held) == len(seen):
-            pairs = zip(held, seen, strict=True)
-            filled = [self._filled(one, other) if self._agree(one, other) else one for one, other in pairs]
+            read_as = self._read_as(held, seen)
+            filled = [self._filled(one, read_as.get(at, one)) for at, one in enumerate(held)]
         return stored if filled == held else msgspec.Raw(self._encode(filled))
+
+    def _read_as(self, stored: list[msgspec.Raw], read: list[msgspec.Raw]) -> dict[int, msgspec.Raw]:
+        """Return the element that each stored one was read as, by its position, as far as that is certain."""
+        found = {}
+        for at, (held, seen) in enumerate(zip(stored, read, strict=False)):
+            # Plain values must agree in any case, since they may be in a set.
+            if (self._keeps_order and self._parts(held) is not None) or self._agree(held, seen):
+                found[at] = seen
+        if len(found) < len(stored):
+            held_at, seen_at = self._positions(stored), self._positions(read)
+            for identity in held_at.keys() & seen_at.keys():
+                found.setdefault(held_at[identity], read[seen_at[identity]])
+        return found
 
     def _parts(self, raw: msgspec.Raw) -> Any:
         """Return the undecoded parts of a map or list, and None for other values."""
@@ -102,9 +122,8 @@ class Merger:
         self, stored: list[msgspec.Raw], before: list[msgspec.Raw], after: list[msgspec.Raw]
     ) -> list[msgspec.Raw]:
         known: dict[bytes, deque[msgspec.Raw]] = defaultdict(deque)
-        for held, seen in zip(stored, before, strict=False):
-            if self._agree(held, seen):  # the elements of a set may be in another order
-                known[bytes(seen)].append(self._filled(held, seen))
+        for at, seen in self._read_as(stored, before).items():
+            known[bytes(seen)].append(self._filled(stored[at], seen))
         merged = [same.popleft() if (same := known.get(bytes(raw))) else raw for raw in after]
         held_at, seen_at, new_at = map(self._positions, (stored, before, after))
         for identity in held_at.keys() & seen_at.keys() & new_at.keys():
@@ -134,6 +153,11 @@ class Merger:
         if type(first) is list and type(second) is list:
             return len(first) == len(second) and all(map(self._agree, first, second))
         return False
+
+
+def _is_set_of_containers(arm: Any) -> bool:
+    """Tell whether a type is a set whose elements may be stored as maps or lists."""
+    return issubclass(class_of(arm) or object, Set) and not all(map(is_flat, typing.get_args(arm) or [Any]))
 
 
 def _names_and_tags(arm: Any) -> tuple[list[str], dict[str, Any]]:
