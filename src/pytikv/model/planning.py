@@ -120,7 +120,7 @@ async def _misread(
 ) -> Step | None:
     if stored is None or stored.description.keys != table.description.keys:
         return None
-    found = misreads(stored.description, table.description, row.memory.upgrades)
+    found = misreads(stored.description, table.description, row.memory)
     misread = await table.rows.catalog.comparisons.rows.confirmed(await db.snapshot(), found, limit=limit)
     if misread is None:
         return None

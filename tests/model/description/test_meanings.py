@@ -260,6 +260,46 @@ def test_an_appended_member_stops_no_release(db):
     assert old.get(db, 1).value.name == new.get(db, 1).value.name == "PAID"
 
 
+@pytest.mark.parametrize("is_nested", [False, True])
+@pytest.mark.parametrize("base", [enum.Enum, enum.Flag])
+def test_a_member_is_protected_alike_whether_or_not_apply_has_run(db, base, is_nested):
+    def release(names, prefix):
+        status = members(list(names), base)
+        inner = record(("status", status))
+        values = [inner(one) for one in status] if is_nested else list(status)
+        declared = table(list[inner if is_nested else status], prefix=prefix)
+        return declared, declared.cls(1, values)
+
+    for prefix in (b"applied", b"skipped"):
+        for names in ("AB", "ABC", "ABCD"):
+            writer, row = release(names, prefix)
+            writer.put(db, row)
+            if prefix == b"applied":
+                apply(db, [writer])
+
+    def is_refused(names, prefix):
+        try:
+            release(names, prefix)[0].exists(db, 1)
+        except SchemaError:
+            return True
+        return False
+
+    later = ["AB" + "".join(tail) for count in range(4) for tail in itertools.permutations("CDX", count)]
+    refused = [names for names in later if is_refused(names, b"applied")]
+    assert "ABXC" in refused
+    assert [names for names in later if is_refused(names, b"skipped")] == refused
+    assert [step.action for step in plan(db, [release("ABXC", b"skipped")[0]])] == ["unsafe"]
+
+
+def test_an_upgrade_may_renumber_a_member_that_was_never_described(db):
+    first, second = table(members("NEW")), table(OLD)
+    first.put(db, first.cls(2, first.cls.__annotations__["value"].NEW))
+    second.put(db, second.cls(1, OLD.PAID))
+    new = table(MOVED, version=1, upgrade={0: Upgrade(shifted, changes=["value"])})
+    new.update(db, 2)
+    assert (new.get(db, 1).value, second.get(db, 1).value) == (MOVED.PAID, OLD.PAID)
+
+
 def test_a_nested_text_is_not_read_as_bytes(db):
     old = table(list[Box[str]])
     old.put(db, old.cls(1, [Box("abcd")]))

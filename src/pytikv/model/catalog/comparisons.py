@@ -42,7 +42,7 @@ class Comparisons:
         self._catalog_key = layout.catalog_key
         self.rows = MisreadRows(layout, stored)
         self._stored: dict[str, Description | None] = {"": None}
-        self._misreads: dict[tuple[str, frozenset[int]], list[Misread]] = {}
+        self._misreads: dict[tuple[str, frozenset[int], str], list[Misread]] = {}
         self._confirmed: tuple[View | None, Misread | None] = (None, None)
         """The last view for which the rows were asked, and their answer."""
         self.settled: bytes | None = None
@@ -68,13 +68,13 @@ class Comparisons:
 
     async def _possible(self, backend: TxnBackend, row: CatalogRow) -> list[Misread]:
         """Return how the declaration would misread rows that have the description of a catalog row."""
-        known = (row.description, row.memory.upgrades)
+        known = (row.description, row.memory.upgrades, repr(row.memory.members))
         if known in self._misreads:
             return self._misreads[known]
         stored = await self.stored(backend, row)
         found: list[Misread] = []
         if stored is not None and stored is not self.declared:
-            found = misreads(stored, self.declared, row.memory.upgrades)
+            found = misreads(stored, self.declared, row.memory)
         if row.description in self._stored:
             self._misreads[known] = found
         return found
@@ -131,7 +131,7 @@ class Comparisons:
     async def _stays(self, txn: AsyncTransaction, stored: Stored) -> bool:
         old, declared = stored.description, self.declared
         row = CatalogRow.decode(await txn.get(self._catalog_key))
-        found = misreads(old, declared, row.memory.upgrades)
+        found = misreads(old, declared, row.memory)
         # That an upgrade converts a field does not make the description of the release before wrong.
         if found := [one for one in found if one.moved is None]:
             return await self.rows.confirmed(txn, found) is not None

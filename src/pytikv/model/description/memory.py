@@ -10,8 +10,9 @@ import dataclasses
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
+from pytikv.model.description.field_types import MEMBERS, Schema
 from pytikv.model.description.index_code import recoded_indexes
-from pytikv.model.description.matching import TOP, Matching
+from pytikv.model.description.matching import TOP, FieldMatch, Matching
 from pytikv.model.description.stored_form import digest_of
 from pytikv.model.description.value import Description
 
@@ -38,6 +39,7 @@ class Memory:
         recoded: The indexes whose entries such a program computes with other code.
         unrepaired: The indexes that may have entries of other code from before the description was stored. They are
             kept apart from `recoded`, because a repair does not cover what is written while it runs.
+        members: The members that such programs have added to enumerations, with their stored values, by `_place`.
     """
 
     retired: Names = dataclasses.field(default_factory=dict)
@@ -48,6 +50,7 @@ class Memory:
     writers: frozenset[str] = frozenset()
     recoded: frozenset[str] = frozenset()
     unrepaired: frozenset[str] = frozenset()
+    members: Mapping[str, Mapping[str, Any]] = dataclasses.field(default_factory=dict)
 
     @staticmethod
     def decode(held: Mapping[str, Any]) -> Memory:
@@ -61,6 +64,7 @@ class Memory:
             frozenset(held.get("writers", ())),
             frozenset(held.get("recoded", ())),
             frozenset(held.get("unrepaired", ())),
+            held.get("members", {}),
         )
 
     def encode(self) -> dict[str, Any]:
@@ -73,6 +77,7 @@ class Memory:
             "writers": sorted(self.writers),
             "recoded": sorted(self.recoded),
             "unrepaired": sorted(self.unrepaired),
+            "members": self.members,
         }
         given: dict[str, Any] = {name: value for name, value in held.items() if value}
         if self.reshaped is not None:
@@ -105,7 +110,28 @@ class Memory:
             self.writers | {digest_of(writer)} if len(self.writers) < _MAX_WRITERS else self.writers,
             self.recoded | recoded_indexes(matching),
             self.unrepaired,
+            self._members_after(matching),
         )
+
+    def with_members(self, field: FieldMatch, arm: Schema) -> Schema:
+        """Return a type within a stored field, with the members that writers have added to it."""
+        added = self.members.get(_place(field, arm))
+        if not added:
+            return arm
+        return {**arm, MEMBERS: {**arm[MEMBERS], **added}}
+
+    def _members_after(self, matching: Matching) -> dict[str, Mapping[str, Any]]:
+        members = dict(self.members)
+        for field in matching.fields:
+            for old, new in field.arms:
+                # The first meaning of a name or value stays. A writer with an upgrade may have another one.
+                known = self.with_members(field, old).get(MEMBERS, {})
+                own = new.get(MEMBERS, {}).items()
+                added = {name: value for name, value in own if name not in known and value not in known.values()}
+                if known and added:
+                    place = _place(field, old)
+                    members[place] = {**members.get(place, {}), **added}
+        return members
 
     def after_storing(self, stored: Description | None, declared: Description) -> Memory:
         """Return the memory after a description has replaced the `stored` one, which may be the same."""
@@ -133,6 +159,12 @@ class Memory:
         if matching.has_same_names:
             return self.reshaped
         return max(self.reshaped_at(matching.stored), matching.declared.version)
+
+
+def _place(field: FieldMatch, arm: Schema) -> str:
+    """Name a type by its record, its field and its first member, since a field may contain several enumerations."""
+    first = next(iter(arm.get(MEMBERS, ())), "")
+    return f"{field.record.old_name}.{field.old.identity}.{first}"
 
 
 def _names_in(description: Description, field: str) -> list[str]:

@@ -7,12 +7,13 @@ what decides about keys and groups (`Declaration.moved`), and the rows may dispr
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
 from pytikv.model.description.field_types import NULL, Schema, scalar_in
 from pytikv.model.description.matching import FieldMatch, Matching, has_upgrade
 from pytikv.model.description.members import moves
+from pytikv.model.description.memory import Memory
 from pytikv.model.description.value import Description
 
 __all__ = ["Misread", "declared_changes", "misreads", "other_codec", "swapped_names"]
@@ -21,6 +22,8 @@ _COPY: Final = "declare it as before, or give the new table another name or pref
 _RAISE: Final = "declare it as before. If the stored values do have the declared types, raise the table's version"
 _CONVERT: Final = "declare it as before, or raise the version and convert the field with Upgrade(..., changes=[...])"
 _APPLY: Final = ". If the field has no values, run pytikv table apply"
+
+_NO_MEMORY: Final = Memory()
 
 _WIRE_FORMS: Final = {
     **dict.fromkeys(("int32", "int64", "uint32", "uint64", "bool", "enum"), "varint"),
@@ -59,10 +62,10 @@ def other_codec(stored: str, declared: str) -> Misread:
     return Misread(f"codec: {stored}, now {declared}", _COPY, is_codec=True)
 
 
-def misreads(stored: Description, declared: Description, upgrades: Collection[int] = ()) -> list[Misread]:
+def misreads(stored: Description, declared: Description, memory: Memory = _NO_MEMORY) -> list[Misread]:
     """Return why a program with the `declared` description would misread rows that have the `stored` one.
 
-    `upgrades` has the versions for which any release has had an upgrade.
+    `memory` has the upgrades and members of the releases that have not stored their description.
     """
     if stored.shards != declared.shards:
         return [Misread(f"shards: {stored.shards or 'none'}, now {declared.shards or 'none'}", _COPY)]
@@ -72,8 +75,8 @@ def misreads(stored: Description, declared: Description, upgrades: Collection[in
     found: list[Misread] = []
 
     # A release in between may have converted the rows, without storing its description.
-    if not any(stored.version <= old < declared.version and old not in declared.upgrades for old in upgrades):
-        found += _of_members(matching)
+    if not any(stored.version <= old < declared.version and old not in declared.upgrades for old in memory.upgrades):
+        found += _of_members(matching, memory)
     is_converted = has_upgrade(stored, declared) != has_upgrade(declared, stored)
     if not is_converted and declared.version <= stored.version:
         found += _of_types(matching)
@@ -99,16 +102,17 @@ def swapped_names(field: FieldMatch) -> str:
     return f"{place}: the field {record.name_of(old)}, now {field.name}"
 
 
-def _of_members(matching: Matching) -> Iterator[Misread]:
+def _of_members(matching: Matching, memory: Memory) -> Iterator[Misread]:
     converted, has_bare_function = declared_changes(matching.stored, matching.declared)
     for field in matching.fields:
-        moved = [move for pair in field.arms for move in moves(*pair)]
+        arms = [(memory.with_members(field, old), new) for old, new in field.arms]
+        moved = [move for pair in arms for move in moves(*pair)]
         if not moved or field.path[0] in converted:
             continue
         reason = f"{field.name}: {moved[0].text}"
         if not has_bare_function:
             yield Misread(reason, _CONVERT, name=field.name)
-        elif all("enum" in new for old, new in field.arms if moves(old, new)):
+        elif all("enum" in new for old, new in arms if moves(old, new)):
             yield Misread(reason, _CONVERT, field.path, tuple(move.value for move in moved), name=field.name)
         else:
             yield Misread(reason, _CONVERT, field.path, (), name=field.name)
