@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import contextlib
 import csv
+import io
 import json
 from pathlib import Path
 from typing import Any
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
+from pytikv.errors import InvalidArgument
 from pytikv.transfer.dump_text import csv_lines, read_dump
 from pytikv.transfer.opening import open_source
 from pytikv.transfer.readers import BadRow, RowSource, read_rows
@@ -36,15 +38,32 @@ def test_escaped_line_ends_and_tabs_belong_to_the_cell() -> None:
     assert list(csv.reader(lines, delimiter="\t")) == [[], ["1", "Rome\nItaly\tEU", r"\N"], ["2", "x", "y"]]
 
 
-def read(path: Path, text: str) -> tuple[str, list[str]]:
+def read(path: Path, text: str, delimiter: str | None = None) -> tuple[str, list[str]]:
     path.write_text(text, newline="")
     notes: list[str] = []
-    opened = open_source(str(path))
-    source = read_dump(opened, notes.append) or opened
-    try:
+    with contextlib.closing(open_source(str(path))) as opened:
+        source = read_dump(opened, notes.append, delimiter) or opened
         return "".join(source.lines()), notes
-    finally:
-        source.close()
+
+
+@given(st.lists(st.lists(TEXTS, min_size=2, max_size=2), min_size=1, max_size=4))
+@example([["a\nb", '"Great"']])
+def test_a_dump_is_read_as_one_or_refused(tmp_path_factory, rows):
+    path = tmp_path_factory.mktemp("dump") / "x.tsv"
+    try:
+        text, _ = read(path, "1\t\\N\n" + "".join(map(dumped, rows)))
+    except InvalidArgument:
+        assert any(cell.startswith('"') for row in rows for cell in row)
+    else:
+        assert list(csv.reader(io.StringIO(text, newline=""), delimiter="\t"))[1:] == rows
+
+
+def test_the_separator_decides_for_csv_if_there_are_signs_of_both(tmp_path):
+    text = 'id\tname\n1\t"C:\\temp"\n2\t\\N\n'
+    with pytest.raises(InvalidArgument, match=r"line 2 has a cell in quotes.*pass delimiter='tab'"):
+        read(tmp_path / "x.tsv", text)
+    same, (note,) = read(tmp_path / "x.tsv", text, "\t")
+    assert (same, "read as CSV" in note) == (text, True)
 
 
 def test_a_bare_null_identifies_a_dump(tmp_path: Path) -> None:
@@ -58,7 +77,7 @@ def test_a_bare_null_identifies_a_dump(tmp_path: Path) -> None:
     [
         "id,name\n1,\\N\n2,C:\\temp\n",
         "id\tname\n1\t\\N\n2\tC:\\windows\n",
-        'id\tname\n1\t\\N\n2\t"C:\\temp"\n',
+        '"id"\t"name"\n1\t\\N\n2\t"C:\\temp"\n',
         "id\tname\n1\tC:\\temp\n",
     ],
 )

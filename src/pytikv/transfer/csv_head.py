@@ -52,7 +52,6 @@ class Head(NamedTuple):
         columns: The same names, but in the reader's spelling if they are aliases or only the case differs.
         lines: Number of lines before the first record.
         is_padded: Whether cells have extra spaces around them.
-        is_quoted: Whether all cells are quoted, even empty ones.
         notes: Remarks for the user.
     """
 
@@ -61,7 +60,6 @@ class Head(NamedTuple):
     columns: tuple[str, ...]
     lines: int = 0
     is_padded: bool = False
-    is_quoted: bool = False
     notes: tuple[str, ...] = ()
 
 
@@ -155,10 +153,9 @@ def _widest(sample: Sequence[str], above: int, delimiters: Sequence[str], wanted
 def _named(lines: Sequence[str], cells: list[str], delimiter: str, end: int, wanted: Wanted) -> Head:
     names = tuple(cell.strip() for cell in cells)
     text = "".join(lines).strip("\r\n")
-    is_quoted = text.startswith('"') and text.endswith('"') and text.count('"') >= 2 * len(names)
     bare = _QUOTED.sub('""', text)
     is_padded = f"{delimiter} " in bare or any(name != cell for name, cell in zip(names, cells, strict=True))
-    return Head(delimiter, names, wanted.columns_of(names), end, is_padded, is_quoted)
+    return Head(delimiter, names, wanted.columns_of(names), end, is_padded)
 
 
 def _refuse_twice(head: Head) -> None:

@@ -62,6 +62,12 @@ class CsvWriter:
         self.formulas = 0
         """Number of cells so far that a spreadsheet would run."""
 
+    def header(self, names: Sequence[str]) -> str:
+        """Return the first line. Its quotes tell a file with tabs and `\\N` from the text dump of a database."""
+        if (self._delimiter, self._null) == ("\t", r"\N"):
+            return "\t".join(f'"{name}"' for name in names) + "\n"
+        return self.line(names)
+
     def line(self, cells: Sequence[str | None]) -> str:
         """Return the line of a record."""
         is_alone = len(cells) == 1

@@ -178,7 +178,7 @@ def read_csv(
         line=head.lines,
         by_backslash=opened.may_escape_quotes and _escapes_by_backslash(opened, sample, head),
         is_padded=head.is_padded,
-        nulls=frozenset() if head.is_quoted else nulls,
+        nulls=nulls,
         is_pipe=opened.again is None,
     )
     return CsvFile(head, records)

@@ -314,3 +314,37 @@ def test_missing_cells_are_empty_cells(db, tmp_path, row):
     cls = dataclasses.make_dataclass("Row", [("id", int), ("note", str | None), ("size", int | None, 5)])
     rows, _ = loaded(db, Table("row", cls, key="id"), tmp_path / "x.csv", f"id,note,size\n{row}\n")
     assert rows == [cls(1, None, None)]
+
+
+@pytest.mark.parametrize(("kind", "default"), [(str, "DE"), (bytes, b"x"), (int, 5)])
+@pytest.mark.parametrize(("cell", "null"), [(r"\N", None), (r"\N", r"\N"), ("NULL", "NULL"), ("9999", "9999")])
+def test_the_null_of_a_dump_or_an_option_is_never_a_value(db, tmp_path, kind, default, cell, null):
+    cls = dataclasses.make_dataclass("Row", [("id", int), ("needed", kind), ("other", kind, default)])
+    text = f"id\tneeded\tother\n1\t1234\t{cell}\n2\t{cell}\t1234\n"
+    rows, report = loaded(db, Table("row", cls, key="id"), tmp_path / "x.tsv", text, null=null, max_errors=1)
+    assert [row.other for row in rows] == [default]
+    assert [(line, "allows no null" in reason) for line, reason in report.errors] == [(3, True)]
+
+
+@pytest.mark.parametrize(("null", "cell"), [(None, ""), (None, "NULL"), ("", "")])
+def test_a_text_that_only_looks_like_null_is_kept_if_the_field_allows_no_none(db, tmp_path, null, cell):
+    cls = dataclasses.make_dataclass("Row", [("id", int), ("needed", str), ("other", str, "DE")])
+    rows, _ = loaded(
+        db, Table("row", cls, key="id"), tmp_path / "x.csv", f"id,needed,other\n1,{cell},{cell}", null=null
+    )
+    assert rows == [cls(1, cell, cell)]
+
+
+@pytest.mark.parametrize("kind", TABLES)
+@pytest.mark.parametrize("header", ["id,name,share", '"id","name","share"'])
+@pytest.mark.parametrize(("null", "cell"), [(None, ""), (None, "NULL"), ("NA", "NA")])
+def test_a_quoted_null_is_text_if_the_field_can_hold_it(db, tmp_path, kind, header, null, cell):
+    text = f'{header}\n"1","{cell}","{cell}"\n2,{cell},{cell}\n'
+    rows, _ = loaded(db, TABLES[kind], tmp_path / "x.csv", text, null=null)
+    assert [(row.name, row.share) for row in rows] == [(cell, None), (None, None)]
+
+
+def test_a_quoted_number_is_a_value_even_if_it_is_the_text_for_null(db, tmp_path):
+    cls = dataclasses.make_dataclass("Row", [("id", int), ("size", int | None), ("other", int, 5)])
+    rows, _ = loaded(db, Table("row", cls, key="id"), tmp_path / "x.csv", 'id,size,other\n1,"0","0"\n2,0,0', null="0")
+    assert rows == [cls(1, 0, 0), cls(2, None, 5)]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import inspect
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -12,7 +13,7 @@ from pytikv.model.errors import shown
 from pytikv.model.files.text_values import has_texts
 from pytikv.model.records.classes import Records
 from pytikv.model.records.fields import Field
-from pytikv.transfer.csv_rows import BadRow
+from pytikv.transfer.csv_rows import FILE_NULLS, BadRow
 
 __all__ = [
     "DEFAULT",
@@ -47,7 +48,7 @@ class Cells:
 
     `read` converts a text. `read_many` converts many texts in their most common form, and raises one of `_UNUSUAL` for
     others. `nulls` are the unquoted texts that mean null. `on_word` is told of each that is not empty and could have
-    been the text of the field.
+    been the text of the field. `has_own_null`: the file is known to write null so, and it is never a value.
     """
 
     def __init__(
@@ -64,22 +65,25 @@ class Cells:
         self._read = read
         self._read_many = read_many
         self._nulls = nulls
-        self._null: Any = DEFAULT
+        self._null: Any = None if type(None) in classes else DEFAULT
         self._default = field.default
-        self._takes_quoted = False
+        self._is_needed = self._null is DEFAULT and field.is_required
         self._on_word = on_word if str in classes else None
-        if type(None) in classes:
-            self._null = None
-        elif str in classes:
-            self._null = ""
-            self._nulls = nulls if has_own_null else frozenset()
-        elif field.is_required:
+        if self._null is DEFAULT and (str in classes or self._is_needed) and not (has_own_null and classes):
             self._nulls = frozenset()
-        else:
-            self._takes_quoted = not has_texts(field)  # such a field has no other use for these texts
+        # Some programs quote every cell, so quotes make a text only of what the field can hold.
+        takes_texts = str in classes or has_texts(field)
+        self._quoted_nulls = {text for text in nulls if not takes_texts and not self._is_value(text)}
+
+    def _is_value(self, text: str) -> bool:
+        with contextlib.suppress(*_UNUSUAL):
+            return text not in FILE_NULLS and self._read(text) is not None
+        return False
 
     def _is_null(self, text: str) -> bool:
-        is_null = text in self._nulls and (self._takes_quoted or type(text) is str)
+        is_null = text in self._nulls and (type(text) is str or text in self._quoted_nulls)
+        if is_null and self._is_needed:
+            raise ValueError("the field allows no null and has no default")
         if is_null and text and self._on_word is not None:
             self._on_word(text)
         return is_null

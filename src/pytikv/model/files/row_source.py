@@ -153,10 +153,10 @@ def _csv_rows(
     def opened(text: Source) -> CsvFile:
         return read_csv(text, texts.wanted, delimiter=reading.delimiter, columns=reading.columns, nulls=texts.nulls)
 
-    may_be_dump = reading.delimiter in (None, "\t") and reading.null in (None, r"\N")
-    dump = read_dump(source, note) if may_be_dump else None
+    dump = read_dump(source, note, reading.delimiter) if reading.null in (None, r"\N") else None
     if dump is not None:
-        source, reading = dump, reading._replace(delimiter="\t")
+        source, reading = dump, reading._replace(delimiter="\t", null=dump.null)
+        texts = _text_rows(texts.records, reading)
     file = opened(source)
     head = file.head
     for line in head.notes:
@@ -170,7 +170,7 @@ def _csv_rows(
             forms |= _detected(opened(again).records.pieces(), looks, given, note)
         finally:
             again.close()
-    return read_by_pieces(file.records.pieces(), texts.columns(head.columns, forms, note if dump is None else None))
+    return read_by_pieces(file.records.pieces(), texts.columns(head.columns, forms, note))
 
 
 def _sheet_rows(texts: TextRows[Any], name: str, format: str, reading: Reading, note: Note) -> OpenedRows:

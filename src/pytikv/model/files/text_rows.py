@@ -4,8 +4,9 @@ JSON: an object by field name, with values as the codec JSON stores them (times 
 base64). NaN and infinite numbers are texts. Protobuf messages use protobuf's JSON format with the original field names.
 
 CSV: one cell per field, see `text_values`. An empty cell, `NULL` or `\\N` means None, or only the text `null` if it is
-given. Quoted, all of these are text. If a field cannot be None, they mean its default. In a column named `field:json`,
-every cell is JSON. It is written for fields whose plain text would be ambiguous.
+given. Quoted, all of these are text. If a field cannot be None, they mean its default, but a `str` keeps them unless
+they are `null`. In a column named `field:json`, every cell is JSON. It is written for fields whose plain text would be
+ambiguous.
 
 Values are converted to the declared types. Names may be aliases, or differ from the fields in case. Unknown names are
 ignored and reported to `note`. Missing fields get their defaults. A value that does not fit raises RowError with the
@@ -227,9 +228,8 @@ class TextRows(Generic[R]):
         read_many = None if is_checked else column_reader(field, form)
         if self.records.kind in ("dataclass", "struct") and is_nested(field):
             read_many = functools.partial(_each, self._plain.decoder(field.hint))
-        has_own_null = self.nulls is not FILE_NULLS
-        on_word = None if note is None or has_own_null else functools.partial(_note_word, note, name)
-        return Cells(field, read, read_many, self.nulls, has_own_null=has_own_null, on_word=on_word)
+        on_word = functools.partial(_note_word, note, name) if note and self.nulls is FILE_NULLS else None
+        return Cells(field, read, read_many, self.nulls, has_own_null=bool(self.null), on_word=on_word)
 
     def _reader(self, field: Field, form: Form) -> Callable[[str], Any]:
         if self.records.kind == "protobuf":

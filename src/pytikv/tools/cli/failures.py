@@ -51,6 +51,7 @@ _ADVICE: tuple[tuple[type[BaseException], str], ...] = (
 _IN_PYTHON: tuple[tuple[str, str], ...] = (
     (r"pass scan=True", "add --scan"),
     (r"pass (columns|delimiter|sheet)=\.\.\.", r"add --\1"),
+    (r"pass delimiter='tab'", "add --delimiter tab"),
     (r"pass (decimal|format)='(\w+)' or \1='(\w+)'", r"add --\1 \2 or --\1 \3"),
     (r"pass date_format='([DMY/]+)' or '([DMY/]+)'", r"add --date-format \1 or \2"),
     (r"as in types=\{'(\w+)': '([^']+)'\}", r"as in --type '\1=\2'"),

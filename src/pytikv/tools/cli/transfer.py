@@ -161,8 +161,8 @@ def _load(
 
 def _rows(opened: Source, source: RowSource) -> Iterator[Row | BadRow]:
     is_exported = (source.key, source.value) == ("key", "value") and source.encoding != "text"
-    if source.format == "csv" and source.delimiter in (None, "\t") and not is_exported:
-        converted = read_dump(opened, output.note)
+    if source.format == "csv" and not is_exported:
+        converted = read_dump(opened, output.note, source.delimiter)
         if converted is not None:
             return read_rows(converted, dataclasses.replace(source, delimiter="\t"), output.note)
     return read_rows(opened, source, output.note)

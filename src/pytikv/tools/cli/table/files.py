@@ -43,7 +43,7 @@ _SourceArgument = Annotated[
     ),
 ]
 _NullOption = Annotated[
-    str | None, typer.Option(help="The only text that means None. Default: an empty cell, NULL or \\\\N.")
+    str | None, typer.Option(help="The only text that means None. Default: an empty cell, NULL or \\N.")
 ]
 
 
