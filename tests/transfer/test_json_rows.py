@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import io
 import json
 
 import pytest
 
+from pytikv.errors import InvalidArgument
 from pytikv.transfer.csv_rows import BadRow
 from pytikv.transfer.json_rows import compact_json, json_text, plain_member, read_json, read_objects
 
@@ -31,11 +33,15 @@ def test_every_form(text: str, lines: list[int]) -> None:
     assert [json.loads(record) for _, record in found] == [{"a": 1}, {"a": 2}]  # type: ignore[misc]
 
 
-def test_a_broken_object_loses_only_itself() -> None:
-    found = objects('[\n{\n "a": 1,\n "b" 2\n},\n{\n "a": 3\n}\n]')
-    assert isinstance(found[0], BadRow)
-    assert found[0].line == 2
-    assert [json.loads(record) for _, record in found[1:]] == [{"a": 3}]  # type: ignore[misc]
+@pytest.mark.parametrize("indent", [None, 1])
+def test_nothing_is_read_after_a_syntax_error_outside_json_lines(indent):
+    rows = [{"id": 1}, {"id": 2, "parts": [{"id": 1}]}, {"id": 3}]
+    text = json.dumps(rows, indent=indent)
+    for at in (at for at, character in enumerate(text) if character == ":"):
+        found = []
+        with pytest.raises(InvalidArgument, match=r"line \d+: not JSON"):
+            found.extend(read_objects(io.StringIO(text[:at] + text[at + 1 :])))
+        assert [json.loads(record) for _, record in found] == rows[: len(found)]
 
 
 def test_large_objects_and_long_arrays() -> None:
@@ -60,7 +66,8 @@ def test_extended_json_of_mongodb() -> None:
     assert plain_member({"x": 1}) == {"x": 1}
 
 
-def test_an_array_that_is_cut_anywhere_has_one_bad_row():
+def test_an_array_that_is_cut_anywhere_is_reported():
     text = '[\n{"a": [1]},\n{"a": "]"}\n]'
-    for end in range(1, len(text) + 1):
-        assert sum(isinstance(found, BadRow) for found in objects(text[:end])) == (end < len(text)), text[:end]
+    for end in range(1, len(text)):
+        with contextlib.suppress(InvalidArgument):
+            assert isinstance(objects(text[:end])[-1], BadRow), text[:end]

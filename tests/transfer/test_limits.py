@@ -15,7 +15,7 @@ from pytikv.errors import InvalidArgument
 from pytikv.transfer import json_rows, lines
 from pytikv.transfer.csv_head import Wanted
 from pytikv.transfer.json_rows import read_objects
-from pytikv.transfer.readers import BadRow, RowSource, open_source, read_rows
+from pytikv.transfer.readers import RowSource, open_source, read_rows
 from pytikv.transfer.workbooks import read_sheet
 
 
@@ -47,10 +47,10 @@ def test_objects_on_one_line_may_exceed_the_limit_together():
     assert len(list(read_objects(io.StringIO('{"a": 1}' * 20_000)))) == 20_000
 
 
-def test_a_mistake_far_into_a_line_names_its_column_and_ends_only_that_line():
+def test_a_mistake_far_into_a_line_names_its_column():
     start = "[" + '{"a": 1}, ' * 20_000
-    found = list(read_objects(io.StringIO(start + '{"a": ?}, ' + '{"b": 1}, ' * 20_000 + '\n {"c": 1}]')))
-    assert found[20_000:] == [BadRow(1, f"not JSON: Expecting value at column {len(start) + 7}"), (2, '{"c": 1}')]
+    with pytest.raises(InvalidArgument, match=f"line 1: not JSON: Expecting value at column {len(start) + 7}"):
+        list(read_objects(io.StringIO(start + '{"a": ?}, ' + '{"b": 1}, ' * 20_000 + "]")))
 
 
 @settings(max_examples=40, derandomize=True, deadline=None)

@@ -122,10 +122,11 @@ def test_json_members_of_every_type() -> None:
     ],
 )
 def test_json_bad_rows(record: str, reason: str) -> None:
-    found = rows_of(f'{record}\n{{"key": "k", "value": "v"}}\n', format="jsonl")
-    assert isinstance(found[0], BadRow)
-    assert reason in found[0].reason
-    assert found[1] == Row(2, b"k", b"v")
+    good = '{"key": "k", "value": "v"}'
+    _, bad, last = rows_of(f"{good}\n{record}\n{good}\n", format="jsonl")
+    assert isinstance(bad, BadRow)
+    assert reason in bad.reason
+    assert last == Row(3, b"k", b"v")
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,8 @@
 """Read the objects of a JSON file: one per line, spread over several lines, or in an array.
 
 `read_objects` yields the text of each object with the line on which it ends. Text keeps all digits of numbers. JSON
-lines are not parsed here. In the other formats, one object at a time is in memory.
+lines are not parsed here. In the other formats, one object at a time is in memory, and a syntax error ends the
+reading: after it, nothing tells a row from an object within a row.
 """
 
 from __future__ import annotations
@@ -20,7 +21,6 @@ __all__ = ["Digits", "compact_json", "explained", "json_text", "plain_member", "
 _PIECE_CHARS: Final = 1 << 16
 _TAIL: Final = 12  # an incomplete literal or escape is reported up to this many characters before the end
 _GAP: Final = re.compile(r"[\s,\]]*(?:\[[\s,\]]*)?")  # between objects, including the brackets of the array
-_BLANK: Final = re.compile(r"\s*")
 _SPACE: Final = re.compile(r'("[^"\\]*(?:\\.[^"\\]*)*")|\s+', re.DOTALL)
 # Only the end of a value is needed, so each object is dropped as soon as it is parsed.
 _DECODER: Final = json.JSONDecoder(object_pairs_hook=lambda pairs: None)
@@ -73,16 +73,14 @@ class _Objects:
         self._in_array = False
 
     def read(self) -> Iterator[Found]:
-        while self._skip(_GAP):
+        while self._skip_gap():
             try:
                 end = self._end_of_value()
             except InvalidArgument:
                 raise
             except (ValueError, RecursionError) as error:
-                yield BadRow(self._line, explained(error))
-                if not self._skip_to_next_object():
-                    return
-                continue
+                why = f"line {self._line}: {explained(error)}"
+                raise InvalidArgument(f"{why}; correct it, since the rows after it cannot be found") from None
             record = self._buffer[self._at : end]
             self._go_to(end)
             yield (self._line, record) if record[0] == "{" else BadRow(self._line, "not a JSON object")
@@ -105,10 +103,10 @@ class _Objects:
             self._buffer, self._at = left + piece, 0
         return bool(piece)
 
-    def _skip(self, pattern: re.Pattern[str]) -> bool:
-        """Go past the text that matches. Return False at the end of the input."""
+    def _skip_gap(self) -> bool:
+        """Go to the next value. Return False at the end of the input."""
         while True:
-            if gap := pattern.match(self._buffer, self._at):
+            if gap := _GAP.match(self._buffer, self._at):
                 if "[" in gap[0] or "]" in gap[0]:
                     self._in_array = gap[0].rfind("[") > gap[0].rfind("]")
                 self._go_to(gap.end())
@@ -127,21 +125,6 @@ class _Objects:
                 if not is_cut or not self._more():
                     error.colno += self._column if error.lineno == 1 else 0
                     raise
-
-    def _skip_to_next_object(self) -> bool:
-        """After invalid JSON, continue at the next line that begins with a bracket. Return False if there is none."""
-        while self._to_next_line():
-            if self._skip(_BLANK) and self._buffer[self._at] in "{[":
-                return True
-        return False
-
-    def _to_next_line(self) -> bool:
-        while (end := self._buffer.find("\n", self._at)) < 0:
-            self._go_to(len(self._buffer))
-            if not self._more():
-                return False
-        self._go_to(end + 1)
-        return True
 
 
 def explained(error: Exception) -> str:

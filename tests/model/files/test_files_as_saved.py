@@ -6,6 +6,8 @@ import dataclasses
 import datetime
 import decimal
 import enum
+import io
+import itertools
 import json
 from pathlib import Path
 from typing import Any
@@ -348,3 +350,48 @@ def test_a_quoted_number_is_a_value_even_if_it_is_the_text_for_null(db, tmp_path
     cls = dataclasses.make_dataclass("Row", [("id", int), ("size", int | None), ("other", int, 5)])
     rows, _ = loaded(db, Table("row", cls, key="id"), tmp_path / "x.csv", 'id,size,other\n1,"0","0"\n2,0,0', null="0")
     assert rows == [cls(1, 0, 0), cls(2, None, 5)]
+
+
+def amounts_loaded(db, path, monkeypatch, kind, texts, *, is_piped, **options):
+    """Load texts as the amounts of rows, beside a share that is a number in JSON. Return the rows and the report."""
+    lines = [json.dumps({"id": at, "amount": text, "share": 1.234}) for at, text in enumerate(texts)]
+    if path.suffix == ".csv":
+        lines = ["id;amount", *(f"{at};{text}" for at, text in enumerate(texts))]
+    path.write_text("\n".join(lines))
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(path.read_bytes())))
+    report = load(db, TABLES[kind], "-" if is_piped else path, format=path.suffix[1:], **options)
+    return list(TABLES[kind].query(db)), report
+
+
+@pytest.mark.parametrize("kind", ["Order", "OrderModel"])
+@pytest.mark.parametrize(("name", "is_piped"), list(itertools.product(["x.csv", "x.jsonl"], [False, True])))
+@pytest.mark.parametrize(
+    ("texts", "mark", "amounts", "is_clear"),
+    [
+        (["1.234", "12,50"], "comma", [1234, 12.5], True),
+        (["1,234"], "point", [1234], True),
+        (["1.234", "2.5"], None, [1.234, 2.5], True),
+        (["1.234", "12,50"], None, [1234, 12.5], False),
+        (["12,50", "-1.234"], None, [12.5, -1234], False),
+    ],
+)
+def test_a_column_has_one_decimal_mark_in_every_source(
+    db, tmp_path, monkeypatch, kind, name, is_piped, texts, mark, amounts, is_clear
+):
+    rows, report = amounts_loaded(db, tmp_path / name, monkeypatch, kind, texts, is_piped=is_piped, decimal=mark)
+    if is_piped and not is_clear:
+        assert "pass decimal=" in str(report.error)
+    else:
+        assert [float(row.amount) for row in rows] == amounts
+        assert {row.share for row in rows} <= {1.234, None}
+
+
+@pytest.mark.parametrize(
+    "hint", [list[datetime.datetime], dataclasses.make_dataclass("At", [("at", datetime.datetime)])]
+)
+def test_times_that_the_time_zone_does_not_reach_are_reported(db, tmp_path, hint):
+    cls = dataclasses.make_dataclass("Row", [("id", int), ("at", datetime.datetime | None), ("seen", hint | None)])
+    table, text = Table("row", cls, key="id"), '{"id": 1, "at": null, "seen": null}'
+    assert loaded(db, table, tmp_path / "x.jsonl", text)[1].notes == []
+    (note,) = loaded(db, table, tmp_path / "x.jsonl", text, time_zone="UTC")[1].notes
+    assert "field 'seen'" in note

@@ -31,13 +31,15 @@ R = TypeVar("R")
 
 _COMPACT_DATE: Final = re.compile(rb'"\d{8}(?:\d{6})?"')
 _LONG_NUMBER: Final = re.compile(r"[\d.]{17}")
+_MARKED_NUMBER: Final = re.compile(r'(?:,\d+|\.\d{3}(?<!:\d\d\.\d{3}))[-) ]*"')
+"""Finds the texts that have a decimal comma, or a mark that may separate thousands, but not milliseconds."""
 
 
 class ObjectReader(Generic[R]):
     """Reads the objects of one file.
 
-    `note` is called once for each member that matches no field. `date_forms` returns the order of day and month for
-    each field. It is called only if a date needs it, since it reads the whole file.
+    `note` is called once for each member that matches no field. `forms` returns the formats of the texts in an object,
+    by field. It is called only if a date or a number needs it, since it reads the whole file.
     """
 
     def __init__(
@@ -45,7 +47,7 @@ class ObjectReader(Generic[R]):
         texts: TextRows[R],
         records: Records[R],
         note: Callable[[str], None],
-        date_forms: Callable[[], Mapping[str, Form]] = dict,
+        forms: Callable[[str], Mapping[str, Form]] = lambda text: {},
     ) -> None:
         import msgspec
 
@@ -54,7 +56,7 @@ class ObjectReader(Generic[R]):
         self._texts = texts
         self._records = records
         self._note = note
-        self._date_forms = date_forms
+        self._forms = forms
         self._aliases = aliases_of(records.cls)
         self._known = frozenset((*records.fields, *self._aliases))
         self._members_of = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
@@ -85,7 +87,7 @@ class ObjectReader(Generic[R]):
         names = tuple(members)
         if names not in self._plain and not self._look(names):
             return self._by_members(text)
-        if self._has_decimals and _LONG_NUMBER.search(text):
+        if (self._has_decimals and _LONG_NUMBER.search(text)) or self._needs_comma(text):
             return self._by_members(text)
         for name in self._misread_dates:
             if name in members and _COMPACT_DATE.match(members[name]):
@@ -95,6 +97,10 @@ class ObjectReader(Generic[R]):
             return self._texts.from_json(self._join(dict(zip(wires, members.values(), strict=True))) if wires else text)
         except RowError as error:
             return self._by_members(text, error)
+
+    def _needs_comma(self, text: str) -> bool:
+        """Tell whether the decoder would take a point that separates thousands for a decimal mark."""
+        return bool(_MARKED_NUMBER.search(text)) and any(form.decimal == "," for form in self._forms(text).values())
 
     def _refuse_nan(self, text: str) -> None:
         """Raise RowError if an object is not JSON because of NaN or Infinity, which some programs write."""
@@ -134,6 +140,15 @@ class ObjectReader(Generic[R]):
             return names
         return match_names([self._aliases.get(name, name) for name in names], tuple(fields))
 
+    def texts_in(self, text: str) -> list[str]:
+        """Return the text of each field in an object. It is empty for other values, and in an invalid object."""
+        try:
+            row = read_json(text)
+            members = dict(zip(self.fields_of(tuple(row)), row.values(), strict=True)) if type(row) is dict else {}
+        except (ValueError, RecursionError):
+            members = {}
+        return [one if type(one) is str else "" for one in map(members.get, self._records.fields)]
+
     def _by_members(self, text: str, first: RowError | None = None) -> R:
         """Convert the members one by one. If that finds no other error, raise `first`."""
         try:
@@ -146,7 +161,10 @@ class ObjectReader(Generic[R]):
             extras = {name: value for name, value in members.items() if name not in self._records.fields}
             cells[EXTRAS + AS_JSON] = json_text(extras)
         has_order = any(orders_of(cells[name]) for name in self._dates if name in cells)
-        return self._texts.columns(tuple(cells), self._date_forms() if has_order else None).one(list(cells.values()))
+        forms = self._forms(text) if has_order or _MARKED_NUMBER.search(text) else {}
+        # The numbers of JSON have a decimal point, whatever the texts have.
+        forms = {name: form for name, form in forms.items() if type(members.get(name)) is str}
+        return self._texts.columns(tuple(cells), forms).one(list(cells.values()))
 
     def _cell(self, name: str, member: Any, first: RowError | None) -> tuple[str, str]:
         """Return a member as the name of a CSV column and its cell."""
@@ -162,4 +180,4 @@ class ObjectReader(Generic[R]):
             return name + AS_JSON, json_text(value)
         if value is None:
             return name, self._texts.null
-        return name, QuotedText(value) if type(value) is str else json_text(value)
+        return name, QuotedText(value if type(value) is str else json_text(value))

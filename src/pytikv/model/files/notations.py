@@ -385,6 +385,11 @@ class ColumnForm:
     def _restrict(self, found: set[str]) -> None:
         self._left = found if self._left is None else self._left & found
 
+    def check_stream(self) -> None:
+        """Raise ValueError if a value that is read by itself has another meaning in this column."""
+        if self.pointed and "," in self._clear:
+            raise ValueError(f"contains {self.pointed!r} and {self._clear[',']!r}: {_WHICH_MARK}")
+
     def form(self) -> Form:
         """Return the format that fits all values. Raises ValueError if there is none, or more than one."""
         left = self._left

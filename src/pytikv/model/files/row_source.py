@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import datetime
 import functools
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -11,19 +12,20 @@ from typing import Any, NamedTuple
 
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.files.arrow_input import is_frame, open_frame
-from pytikv.model.files.columns import Numbered, Pieces, UnclearColumn, read_by_pieces, read_each
+from pytikv.model.files.column_forms import ColumnForms
+from pytikv.model.files.columns import Numbered, read_by_pieces, read_each
 from pytikv.model.files.frame_rows import FrameRows, ParquetRows
 from pytikv.model.files.json_objects import ObjectReader
-from pytikv.model.files.notations import ColumnForm, Form, date_order, decimal_mark, time_zone
+from pytikv.model.files.notations import Form, date_order, decimal_mark, time_zone
 from pytikv.model.files.parquet_folders import ParquetFile, fingerprint, parquet_files, partitions_above
 from pytikv.model.files.text_rows import TextRows
-from pytikv.model.files.text_values import has_dates, has_numbers
+from pytikv.model.files.text_values import has_dates
 from pytikv.model.files.typed_cells import typed_reader
 from pytikv.model.records.classes import Records
+from pytikv.model.records.hints import reachable
 from pytikv.transfer.checkpoint import Checkpoint
 from pytikv.transfer.dump_text import read_dump
 from pytikv.transfer.formats import WORKBOOKS, input_format
-from pytikv.transfer.json_rows import read_json
 from pytikv.transfer.readers import BadRow, CsvFile, Source, open_source, read_csv, read_objects
 from pytikv.transfer.workbooks import read_sheet
 
@@ -68,6 +70,9 @@ class RowStream(NamedTuple):
 
 def row_source(records: Records[Any], rows: Any, reading: Reading, note: Note) -> RowStream:
     """Return the source of a table's rows. `note` receives remarks about how it is read."""
+    for name, field in records.fields.items() if reading.time_zone else ():
+        if not has_dates(field) and datetime.datetime in reachable(field.hint):
+            note(f"the time zone is not added to the times within field {name!r}: write them with an offset")
     if not isinstance(rows, (str, Path)):
         if is_frame(rows):
             texts = _text_rows(records, reading)
@@ -162,96 +167,43 @@ def _csv_rows(
     for line in head.notes:
         note(line)
     texts.note_ignored(head.columns, note)
-    forms = dict.fromkeys(head.columns, given)
-    looks = _column_forms(texts.records, head.columns, given)
-    if looks and source.again is not None:
-        again = source.again()
-        try:
-            forms |= _detected(opened(again).records.pieces(), looks, given, note)
-        finally:
-            again.close()
-    return read_by_pieces(file.records.pieces(), texts.columns(head.columns, forms, note))
+    detector = ColumnForms(texts.records, head.columns, given)
+    if source.again is None:
+        forms, pieces = detector.given, detector.checked(file.records.pieces())
+    else:
+        with contextlib.closing(source.again()) as again:
+            forms = detector.of_file(opened(again).records.pieces(), note)
+        pieces = file.records.pieces()
+    return read_by_pieces(pieces, texts.columns(head.columns, forms, note))
 
 
 def _sheet_rows(texts: TextRows[Any], name: str, format: str, reading: Reading, note: Note) -> OpenedRows:
     sheet = read_sheet(name, format, texts.wanted, note, sheet=reading.sheet, columns=reading.columns)
     columns, given = sheet.head.columns, _given_form(reading)
     texts.note_ignored(columns, note)
-    forms = dict.fromkeys(columns, given)
-    if looks := _column_forms(texts.records, columns, given):
-        forms |= _detected(sheet.pieces(), looks, given, note)
+    forms = ColumnForms(texts.records, columns, given).of_file(sheet.pieces(), note)
     reader = typed_reader(texts, columns, forms, note, has_null_texts=True)
     return OpenedRows(read_by_pieces(sheet.pieces(), reader), sheet.size_bytes, sheet.position)
 
 
 def _json_rows(texts: TextRows[Any], source: Source, given: Form, note: Note) -> Iterator[Numbered | BadRow]:
+    detector = ColumnForms(texts.records, texts.fields, given)
+
     @functools.cache
-    def date_forms() -> dict[str, Form]:
-        looks = [look for look in _column_forms(texts.records, texts.fields, given) if look[2].has_dates]
-        if not looks or source.again is None:
-            return {}
+    def of_file() -> dict[str, Form]:
+        assert source.again is not None
         with contextlib.closing(source.again()) as again:
-            for found in read_objects(again.text):
-                members = {} if isinstance(found, BadRow) else _members(found[1], reader)
-                for _, name, look in looks:
-                    look.look([members[name]] if isinstance(members.get(name), str) else [])
-        return dict(_forms(looks, given))
+            objects = (found for found in read_objects(again.text) if not isinstance(found, BadRow))
+            return detector.of_file((([line], [reader.texts_in(text)]) for line, text in objects), note)
 
-    reader = ObjectReader(texts, texts.records, note, date_forms)
+    def forms(text: str) -> dict[str, Form]:
+        if source.again is not None:
+            return of_file()
+        detector.check(reader.texts_in(text))
+        return detector.given
+
+    reader = ObjectReader(texts, texts.records, note, forms)
     return read_each(read_objects(source.text), reader)
-
-
-def _members(text: str, reader: ObjectReader[Any]) -> dict[str, Any]:
-    """Return the members of an object by field. An invalid object has none here, and the load reports it."""
-    try:
-        row = read_json(text)
-    except (ValueError, RecursionError):
-        return {}
-    return dict(zip(reader.fields_of(tuple(row)), row.values(), strict=True)) if isinstance(row, dict) else {}
-
-
-Looks = list[tuple[int, str, ColumnForm]]
-"""Columns by number and name, each with the detector of its format."""
-
-
-def _column_forms(records: Records[Any], columns: tuple[str, ...], given: Form) -> Looks:
-    """Return the columns whose number or date format must be detected."""
-    found: Looks = []
-    for at, name in enumerate(columns):
-        field = records.fields.get(name)
-        if field is None:
-            continue
-        if has_dates(field) and given.order is None:
-            found.append((at, name, ColumnForm(has_dates=True)))
-        elif has_numbers(field) and given.decimal is None:
-            found.append((at, name, ColumnForm(has_dates=False)))
-    return found
-
-
-def _detected(pieces: Pieces, looks: Looks, given: Form, note: Note) -> dict[str, Form]:
-    """Look at the whole file. Return the formats by column. Raises InvalidArgument if a column is ambiguous."""
-    for piece in pieces:
-        if isinstance(piece, BadRow):
-            continue
-        for at, _, look in looks:
-            look.look([cells[at] for cells in piece[1] if isinstance(cells[at], str)])
-    forms = dict(_forms(looks, given))
-    has_commas = any(form.decimal == "," for form in forms.values())
-    for _, name, look in looks:
-        if has_commas and look.pointed and forms[name].decimal is None:
-            note(
-                f"column {name!r} contains {look.pointed!r}, and other columns have a decimal comma: "
-                "if the point separates thousands, pass decimal='comma'"
-            )
-    return forms
-
-
-def _forms(looks: Looks, given: Form) -> Iterator[tuple[str, Form]]:
-    for _, name, look in looks:
-        try:
-            yield name, look.form()._replace(zone=given.zone)
-        except ValueError as error:
-            raise UnclearColumn(f"column {name!r} {error}") from None
 
 
 def _iterated(records: Records[Any], rows: Iterable[Any]) -> OpenedRows:
