@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import inspect
 import types
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
@@ -19,6 +18,7 @@ from pytikv.model.errors import RowError, shown
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.storage.layout import Entry, Layout, given_key
+from pytikv.model.storage.loose import Loose, loosely
 from pytikv.model.storage.table_schema import IndexSchema
 from pytikv.model.storage.upgrades import Upgrades, plain_fields
 
@@ -57,20 +57,6 @@ class Held:
     """The indexes whose entries cannot be computed."""
     is_guess: bool = False
     """Whether the row does not fit its class, so that the entries may be wrong."""
-
-
-class _Loose:
-    """Some fields of a row, with the properties and methods of its class."""
-
-    def __init__(self, records: Records[Any], fields: Mapping[str, Any]) -> None:
-        self.__dict__.update(fields)
-        self.__records = records
-
-    def __getattr__(self, name: str) -> Any:
-        if name in self.__records.fields or self.__records.kind == "protobuf":
-            raise AttributeError(f"the stored row has no field {name!r}")
-        found = inspect.getattr_static(self.__records.cls, name)
-        return found.__get__(self, self.__records.cls) if hasattr(found, "__get__") else found
 
 
 class StoredRows(Generic[R]):
@@ -233,7 +219,7 @@ class StoredRows(Generic[R]):
 
     def of_fields(self, fields: Mapping[str, Any]) -> Any:
         """Return an object with these fields, and the properties of the class. No validator runs."""
-        return _Loose(self._records, fields)
+        return Loose(self._records.view, fields)
 
     def _as_stored(self, values: Sequence[bytes], is_whole: bool) -> Any:
         """Return a record that is not upgraded, or an object with the main fields."""
@@ -241,8 +227,8 @@ class StoredRows(Generic[R]):
             return self._codec.decode_one(values[0]) if len(values) == 1 else self._codec.decode(values)
         return types.SimpleNamespace(**self._codec.decode_fields(values, self._schema.main_fields))
 
-    def _loose(self, values: Sequence[bytes], names: Iterable[str]) -> _Loose:
-        """Decode the fields one by one. A value that does not fit its type stays as it is stored."""
+    def _loose(self, values: Sequence[bytes], names: Iterable[str]) -> Loose:
+        """Decode the fields one by one. See `_unfit` for a value that does not fit its type."""
         fields: dict[str, Any] = {}
         plain: dict[str, Any] | None = None
         for name in names:
@@ -254,5 +240,13 @@ class StoredRows(Generic[R]):
                     with contextlib.suppress(RowError):
                         plain = plain_fields(self._codec, self._records, values, by_field=True)
                 if name in plain:
-                    fields[name] = plain[name]
-        return _Loose(self._records, fields)
+                    fields[name] = self._unfit(name, plain[name])
+        return Loose(self._records.view, fields)
+
+    def _unfit(self, name: str, stored: Any) -> Any:
+        """Return a value as it is stored, but with nested records whose fields the code of an index can read."""
+        # A covered value is encoded again, so it must keep its stored form.
+        if not any(name in index.covering for index in self._schema.indexes.values()):
+            with contextlib.suppress(ValueError):
+                return loosely(stored, self._records.fields[name].hint)
+        return stored

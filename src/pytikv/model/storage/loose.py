@@ -1,0 +1,67 @@
+"""Stand-ins for records that do not fit their class, so that properties and conditions can read what does fit. No I/O.
+
+No validator of such a record runs. Code that reads a field which is missing gets AttributeError.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import inspect
+import typing
+from collections.abc import Mapping
+from typing import Any
+
+from pytikv.model.records.fields import ClassView, view_of
+from pytikv.model.records.hints import arms, class_of, is_record
+
+__all__ = ["Loose", "loosely"]
+
+
+class Loose:
+    """Some fields of a record, with the properties and methods of its class."""
+
+    def __init__(self, view: ClassView, fields: Mapping[str, Any]) -> None:
+        self.__dict__.update(fields)
+        self.__view = view
+
+    def __getattr__(self, name: str) -> Any:
+        view = self.__view
+        if view.kind == "protobuf" or any(field.name == name for field in view.fields):
+            raise AttributeError(f"the stored row has no field {name!r}")
+        found = inspect.getattr_static(view.cls, name)
+        return found.__get__(self, view.cls) if hasattr(found, "__get__") else found
+
+
+def loosely(stored: Any, hint: Any) -> Any:
+    """Return a stored value with its type, and `Loose` for each record in it that does not fit. Raises ValueError."""
+    # Tables of protobuf messages work without msgspec.
+    import msgspec
+
+    with contextlib.suppress(TypeError, ValueError, msgspec.ValidationError):
+        return msgspec.convert(stored, hint, str_keys=True)
+    # This raises ValueError for a union, in which the class of the value is unknown.
+    (arm,) = [one for one in arms(hint) if one is not type(None)]
+    cls, inner = class_of(arm), typing.get_args(arm)
+    if is_record(cls) and isinstance(stored, dict):
+        return _record(stored, arm)
+    if cls is list and inner and isinstance(stored, list):
+        return [loosely(one, inner[0]) for one in stored]
+    if cls is tuple and ... in inner and isinstance(stored, list):
+        return tuple(loosely(one, inner[0]) for one in stored)
+    if cls is dict and inner and isinstance(stored, dict):
+        return {loosely(key, inner[0]): loosely(one, inner[1]) for key, one in stored.items()}
+    raise ValueError("the value does not fit its type")
+
+
+def _record(stored: Mapping[str, Any], hint: Any) -> Loose:
+    view = view_of(hint)
+    assert view is not None
+    stored_names = getattr(view.cls, "__struct_encode_fields__", [field.name for field in view.fields])
+    fields = {}
+    for field, name in zip(view.fields, stored_names, strict=True):
+        if name in stored:
+            with contextlib.suppress(ValueError):
+                fields[field.name] = loosely(stored[name], field.hint)
+        elif field.constant:
+            fields[field.name] = field.constant[0]
+    return Loose(view, fields)
