@@ -11,7 +11,7 @@ from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.model.errors import RowError
 from pytikv.model.rows.expiry import is_expired
 from pytikv.model.samples import Tally, shown_key
-from pytikv.model.schema.checks import Claims
+from pytikv.model.schema.claims import Claims
 from pytikv.model.storage.layout import Entry
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.upgrades import plain_fields
@@ -168,17 +168,11 @@ class Trial:
         key, value = found
         if value is None or value == wanted:
             return value != wanted
-        index, layout = self._rows.schema.indexes[name], self._rows.layout
-        is_own = Claims(self._rows, snapshot, name).owner(key, value) == row.row_key
-        if wanted is None or not is_own or not index.covering:
+        claims = Claims(self._rows, snapshot, name)
+        is_own = claims.owner(key, value) == row.row_key
+        if wanted is None or not is_own or not self._rows.schema.indexes[name].covering:
             return is_own == (wanted is None)
-        # Releases store covered fields under different names if one has renamed them.
-        try:
-            covered = [layout.read_entry(index, key, one)[1] or b"" for one in (value, wanted)]
-            stored, computed = (self._rows.codec.decode_fields([one], index.covering) for one in covered)
-        except RowError:
-            return True
-        return stored != computed
+        return not claims.covers_the_same(key, value, wanted)
 
     def _unfit_fields(self, row: StoredRow) -> Iterator[tuple[str, str, str]]:
         codec, stored = self._rows.codec, self._rows.stored

@@ -1,12 +1,16 @@
 """A nested record gets a field. Every way to read it then gives the same value, wherever the record is."""
 
 import dataclasses
+import datetime
 import decimal
 import uuid
 
+import msgspec
+import pydantic
 import pytest
 
-from pytikv.model import Index, Table, apply
+from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.model import Index, Table, Upgrade, apply, plan
 
 COMPUTED = ("ref", uuid.UUID, dataclasses.field(default_factory=uuid.uuid4))
 
@@ -48,6 +52,14 @@ def test_a_covering_index_gives_the_members_that_the_row_has(db, around, value_o
 
 
 @every_place
+def test_check_accepts_covering_entries_that_lack_a_member_like_their_rows(db, around, value_of):
+    index = [Index("team", covering=["lines"])]
+    (line, old), (_, new) = release(around, index=index), release(around, ("note", str, ""), index=index)
+    old.put(db, old.cls(1, "a", value_of([line("tea")])))
+    assert new.check(db).problems == []
+
+
+@every_place
 @pytest.mark.parametrize("codec", ["json", "msgpack"])
 @pytest.mark.parametrize("wider", [int, float, decimal.Decimal])
 def test_apply_stores_a_default_in_a_record_that_is_read_with_other_bytes(db, around, value_of, codec, wider):
@@ -69,3 +81,64 @@ def test_records_that_are_read_in_another_order_keep_their_own_members(db, is_se
     short, old = release(lambda cls: kind[cls], ("amount", float), members=members)
     old.update(db, 1, lines=kind([short("a", 1.0), short("b", 1.0)]))
     assert set(new.get(db, 1).lines) == {line("a", 1, "a"), line("b", 1, "b")}
+
+
+# --- a required field that an upgrade fills ---------------------------------------------------------------------------
+
+CLASSES = {
+    "dataclass": dataclasses.make_dataclass,
+    "struct": lambda name, fields: msgspec.defstruct(name, fields, rename="upper"),
+    "pydantic": lambda name, fields: pydantic.create_model(name, **dict(fields)),
+}
+INDEXES = {
+    "property": Index("first_year", name="i"),
+    "elements": Index("years", each="years", name="i"),
+    "condition": Index("team", where=lambda order: order.id and order.first_year == 2001, name="i"),
+}
+
+
+def within(value):
+    """Return the lines in a value of one of the places, whether they are records or stored maps."""
+    if isinstance(value, dict) and "0" in value:
+        value = list(value.values())
+    return [line for part in value for line in within(part)] if isinstance(value, (list, tuple)) else [value]
+
+
+def dated(make, around, *fields, **options):
+    line = make("Line", [("day", datetime.date), *fields])
+    members = {
+        "years": property(lambda order: [one.day.year for one in within(order.lines)]),
+        "first_year": property(lambda order: order.years[0]),
+    }
+    return line, release(lambda _: around(line), members=members, **options)[1]
+
+
+def setting(**members):
+    def upgrade(row):
+        for line in within(row["lines"]):
+            line.update({name.upper(): one for name, one in members.items()} if "DAY" in line else members)
+        return row
+
+    return {"version": 1, "upgrade": {0: Upgrade(upgrade, changes=["lines"])}}
+
+
+@pytest.mark.parametrize("make", CLASSES.values(), ids=CLASSES)
+@pytest.mark.parametrize("index", INDEXES.values(), ids=INDEXES)
+@pytest.mark.parametrize("place", [name for name in PLACES if name != "set"])
+def test_the_entries_of_a_row_that_lacks_a_nested_field_are_known_without_a_scan(db, monkeypatch, place, index, make):
+    around, value_of = PLACES[place]
+    line, old = dated(make, around, index=[index])
+    lines = value_of([line(day=datetime.date(year, 1, 1)) for year in (2001, 2002)])
+    old.put_many(db, [old.cls(key, "a", lines) for key in range(4)])
+    _, moved = dated(make, around, ("vat", int), index=[index], **setting(vat=19, day="1999-01-01"))
+    assert moved.index_report(db)["i"].state == "unmigrated"
+
+    _, new = dated(make, around, ("vat", int), index=[index], **setting(vat=19))
+    assert "i" not in [step.name for step in plan(db, [new])]
+    assert new.count(db, index="i") == old.count(db, index="i")
+    with monkeypatch.context() as patch:
+        patch.setattr(AsyncSnapshot, "scan", None)
+        new.update(db, 0, team="b")
+        new.update(db, 1, team="b")
+        new.delete(db, 2)
+    assert new.check(db).problems == []

@@ -7,6 +7,7 @@ import pytest
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model import Table
 from pytikv.model.schema import checks
+from pytikv.model.schema.claims import Claims
 
 
 @dataclasses.dataclass
@@ -40,13 +41,13 @@ def people(db):
 @pytest.fixture
 def doubted(monkeypatch):
     """The keys of the entries whose rows are read again."""
-    keys, dangling = [], checks.Claims.dangling
+    keys, dangling = [], Claims.dangling
 
     def noting(self, found, **options):
         keys.extend(key for key, _ in found)
         return dangling(self, found, **options)
 
-    monkeypatch.setattr(checks.Claims, "dangling", noting)
+    monkeypatch.setattr(Claims, "dangling", noting)
     return keys
 
 

@@ -126,6 +126,7 @@ class TwoReleases(RuleBasedStateMachine):
                 self.rows[key] |= self.seen(table, key)
                 self.versions[key] = table.version
         assert {step.action for step in plan(self.db, [table])} <= {"drop"}
+        assert table.check(self.db).problems == []
 
     @invariant()
     def both_releases_read_what_was_written(self):

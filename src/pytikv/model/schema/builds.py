@@ -30,7 +30,7 @@ from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import time_of
 from pytikv.model.rows.new_rows import MAX_KEY
 from pytikv.model.rows.writes import read_to_write, violation
-from pytikv.model.schema.checks import Claims
+from pytikv.model.schema.claims import Claims
 from pytikv.model.schema.job_records import note_position, require, revise
 from pytikv.model.storage.layout import Entry
 from pytikv.model.storage.stored_rows import Read, StoredRow

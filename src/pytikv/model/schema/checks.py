@@ -32,12 +32,13 @@ from pytikv.model.errors import RowError, UniqueViolation, shown
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.rows.expiry import late_notes
 from pytikv.model.rows.writes import read_to_write
+from pytikv.model.schema.claims import Claims
 from pytikv.model.storage.jobs import Spans, behind
 from pytikv.model.storage.layout import Entry, given_key
-from pytikv.model.storage.stored_rows import Held, Read, StoredRow
+from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Walk, repeatable
 
-__all__ = ["Check", "CheckReport", "Claims", "Problem"]
+__all__ = ["Check", "CheckReport", "Problem"]
 
 _KEPT_PROBLEMS: Final = 100
 _ATTEMPTS: Final = 20
@@ -82,50 +83,6 @@ class CheckReport:
     def is_sound(self) -> bool:
         """Whether all rows can be read and agree with the indexes, after repairs if there were any."""
         return self.found == self.repaired
-
-
-class Claims:
-    """Finds out which rows claim the entries of a declared index. A transaction reads the rows to write."""
-
-    def __init__(self, rows: Rows[Any], txn: Reader, name: str) -> None:
-        self._layout = rows.layout
-        self._stored = rows.stored
-        self._name = name
-        self._read: Read = functools.partial(read_to_write, txn) if isinstance(txn, AsyncTransaction) else txn.batch_get
-
-    def owner(self, key: bytes, value: bytes) -> bytes | None:
-        """Return the stored key of an entry's row, or None if the entry cannot be read."""
-        try:
-            row_key, _ = self._layout.read_entry(self._layout.schema.indexes[self._name], key, value)
-            return self._layout.row_key(self._layout.encoded_key(row_key))
-        except RowError:
-            return None
-
-    async def of_rows(self, row_keys: Iterable[bytes | None]) -> dict[bytes, Held]:
-        """Return the entries that the rows with these stored keys should have. Missing rows are left out."""
-        wanted = sorted({key for key in row_keys if key is not None})
-        found = await self._read(wanted) if wanted else {}
-        rows = [self._stored.at(*pair) for pair in found.items()]
-        return dict(zip(found, await self._stored.held(self._read, self._layout, rows, [self._name]), strict=True))
-
-    async def is_taken(self, entry: Entry, there: bytes) -> bool:
-        """Tell whether the existing value `there` of a unique entry rightly belongs to another row."""
-        owner = self.owner(entry.key, there)
-        if owner == self.owner(entry.key, entry.value):
-            return False
-        return any(one.key == entry.key for held in (await self.of_rows([owner])).values() for one in held.entries)
-
-    async def dangling(self, found: Sequence[Found], *, trusts_unknown: bool) -> list[bytes]:
-        """Return the keys of the entries that belong to no row.
-
-        `trusts_unknown`: whether a row whose entries cannot be computed keeps those that name it.
-        """
-        owners = [self.owner(key, value) for key, value in found]
-        held = await self.of_rows(owners)
-        claimed = {(owner, one.key) for owner, of_row in held.items() for one in of_row.entries}
-        trusted = {owner for owner, of_row in held.items() if of_row.unknown and trusts_unknown}
-        pairs = zip(found, owners, strict=True)
-        return [key for (key, _), owner in pairs if owner not in trusted and (owner, key) not in claimed]
 
 
 class _Balance:
@@ -253,21 +210,33 @@ class Check:
                 # Entries lead to the proper key of a row. If the row is stored elsewhere, they may all be dangling.
                 if row.row_key != layout.row_key(row.encoded_key):
                     self._doubts_all = True
+        return problems + await self._wrong_entries(txn, wanted)
+
+    async def _wrong_entries(self, txn: Reader, wanted: Sequence[Entry]) -> list[Problem]:
+        """Return the problems of the entries that the store lacks, and add the others to their balances."""
+        problems = []
         held = await txn.batch_get([entry.key for entry in wanted]) if wanted else {}
         right: defaultdict[str, list[Found]] = defaultdict(list)
         for entry in wanted:
             there = held.get(entry.key)
-            if there == entry.value:
-                right[entry.index_name].append((entry.key, entry.value))
-            else:
-                kind = "missing" if there is None else "wrong"
-                claims = Claims(self._rows, txn, entry.index_name)
-                if there is not None and entry.is_exclusive and await claims.is_taken(entry, there):
-                    kind = "duplicate"
+            if there is None:
+                problems.append(Problem("missing", entry.index_name, entry.key, entry.value))
+            elif there != entry.value and (kind := await self._fault(txn, entry, there)):
                 problems.append(Problem(kind, entry.index_name, entry.key, entry.value))
+            else:
+                right[entry.index_name].append((entry.key, there))
         for name, pairs in right.items():
             self._balances[name].add(pairs, 1)
         return problems
+
+    async def _fault(self, txn: Reader, entry: Entry, there: bytes) -> str:
+        """Return the kind of problem of an entry that is stored with other bytes, or an empty text if it has none."""
+        claims = Claims(self._rows, txn, entry.index_name)
+        if claims.covers_the_same(entry.key, there, entry.value):
+            return ""
+        if entry.is_exclusive and await claims.is_taken(entry, there):
+            return "duplicate"
+        return "wrong"
 
     async def _deal_with(self, db: AsyncTransactionClient, problems: Sequence[Problem]) -> None:
         report = self._report

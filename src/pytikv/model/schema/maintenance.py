@@ -30,7 +30,8 @@ from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.writes import read_to_write
 from pytikv.model.schema.builds import Build
-from pytikv.model.schema.checks import CheckReport, Claims, Problem
+from pytikv.model.schema.checks import CheckReport, Problem
+from pytikv.model.schema.claims import Claims
 from pytikv.model.schema.dropping import shared_entries
 from pytikv.model.schema.footprint import Place
 from pytikv.model.schema.job_records import note_position, revise

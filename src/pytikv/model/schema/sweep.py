@@ -33,7 +33,7 @@ from pytikv.model.catalog.row import READY
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import LATE_S, late_notes, noted_entries, time_at
 from pytikv.model.rows.writes import read_to_write
-from pytikv.model.schema.checks import Claims
+from pytikv.model.schema.claims import Claims
 from pytikv.model.storage.layout import Span
 from pytikv.model.storage.walk import BATCH, OnProgress, Progress, Steps, batches, repeatable
 from pytikv.types import Timestamp

@@ -1,0 +1,77 @@
+"""Relate the stored entries of an index to the rows that should have them."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Iterable, Sequence
+from typing import Any
+
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.errors import RowError
+from pytikv.model.rows.by_key import Reader, Rows
+from pytikv.model.rows.writes import read_to_write
+from pytikv.model.storage.layout import Entry
+from pytikv.model.storage.stored_rows import Held, Read
+from pytikv.model.storage.walk import Found
+
+__all__ = ["Claims"]
+
+
+class Claims:
+    """Finds out which rows claim the entries of a declared index. A transaction reads the rows to write."""
+
+    def __init__(self, rows: Rows[Any], txn: Reader, name: str) -> None:
+        self._layout = rows.layout
+        self._stored = rows.stored
+        self._codec = rows.codec
+        self._name = name
+        self._read: Read = functools.partial(read_to_write, txn) if isinstance(txn, AsyncTransaction) else txn.batch_get
+
+    def owner(self, key: bytes, value: bytes) -> bytes | None:
+        """Return the stored key of an entry's row, or None if the entry cannot be read."""
+        try:
+            row_key, _ = self._layout.read_entry(self._layout.schema.indexes[self._name], key, value)
+            return self._layout.row_key(self._layout.encoded_key(row_key))
+        except RowError:
+            return None
+
+    def covers_the_same(self, key: bytes, there: bytes, wanted: bytes) -> bool:
+        """Tell whether two values of a covering entry belong to one row, and are read as the same fields.
+
+        Their bytes differ if the release that wrote one had another name for a field, or another nested class.
+        """
+        index = self._layout.schema.indexes[self._name]
+        if not index.covering or self.owner(key, there) != self.owner(key, wanted):
+            return False
+        try:
+            covered = [self._layout.read_entry(index, key, one)[1] or b"" for one in (there, wanted)]
+            stored, computed = (self._codec.decode_fields([one], index.covering) for one in covered)
+        except RowError:
+            return False
+        return stored == computed
+
+    async def of_rows(self, row_keys: Iterable[bytes | None]) -> dict[bytes, Held]:
+        """Return the entries that the rows with these stored keys should have. Missing rows are left out."""
+        wanted = sorted({key for key in row_keys if key is not None})
+        found = await self._read(wanted) if wanted else {}
+        rows = [self._stored.at(*pair) for pair in found.items()]
+        return dict(zip(found, await self._stored.held(self._read, self._layout, rows, [self._name]), strict=True))
+
+    async def is_taken(self, entry: Entry, there: bytes) -> bool:
+        """Tell whether the existing value `there` of a unique entry rightly belongs to another row."""
+        owner = self.owner(entry.key, there)
+        if owner == self.owner(entry.key, entry.value):
+            return False
+        return any(one.key == entry.key for held in (await self.of_rows([owner])).values() for one in held.entries)
+
+    async def dangling(self, found: Sequence[Found], *, trusts_unknown: bool) -> list[bytes]:
+        """Return the keys of the entries that belong to no row.
+
+        `trusts_unknown`: whether a row whose entries cannot be computed keeps those that name it.
+        """
+        owners = [self.owner(key, value) for key, value in found]
+        held = await self.of_rows(owners)
+        claimed = {(owner, one.key) for owner, of_row in held.items() for one in of_row.entries}
+        trusted = {owner for owner, of_row in held.items() if of_row.unknown and trusts_unknown}
+        pairs = zip(found, owners, strict=True)
+        return [key for (key, _), owner in pairs if owner not in trusted and (owner, key) not in claimed]
