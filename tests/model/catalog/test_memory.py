@@ -170,6 +170,7 @@ def test_a_migration_stores_the_new_name_in_covering_entries(db, unique):
     apply(db, [raised], batch=2)
     assert (raised.check(db).is_sound, warnings(db, last)) == (True, [])
     assert list(last.query(db, index="cover", fields=["b"])) == [{"b": "Ann"}] * 3
+    assert last.check(db).problems == []
 
 
 @pytest.mark.parametrize("source", ["name", "legal"])
@@ -323,6 +324,33 @@ def test_a_rename_may_go_once_all_rows_have_the_new_name(db):
     assert warnings(db, release(legal), sample=4) == [("unsafe", "legal", "later")]
     apply(db, [release(legal, renamed={"name": "legal"}, version=2)])
     assert warnings(db, release(legal, version=2), sample=4) == []
+
+
+SIZE, LEGAL = ("size", int, 20), ("legal", str, "")
+NEED_ALL_ROWS = {
+    "another default": ([NAME, SIZE], {}, [NAME, ("size", int, 50)]),
+    "no rename": ([LEGAL], {"renamed": {"name": "legal"}}, [LEGAL]),
+}
+
+
+@pytest.mark.parametrize("keys", ["tuple", "text"])
+@pytest.mark.parametrize(("fields", "options", "later"), NEED_ALL_ROWS.values(), ids=NEED_ALL_ROWS)
+def test_a_change_is_safe_once_the_advice_of_plan_was_followed(db, fields, options, later, keys):
+    filled(db, release(NAME, keys=keys), name="Ann")
+    filled(db, release(*fields, keys=keys, **options), 10)
+    raised, last = release(*fields, keys=keys, version=2, **options), release(*later, keys=keys, version=2)
+    apply(db, [release(*fields, keys=keys, **options)])
+    (advice,) = [step.reason for step in plan(db, [last], sample=2) if step.action == "unsafe"]
+    if "call migrate" in advice:
+        raised.migrate(db)
+    apply(db, [raised])
+    assert warnings(db, last, sample=None if "then let plan read all rows" in advice else 2) == []
+
+
+def test_plan_does_not_advise_reading_all_rows_if_it_has_seen_one_without_the_field(db):
+    filled(db, release())
+    apply(db, [release(SIZE)])
+    assert "all rows" not in plan(db, [release(("size", int, 50))], sample=None)[0].reason
 
 
 def test_plan_reads_only_its_sample_and_knows_of_older_rows_outside_it(db, monkeypatch):

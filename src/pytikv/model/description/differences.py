@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from pytikv.model.description.changes import Change, Difference
-from pytikv.model.description.evidence import Evidence
+from pytikv.model.description.evidence import Evidence, way_to_rewrite
 from pytikv.model.description.field_differences import field_differences
 from pytikv.model.description.fingerprints import changed_labels
 from pytikv.model.description.index_code import changed_index_code
@@ -132,13 +132,13 @@ def _need_of_names(change: NameChange, declared: Description, evidence: Evidence
     oldest = change.before[0]
     if declared.has_extras and oldest not in change.after:
         return f"{oldest!r} would become an extra field, whose stale value the release before reads: keep the rename"
-    advice = "keep all old names in renamed, oldest first, until you have raised the version and run apply"
+    advice = f"keep all old names in renamed, oldest first. To remove them, first {way_to_rewrite(declared)}"
     if change.name in evidence.wrongly_covered:
         return f"covering indexes may have its value only under the old name {oldest!r}: {advice}"
     if evidence.has_all_rows or evidence.is_rewritten:
         return ""
     fault = f"rows outside the sample may have its value only under the old name {oldest!r}"
-    return f"{fault}: {advice}, or let plan read all rows"
+    return f"{fault}: {advice}. If all rows have the new name, let plan read all rows"
 
 
 def _of_groups(stored: Description, declared: Description, names: dict[str, str]) -> Iterator[Difference]:

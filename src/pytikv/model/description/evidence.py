@@ -11,7 +11,7 @@ from pytikv.model.description.matching import arms_of, tags_of
 from pytikv.model.description.memory import Memory
 from pytikv.model.description.value import Description
 
-__all__ = ["Evidence", "records_within"]
+__all__ = ["Evidence", "records_within", "way_to_rewrite"]
 
 Place = tuple[str, str]
 """The name of a declared record, and the stored name of one of its fields."""
@@ -51,6 +51,14 @@ class Evidence:
     def all_rows_store(self, record: str, stored_name: str) -> bool:
         """Tell whether every row is known to store this field of the stored description."""
         return (record, stored_name) not in self.lacking and (self.has_all_rows or self.is_rewritten)
+
+
+def way_to_rewrite(declared: Description) -> str:
+    """Return advice on how to write all rows again, so that `plan` knows of it."""
+    if declared.keys == "text":
+        # Such rows store no version, so `apply` finds none to migrate, and the catalog keeps no proof.
+        return "raise the version and call migrate, and then let plan read all rows"
+    return "raise the version and run apply"
 
 
 def records_within(description: Description, schema: Schema, value: Any) -> Iterator[tuple[str, dict[str, Any]]]:

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator
 from typing import Any, Final
 
 from pytikv.model.description.changes import Change, Difference
-from pytikv.model.description.evidence import Evidence
+from pytikv.model.description.evidence import Evidence, way_to_rewrite
 from pytikv.model.description.field_types import CLASS, CODE, LIMITS, NULL, RANK, Schema, scalar_in
 from pytikv.model.description.fingerprints import changed_labels
 from pytikv.model.description.matching import TOP, FieldMatch, Matching, RecordMatch, arms_of
@@ -17,7 +17,6 @@ from pytikv.model.description.value import Description, FieldDescription
 __all__ = ["field_differences"]
 
 _OF_DEFAULT: Final = ("default", "factory")
-_STORE_FIRST: Final = "first raise the version and run apply with the old default, or let plan read all rows"
 
 
 def field_differences(matching: Matching, evidence: Evidence) -> list[Difference]:
@@ -199,13 +198,16 @@ class _Judge:
             return Difference(Change.DEFAULT_CHANGED, name, f"{defaults}, and rows are written without the field")
         if self._evidence.all_rows_store(field.record.new_name, new.stored_name):
             return Difference(Change.DEFAULT_UNUSED, name)
+        advice = f"with the old default, first {way_to_rewrite(self._declared)}"
+        if (field.record.new_name, new.stored_name) not in self._evidence.lacking:
+            advice += ". If all rows have the field, let plan read all rows"
         if not new.is_required:
-            reason = f"{defaults}, which changes the rows that lack the field: {_STORE_FIRST}"
+            reason = f"{defaults}, which changes the rows that lack the field: {advice}"
             return Difference(Change.DEFAULT_CHANGED, name, reason)
         if not self._stored.has_meanings and not old.default:
             # Earlier versions of pytikv took `pydantic.Field()` in a dataclass for a default.
             return Difference(Change.DEFAULT_UNUSED, name)
-        reason = f"has no default any more, so rows that lack the field cannot be read: {_STORE_FIRST}"
+        reason = f"has no default any more, so rows that lack the field cannot be read: {advice}"
         return Difference(Change.DEFAULT_REMOVED, name, reason)
 
     def _is_same_default(self, old: FieldDescription, new: FieldDescription) -> bool:
