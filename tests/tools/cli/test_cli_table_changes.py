@@ -230,3 +230,45 @@ def test_put_names_a_missing_field_without_advice_for_files(shop, row, needed):
     done = shop("table", "put", "user", row)
     advice = "give the whole row, or change some fields with `pytikv table update`"
     assert (done.code, done.err) == (2, f"error: a row of table 'user' needs {needed}; {advice}\n")
+
+
+NESTED = """
+import dataclasses, typing
+import msgspec, pydantic
+from pytikv.model import Table
+
+Plain = dataclasses.make_dataclass("Plain", [("city", str, ""), ("more", dict[str, typing.Any] | None, None)])
+Tagged = msgspec.defstruct("Tagged", [("zip_code", str, "")], tag=True, rename="camel")
+Model = pydantic.create_model("Model", zip_code=(str, pydantic.Field("", alias="zipCode")))
+Open = pydantic.create_model("Open", city=(str, ""), __config__={"extra": "allow"})
+FIELDS = {"one": Plain, "many": dict[str, list[Plain]], "tagged": Tagged}
+Row = dataclasses.make_dataclass("Row", [("id", int), *((name, hint | None, None) for name, hint in FIELDS.items())])
+Outer = pydantic.create_model("Outer", id=int, model=(Model | None, None), open=(Open | None, None))
+rows, models = Table("row", Row, key="id"), Table("model", Outer, key="id")
+"""
+
+
+@pytest.mark.parametrize(
+    ("table", "field", "value", "unknown"),
+    [
+        ("row", "one", '{"city": "Oslo", "more": {"any": {"thing": 1}}}', ""),
+        ("row", "one", '{"ctiy": "Oslo"}', "ctiy"),
+        ("row", "many", '{"a": [{"city": "Oslo"}, {"ctiy": "Rome"}]}', "ctiy"),
+        ("row", "tagged", '{"type": "Tagged", "zipCode": "1"}', ""),
+        ("row", "tagged", '{"zip_code": "1"}', "zip_code"),
+        ("model", "model", '{"zipCode": "1"}', ""),
+        ("model", "model", '{"zip_code": "1"}', ""),
+        ("model", "model", '{"zip": "1"}', "zip"),
+        ("model", "open", '{"zip": "1"}', ""),
+    ],
+)
+def test_no_member_of_a_given_value_is_dropped(run, tmp_path, monkeypatch, table, field, value, unknown):
+    (tmp_path / "nested_tables.py").write_text(NESTED)
+    monkeypatch.setenv("PYTIKV_TABLES", str(tmp_path / "nested_tables.py"))
+    monkeypatch.syspath_prepend(tmp_path)
+    assert run("table", "put", table, '{"id": 1}').code == 0
+    updated = run("table", "update", table, "1", "--set", f"{field}={value}")
+    put = run("table", "put", table, f'{{"id": 1, "{field}": {value}}}')
+    del sys.modules["nested_tables"]
+    for done in (updated, put):
+        assert (done.code, f"no member {unknown!r}" in done.err) == ((2, True) if unknown else (0, False))

@@ -1,6 +1,7 @@
 """`table show`, `get`, `query`, `export` and `watch --table` without the table's module."""
 
 import dataclasses
+import enum
 import json
 from datetime import UTC, datetime
 from decimal import Decimal
@@ -125,3 +126,25 @@ def test_show_and_csv_follow_the_first_rows_of_a_table_without_a_description(run
         '1,Ada,5,"[""a""]",{}',
         '2,,"""5""",[],{}',
     ]
+
+
+class Status(enum.Enum):
+    OPEN = "open"
+    PAID = "paid"
+    GONE = "cancelled"
+
+
+@pytest.mark.parametrize(
+    ("condition", "count"),
+    [
+        *[(condition, "1\n") for condition in ("status=PAID", "status>=PAID", "status~=ai", "past~=open")],
+        *[(condition, "0\n") for condition in ("status!=PAID", "status=cancelled", "past~=paid")],
+        *[(condition, "") for condition in ("status=GONE", "status!=GONE", "past~=GONE")],
+    ],
+)
+def test_a_condition_on_an_enum_names_one_of_its_values_or_is_refused(run, url, condition, count):
+    cls = dataclasses.make_dataclass("Sale", [("id", int), ("status", Status), ("past", list[Status])])
+    with pytikv.TransactionClient.connect(url) as db:
+        Table("sale", cls, key="id").put(db, cls(1, Status.PAID, [Status.OPEN]))
+    done = run("table", "query", "sale", condition, "--count", "--scan")
+    assert (done.out, done.code) == (count, 0 if count else 2)

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import json
+import shlex
 import threading
 from collections.abc import Callable
 from typing import Any
 
 import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
 
 import pytikv
 from pytikv.testing.server import ServerProcess
+from pytikv.tools.cli.txn import _words_of_line
 
 Run = Callable[..., Any]
 
@@ -192,3 +197,23 @@ def test_scan_says_if_there_are_more_pairs(run, count):
     run("txn", "-", stdin="".join(f"put k{n} v\n" for n in range(count)))
     done = run("txn", "scan", "k")
     assert (len(done.out.splitlines()), "stopped after 100 pairs" in done.err) == (100, count > 100)
+
+
+@given(st.lists(st.text("ab \"'#{}:", max_size=5), min_size=1, max_size=3), st.sampled_from(["'", '"']))
+@example(['{"a":1}'], '"')
+def test_words_of_standard_input_are_quoted_as_in_a_shell(words, quote):
+    quoted = [shlex.quote(word) if quote == "'" else json.dumps(word) for word in words]
+    assert _words_of_line(" ".join(quoted) + " # it's over\n", 1) == words
+
+
+def test_only_quotes_lose_their_backslash(run):
+    program = r"""put a {\"x\":\'\x41\'} put b "C:\\" put c '\"'"""
+    assert run("txn", "-", stdin=program).code == 0
+    assert run("txn", "scan", "", "--raw").out == 'a\t{"x":\'A\'}\nb\tC:\\\nc\t\\"\n'
+
+
+@pytest.mark.parametrize("words", [["put", "a", "-"], ["put", "-", "v"], ["delete", "-"]])
+def test_standard_input_gives_only_whole_operations(run, words):
+    done = run("txn", *words, stdin='"x"')
+    assert (done.code, r"\x2d" in done.err) == (2, True)
+    assert run("txn", "-", stdin="put a - get a").out == "a\t-\n"

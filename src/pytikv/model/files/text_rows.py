@@ -29,6 +29,7 @@ from pytikv.model.errors import RowError, explained, shown
 from pytikv.model.files.columns import DEFAULT, Cells, Column, RowReader
 from pytikv.model.files.notations import ANY_FORM, Form, for_one_value
 from pytikv.model.files.text_values import (
+    chosen,
     column_reader,
     is_ambiguous,
     is_nested,
@@ -39,7 +40,7 @@ from pytikv.model.files.text_values import (
 )
 from pytikv.model.records.classes import Records, require_msgspec
 from pytikv.model.records.fields import Field
-from pytikv.model.records.hints import aliases_of, class_of, reachable
+from pytikv.model.records.hints import aliases_of, arms, class_of, reachable
 from pytikv.transfer.csv_head import Wanted
 from pytikv.transfer.csv_rows import FILE_NULLS, QuotedText, null_texts
 
@@ -179,16 +180,16 @@ class TextRows(Generic[R]):
         cells = self._any_form.get(name) or self.cells(name, self.form)
         try:
             value = cells.one(text if text == self.null else QuotedText(text))
+            if type(value) is str and (choices := self.records.type_of(name).choices):
+                value = chosen(value, choices)
         except (ValueError, TypeError) as error:
             raise self.records.error(f"cannot be {shown(text)}: {for_one_value(str(error))}", name) from None
         return None if value is DEFAULT else value
 
     def element(self, name: str, text: str) -> Any:
         """Convert the text of one element of a field that holds a collection. Raises RowError."""
-        field = self.records.fields[name]
-        hint = next((one for one in typing.get_args(field.hint) if one not in (type(None), ...)), str)
-        if typing.get_args(hint):  # list[str] | None
-            hint = typing.get_args(hint)[0]
+        inner = [typing.get_args(arm) for arm in arms(self.records.fields[name].hint)]
+        hint = next((one[0] for one in inner if one), str)
         try:
             return text if hint is str else self._plain.convert(text, hint, strict=False)
         except (ValueError, TypeError) as error:

@@ -43,6 +43,7 @@ from pytikv.model.records.scalars import BY_CLASS, SCALARS
 from pytikv.transfer.csv_rows import FILE_NULLS
 
 __all__ = [
+    "chosen",
     "column_reader",
     "has_dates",
     "has_numbers",
@@ -217,6 +218,15 @@ def _enum_reader(cls: type[enum.Enum]) -> Reader:
         return found
 
     return read
+
+
+def chosen(text: str, choices: Sequence[object]) -> object:
+    """Return the value of a `Literal` that a text names, in any case, as for an enum."""
+    exact = [one for one in choices if str(one) == text]
+    found = exact or [one for one in choices if str(one).casefold() == text.strip().casefold()]
+    if not exact and len(found) != 1:
+        raise ValueError(f"write one of {', '.join(map(str, choices[:20]))}")
+    return text if text in found else found[0]
 
 
 # --- protobuf ---------------------------------------------------------------------------------------------------------

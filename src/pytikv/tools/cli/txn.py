@@ -11,9 +11,8 @@ from __future__ import annotations
 
 import dataclasses
 import re
-import shlex
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from itertools import islice
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -41,8 +40,9 @@ if TYPE_CHECKING:
 
 
 _SCAN_LIMIT = 100
-# As in a shell, `#` begins a comment only at the start of a word. shlex would also cut `user#1`.
-_BEFORE_COMMENT = re.compile(r"""(?:'[^']*'|"[^"]*"|(?<=\S)#|[^#])*+""")
+# Quotes work as in a shell, but a backslash escapes only a quote: the others belong to the escapes of keys and values.
+_QUOTED = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*+"|\\[\\'"]""")
+_WORD = re.compile(rf"""#.*|(?P<word>(?:{_QUOTED.pattern}|[^ \t\r\n'"])++)|(?P<open>['"])""")
 Pair = tuple[bytes, bytes | None]
 
 
@@ -130,7 +130,7 @@ def txn(
     """
     shown = output.Shown(encoding, raw).check(as_json=as_json)
     deletes_range = operations[0] in _RANGE_VERBS
-    program = [] if deletes_range else _parse(_words(operations))
+    program = [] if deletes_range else _parse(operations, has_input=True)
     end: dict[str, Any]
     if at is not None and (deletes_range or any(verb.writes for verb, _ in program)):
         raise Failure("--at only works with get and scan", code=USAGE)
@@ -191,32 +191,29 @@ def _delete_range(url: str, start: bytes, end: bytes, *, attempts: int | None, p
     return deleted
 
 
-def _words(arguments: list[str]) -> Iterator[str]:
-    for word in arguments:
-        if word != "-":
-            yield word
-            continue
-        for number, line in enumerate(sys.stdin, 1):
-            yield from _words_of_line(line, number)
-
-
 def _words_of_line(line: str, number: int) -> list[str]:
-    code = _BEFORE_COMMENT.match(line)
-    assert code is not None  # the pattern also matches an empty text
-    # Quotes work as in a shell, but backslashes belong to our escapes.
-    lexer = shlex.shlex(code[0], posix=True, punctuation_chars=False)
-    lexer.whitespace_split, lexer.escape, lexer.commenters = True, "", ""
-    try:
-        return list(lexer)
-    except ValueError:
+    found = list(_WORD.finditer(line))
+    if any(match["open"] for match in found):
         advice = "put a word that contains a quote in quotes of the other kind"
-        raise Failure(f"line {number} has a quote that is not closed", advice=advice, code=USAGE) from None
+        raise Failure(f"line {number} has a quote that is not closed", advice=advice, code=USAGE)
+    return [_QUOTED.sub(_unquoted, match["word"]) for match in found if match["word"]]
 
 
-def _parse(words: Iterable[str]) -> list[_Operation]:
+def _unquoted(match: re.Match[str]) -> str:
+    text = match[0]
+    if text[0] == "\\":
+        return text if text[1] == "\\" else text[1]
+    return text[1:-1] if text[0] == "'" else text[1:-1].replace('\\"', '"')
+
+
+def _parse(words: Iterable[str], *, has_input: bool = False) -> list[_Operation]:
+    """Return the operations of some words. `has_input`: `-` stands for those of standard input."""
     program: list[_Operation] = []
     waiting = iter(words)
     for name in waiting:
+        if has_input and name == "-":
+            program += _parse(word for at, line in enumerate(sys.stdin, 1) for word in _words_of_line(line, at))
+            continue
         verb = _VERBS.get(name)
         if name in _RANGE_VERBS:
             raise Failure(f"{name} must be the only operation, and not come from standard input", code=USAGE)
@@ -225,8 +222,10 @@ def _parse(words: Iterable[str]) -> list[_Operation]:
         arguments = list(islice(waiting, len(verb.arguments)))
         if len(arguments) < len(verb.arguments):
             raise Failure(f"{name} needs {' and '.join(verb.arguments)}", code=USAGE)
+        if has_input and "-" in arguments:
+            raise Failure("- reads whole operations, not a key or value", advice=r"write a minus as \x2d", code=USAGE)
         program.append((verb, [unescape(argument) for argument in arguments]))
-    if not program:
+    if has_input and not program:
         raise Failure(f"specify an operation: {', '.join(_VERBS)}", code=USAGE)
     return program
 

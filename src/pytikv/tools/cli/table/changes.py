@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import json
 import re
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated, Any
@@ -57,14 +59,29 @@ def _record(table: Table[Any], row: str) -> Any:
     def refuse_unknown(note: str) -> None:
         raise Failure(note.removesuffix(" and is ignored"), advice="nothing was written", code=USAGE)
 
+    reader = ObjectReader(texts_of(table), table.rows.records, refuse_unknown)
     try:
-        return ObjectReader(texts_of(table), table.rows.records, refuse_unknown)(row)
+        record = reader(row)
     except InvalidArgument as error:
         if not (missing := re.search(r"needs the column ('.*?'), but|no member is a field", str(error))):
             raise
         needed = f"the field {missing[1]}" if missing[1] else "fields"
         advice = "give the whole row, or change some fields with `pytikv table update`"
         raise Failure(f"a row of table {table.name!r} needs {needed}", advice=advice, code=USAGE) from None
+    members = json.loads(row)
+    for field, value in zip(reader.fields_of(tuple(members)), members.values(), strict=True):
+        _refuse_unknown_members(table, field, value)
+    return record
+
+
+def _refuse_unknown_members(table: Table[Any], name: str, value: Any) -> None:
+    from pytikv.model.files.members import unknown_members
+
+    # A field with its own serializer may be written in any shape.
+    field = None if name in texts_of(table).ambiguous else table.rows.records.fields.get(name)
+    for member in unknown_members([field.hint] if field else [], value):
+        what = f"field {name!r} of table {table.name!r} has no member {member!r}"
+        raise Failure(what, advice="nothing was written", code=USAGE)
 
 
 def update(
@@ -88,6 +105,9 @@ def update(
     texts, given = texts_of(table), _assignments(changes)
     check_fields(table, list(given))
     wanted, values = key_of(table, key), {field: texts.value(field, text) for field, text in given.items()}
+    for field, text in given.items():
+        with contextlib.suppress(ValueError, RecursionError):  # most texts are not JSON
+            _refuse_unknown_members(table, field, json.loads(text))
     with transaction_client(url, reads=True) as db:
         row = table.update(db, wanted, **values)
     if row is None:

@@ -87,8 +87,9 @@ class _Words(Generic[R]):
             compared: Condition = _COMPARISONS[sign](column, bound)
             return compared
         if sign == "~=":
-            is_text = types.of(field).may_be(str, bytes)
-            return column.contains(self._texts.value(field, text) if is_text else self._texts.element(field, text))
+            kind = types.of(field)
+            convert = self._texts.value if kind.may_be(str, bytes) else self._texts.element
+            return column.contains(text if kind.choices else convert(field, text))
 
         # These forms are the keywords of a query, so they are about elements if an index has the field as its `each`.
         of_elements = field in types.by_element
