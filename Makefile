@@ -13,9 +13,10 @@ WORKERS ?= $(if $(strip $(ARGS)),0,$(shell echo $$(($$(getconf _NPROCESSORS_ONLN
 NEWEST       := 3.14
 CLIENT_TESTS := $(addprefix tests/,rt wire codec embedded settings/test_url.py model/queries client) \
                 $(wildcard tests/test_*.py) --ignore=tests/client/resilience
+MUTATE_TOOLS := 'cosmic-ray~=8.4' 'pytest-cov~=7.0'
 
 .DEFAULT_GOAL := help
-.PHONY: help tools kube demo test test-long test-tikv newest pure-protobuf lint type sim bench interop docs check generate proto lock clean
+.PHONY: help tools kube demo test test-long test-tikv newest pure-protobuf lint type sim mutate bench interop docs check generate proto lock clean
 
 help: ## List the targets
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -86,6 +87,12 @@ type: $(STAMP) ## Run mypy --strict and pyright
 
 sim: $(STAMP) ## Run simulations with faults (SEEDS=1000, ARGS="--kind txn")
 	$(BIN)/python -m pytikv.tools.simulation.simulate $(if $(SEEDS),--seeds $(SEEDS)) $(ARGS)
+
+mutate: ## Plant faults in the source and report those that no test notices (SEED=1, FAULTS=100)
+	$(MAKE) VENV=.cache/venv-mutate .cache/venv-mutate/.locked
+	.cache/venv-mutate/bin/python -m ensurepip >/dev/null
+	.cache/venv-mutate/bin/python -m pip install --quiet --disable-pip-version-check $(MUTATE_TOOLS)
+	.cache/venv-mutate/bin/python tools/mutate.py $(if $(SEED),--seed $(SEED)) $(if $(FAULTS),--faults $(FAULTS)) $(ARGS)
 
 bench: $(STAMP) ## Compare the speed with a bare socket and other Python clients (ARGS=--quick)
 	$(BIN)/python benchmarks/run.py $(ARGS)
