@@ -32,7 +32,7 @@ def test_csv_template_is_text_and_lines_are_counted_in_the_file() -> None:
 def test_csv_bad_rows_do_not_end_the_stream() -> None:
     found = rows_of('key,value\na,1\nb\nc,"x"y\nd,4,5\ne,5\n')
     assert found[0] == Row(2, b"a", b"1")
-    assert found[1] == Row(3, b"b", b"")
+    assert found[1] == BadRow(3, "1 fields, but the header has 2")
     assert isinstance(found[2], BadRow)
     assert found[2].line == 4
     assert isinstance(found[3], BadRow)

@@ -125,7 +125,7 @@ class CsvRecords:
     """The records of CSV. Iterate over `pieces`, or over the object itself for one `Record` or `BadRow` at a time.
 
     `line`: number of lines before them. `width`: number of columns. Each record has that many cells: missing ones are
-    empty. Blank records are skipped, unless a cell is quoted.
+    empty, but a record with fewer than `min_width` is bad. Blank records are skipped, unless a cell is quoted.
     `is_pipe`: return each record before the next line is read.
     """
 
@@ -135,6 +135,7 @@ class CsvRecords:
         *,
         delimiter: str,
         width: int,
+        min_width: int = 0,
         line: int = 0,
         by_backslash: bool = False,
         is_padded: bool = False,
@@ -144,6 +145,7 @@ class CsvRecords:
         self._reader = _Reader(lines, delimiter, by_backslash=by_backslash, skips_spaces=is_padded)
         self._delimiter = delimiter
         self._width = width
+        self._min_width = min_width
         self._line = line
         self._is_usual = not by_backslash and not is_padded
         self._is_padded = is_padded
@@ -176,8 +178,7 @@ class CsvRecords:
 
     def _one_by_one(self, end: float) -> Iterator[Piece | BadRow]:
         """Read up to the record that contains the line `end`."""
-        reader = self._reader
-        kept = reader.kept
+        reader, kept = self._reader, self._reader.kept
         while self._line < end:
             try:
                 for found in reader.records():
@@ -211,9 +212,11 @@ class CsvRecords:
         """Yield the record that has just ended, unless it is blank."""
         width = self._width
         has_quoted_text = '"' in lines[0] and (self._nulls or any(cells))
-        if len(cells) > width:
+        if not ("".join(cells).strip() or (cells and width == 1) or has_quoted_text):
+            return
+        if not self._min_width <= len(cells) <= width:
             yield BadRow(self._line, f"{len(cells)} fields, but the header has {width}")
-        elif "".join(cells).strip() or (cells and width == 1) or has_quoted_text:
+        else:
             cells = self._with_nulls(cells, lines) + [""] * (width - len(cells))
             yield (self._line,), ([cell.strip() for cell in cells] if self._is_padded else cells,)
 

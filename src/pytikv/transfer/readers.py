@@ -13,7 +13,7 @@ from __future__ import annotations
 import csv
 import dataclasses
 import itertools
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple, TextIO
 
 from pytikv.errors import InvalidArgument
@@ -161,20 +161,24 @@ def read_csv(
     delimiter: str | None = None,
     columns: Sequence[str] | None = None,
     nulls: frozenset[str] = frozenset(),
+    optional: Collection[str] = (),
 ) -> CsvFile:
     """Return the header and the records of a CSV file.
 
     `delimiter` None: detect it. `columns`: names for a file without a header. `nulls`: texts that are returned as
-    `QuotedText` if they are quoted. Raises InvalidArgument if there are no column names.
+    `QuotedText` if they are quoted. A row that ends before a required column may have been cut off, so it is bad,
+    unless that column is `optional`. Raises InvalidArgument if there are no column names.
     """
     lines = opened.lines()
     # The sample is small, so that the first rows of a pipe are processed soon.
     sample = first_lines(lines, _SAMPLE_LINES)
     head = _head(sample, opened, wanted, delimiter, columns)
+    needed = [at for at, name in enumerate(head.columns, 1) if name in wanted.required and name not in optional]
     records = CsvRecords(
         itertools.chain(sample[head.lines :], lines),
         delimiter=head.delimiter,
         width=len(head.names),
+        min_width=max(needed, default=0),
         line=head.lines,
         by_backslash=opened.may_escape_quotes and _escapes_by_backslash(opened, sample, head),
         is_padded=head.is_padded,

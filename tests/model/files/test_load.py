@@ -99,7 +99,7 @@ def test_bad_rows_are_reported_with_their_lines(db: Any, tmp_path: Path) -> None
         HEADER
         + "A,1,2013-01-01,JFK,T1,,\n"
         + "A,two,2013-01-01,JFK,T2,,\n"
-        + "A,3\n"
+        + "A,3,2013-01-01\n"
         + "A,4,2013-02-30,JFK,T4,,\n"
         + "A,5,2013-01-01,JFK,T1,,\n"
         + "A,6,2013-01-01,JFK,T6,,\n"
@@ -110,7 +110,7 @@ def test_bad_rows_are_reported_with_their_lines(db: Any, tmp_path: Path) -> None
     assert [line for line, _ in report.errors] == [3, 4, 5, 6]
     for error, word in zip(
         report.errors,
-        ("'number'", "'day' of table 'flight' cannot be ''", "'day'", "unique index 'ticket'"),
+        ("'number'", "3 fields, but the header has 7", "'day'", "unique index 'ticket'"),
         strict=True,
     ):
         assert word in error.reason

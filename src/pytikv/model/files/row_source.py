@@ -20,7 +20,7 @@ from pytikv.model.files.notations import Form, date_order, decimal_mark, time_zo
 from pytikv.model.files.parquet_folders import ParquetFile, fingerprint, parquet_files, partitions_above
 from pytikv.model.files.text_rows import TextRows
 from pytikv.model.files.text_values import has_dates
-from pytikv.model.files.typed_cells import typed_reader
+from pytikv.model.files.typed_cells import allows_none, typed_reader
 from pytikv.model.records.classes import Records
 from pytikv.model.records.hints import reachable
 from pytikv.transfer.checkpoint import Checkpoint
@@ -114,11 +114,10 @@ def _opened_file(texts: TextRows[Any], name: str, format: str, reading: Reading,
         with contextlib.closing(open_source(name, reading.encoding)) as source:
             if source.note:
                 note(source.note)
-            given = _given_form(reading)
             if format == "csv":
-                read = _csv_rows(texts, source, reading, given, note)
+                read = _csv_rows(texts, source, reading, note)
             else:
-                read = _json_rows(texts, source, given, note)
+                read = _json_rows(texts, source, _given_form(reading), note)
             yield OpenedRows(read, source.size_bytes, source.position)
 
 
@@ -152,11 +151,11 @@ def _given_form(reading: Reading) -> Form:
         raise InvalidArgument(str(error)) from None
 
 
-def _csv_rows(
-    texts: TextRows[Any], source: Source, reading: Reading, given: Form, note: Note
-) -> Iterator[Numbered | BadRow]:
+def _csv_rows(texts: TextRows[Any], source: Source, reading: Reading, note: Note) -> Iterator[Numbered | BadRow]:
     def opened(text: Source) -> CsvFile:
-        return read_csv(text, texts.wanted, delimiter=reading.delimiter, columns=reading.columns, nulls=texts.nulls)
+        optional = [name for name, field in texts.records.fields.items() if allows_none(field)]
+        delimiter, columns = reading.delimiter, reading.columns
+        return read_csv(text, texts.wanted, delimiter=delimiter, columns=columns, nulls=texts.nulls, optional=optional)
 
     dump = read_dump(source, note, reading.delimiter) if reading.null in (None, r"\N") else None
     if dump is not None:
@@ -167,7 +166,7 @@ def _csv_rows(
     for line in head.notes:
         note(line)
     texts.note_ignored(head.columns, note)
-    detector = ColumnForms(texts.records, head.columns, given)
+    detector = ColumnForms(texts.records, head.columns, _given_form(reading))
     if source.again is None:
         forms, pieces = detector.given, detector.checked(file.records.pieces())
     else:
