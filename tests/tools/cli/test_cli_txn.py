@@ -212,8 +212,5 @@ def test_only_quotes_lose_their_backslash(run):
     assert run("txn", "scan", "", "--raw").out == 'a\t{"x":\'A\'}\nb\tC:\\\nc\t\\"\n'
 
 
-@pytest.mark.parametrize("words", [["put", "a", "-"], ["put", "-", "v"], ["delete", "-"]])
-def test_standard_input_gives_only_whole_operations(run, words):
-    done = run("txn", *words, stdin='"x"')
-    assert (done.code, r"\x2d" in done.err) == (2, True)
-    assert run("txn", "-", stdin="put a - get a").out == "a\t-\n"
+def test_standard_input_gives_words_at_any_place(run):
+    assert run("txn", "put", "a", "-", "get", "a", stdin='"two words"').out == "a\ttwo words\n"

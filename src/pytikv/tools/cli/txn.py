@@ -12,7 +12,7 @@ from __future__ import annotations
 import dataclasses
 import re
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -130,7 +130,7 @@ def txn(
     """
     shown = output.Shown(encoding, raw).check(as_json=as_json)
     deletes_range = operations[0] in _RANGE_VERBS
-    program = [] if deletes_range else _parse(operations, has_input=True)
+    program = [] if deletes_range else _parse(_words(operations))
     end: dict[str, Any]
     if at is not None and (deletes_range or any(verb.writes for verb, _ in program)):
         raise Failure("--at only works with get and scan", code=USAGE)
@@ -191,6 +191,15 @@ def _delete_range(url: str, start: bytes, end: bytes, *, attempts: int | None, p
     return deleted
 
 
+def _words(arguments: list[str]) -> Iterator[str]:
+    for word in arguments:
+        if word != "-":
+            yield word
+            continue
+        for number, line in enumerate(sys.stdin, 1):
+            yield from _words_of_line(line, number)
+
+
 def _words_of_line(line: str, number: int) -> list[str]:
     found = list(_WORD.finditer(line))
     if any(match["open"] for match in found):
@@ -206,14 +215,10 @@ def _unquoted(match: re.Match[str]) -> str:
     return text[1:-1] if text[0] == "'" else text[1:-1].replace('\\"', '"')
 
 
-def _parse(words: Iterable[str], *, has_input: bool = False) -> list[_Operation]:
-    """Return the operations of some words. `has_input`: `-` stands for those of standard input."""
+def _parse(words: Iterable[str]) -> list[_Operation]:
     program: list[_Operation] = []
     waiting = iter(words)
     for name in waiting:
-        if has_input and name == "-":
-            program += _parse(word for at, line in enumerate(sys.stdin, 1) for word in _words_of_line(line, at))
-            continue
         verb = _VERBS.get(name)
         if name in _RANGE_VERBS:
             raise Failure(f"{name} must be the only operation, and not come from standard input", code=USAGE)
@@ -222,10 +227,8 @@ def _parse(words: Iterable[str], *, has_input: bool = False) -> list[_Operation]
         arguments = list(islice(waiting, len(verb.arguments)))
         if len(arguments) < len(verb.arguments):
             raise Failure(f"{name} needs {' and '.join(verb.arguments)}", code=USAGE)
-        if has_input and "-" in arguments:
-            raise Failure("- reads whole operations, not a key or value", advice=r"write a minus as \x2d", code=USAGE)
         program.append((verb, [unescape(argument) for argument in arguments]))
-    if has_input and not program:
+    if not program:
         raise Failure(f"specify an operation: {', '.join(_VERBS)}", code=USAGE)
     return program
 
