@@ -80,8 +80,9 @@ class Merger:
             if any(seen.keys() <= shape for shape in self._shapes):
                 filled = seen | filled
         elif type(held) is list and type(seen) is list and len(held) == len(seen):
-            read_as = self._read_as(held, seen)
-            filled = [self._filled(one, read_as.get(at, one)) for at, one in enumerate(held)]
+            filled = list(held)
+            for at, element in self._read_as(held, seen).items():
+                filled[at] = self._filled(held[at], element)
         return stored if filled == held else msgspec.Raw(self._encode(filled))
 
     def _read_as(self, stored: list[msgspec.Raw], read: list[msgspec.Raw]) -> dict[int, msgspec.Raw]:
