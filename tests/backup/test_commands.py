@@ -67,8 +67,8 @@ def test_verify_lists_the_problems_and_fails(data, folder):
 
 def test_a_restore_that_fails_says_how_to_go_on(data, folder):
     run("backup", folder, "--url", data.filled())
-    [part] = folder.glob("raw-*")
-    part.write_bytes(bytes(part.stat().st_size))
+    for part in folder.glob("raw-*"):
+        part.write_bytes(bytes(part.stat().st_size))
     done = run("restore", folder, "--url", data.new())
     assert done.exit_code == 1
     assert re.fullmatch(r"error: .* is damaged: .* add --skip-damaged to do without it\n", done.stderr)

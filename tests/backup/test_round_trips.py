@@ -22,6 +22,7 @@ from pytikv.backup.spans import Span, joined
 from pytikv.backup.store import reader
 from pytikv.model import Table
 from pytikv.model.patterns import Sequence
+from tests.support.older_tikv import OWN_REGIONS
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.usefixtures("small_parts")
@@ -53,7 +54,9 @@ def test_a_backup_holds_both_kinds(data, folder):
 
 
 @pytest.mark.process
-@pytest.mark.parametrize("way", ["to the server", "from the server", "between keyspaces"])
+@pytest.mark.parametrize(
+    "way", ["to the server", "from the server", pytest.param("between keyspaces", marks=pytest.mark.needs(OWN_REGIONS))]
+)
 @pytest.mark.long(after=3, on_tikv=True)
 def test_between_embedded_stores_and_keyspaces(data, keyspaces, move, way):
     source = data.filled(data.new() if way == "to the server" else keyspaces())
