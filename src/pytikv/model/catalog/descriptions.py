@@ -79,7 +79,7 @@ async def note_writer(txn: AsyncTransaction, writer: Description, stored: Stored
 
 
 async def note_repair(backend: TxnBackend, description: Description, indexes: frozenset[str]) -> None:
-    """Note that some indexes were repaired after `description` was stored. If another is stored now, do nothing."""
+    """Mark indexes as repaired, unless another description has replaced `description` in the meantime."""
     key = catalog_key(description.name, description.prefix, description.keys)
 
     async def note(txn: AsyncTransaction) -> None:

@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 
 class ColumnForms:
-    """Detects what the `given` format leaves open. Raises UnclearColumn if a column is ambiguous."""
+    """Detects date orders and decimal marks that are not `given`. Raises UnclearColumn for an ambiguous column."""
 
     def __init__(self, records: Records[Any], columns: Sequence[str], given: Form) -> None:
         self.given = dict.fromkeys(columns, given)
@@ -33,7 +33,7 @@ class ColumnForms:
                 self._looks.append((at, name, ColumnForm(has_dates=has_dates(field))))
 
     def of_file(self, pieces: Pieces, note: Callable[[str], None]) -> dict[str, Form]:
-        """Look at all rows, if that is necessary, and return the formats by column."""
+        """Return the format of each column. The rows are read only if a format must be detected."""
         for piece in pieces if self._looks else ():
             if isinstance(piece, BadRow):
                 continue
@@ -50,7 +50,7 @@ class ColumnForms:
         return self.given | found
 
     def check(self, cells: Sequence[str]) -> None:
-        """Look at the next row of a stream."""
+        """Raise UnclearColumn if this row of a stream and an earlier one disagree on the decimal mark."""
         for at, name, look in self._looks:
             if not look.has_dates and ("." in cells[at] or "," in cells[at]):
                 look.look([cells[at]])

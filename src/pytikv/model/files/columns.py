@@ -155,7 +155,7 @@ class RowReader(Generic[R]):
         return self._make(values)
 
     def many(self, rows: Sequence[Sequence[Any]]) -> Sequence[R] | None:
-        """Return the records of rows, or None if they must be read one by one, perhaps to find a bad one."""
+        """Convert rows to records. Return None if the caller must convert them one by one, as when a row is bad."""
         create = self._create_many
         if create is None or len(rows) == 1:
             return None

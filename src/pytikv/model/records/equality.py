@@ -65,7 +65,7 @@ class Comparer:
         for name in unstored:
             del self.hints[name]
         # `==` would use the `__eq__` of nested records, which may ignore fields.
-        self._nested = {name: hint for name, hint in self.hints.items() if _has_records(hint)}
+        self._nested = {name: hint for name, hint in self.hints.items() if _may_have_own_eq(hint)}
         simple = [name for name in self.hints if name not in self._nested]
         self._simple = _getter(simple)
         hidden = ["__pydantic_extra__", "__pydantic_private__"] if self._is_model else self._private
@@ -144,7 +144,8 @@ def _getter(names: list[str]) -> Callable[[Any], tuple[Any, ...]]:
     return operator.attrgetter(*names)
 
 
-def _has_records(hint: Any) -> bool:
+def _may_have_own_eq(hint: Any) -> bool:
+    """Unlike `fields.has_records`, this leaves out typed dicts and named tuples, whose `==` ignores no member."""
     return any(is_record(class_of(arm)) for arm in reachable(hint))
 
 

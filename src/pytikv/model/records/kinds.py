@@ -57,7 +57,7 @@ class _Dataclass(Records[R]):
             raise self.error(f"rejects the change: {explained(error)}", self.field_of(error)) from error
 
     def _converted_again(self, new: R, given: Mapping[str, Any]) -> list[str]:
-        """Return the fields that must get their `given` values back, because the constructor has converted them."""
+        """Return the fields that the constructor converted a second time. The caller restores their values."""
         return [name for name, value in given.items() if getattr(new, name) is not value]
 
 

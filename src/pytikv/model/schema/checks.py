@@ -213,7 +213,7 @@ class Check:
         return problems + await self._wrong_entries(txn, wanted)
 
     async def _wrong_entries(self, txn: Reader, wanted: Sequence[Entry]) -> list[Problem]:
-        """Return the problems of the entries that the store lacks, and add the others to their balances."""
+        """Return a problem for each missing or wrong entry. Add correct entries to the balance of their index."""
         problems = []
         held = await txn.batch_get([entry.key for entry in wanted]) if wanted else {}
         right: defaultdict[str, list[Found]] = defaultdict(list)

@@ -38,7 +38,7 @@ class Claims:
     def covers_the_same(self, key: bytes, there: bytes, wanted: bytes) -> bool:
         """Tell whether two values of a covering entry belong to one row, and are read as the same fields.
 
-        Their bytes differ if the release that wrote one had another name for a field, or another nested class.
+        Their bytes can differ after a field was renamed or a nested class was changed.
         """
         index = self._layout.schema.indexes[self._name]
         if not index.covering or self.owner(key, there) != self.owner(key, wanted):

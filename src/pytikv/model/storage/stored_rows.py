@@ -244,7 +244,7 @@ class StoredRows(Generic[R]):
         return Loose(self._records.view, fields)
 
     def _unfit(self, name: str, stored: Any) -> Any:
-        """Return a value as it is stored, but with nested records whose fields the code of an index can read."""
+        """Return a value that does not fit its type. Its nested records become objects that an index can read."""
         # A covered value is encoded again, so it must keep its stored form.
         if not any(name in index.covering for index in self._schema.indexes.values()):
             with contextlib.suppress(ValueError):
