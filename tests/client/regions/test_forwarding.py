@@ -10,6 +10,8 @@ from pytikv import BreakerPolicy, Outcome, TikvError
 from pytikv.client.connections import rpcs
 from pytikv.client.regions.forwarding import forwarders_for
 from pytikv.client.regions.stores import CachedStore
+from pytikv.proto import health_pb2
+from pytikv.server import health
 from pytikv.server.services import forwarding as server
 from pytikv.tools.simulation.capacity import Station
 from pytikv.tools.simulation.fleet import store_name
@@ -192,6 +194,27 @@ def test_the_client_returns_to_the_direct_way(play, cut, replica_read):
             await scene.rt.sleep(0.1)
         assert not store_of(kv).forwarder
         assert await scene.attempt(kv.put(b"a", b"2")) == (None, pytest.approx(RTT_S))
+
+    play(script)
+
+
+@pytest.mark.parametrize("status", ["SERVICE_UNKNOWN", "NOT_SERVING"])
+def test_a_store_that_calls_itself_unhealthy_is_reached_directly_whenever_its_link_works(play, status, monkeypatch):
+    response = health_pb2.HealthCheckResponse(status=status).SerializeToString()
+    monkeypatch.setattr(health, "_check", lambda request, info: response)
+
+    async def script(scene):
+        kv = await forwarded(scene)
+        scene.world.network.heal()
+        for _ in range(25):
+            assert await kv.get(b"a") == b"1"
+            await scene.rt.sleep(0.1)
+        assert not store_of(kv).forwarder
+
+        scene.rt.call_at(scene.now + RTT_S / 4, lambda: scene.world.network.break_connections("client"))
+        assert await kv.get(b"a") == b"1"
+        await scene.rt.sleep(0.5)
+        assert not store_of(kv).forwarder
 
     play(script)
 

@@ -67,6 +67,8 @@ async def use_every_call(cluster, twin, silently, recorder):
             assert (await done(new.compare_and_swap(b"a", b"1", b"1"))).swapped
         recorder.clear()
         for use in CALLS.values():
+            # On a busy machine, the stores elect new leaders by themselves.
+            lead_all(cluster)
             await use(clients)
         forwarded = [step for _, step in recorder.steps if step.kind == "forward"]
         assert len(forwarded) > len(CALLS)

@@ -56,7 +56,7 @@ def forwarders_for(store: CachedStore, stores: Sequence[CachedStore], neighbours
 
 
 async def reaches(pool: AnyPool, store_id: int, way: str, until: float) -> bool:
-    """Return whether the store itself responds on a way through a forwarder.
+    """Return whether the store itself responds on a way, whether it is healthy or not.
 
     A forwarder does not pass on health checks, so this is a read of a region that does not exist.
     """
@@ -157,10 +157,12 @@ class ForwardingStores(StoreCache):
     async def _works(self, store: CachedStore, forwarder: str, seconds: float) -> bool:
         """Test one way to a store."""
         way, until = join_way(store.address, forwarder), self._rt.now() + seconds
-        test = reaches(self._prober, store.id, way, until) if forwarder else self._prober.shows_life(way, until)
         with contextlib.suppress(TikvError):
-            if await test:
+            if not forwarder and await self._prober.shows_life(way, until):
                 return True
+        # A store with a slow disk fails its health check, and a forwarder would not make it faster.
+        if await reaches(self._prober, store.id, way, until):
+            return True
         # A connection whose packets were dropped may stay dead after its link has returned.
         if way != store.way:
             self._prober.forget(way)
