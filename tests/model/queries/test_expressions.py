@@ -11,6 +11,7 @@ import warnings
 
 import pydantic
 import pytest
+from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, timestamp_pb2
 
 from pytikv.errors import WrongType
 from pytikv.model import CursorError, Desc, Index, Not, Prefix, QueryWarning, RowError, Table
@@ -149,6 +150,65 @@ def test_too_many_values_for_an_index_become_a_filter_if_the_query_allows_that(f
     assert ids(users.query(filled, many, scan=True)) == [2, 3]
     with pytest.raises(RowError, match="more than 1024 ranges"):
         users.count(filled, many)
+
+
+@pytest.mark.parametrize(("shards", "count"), [(0, 1025), (32, 129)])
+def test_the_advice_for_too_many_values_in_an_order_works(shards, count):
+    def explain(index):
+        table = Table(f"feed{shards}", User, key="id", index=index, shards=shards)
+        return table.explain(table.c.age.in_(range(count)), order_by=Desc("seen"), scan=True)
+
+    with pytest.raises(RowError, match="pass fewer values.*declare") as raised:
+        explain([("age", "seen")])
+    assert "or scan=True" not in str(raised.value)
+    assert "index 'seen'" in str(explain([("age", "seen"), "seen"]))
+
+
+@dataclasses.dataclass
+class Untyped:
+    id: int
+    number: int
+
+    @property
+    def value(self):
+        return UNLIKE[self.number]
+
+
+UNLIKE = [1, "a", b"a", datetime.date(2026, 1, 1), datetime.datetime(2026, 1, 1), datetime.timedelta(1), (1,)]
+
+
+@pytest.mark.parametrize("bound", UNLIKE[2:], ids=repr)
+def test_a_comparison_that_python_refuses_raises_for_a_property_without_a_type(db, bound):
+    table = Table("untyped", Untyped, key="id")
+    table.put_many(db, [Untyped(number, number) for number in range(len(UNLIKE))])
+    for number, value in enumerate(UNLIKE):
+        if value is not bound:
+            with pytest.raises(RowError, match="not comparable"):
+                table.count(db, ~(table.c.value >= bound), id=number)
+    assert table.count(db, table.c.value >= 0, id=[0, 1]) == 1
+
+
+def test_a_range_of_an_index_on_a_property_without_a_type_gives_a_warning():
+    table = Table("untyped", Untyped, key="id", index=["value"], prefix=b"indexed/")
+    table.explain(table.c.value == 1)
+    with pytest.warns(QueryWarning, match="'value' of table 'untyped' is a property without a return type"):
+        table.explain(table.c.value >= User.seen)
+
+
+def test_a_message_field_cannot_be_compared_with_a_time(db):
+    file = descriptor_pb2.FileDescriptorProto(name="v.proto", dependency=["google/protobuf/timestamp.proto"])
+    message = file.message_type.add(name="Visit")
+    message.field.add(name="id", number=1, type=descriptor_pb2.FieldDescriptorProto.TYPE_INT64)
+    message.field.add(name="at", number=2, type_name=".google.protobuf.Timestamp")
+    pool = descriptor_pool.DescriptorPool()
+    pool.AddSerializedFile(timestamp_pb2.DESCRIPTOR.serialized_pb)
+    pool.Add(file)
+    visit = message_factory.GetMessageClass(pool.FindMessageTypeByName("Visit"))
+    table = Table("visit", visit, key="id")
+    table.put(db, visit(id=1, at={"seconds": 2_000_000_000}))
+    with pytest.raises(RowError, match="not comparable"):
+        table.delete_where(db, ~(table.c.at >= User.seen), scan=True)
+    assert table.count(db) == 1
 
 
 def test_a_cursor_belongs_to_its_expression(filled):

@@ -58,6 +58,7 @@ NOON = datetime.datetime(2026, 1, 1, 12, tzinfo=datetime.timezone(datetime.timed
         ("text", {"plan": Plan.PRO}, "XteuKtwtr8V1vH5iwHehMW-8yRp13rm0cHJvX3hfMA", [1, 2, 3, 4, 5]),
     ],
 )
+@pytest.mark.filterwarnings("ignore:.*without a return type")
 def test_a_released_cursor_continues_its_query(db, keys, query, cursor, following):
     if keys == "text":
         table = Table("textaccount", Account, key="id", index=[("plan", "note")], keys="text")

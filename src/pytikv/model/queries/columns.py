@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator
 from enum import Enum
-from typing import TYPE_CHECKING, Final, Generic, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, TypeVar
 
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
@@ -122,7 +122,7 @@ class Column:
             raise WrongType(f"{self!r} has no items: {self._advice_for_member()}")
 
     def _no_member(self, name: str) -> _NoSuchField:
-        table, _, field = self._type.subject
+        table, field = self._type.subject.table, self.name
         if name in _INSTEAD and not self._type.has_member(name):
             advice = "write " + _INSTEAD[name].format(self)
         else:
@@ -190,7 +190,9 @@ class FieldTypes(Generic[R]):
                 raise records.error(f"has no field {name!r}; it has {', '.join(records.fields)}")
             # Keys cannot hold a time without a zone.
             needs_zone = name in self._in_keys or "AwareDatetime" in repr(field.hint)
-            subject = Subject(records.table, records.cls, name)
+            is_bare_property = name not in records.fields and field.hint is Any
+            is_untyped = is_bare_property or (records.kind == "protobuf" and field.classes is None)
+            subject = Subject(records.table, records.cls, name, is_untyped)
             found = self._types[name] = ValueType(subject, field.hint, field.classes, needs_zone=needs_zone)
         return found
 

@@ -49,7 +49,7 @@ _LISTS: Final = (list, set, frozenset)
 
 
 class QueryWarning(UserWarning):
-    """A keyword of a query may not mean what its author thinks. The message names the expression to use instead."""
+    """A condition of a query may not mean what its author thinks. The message says what to write instead."""
 
 
 class Prefix:

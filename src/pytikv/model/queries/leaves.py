@@ -19,7 +19,7 @@ from typing import Final, cast
 from pytikv.model.errors import shown
 from pytikv.model.queries.conditions import Condition, Read, RowValues
 from pytikv.model.queries.values import is_nan
-from pytikv.model.records.values import Subject, comparable
+from pytikv.model.records.values import NUMBERS, Subject, comparable
 
 __all__ = ["Between", "Contains", "HasElement", "Leaf", "OneOf", "StartsWith", "between", "one_of"]
 
@@ -137,14 +137,15 @@ class Between(Leaf):
             return False
 
     def _refuse_incomparable(self, value: object, error: TypeError) -> None:
-        """Raise RowError unless a value is of another class than the bounds, and so is simply not in the range."""
+        """Raise RowError unless the field may hold several classes, and the value is not of that of the bounds."""
         bound = self.low
         if bound is None:
             bound = self.high
         text = f"has the value {shown(value)}, not comparable with {shown(bound)}"
         if isinstance(value, datetime.datetime) and isinstance(bound, datetime.datetime):
             raise self.subject.error(f"{text}: give both a time zone, or neither") from error
-        if type(value) is type(bound):
+        is_text_and_number = isinstance(value, (str, *NUMBERS)) and isinstance(bound, (str, *NUMBERS))
+        if type(value) is type(bound) or (self.subject.is_untyped and not is_text_and_number):
             raise self.subject.error(text) from error
 
     def constant(self) -> bool | None:

@@ -13,12 +13,14 @@ import contextlib
 import functools
 import itertools
 import math
+import warnings
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, Generic, TypeVar
 
 from pytikv.model.errors import RowError
 from pytikv.model.queries.columns import FieldTypes
 from pytikv.model.queries.key_ranges import PartRanges
+from pytikv.model.queries.keywords import QueryWarning
 from pytikv.model.queries.paths import AccessPath, Shape, choose_path
 from pytikv.model.queries.plans import IndexFacts, Plan
 from pytikv.model.queries.query import Query
@@ -82,9 +84,10 @@ class Planner(Generic[R]):
             return self._plan(query, self._shape(query, searches), searches)
         except _TooManyRanges as error:
             # An index must not make a query fail that works without it, so the field becomes a filter.
-            with contextlib.suppress(RowError):
+            try:
                 return self._within_limit(query, {**searches, error.field: FILTER})
-            raise RowError(str(error), table=error.table) from None
+            except RowError as as_filter:
+                raise RowError(f"{error}: pass fewer values. As a filter: {as_filter}", table=error.table) from None
 
     def plans_for_cursor(self, query: Query, best: Plan) -> Iterator[Plan]:
         """Yield the plans that the first page of a query may have had, the most likely one first."""
@@ -130,10 +133,7 @@ class Planner(Generic[R]):
         ignored = {}
         if path.merged and len(ranges) > 1:
             if len(points) < len(ranges) and sum(map(len, spans)) > MAX_SHARDS:
-                text = (
-                    f"would merge more than {MAX_SHARDS} ranges of shards for order_by: pass fewer values, or scan=True"
-                )
-                raise self._too_many(path, text)
+                raise self._too_many(path, f"would merge more than {MAX_SHARDS} ranges of shards for order_by")
             spans = [list(itertools.chain(*spans))]
             ignored = {low: ranges[low, high] for low, high in sorted(ranges)}
 
@@ -183,8 +183,7 @@ class Planner(Generic[R]):
             if has_points and (index is None or None not in values):
                 points.add(found[0][0])
             elif (count >= MAX_RANGES and not has_points) or len(ranges) - len(points) + len(found) > MAX_RANGES:
-                text = f"would need more than {MAX_RANGES} ranges for this query: pass fewer values, or scan=True"
-                raise self._too_many(path, text)
+                raise self._too_many(path, f"would need more than {MAX_RANGES} ranges for this query")
             merged = values[: path.merged]
             ignored = len(layout.equals(index, parts, merged, what)[0]) if merged else 0
             for one in found:
@@ -194,8 +193,7 @@ class Planner(Generic[R]):
     def _limit_combinations(self, path: AccessPath, lists: Sequence[Sequence[object]]) -> None:
         sizes = list(map(len, lists))
         if math.prod(sizes) > max(MAX_COMBINATIONS, *sizes):
-            text = f"would combine its lists to more than {MAX_COMBINATIONS} keys: pass fewer values, or scan=True"
-            raise self._too_many(path, text)
+            raise self._too_many(path, f"would combine its lists to more than {MAX_COMBINATIONS} keys")
 
     def _too_many(self, path: AccessPath, text: str) -> _TooManyRanges:
         error = self._records.error(text)
@@ -204,6 +202,10 @@ class Planner(Generic[R]):
     def _last_ranges(self, path: AccessPath, before: tuple[object, ...], search: Search) -> list[Range]:
         assert search.within is not None
         loose = self._types.searched(path.parts[len(before)].field) if search.is_loose else None
+        # The range has no entries of other classes, so no row would show that a bound has the wrong class.
+        if loose is not None and loose.subject.is_untyped and search.kind == "range":
+            text = "is a property without a return type: add one, so that the bounds of a range can be checked"
+            warnings.warn(str(loose.subject.error(text)), QueryWarning, stacklevel=1)
         return PartRanges(self._layout, path, before, loose).of(search.within)
 
 

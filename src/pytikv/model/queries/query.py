@@ -136,7 +136,7 @@ class Parser(Generic[R]):
                 f"this is {shown(given)}. Options are passed by keyword"
             )
         given = given.resolved()
-        for table, cls, field in given.subjects():
+        for table, cls, field, _ in given.subjects():
             if table != self._records.table or cls is not self._records.cls:
                 text = f"cannot use a condition on field {field!r} of table {table!r} ({cls.__name__}): use its own `c`"
                 raise self._records.error(text)

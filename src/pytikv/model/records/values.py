@@ -36,6 +36,8 @@ class Subject(typing.NamedTuple):
     table: str
     cls: type
     field: str
+    is_untyped: bool = False
+    """Whether it has no annotation against which the values of conditions could be checked."""
 
     def error(self, text: str) -> RowError:
         """Return an error about this field."""
