@@ -3,24 +3,24 @@
 from __future__ import annotations
 
 import copy
-import functools
 import inspect
 import types
 import typing
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, TypeVar
 
 from pytikv.model.errors import SchemaError, explained, shown
 from pytikv.model.records.classes import Records, require_msgspec
-from pytikv.model.records.fields import ClassView, kind_of, view_of
-from pytikv.model.records.hints import accepts_aliases, aliases_of, is_pydantic_dataclass, resolved_hints
+from pytikv.model.records.fields import ClassView, has_records, kind_of, view_of
+from pytikv.model.records.hints import accepts_aliases, is_pydantic_dataclass, resolved_hints
+from pytikv.model.records.remaking import RemadeRecords
 
 __all__ = ["records_of"]
 
 R = TypeVar("R")
 
 
-class _Dataclass(Records[R]):
+class _Dataclass(RemadeRecords[R]):
     kind = "dataclass"
 
     def __init__(self, view: ClassView, table: str) -> None:
@@ -39,26 +39,9 @@ class _Dataclass(Records[R]):
         record = self.cls(**{name: value for name, value in values.items() if name not in late})
         return self._assigned(record, {name: values[name] for name in late})
 
-    def _assigned(self, record: R, values: Mapping[str, Any]) -> R:
-        """Set fields as when a row is read: `__post_init__` runs afterwards, and may change them."""
-        for name, value in values.items():
-            object.__setattr__(record, name, value)
-        if values:
-            getattr(record, "__post_init__", lambda: None)()
-        return record
-
-    def replace(self, record: R, changes: Mapping[str, Any]) -> R:
-        self.refuse_unknown(changes)
-        try:
-            others = {name: getattr(record, name) for name in self.fields if name not in changes}
-            new = self.create(others | dict(changes))
-            return self._assigned(new, {name: others[name] for name in self._converted_again(new, others)})
-        except (TypeError, ValueError) as error:
-            raise self.error(f"rejects the change: {explained(error)}", self.field_of(error)) from error
-
-    def _converted_again(self, new: R, given: Mapping[str, Any]) -> list[str]:
-        """Return the fields that the constructor converted a second time. The caller restores their values."""
-        return [name for name, value in given.items() if getattr(new, name) is not value]
+    def _remade(self, record: R, changes: Mapping[str, Any], named: Collection[str]) -> R:
+        others = {name: getattr(record, name) for name in self.fields if name not in changes}
+        return self.create(others | dict(changes))
 
 
 class _PydanticDataclass(_Dataclass[R]):
@@ -72,17 +55,17 @@ class _PydanticDataclass(_Dataclass[R]):
 
         return typing.cast("R", constructed(self.cls, values))
 
-    def _converted_again(self, new: R, given: Mapping[str, Any]) -> list[str]:
-        from pytikv.model.records.pydantic_dataclasses import converted_again
+    def _read_again(self, record: R) -> R:
+        from pytikv.model.records.pydantic_dataclasses import restored
 
-        return converted_again(new, given)
+        return typing.cast("R", restored(self.cls, self.values(record, self.fields)))
 
     def typed_changes(self, changes: Mapping[str, Any]) -> Mapping[str, Any]:
         # A validator must get the value that the program gave.
         return changes
 
 
-class _Struct(Records[R]):
+class _Struct(RemadeRecords[R]):
     kind = "struct"
 
     def values(self, record: Any, names: Iterable[str]) -> dict[str, Any]:
@@ -95,21 +78,17 @@ class _Struct(Records[R]):
         msgspec.structs.force_setattr(typing.cast("msgspec.Struct", changed), name, value)
         return changed
 
-    def replace(self, record: R, changes: Mapping[str, Any]) -> R:
+    def _remade(self, record: R, changes: Mapping[str, Any], named: Collection[str]) -> R:
         import msgspec
 
-        self.refuse_unknown(changes)
-        try:
-            return msgspec.structs.replace(record, **changes)  # type: ignore[type-var]  # this kind of record is a struct
-        except (TypeError, ValueError) as error:
-            raise self.error(f"rejects the change: {explained(error)}") from error
+        return msgspec.structs.replace(record, **changes)  # type: ignore[type-var]  # this kind of record is a struct
 
 
-class _Pydantic(Records[R]):
+class _Pydantic(RemadeRecords[R]):
     kind = "pydantic"
 
-    def __init__(self, view: ClassView, table: str) -> None:
-        from pytikv.model.records.plain import to_plain
+    def __init__(self, view: ClassView, table: str, codec: str) -> None:
+        from pytikv.model.records.plain import Plain, to_plain
         from pytikv.model.records.pydantic_values import model_form
 
         super().__init__(view, table)
@@ -118,7 +97,9 @@ class _Pydantic(Records[R]):
         self._exact, self._moments = [], []
         self._form = model_form(cls, False)
         self._to_plain = to_plain
-        self._validate = functools.partial(self._form.validate, by_name=True, by_alias=accepts_aliases(cls))
+        self._plain = Plain(codec, cls)
+        self._decode = self._plain.decoder(Any)
+        self._without_records = {name for name, field in self.fields.items() if not has_records(field.hint)}
         self.has_extras = typing.cast("Any", cls).model_config.get("extra") == "allow"
 
     @property
@@ -132,7 +113,9 @@ class _Pydantic(Records[R]):
         return getattr(record, "__pydantic_extra__", None) or {}
 
     def create(self, values: dict[str, Any]) -> R:
-        return typing.cast("R", self._validate(values, strict=False))
+        return typing.cast(
+            "R", self._form.validate(values, strict=False, by_name=True, by_alias=accepts_aliases(self.cls))
+        )
 
     def with_field(self, record: R, name: str, value: object) -> R:
         # SQLAlchemy loads expired attributes when they are read, and cannot do that for a copy.
@@ -151,31 +134,21 @@ class _Pydantic(Records[R]):
         if not self.has_extras:
             super().refuse_unknown(changes)
 
-    def replace(self, record: R, changes: Mapping[str, Any]) -> R:
-        self.refuse_unknown(changes)
-        values = {**self.extras(record), **{name: getattr(record, name) for name in self.fields}}
-        # Validation takes some fields only in their stored form.
-        encoded = self._form.encoded - changes.keys()
-        values |= self._form.inputs(record, encoded, self._to_plain)
-        try:
-            if encoded:
-                return self.create(values | dict(changes))
-            return self._strict_in_changes(values, changes)
-        except ValueError as error:
-            raise self.error(f"rejects the change: {explained(error)}", self.field_of(error)) from error
+    def _read_again(self, record: R) -> R:
+        return self._remade(record, {}, ())
 
-    def _strict_in_changes(self, values: dict[str, Any], changes: Mapping[str, Any]) -> R:
-        """Validate a changed record. A strict model may refuse values that it holds, as with `use_enum_values`."""
-        import pydantic
-
-        try:
-            return typing.cast("R", self._validate(values | dict(changes), strict=None))
-        except pydantic.ValidationError as error:
-            places = [str(next(iter(one["loc"]), "")) for one in error.errors(include_input=False)]
-            refused = {aliases_of(self.cls).get(place, place) for place in places}
-            if not refused <= self.fields.keys() - changes.keys():
-                raise
-        return self.create(values | dict(changes))
+    def _remade(self, record: R, changes: Mapping[str, Any], named: Collection[str]) -> R:
+        others = [name for name in self.fields if name not in changes]
+        values = {**self.extras(record), **self.values(record, others)}
+        if self.runs_code:
+            # `put` has shown that the class keeps these values when they are read, but not in any other form.
+            values = self._form.revived_fields(self._decode(self._plain.encode(values)), self._plain.is_json)
+        values |= changes
+        # A read takes no aliases, but a dict that the program gives for a nested model may have them.
+        by_alias = accepts_aliases(self.cls) and not self._without_records.issuperset(named)
+        new: R = self._form.validate(values, strict=False, by_name=True, by_alias=by_alias)
+        self._form.check_strictly(values, changes.keys(), by_alias=by_alias)
+        return new
 
 
 class _Protobuf(Records[R]):
@@ -228,7 +201,7 @@ class _Protobuf(Records[R]):
         return typing.cast("R", changed)
 
 
-_VIEWS: Final[dict[str, type[Records[Any]]]] = {view.kind: view for view in (_Dataclass, _Struct, _Pydantic, _Protobuf)}
+_VIEWS: Final[dict[str, type[Records[Any]]]] = {view.kind: view for view in (_Dataclass, _Struct, _Protobuf)}
 _KINDS: Final = "a dataclass, a msgspec Struct, a pydantic model or a generated protobuf message"
 
 
@@ -237,7 +210,7 @@ def records_of(cls: type[R], table: str, codec: str = "json") -> Records[R]:
     if not isinstance(cls, type):
         raise SchemaError(f"table {table!r}: cls must be {_KINDS}, not {shown(cls)}")
     kind = kind_of(cls)
-    if kind not in _VIEWS:
+    if kind not in (*_VIEWS, "pydantic"):
         raise SchemaError(f"table {table!r}: {cls.__name__} is not {_KINDS}")
     if kind != "protobuf":
         require_msgspec(f"tables with the codec {codec}")
@@ -248,6 +221,8 @@ def records_of(cls: type[R], table: str, codec: str = "json") -> Records[R]:
     assert view is not None
     if is_pydantic_dataclass(cls):
         return _PydanticDataclass(view, table)
+    if kind == "pydantic":
+        return _Pydantic(view, table, codec)
     return _VIEWS[view.kind](view, table)
 
 

@@ -22,7 +22,7 @@ from pytikv.model.records.hints import is_model, is_pydantic_dataclass, is_recor
 from pytikv.model.records.pydantic_schemas import field_schemas, traits_of
 from pytikv.model.records.pydantic_values import BY_NAME
 
-__all__ = ["constructed", "converted_again", "restored", "with_validated"]
+__all__ = ["constructed", "restored", "with_validated"]
 
 
 class _Maker:
@@ -50,11 +50,11 @@ class _Maker:
             # pydantic reports a bad value as a ValueError, so this validator was written for other input.
             return self._completed(self._unvalidated(values), values)
 
-        for name in self.converted_again(record, values):
+        for name in self._converted_again(record, values):
             object.__setattr__(record, name, values[name])
         return self._completed(record, values)
 
-    def converted_again(self, record: Any, values: Mapping[str, Any]) -> list[str]:
+    def _converted_again(self, record: Any, values: Mapping[str, Any]) -> list[str]:
         """Return the fields that validation has changed from `values`, and would change once more."""
         given = (values.keys() & self._fields.keys()) - self._late
         names = [name for name in given if not is_kept(values[name], getattr(record, name))]
@@ -129,11 +129,6 @@ _names_of = per_class(member_hints)
 def constructed(cls: type, values: Mapping[str, Any]) -> Any:
     """Call the constructor of a pydantic dataclass, with the names of its fields. Raises ValueError."""
     return _maker_of(cls).construct(values)
-
-
-def converted_again(record: Any, values: Mapping[str, Any]) -> list[str]:
-    """Return the fields of a record whose validator has changed a valid value of `values`, as hashing does."""
-    return _maker_of(type(record)).converted_again(record, values)
 
 
 def restored(cls: type, values: Mapping[str, Any]) -> Any:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
-__all__ = ["Traits", "field_schemas", "nodes_of", "traits_of"]
+__all__ = ["Traits", "field_schemas", "has_strict_part", "nodes_of", "traits_of"]
 
 Schema = Any
 """A core schema of pydantic: a dict whose members depend on its `type`."""
@@ -71,6 +71,14 @@ def traits_of(schema: Schema) -> Traits:
     foreign = [_INSTANCES[node["type"]] or node["cls"].__name__ for node in instances]
     is_encoded = is_json or is_base64 or has_serializer or (has_validator and bool(own))
     return Traits(is_json, has_validator, has_serializer, is_encoded, next(iter(foreign), ""))
+
+
+def has_strict_part(cls: Any) -> bool:
+    """Tell whether a model, or any type within it, may be strict."""
+    if not cls.__pydantic_complete__:
+        return True
+    nodes = nodes_of(cls.__pydantic_core_schema__)
+    return any(node.get("strict") or node.get("config", {}).get("strict") for node in nodes)
 
 
 def nodes_of(part: Any) -> Iterator[Schema]:

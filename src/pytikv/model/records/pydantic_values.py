@@ -18,8 +18,8 @@ import contextlib
 import functools
 import inspect
 import types
-from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Final
+from collections.abc import Callable, Collection, Iterable, Mapping
+from typing import Any, Final, cast
 
 import msgspec
 
@@ -27,7 +27,7 @@ from pytikv._interrupts import pass_interrupt
 from pytikv.model.records.equality import is_kept
 from pytikv.model.records.hints import aliases_of, member_hints, per_class
 from pytikv.model.records.pydantic_revivers import Convert, reviver, with_members
-from pytikv.model.records.pydantic_schemas import Traits, field_schemas, traits_of
+from pytikv.model.records.pydantic_schemas import Traits, field_schemas, has_strict_part, traits_of
 
 __all__ = ["BY_NAME", "ModelForm", "model_form", "pydantic_reader"]
 
@@ -55,6 +55,7 @@ class ModelForm:
         own = cls.__pydantic_decorators__
         self.may_reshape = bool(own.model_serializers and own.model_validators) and not cls.__pydantic_root_model__
         """Whether a stored body may have other members in place of the fields."""
+        self._is_strict = has_strict_part(cls)
         self._validators: dict[str, list[Convert]] = {}
         self._revivers: dict[bool, dict[str, Convert]] = {}
 
@@ -109,11 +110,6 @@ class ModelForm:
             for name in self.encoded & values.keys():
                 values[name] = self._chosen(record, name, to_plain)
         return values
-
-    def inputs(self, record: Any, names: Iterable[str], to_plain: Convert) -> dict[str, Any]:
-        """Return what validation needs to give these fields the values that they have in `record`."""
-        found = msgspec.to_builtins(self.values(record, names, to_plain), enc_hook=to_plain)
-        return dict(with_members(self.revivers(True), found))
 
     def _chosen(self, record: Any, name: str, to_plain: Convert) -> Any:
         """Return the first form of an encoded field that is read back as the field's value."""
@@ -189,6 +185,27 @@ class ModelForm:
                 return revivers["root"](found)
             return found
         return with_members(revivers, found)
+
+    def revived_fields(self, found: dict[str, Any], is_json: bool) -> dict[str, Any]:
+        """Prepare some decoded fields for validation."""
+        return dict(with_members(self.revivers(is_json), found))
+
+    def check_strictly(self, values: dict[str, Any], names: Collection[str], *, by_alias: bool) -> None:
+        """Raise ValueError if the named ones of some valid `values` have a type that a strict field refuses."""
+        import pydantic
+
+        if not self._is_strict or not names:
+            return
+        try:
+            self.validate(values, strict=None, by_name=True, by_alias=by_alias)
+        except pydantic.ValidationError as error:
+            aliases = aliases_of(self._cls)
+            for one in error.errors():
+                place = str(next(iter(one["loc"]), ""))
+                if aliases.get(place, place) in names and one["type"].endswith(("_type", "is_instance_of")):
+                    raise pydantic.ValidationError.from_exception_data(error.title, [cast("Any", one)]) from None
+        except (LookupError, AttributeError, TypeError):
+            pass  # a validator needs another field, whose stored form was refused
 
     def read_field(self, name: str, found: Any, *, is_json: bool) -> Any:
         """Return the value of one field from its decoded form. Raises ValueError."""

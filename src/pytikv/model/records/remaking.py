@@ -1,0 +1,84 @@
+"""Change a record by making it anew, so that its class checks the change. No I/O.
+
+A field that a change does not name keeps its value, unless the class derives it from a named one. The class's code may
+also change a field by itself, as a constructor does that hashes a password. It then does so without any change too,
+which tells the two cases apart.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from abc import abstractmethod
+from collections.abc import Collection, Iterable, Mapping
+from typing import Any, Final, TypeVar
+
+from pytikv.model.errors import explained
+from pytikv.model.records.classes import Records
+from pytikv.model.records.equality import is_kept
+
+__all__ = ["REJECTIONS", "RemadeRecords"]
+
+R = TypeVar("R")
+
+REJECTIONS: Final = (TypeError, ValueError, LookupError, AttributeError)
+"""Raised by the code of a class for a value that it does not expect."""
+
+
+class RemadeRecords(Records[R]):
+    """The records of a class that may run its own code when a record is made."""
+
+    def replace(self, record: R, changes: Mapping[str, Any]) -> R:
+        """Return a record with some fields changed. Raises RowError if a name or value does not fit."""
+        self.refuse_unknown(changes)
+        try:
+            if not changes:
+                return self._read_again(record)
+            new = self._remade(record, changes, changes.keys())
+            if others := _differing(record, new, self.fields.keys() - changes.keys()):
+                new = self._assigned(new, self._underived(record, others, changes.keys()))
+        except REJECTIONS as error:
+            raise self.error(f"rejects the change: {explained(error)}", self.field_of(error)) from error
+        self._refuse_ignored(new, changes)
+        return new
+
+    def _underived(self, record: R, others: list[str], named: Collection[str]) -> dict[str, Any]:
+        """Return the former values of those fields among `others` that the class changes by itself."""
+        # If the class rejects the former record, nothing shows that a field is derived.
+        with contextlib.suppress(*REJECTIONS):
+            record = self._read_again(record)
+            others = _differing(record, self._remade(record, {}, named), others)
+        return {name: getattr(record, name) for name in others}
+
+    @abstractmethod
+    def _remade(self, record: R, changes: Mapping[str, Any], named: Collection[str]) -> R:
+        """Let the class make a record with `changes`, in the way that a change of the fields `named` needs."""
+
+    def _read_again(self, record: R) -> R:
+        """Return a record as it would be read after a write. pydantic then validates what was only a default."""
+        return record
+
+    def _assigned(self, record: R, values: Mapping[str, Any]) -> R:
+        """Set fields as when a row is read: `__post_init__` runs afterwards, and may change them."""
+        for name, value in values.items():
+            record = self.with_field(record, name, value)
+        if values and hasattr(record, "__post_init__"):
+            record.__post_init__()
+        return record
+
+    def _refuse_ignored(self, new: R, changes: Mapping[str, Any]) -> None:
+        """Raise RowError for a change of a field with `init=False` that `__post_init__` overwrites."""
+        late = [name for name in changes if name in self.fields and not self.fields[name].is_argument]
+        for name in late:
+            if not is_kept(changes[name], getattr(new, name)) and self._is_computed(new, name):
+                raise self.error("is computed by __post_init__: change the fields that it follows from", name)
+
+    def _is_computed(self, record: R, name: str) -> bool:
+        """Tell whether `__post_init__` gives a field its value whatever the field holds, and does not just tidy it."""
+        try:
+            return not _differing(record, self._assigned(record, {name: object()}), [name])
+        except REJECTIONS:
+            return False
+
+
+def _differing(one: Any, other: Any, names: Iterable[str]) -> list[str]:
+    return [name for name in names if not is_kept(getattr(one, name), getattr(other, name))]
