@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import dataclasses
+import datetime
 import enum
 import itertools
 import json
+import random
 import re
 import threading
 from pathlib import Path
@@ -15,7 +17,7 @@ import pytest
 
 import pytikv
 from pytikv.errors import InvalidArgument
-from pytikv.model import Index, RowError, SchemaError, Table, UniqueViolation
+from pytikv.model import Index, RowError, SchemaError, Table, UniqueViolation, Upgrade
 from pytikv.model.batch import batch, multi_get
 from pytikv.model.bulk import load
 from pytikv.model.catalog.leases import Leases
@@ -265,6 +267,32 @@ def test_no_read_sees_an_older_row(db, options):
             assert people.count(txn, last="L!", scan=True) == 1
         assert people.check(db).is_sound
     assert not people.needs_migration(db)
+
+
+@pytest.mark.parametrize("expires", [None, "until"])
+@pytest.mark.parametrize("seed", range(3))
+def test_some_fields_equal_those_of_the_record_whichever_release_wrote_last(db, seed, expires):
+    shared = [("terms", str, ""), ("note", str, ""), ("until", datetime.datetime | None, None)]
+    before, after = record_class(*shared), record_class(*shared, ("text", str, ""))
+    options = {"key": "id", "index": ["terms"], "expires": expires}
+    old = Table("contract", before, groups={"cold": ["note"]}, **options)
+    registry._registered.clear()  # the other table belongs to another program
+    upgrade = {0: Upgrade(lambda row: row | {"text": row["terms"]}, changes=["text"])}
+    new = Table("contract", after, groups={"cold": ["note"], "text": ["text"]}, version=1, upgrade=upgrade, **options)
+    choices = [fields for count in (1, 2, 3) for fields in itertools.permutations(["text", "note", "terms"], count)]
+    rng = random.Random(seed)
+    new.put(db, after(1))
+    for value in map(str, range(12)):
+        table = rng.choice([old, new])
+        if rng.random() < 0.6:
+            table.put(db, table.cls(1, value, value))
+        else:
+            table.update(db, 1, terms=value)
+        record = new.get(db, 1)
+        for fields in choices:
+            wanted = {name: getattr(record, name) for name in fields}
+            assert new.get(db, 1, fields=fields) == new.first(db, fields=fields) == wanted
+            assert new.first(db, terms=value, fields=fields) == wanted
 
 
 def test_a_message_is_upgraded(db):

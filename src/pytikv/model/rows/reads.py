@@ -146,6 +146,9 @@ class RowReads(Generic[R]):
         """Like `get_fields`, by encoded keys."""
         groups = self.groups_of(fields)
         await self.catalog.require_table(txn)
+        if None in groups or self.stored.upgrades is not None:
+            # Only the main value has the row's version, because a release leaves the groups alone that it lacks.
+            groups = [None, *filter(None, groups)]
         if groups == [None]:
             places = [[row_key] for row_key in self.layout.row_keys(encoded)]
         else:
@@ -168,7 +171,7 @@ class RowReads(Generic[R]):
 
         All values of a row are read if it needs an upgrade, or if a field is not there: the row may have been stored
         when the field belonged to another group or to none. `encoded_key` returns the key of the nth row, `has_main`
-        tells whether the main values were read.
+        tells whether each row's values begin with the main one, which they must if the table has upgrades.
         """
         page: list[Any] | None = None
         if has_main and set(map(len, values)) == {1}:
