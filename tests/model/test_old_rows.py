@@ -22,6 +22,7 @@ from pytikv.model.batch import batch, multi_get
 from pytikv.model.bulk import load
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.storage import registry
+from pytikv.model.storage.layout import Layout
 from tests.support.model_tables import make_table
 
 _prefixes = itertools.count()
@@ -347,6 +348,27 @@ def test_an_index_over_a_field_that_an_upgrade_adds(db):
     people = upgraded(db, index=["last"])
     people.build_index(db, "last")
     assert people.first(db.snapshot(), last="L!") == ADA
+
+
+@pytest.mark.parametrize("options", [{}, {"groups": {"cold": ["zip"]}}])
+@pytest.mark.parametrize("unique", [False, True])
+@pytest.mark.parametrize(("names", "scans"), [(["Ada L", "Bo M"], 0), (["Ada L", "Ada  L"], 1)])
+def test_an_index_is_searched_only_if_the_upgrade_changes_the_entry(db, monkeypatch, names, scans, unique, options):
+    before = record_class(("name", str), ("zip", int), label=property(lambda row: row.name))
+    after = record_class(
+        ("first", str), ("last", str), ("zip", str), label=property(lambda row: f"{row.first} {row.last}")
+    )
+    options = {"key": "id", "index": [Index("label", unique=unique)], **options}
+    Table("p", before, **options).put_many(db, [before(id, name, 1) for id, name in enumerate(names)])
+    people = Table("p", after, version=1, upgrade={0: split_name}, **options)
+    people.put(db, after(2, "Cy", "N", "1"))
+    searched, index_range = [], Layout.index_range
+    with monkeypatch.context() as patch:
+        patch.setattr(Layout, "index_range", lambda self, name: searched.append(name) or index_range(self, name))
+        people.update(db, 1, first="Di")
+        people.delete(db, 0)
+    assert len(searched) == scans
+    assert people.check(db).is_sound
 
 
 @pytest.mark.parametrize(

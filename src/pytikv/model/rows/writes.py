@@ -18,10 +18,11 @@ other rows do not touch it.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from pytikv.client.txn.access import backend_of, has_written, show_unchanged, snapshot_at, write_all, write_at_once
+from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError, RowExists, UniqueViolation, shown
@@ -223,10 +224,26 @@ class Write:
             for name in ready.intersection((*unknown, *wrong)):
                 wanted.setdefault(name, {})[row.encoded_key] = held
         for name, of_rows in wanted.items():
-            async for key, value in snapshot.scan(*self._layout.index_range(name)):
+            rows = [row for row, _ in guessed if row.encoded_key in of_rows]
+            async for key, value in self._search(snapshot, name, rows):
                 owner = self._owner(name, key, value)
                 if owner in of_rows:
                     of_rows[owner].append(Entry(key, value, name, (), False))
+
+    async def _search(
+        self, snapshot: AsyncSnapshot, name: str, rows: Sequence[StoredRow]
+    ) -> AsyncIterator[tuple[bytes, bytes]]:
+        """Yield entries of an index, among them all of some rows. An upgrade often keeps them, which saves a scan."""
+        # In an index over elements, one entry of a row does not rule out others.
+        if self._layout.schema.indexes[name].each is None and all(self._stored.is_old(row.values[0]) for row in rows):
+            keys = self._stored.upgraded_keys(self._layout, await self._stored.whole(self._read, rows), name)
+            found = await snapshot.batch_get([key for key in keys if len(key) <= MAX_KEY])
+            if {self._owner(name, *pair) for pair in found.items()} >= {row.encoded_key for row in rows}:
+                for pair in found.items():
+                    yield pair
+                return
+        async for pair in snapshot.scan(*self._layout.index_range(name)):
+            yield pair
 
     def _owner(self, name: str, key: bytes, value: bytes) -> bytes:
         """Return the encoded key of an entry's row. It is empty if the entry cannot be read."""

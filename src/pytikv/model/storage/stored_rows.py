@@ -208,6 +208,14 @@ class StoredRows(Generic[R]):
                 unknown.append(name)
         return Held(entries, unknown, True)
 
+    def upgraded_keys(self, layout: Layout, rows: Sequence[StoredRow], name: str) -> list[bytes]:
+        """Return the keys of the entries that whole rows have in an index after their upgrade, as far as they fit."""
+        entries: list[Entry] = []
+        for row in rows:
+            with contextlib.suppress(*_NO_ENTRIES):
+                entries += layout.entries(self.record(row.row_key, row.values), row.encoded_key, row.key, (name,))
+        return [entry.key for entry in entries]
+
     def is_in_main(self, index: IndexSchema) -> bool:
         """Tell whether the main value of a row surely has all that an index needs."""
         return set(self._schema.main_fields).issuperset((*index.fields, *index.covering))
