@@ -235,3 +235,26 @@ def test_an_update_is_refused_if_a_part_of_it_would_not_be_read(db):
     assert table.get(db, 1).limits == {"EUR": 100}
     table.put(db, After(id=1, limits=wanted))
     assert table.get(db, 1).limits == wanted
+
+
+@pytest.mark.parametrize("codec", ["json", "msgpack"])
+@pytest.mark.parametrize("extra", ["ignore", "forbid"])
+@pytest.mark.parametrize("renamed", [{}, {"mail": "email"}])
+@pytest.mark.parametrize("groups", [{}, {"contact": ["email"]}])
+def test_a_validator_sees_the_members_that_the_class_lacks(db, codec, extra, renamed, groups):
+    class After(pydantic.BaseModel, extra=extra):
+        id: int
+        email: str = ""
+        months: int = 1
+
+        @pydantic.model_validator(mode="before")
+        @classmethod
+        def from_yearly(cls, data):
+            data = dict(data)
+            return {"months": 12} | data if data.pop("yearly", False) else data
+
+    before = make_class("pydantic", id=(int, 0), email=(str, ""), yearly=(bool, False))
+    options = {"key": "id", "codec": codec, "renamed": renamed, "groups": groups}
+    Table("plan", before, **options).put(db, before(id=1, yearly=True))
+    table = Table("plan", After, **options)
+    assert table.get(db, 1).months == table.update(db, 1, email="a").months == table.get(db, 1).months == 12

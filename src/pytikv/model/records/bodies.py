@@ -230,15 +230,16 @@ class _MapBody(Body[R]):
             raise ValueError(f"a field is missing: {error}") from error
 
     def decode(self, bodies: list[bytes], renamed: Mapping[str, str]) -> R:
-        if len(bodies) == 1 and not renamed:
-            try:
-                return cast("R", self._typed(bodies[0]))
-            except ValueError:
-                pass  # perhaps the class forbids unknown fields and one was removed: leave those out below
-        merged = self._merge(bodies, renamed)
-        if not self._records.has_extras and not self._reshaped:
-            merged = {name: raw for name, raw in merged.items() if self.present_name(name) in self._records.fields}
-        return cast("R", self._typed(self._join(merged)))
+        # The class first gets all members, because a validator may convert one that is no field any more.
+        whole = bodies[0] if len(bodies) == 1 and not renamed else self._join(self._merge(bodies, renamed))
+        try:
+            return cast("R", self._typed(whole))
+        except ValueError:
+            if self._records.has_extras or self._reshaped:
+                raise
+        # Perhaps the class forbids unknown fields, and one was removed.
+        known = {name: raw for name, raw in self._raw(whole).items() if self.present_name(name) in self._records.fields}
+        return cast("R", self._typed(self._join(known)))
 
     def present_name(self, stored: str) -> str:
         return self._stored_names.get(stored, stored)
