@@ -158,7 +158,7 @@ def test_the_advice_for_too_many_values_in_an_order_works(shards, count):
         table = Table(f"feed{shards}", User, key="id", index=index, shards=shards)
         return table.explain(table.c.age.in_(range(count)), order_by=Desc("seen"), scan=True)
 
-    with pytest.raises(RowError, match="pass fewer values.*declare") as raised:
+    with pytest.raises(RowError, match=r"pass fewer values.*declare") as raised:
         explain([("age", "seen")])
     assert "or scan=True" not in str(raised.value)
     assert "index 'seen'" in str(explain([("age", "seen"), "seen"]))
