@@ -1,7 +1,9 @@
 """After `apply`, all entries are those that its code computes, whichever releases have written before."""
 
 import dataclasses
+import functools
 import itertools
+import operator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Annotated
 
@@ -9,7 +11,7 @@ import pydantic
 import pytest
 
 from pytikv.model import Index, Table, apply, plan
-from tests.model.catalog.test_memory import NAME, filled, release
+from tests.model.catalog.test_memory import NAME, filled, release, warnings
 
 ROWS, SAMPLE = 12, 2
 """The sample has only the first and the last row."""
@@ -21,6 +23,19 @@ def with_property(convert):
 
 def with_condition(convert):
     return release(NAME, index=[Index("name", where=lambda row: convert(row.name) == row.name)])
+
+
+def with_cached(cache, use, convert):
+    members = {"is_plain": cache(lambda row: convert(row.name) == row.name), "__hash__": lambda row: hash(row.name)}
+    return release(NAME, members=members, index=[Index("name", where=lambda row: use(row.is_plain))])
+
+
+def with_cached_property(convert):
+    return with_cached(functools.cached_property, bool, convert)
+
+
+def with_cached_method(convert):
+    return with_cached(functools.cache, operator.call, convert)
 
 
 def with_post_init(convert):
@@ -42,7 +57,9 @@ def releases_are_separate_programs(monkeypatch):
     monkeypatch.setattr("pytikv.model.table.register", lambda schema: None)
 
 
-@pytest.mark.parametrize("declare", [with_property, with_condition, with_post_init, with_validator])
+@pytest.mark.parametrize(
+    "declare", [with_property, with_condition, with_cached_property, with_cached_method, with_post_init, with_validator]
+)
 def test_apply_repairs_the_entries_of_other_code_outside_the_sample(db, declare):
     old, new = declare(str.strip), declare(str.lower)
     events = itertools.product((old, new), ("write", "apply"))
@@ -56,6 +73,23 @@ def test_apply_repairs_the_entries_of_other_code_outside_the_sample(db, declare)
                 apply(db, [table], sample=SAMPLE)
         apply(db, [last], sample=SAMPLE)
         assert (last.check(db).problems, plan(db, [last])) == ([], [])
+
+
+@pytest.mark.parametrize("parts", [("login",), ("name", "login")], ids="-".join)
+@pytest.mark.parametrize("order", [1, -1], ids=["to a property", "to a field"])
+def test_apply_repairs_an_index_whose_part_changes_between_field_and_property(db, order, parts):
+    index = [Index(*parts, name="login")]
+    as_field = release(NAME, ("login", str, ""), index=index)
+    as_property = release(NAME, members={"login": property(lambda row: row.name.lower())}, index=index)
+    old, new = [as_field, as_property][::order]
+    for writer, deleter in itertools.product((old, new), repeat=2):
+        apply(db, [filled(db, old, ROWS)])
+        assert ("unsafe", "login", "stopped") in warnings(db, new, sample=SAMPLE)
+        for key in (5, 6):
+            write(db, writer, key)
+        deleter.delete(db, 5)
+        apply(db, [new], sample=SAMPLE)
+        assert (new.check(db).problems, plan(db, [new])) == ([], [])
 
 
 def test_a_write_of_other_code_during_a_repair_needs_another_one(db):

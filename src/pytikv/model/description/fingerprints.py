@@ -35,6 +35,7 @@ _LIBRARIES: Final = frozenset(
 _MADE_IN_PYTHON: Final = 1 << 9
 """`Py_TPFLAGS_HEAPTYPE` in the flags of a class."""
 _CONTAINERS: Final = (list, tuple, set, frozenset)
+_PROPERTIES: Final = (property, functools.cached_property)
 
 
 def fingerprint(value: Any, owner: type | None = None) -> str:
@@ -135,6 +136,8 @@ class _Reader:
             return self.text([value.func, value.args, value.keywords])
         if isinstance(value, property):
             return self.text([value.fget, value.fset])
+        if isinstance(value, functools.cached_property):
+            return self.text(value.func)
         if isinstance(value, (classmethod, staticmethod, types.MethodType)):
             return self.text(value.__func__)
         if isinstance(value, type):
@@ -206,7 +209,7 @@ class _Reader:
 
     def _of_member(self, cls: type, name: str) -> str:
         member = inspect.getattr_static(cls, name.removeprefix("."), None)
-        is_code = isinstance(member, (types.FunctionType, property, classmethod, staticmethod))
+        is_code = isinstance(member, (types.FunctionType, *_PROPERTIES)) or hasattr(member, "__wrapped__")
         if is_code or (name.isupper() and member is not None and is_data(member)):
             return self.text(member)
         return ""
@@ -220,7 +223,7 @@ def _own_members(cls: type) -> Iterator[tuple[str, Any]]:
             is_generated = dataclasses.is_dataclass(cls) and source_text(inspect.unwrap(function)) is None
             if not is_library(function) and not is_generated and not name.startswith("__annotate"):
                 yield name, member
-        elif isinstance(member, property) or (member is not None and is_data(member) and not name.startswith("__")):
+        elif isinstance(member, _PROPERTIES) or (member is not None and is_data(member) and not name.startswith("__")):
             yield name, member
 
 

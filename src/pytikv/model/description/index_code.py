@@ -11,9 +11,17 @@ __all__ = ["changed_index_code", "recoded_indexes"]
 
 
 def changed_index_code(stored: Description, declared: Description) -> list[str]:
-    """Return the indexes whose condition or property differs between the two releases."""
-    labels = [label for label in changed_labels(stored.code, declared.code) if label.startswith("index ")]
-    return [label.removeprefix("index ") for label in labels if label in stored.code and label in declared.code]
+    """Return the indexes whose condition or property differs, or in which a property and a field replace each other."""
+    changed = set(changed_labels(stored.code, declared.code)) & stored.code.keys() & declared.code.keys()
+    return [
+        name
+        for name in sorted(stored.indexes.keys() & declared.indexes.keys())
+        if f"index {name}" in changed or _computed_parts(stored, name) != _computed_parts(declared, name)
+    ]
+
+
+def _computed_parts(description: Description, index: str) -> list[int]:
+    return [at for at, part in enumerate(description.indexes[index].parts) if part.field not in description.fields]
 
 
 def recoded_indexes(matching: Matching) -> frozenset[str]:
