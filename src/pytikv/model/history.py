@@ -10,8 +10,10 @@ from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import InvalidArgument
 from pytikv.model.description.evidence import records_within
 from pytikv.model.description.matching import TOP, Matching, NameChange
+from pytikv.model.description.memory import Memory
 from pytikv.model.description.value import Description
 from pytikv.model.errors import RowError
+from pytikv.model.records.renames import names_for
 from pytikv.model.samples import Tally
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.upgrades import plain_fields
@@ -26,18 +28,20 @@ _GROUP_VALUES: Final = 64
 class History:
     """Compares rows with the release before, which has the description `before`. None: the store has none."""
 
-    def __init__(self, table: Table[Any], before: Description | None, misfits: Tally) -> None:
+    def __init__(self, table: Table[Any], before: Description | None, memory: Memory, misfits: Tally) -> None:
         self._declared = declared = table.description
         self._rows = table.rows
         self._before = before
+        self._reshaped = -1 if memory.reshaped is None else memory.reshaped
         self._misfits = misfits
-        self._shared: list[str] = []
+        self._shared: dict[str, tuple[Any, ...]] = {}
+        """The fields of both releases, each with its default in the release before."""
         self._added: set[str] = set()
         self._name_changes: list[NameChange] = []
         self._nested_added: set[str] = set()
         if before is not None:
             matching = Matching(before, declared)
-            self._shared = [new.name for _, new in matching.top.pairs]
+            self._shared = {new.name: old.default for old, new in matching.top.pairs}
             self._nested_added = {field.stored_name for one in matching.records[1:] for field in one.added}
             self._added = {field.name for field in matching.top.added if not field.may_be_absent and not field.number}
             self._name_changes = [change for change in matching.name_changes() if not change.is_rollback]
@@ -89,9 +93,29 @@ class History:
         names = stored.keys() | converted.keys()
         changed = {name for name in names if repr(stored.get(name, ...)) != repr(converted.get(name, ...))}
         self.converted = changed.union(self.converted or ())
-        for name in self._shared:
-            if name in stored and not self._keeps(stored[name], converted.get(name)):
+        # Any update stores the defaults of the fields that were added since, so these may stand for no value.
+        predates_fields = self._rows.codec.version_of(row.values[0]) <= self._reshaped
+        for name, default in self._shared.items():
+            if name not in stored or self._keeps(stored[name], converted.get(name)):
+                continue
+            if not (predates_fields and stored[name] in default and self._fills(row, name, converted.get(name))):
                 self.in_place.add(name, "get another value, which the release before may misread", row_text(row))
+
+    def _fills(self, row: StoredRow, name: str, result: Any) -> bool:
+        """Tell whether the upgrades compute a field from the others: None in its place gives the same result."""
+        if self._rows.records.kind == "protobuf":
+            return False  # an update stores no defaults in a message
+        import msgspec
+
+        codec, declared = self._rows.codec, self._declared
+        blanks = dict.fromkeys(names_for(declared.fields[name].stored_name, declared.renames))
+        library = msgspec.json if codec.name == "json" else msgspec.msgpack
+        body = library.encode(plain_fields(codec, self._rows.records, row.values) | blanks)
+        try:
+            upgraded = self._rows.stored.upgraded([codec.closed(body, codec.version_of(row.values[0]))])
+        except RowError:
+            return False
+        return repr(self._values(upgraded).get(name)) == repr(result)
 
     def _keeps(self, stored: Any, converted: Any) -> bool:
         """Tell whether an upgrade has at most set the new fields of nested records in a value."""

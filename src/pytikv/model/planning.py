@@ -90,7 +90,7 @@ async def plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | N
 
     ready = {name for name, status in report.items() if status.state == "ready"}
     trial = Trial(table, ready, time_at(await now_ts(backend)))
-    history = History(table, None if stored is None else stored.description, trial.misfits)
+    history = History(table, None if stored is None else stored.description, row.memory, trial.misfits)
     rows = Sample(db, table, sample)
     async for snapshot, page in rows.pages():
         history.look(await trial.look(snapshot, page))

@@ -244,6 +244,34 @@ def test_a_new_upgrade_is_unsafe_unless_it_converts_the_rows(db, past, upgrade):
         assert is_unsafe == (new.get(db, 0).cents != 100), (old, version)
 
 
+@pytest.mark.parametrize("codec", ["json", "msgpack"])
+@pytest.mark.parametrize(
+    ("cents_of", "is_safe"),
+    [
+        (lambda row: round(row["credit"] * 100), True),
+        (lambda row: row.get("cents") or round(row["credit"] * 100), True),
+        (lambda row: row.get("cents", 0) + 1, False),
+        (lambda row: {0: -1}.get(row.get("cents", 0), row.get("cents")), False),
+    ],
+    ids=["filled", "filled if empty", "shifted", "default replaced"],
+)
+def test_an_upgrade_may_fill_a_field_whose_default_an_update_has_stored(db, cents_of, is_safe, codec):
+    filled(db, release(CREDIT, NAME, codec=codec), 2, credit=12.5)
+    writes_both = release(CREDIT, NAME, CENTS, codec=codec)
+    apply(db, [writes_both])
+    writes_both.update(db, 0, name="Ann")
+    upgrade = {1: lambda row: row | {"cents": cents_of(row)}}
+    new = release(CREDIT, NAME, CENTS, codec=codec, version=2, upgrade=upgrade)
+    assert warnings(db, new) == ([] if is_safe else [("unsafe", "cents", "stopped")])
+
+
+@pytest.mark.parametrize(("first", "cents"), [([CREDIT], 7), ([CREDIT, CENTS], 0)], ids=["set", "never lacking"])
+def test_an_upgrade_that_overwrites_a_value_converts_in_place(db, first, cents):
+    filled(db, release(*first), 2)
+    apply(db, [filled(db, release(CREDIT, CENTS), 2, credit=12.5, cents=cents)])
+    assert warnings(db, release(CREDIT, CENTS, version=2, upgrade=TO_CENTS)) == [("unsafe", "cents", "stopped")]
+
+
 def test_the_rows_of_the_new_release_need_no_upgrade(db):
     filled(db, release(CREDIT), 2)
     new = filled(db, release(CREDIT, CENTS, version=2, upgrade=TO_CENTS), 1)
@@ -313,6 +341,42 @@ def test_a_default_may_change_once_all_rows_store_the_field(db):
     assert warnings(db, with_size(50, 2), sample=4) == warnings(db, with_size(50, 2)) == []
     first.put(db, first.cls(20))
     assert warnings(db, with_size(50, 2), sample=4) == warnings(db, with_size(50, 2)) == unsafe
+
+
+@pytest.mark.parametrize("computed", [0, 1, 2], ids=["outer", "inner", "neither"])
+def test_a_row_lacks_the_fields_of_a_record_that_a_computed_default_builds(db, computed):
+    def with_days(days, version=1):
+        inner = dataclasses.make_dataclass("Inner", [("days", int, days)], namespace={"__post_init__": lambda _: None})
+        held = dataclasses.field(default_factory=inner) if computed < 2 else None
+        outer = dataclasses.make_dataclass("Outer", [("inner", inner | None, held)])
+        return release(("outer", outer, dataclasses.field(default_factory=outer)), version=version)
+
+    empty = dataclasses.make_dataclass("Outer", [])
+    filled(db, release(("outer", empty, dataclasses.field(default_factory=empty))) if computed else release(), 2)
+    apply(db, [with_days(30)])
+    unsafe = [("unsafe", "outer.inner.days", "later")] if computed < 2 else []
+    assert warnings(db, with_days(7)) == unsafe
+    apply(db, [with_days(30, 2)])
+    assert warnings(db, with_days(7, 2)) == []
+
+
+@pytest.mark.parametrize("grouped", [False, True])
+@pytest.mark.parametrize("write", ["update", "put"])
+def test_a_migration_stores_the_new_name_again_after_a_write_from_before_the_rename(db, write, grouped):
+    def of(*names, version):
+        return named(*names, version=version, groups={"cold": names[-1:]} if grouped else {})
+
+    first, raised, last = filled(db, of("a", version=1), a="old"), of("a", "b", version=2), of("b", version=2)
+    for later in (of("a", "b", version=1), raised):
+        apply(db, [later])
+    with db.begin() as txn:
+        if write == "update":
+            first.update(txn, 20, a="new")
+        else:
+            first.put(txn, dataclasses.replace(first.get(txn, 20), a="new"))
+    assert warnings(db, last, sample=4) == [("unsafe", "b", "later")]
+    apply(db, [raised], sample=4)
+    assert (warnings(db, last, sample=4), last.get(db, 20).b) == ([], "new")
 
 
 def test_a_rename_may_go_once_all_rows_have_the_new_name(db):

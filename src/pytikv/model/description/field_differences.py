@@ -33,6 +33,7 @@ class _Judge:
         self._declared = declared = matching.declared
         self._evidence = evidence
         self._unshared = {field.stored_name for one in matching.records for field in (*one.added, *one.removed)}
+        self._computed = [one for one in matching.fields if not one.new.code.keys().isdisjoint(_OF_DEFAULT)]
 
         listed, has_bare_function = declared_changes(stored, declared)
         self._converted = listed.union(evidence.converted or ())
@@ -196,10 +197,13 @@ class _Judge:
         defaults = f"its default was {_default_text(old)} and is now {_default_text(new)}"
         if old.may_be_absent or new.may_be_absent or new.number:
             return Difference(Change.DEFAULT_CHANGED, name, f"{defaults}, and rows are written without the field")
-        if self._evidence.all_rows_store(field.record.new_name, new.stored_name):
+        # A computed default may build the nested record that has the field, and then uses the field's default.
+        around = [one for one in self._computed if one.path[0] == field.path[0]]
+        places = [(one.record.new_name, one.new.stored_name) for one in (field, *around)]
+        if all(self._evidence.all_rows_store(*place) for place in places):
             return Difference(Change.DEFAULT_UNUSED, name)
         advice = f"with the old default, first {way_to_rewrite(self._declared)}"
-        if (field.record.new_name, new.stored_name) not in self._evidence.lacking:
+        if not any(place in self._evidence.lacking for place in places):
             advice += ". If all rows have the field, let plan read all rows"
         if not new.is_required:
             reason = f"{defaults}, which changes the rows that lack the field: {advice}"

@@ -27,6 +27,7 @@ from pytikv.errors import InvalidArgument
 from pytikv.model.catalog.row import BUILDING, CatalogRow, version_mark
 from pytikv.model.catalog.transitions import Transitions
 from pytikv.model.errors import RowError, SchemaError, shown
+from pytikv.model.records.renames import resolved
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.writes import read_to_write
 from pytikv.model.schema.builds import Build
@@ -36,6 +37,7 @@ from pytikv.model.schema.dropping import shared_entries
 from pytikv.model.schema.footprint import Place
 from pytikv.model.schema.job_records import note_position, revise
 from pytikv.model.storage.stored_rows import StoredRow
+from pytikv.model.storage.upgrades import plain_fields
 from pytikv.model.storage.walk import BATCH, Found, OnProgress, Pace, Progress, Walk, repeatable, walk
 
 __all__ = ["CheckReport", "Maintenance", "Problem"]
@@ -122,6 +124,7 @@ class Maintenance(Generic[R]):
         async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
             old = self._stored.all_at({key: value for key, value in found if self._is_older(key, value)})
             changed = await self._rewrite(txn, old, convert, keeps_unknown)
+            await self._rename_in_rows(txn, found)
             await self._rename_in_entries(txn, [row_key for row_key, _ in found])
 
             def edit(row: CatalogRow) -> None:
@@ -194,6 +197,22 @@ class Maintenance(Generic[R]):
             await self._rows.replace(txn, records, are_changed=convert is not None)
             await self._delete_groups(txn, old, duty.other_groups)
         return changed
+
+    async def _rename_in_rows(self, txn: AsyncTransaction, found: Sequence[Found]) -> None:
+        """Store the present names again in migrated rows, since a release from before a rename leaves them stale."""
+        if not self._declaration.renamed or self._rows.schema.is_text:
+            return
+        own = {key: value for key, value in found if self._rows.codec.version_of(value) == self._declaration.version}
+        rows = await self._stored.whole(txn.batch_get, self._stored.all_at(own))
+        await self._rewrite(txn, [row for row in rows if self._has_stale_name(row)], None, keeps_unknown=True)
+
+    def _has_stale_name(self, row: StoredRow) -> bool:
+        try:
+            fields = plain_fields(self._rows.codec, self._rows.records, row.values)
+        except RowError:
+            return False  # `check` reports such a row
+        current = resolved(dict(fields), self._declaration.renamed)
+        return any(repr(fields.get(name)) != repr(current.get(name)) for name in self._declaration.renamed.values())
 
     async def _rename_in_entries(self, txn: AsyncTransaction, row_keys: Sequence[bytes]) -> None:
         """Store the present names of covered fields. A write does that only if it changes one of them."""
