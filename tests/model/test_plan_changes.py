@@ -14,7 +14,7 @@ import pydantic
 import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
-from pytikv.model import Index, SchemaError, Table, UniqueViolation, apply, plan
+from pytikv.model import Index, SchemaError, Sequence, Table, UniqueViolation, apply, plan
 from pytikv.model.description.changes import ARGUMENTS, Change
 from pytikv.model.description.differences import COMPARED, differences
 from pytikv.model.description.misreads import misreads
@@ -121,6 +121,11 @@ def test_plan_gives_the_verdict_of_the_list(db, example):
     assert plan(db, [old]) == []
     actions = {step.action for step in plan(db, [new])}
     assert next((one for one in ("unsafe", "note") if one in actions), "safe") == example.change.verdict
+
+
+def test_an_empty_table_has_no_ids_that_a_new_sequence_could_repeat(db):
+    apply(db, [declared([BASE])])
+    assert listed(plan(db, [declared([BASE, {"ids": Sequence("items")}])])) == []
 
 
 # --- fields -----------------------------------------------------------------------------------------------------------

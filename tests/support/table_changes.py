@@ -92,6 +92,7 @@ EXAMPLES = [
         index("some", "price", where=lambda row: row.id < 1),
         index("some", "price", where=bool),
     ),
+    Example(Change.VALIDATOR_CHANGED, without("tag") | {"computes": "tag"}, index("tag")),
     Example(Change.VERSION_RAISED, {"version": 2}),
     Example(Change.VERSION_LOWERED, {"version": 0}),
     Example(Change.UPGRADE_ADDED, CENTS),
@@ -116,7 +117,8 @@ EXAMPLES = [
     Example(Change.REVISION_ADDED, {"revision": "rev"}),
     Example(Change.REVISION_REMOVED, {"revision": None}, {"revision": "rev"}),
     Example(Change.REVISION_MOVED, {"revision": "edition"}, {"revision": "rev"}),
-    Example(Change.IDS_CHANGED, {"ids": Sequence("items")}),
+    Example(Change.IDS_CHANGED, {"ids": None}, {"ids": Sequence("items")}),
+    Example(Change.IDS_MOVED, {"ids": Sequence("items")}),
     Example(Change.IDS_MOVED, {"ids": Sequence("others")}, {"ids": Sequence("items")}),
     Example(Change.COMPRESSION_CHANGED, {"compress": True}),
     Example(Change.SECRET_CHANGED, {"secret": b"another"}),
@@ -145,7 +147,11 @@ def declared(layers: list[dict[str, Any]]) -> Table[Any]:
         (name, hint, dataclasses.field(default=default)) for name, (hint, default) in options.pop("fields").items()
     ]
     lowered = options.pop("lowers", None)
-    members = {"__post_init__": lambda row: setattr(row, lowered, getattr(row, lowered).lower())} if lowered else {}
+    members: dict[str, Any] = {}
+    if lowered:
+        members["__post_init__"] = lambda row: setattr(row, lowered, getattr(row, lowered).lower())
+    if computed := options.pop("computes", None):
+        members[computed] = property(lambda row: row.city)
     cls = dataclasses.make_dataclass("Item", fields, namespace=members, kw_only=True)
     return Table(cls=cls, **options | {"index": list(options["index"].values())})
 

@@ -77,8 +77,8 @@ class Change(enum.Enum):
     REVISION_ADDED = "add a revision", "safe"
     REVISION_REMOVED = "remove the revision", "note"
     REVISION_MOVED = "count revisions in another field", "unsafe", STOPPED
-    IDS_CHANGED = "add or remove a sequence of ids", "safe"
-    IDS_MOVED = "take ids from another sequence", "note"
+    IDS_CHANGED = "remove a sequence of ids, or add one to an empty table", "safe"
+    IDS_MOVED = "take further ids from a new sequence", "note"
     COMPRESSION_CHANGED = "turn compression on or off", "safe"
     SECRET_CHANGED = "change the secret", "safe"
     CODEC_CHANGED = "change the codec", "unsafe"

@@ -53,7 +53,7 @@ def differences(stored: Description, declared: Description, evidence: Evidence =
         *stopped_queries(stored, declared, evidence),
         *_of_expiry(stored.expires, declared.expires, names),
         *_of_revision(stored.revision, declared.revision, names),
-        *_of_ids(stored.ids, declared.ids),
+        *_of_ids(stored.ids, declared.ids, evidence),
         *_of_others(stored, declared),
     ]
 
@@ -217,9 +217,10 @@ def _of_revision(old: str | None, new: str | None, names: dict[str, str]) -> Ite
         yield Difference(Change.REVISION_REMOVED, old, "is no revision any more, so put saves stale records")
 
 
-def _of_ids(old: str | None, new: str | None) -> Iterator[Difference]:
-    if old and new and old != new:
-        reason = f"ids came from the sequence {old!r}: advance {new!r} past them, or ids are used again"
+def _of_ids(old: str | None, new: str | None, evidence: Evidence) -> Iterator[Difference]:
+    if new and old != new and (old or evidence.has_rows):
+        source = f"the sequence {old!r}" if old else "the program"
+        reason = f"ids came from {source}: advance {new!r} past them, or ids are used again"
         yield Difference(Change.IDS_MOVED, "", reason)
     elif old != new:
         yield Difference(Change.IDS_CHANGED)
