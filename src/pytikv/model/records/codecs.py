@@ -105,10 +105,12 @@ class RowCodec(Framing[R]):
                     return back, self.frame_head + body
                 return back, None
             change = self._comparer.change(record, back)
+            if change is None:
+                # A value was converted, so the result is what gets stored, and must come back equal too.
+                change = self._comparer.change(back, self._read_back(back)[0])
         except RecursionError:
             raise self._records.error("cannot store a record that is nested so deeply, or contains itself") from None
         if change is None:
-            # A value was converted, so the body must be encoded again from the result.
             return back, None
         if self._changes_again(back, change.name):
             text = (
@@ -147,7 +149,10 @@ class RowCodec(Framing[R]):
             if self.body.loses_nan(value):
                 raise self._changed(Change(name, value, None)) from error
             held = f": {shown(value)}" if name else ""
-            raise self._records.error(f"does not match the declared type{held} ({explained(error)})", name) from error
+            text = f"does not match the declared type{held} ({explained(error)})"
+            if self._records.kind == "pydantic" and self._records.runs_code:
+                text += ". A validator must also accept the stored form of a value, such as a date in ISO 8601"
+            raise self._records.error(text, name) from error
 
     def _changed(self, change: Change) -> RowError:
         name, given, back = change

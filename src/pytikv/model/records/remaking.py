@@ -61,8 +61,8 @@ class RemadeRecords(Records[R]):
         """Set fields as when a row is read: `__post_init__` runs afterwards, and may change them."""
         for name, value in values.items():
             record = self.with_field(record, name, value)
-        if values and hasattr(record, "__post_init__"):
-            record.__post_init__()
+        if values:
+            getattr(record, "__post_init__", lambda: None)()
         return record
 
     def _refuse_ignored(self, new: R, changes: Mapping[str, Any]) -> None:
