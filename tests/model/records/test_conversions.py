@@ -7,6 +7,7 @@ import enum
 import functools
 import pathlib
 import sys
+import typing
 import uuid
 
 import msgspec
@@ -172,3 +173,59 @@ class Article:
 def test_a_derived_field_that_is_out_of_date_is_named_as_such(db):
     with pytest.raises(RowError, match=r"field 'slug'.*If the class computes it, make it a property"):
         Table("article", Article, key="id", ids=Sequence("article")).put(db, Article())
+
+
+@pytest.mark.parametrize("shape", ["field", "list", "dict"])
+@pytest.mark.parametrize(("hint", "value"), [(decimal.Decimal, 1999), (float, "1999"), (decimal.Decimal, 19.5)])
+def test_a_conversion_does_not_hide_a_validator_that_changes_its_result(db, shape, hint, value):
+    of_hint, of_value, _ = SHAPES[shape]
+    cls = class_with("model", of_hint(typing.Annotated[hint, pydantic.AfterValidator(lambda cents: cents / 100)]))
+    with pytest.raises(RowError, match=r"field 'value'.*changes every time it is read"):
+        Table("row", cls, key="id").put(db, unchecked(cls, of_value(value)))
+
+
+@pytest.mark.parametrize("codec", ["json", "msgpack"])
+@pytest.mark.parametrize("shape", ["field", "list", "dict"])
+@pytest.mark.parametrize(
+    "values",
+    [
+        [decimal.Decimal("0.07"), decimal.Decimal("0.19")],
+        [(1, "a"), (1, (b"\xff",))],
+        [datetime.timedelta(1), datetime.timedelta(2)],
+        [datetime.date(2026, 1, 2), "never", 0.5],
+    ],
+    ids=str,
+)
+def test_a_model_reads_an_enum_whose_values_are_stored_in_another_form(db, codec, shape, values):
+    of_hint, of_value, _ = SHAPES[shape]
+    choices = enum.Enum("Choices", {f"M{at}": value for at, value in enumerate(values)})
+    cls = class_with("model", of_hint(choices | None))
+    table = Table("row", cls, key="id", codec=codec)
+    for member in choices:
+        record = cls(id=1, value=of_value(member))
+        assert table.put(db, record) == table.update(db, 1, id=1) == table.get(db, 1) == record
+        assert table.get(db, 1, fields=["value"]) == {"value": record.value}
+
+
+class Doctor(pydantic.BaseModel):
+    id: int
+    first_name: str = pydantic.Field("", alias="firstName")
+    boss: "Doctor | None" = None
+
+    def __init__(self, **data):
+        super().__init__(**data)
+
+
+def test_an_own_init_gets_the_aliases_that_it_needs(db):
+    table, boss = Table("doctor", Doctor, key="id"), Doctor(id=2, firstName="Bo")
+    table.put(db, Doctor(id=1, firstName="Ada", boss=boss))
+    assert table.update(db, 1, first_name="Al") == table.get(db, 1) == Doctor(id=1, firstName="Al", boss=boss)
+
+
+def test_a_validator_that_refuses_the_stored_form_is_named_as_the_cause(db):
+    def parsed(value):
+        return datetime.date(*map(int, reversed(value.split(".")))) if isinstance(value, str) else value
+
+    cls = class_with("model", typing.Annotated[datetime.date, pydantic.BeforeValidator(parsed)])
+    with pytest.raises(RowError, match=r"field 'value'.*validator must also accept the stored form"):
+        Table("row", cls, key="id").put(db, cls(id=1, value="01.02.1990"))

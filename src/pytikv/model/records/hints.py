@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import enum
+import inspect
 import types
 import typing
 from collections.abc import Callable, Iterator
@@ -14,6 +15,7 @@ __all__ = [
     "aliases_of",
     "arms",
     "class_of",
+    "init_aliases",
     "is_model",
     "is_pydantic_dataclass",
     "is_record",
@@ -168,6 +170,16 @@ def accepts_aliases(cls: Any) -> bool:
                 if first in fields and alias != name:
                     return False
     return True
+
+
+def init_aliases(cls: Any) -> dict[str, str]:
+    """Return the aliases by field that a model's own `__init__` needs, since `by_name` does not reach it."""
+    if not is_model(cls) or not cls.__pydantic_custom_init__:
+        return {}
+    if cls.model_config.get("validate_by_name") or cls.model_config.get("populate_by_name"):
+        return {}
+    parameters = inspect.signature(cls.__init__).parameters
+    return {name: alias for alias, name in aliases_of(cls).items() if name not in parameters}
 
 
 def unstored_fields(cls: Any) -> list[str]:

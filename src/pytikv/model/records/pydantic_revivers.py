@@ -1,20 +1,23 @@
 """Prepare decoded values that pydantic would misread. No I/O.
 
 pydantic takes base64 for the bytes themselves, and does not find enum members in a `Literal` by their values. Neither
-does it find numbered members and literals by their text, as JSON has them in the keys of maps, or make a subclass of
-str. A *reviver* converts these parts of a value, and leaves everything else to pydantic.
+does it find a member by a stored form of its value, such as the text of a Decimal or of a number in the key of a JSON
+map, or make a subclass of str. A *reviver* converts these parts of a value, and leaves everything else to pydantic.
 """
 
 from __future__ import annotations
 
 import base64
+import contextlib
 import enum
 import functools
 import typing
 from collections.abc import Callable, Collection, Mapping
 from typing import Any
 
-from pytikv.model.records.hints import arms, class_of, is_model, member_hints, reachable
+import msgspec
+
+from pytikv.model.records.hints import arms, class_of, init_aliases, is_model, member_hints, reachable
 
 __all__ = ["Convert", "reviver", "with_members"]
 
@@ -79,12 +82,28 @@ def _stored(choice: Any) -> Any:
     return choice
 
 
+def _disguised(arm: Any, is_json: bool) -> list[tuple[Any, Any]]:
+    """Return the members of an enum whose values are decoded in another form, each after that form."""
+    library: Any = msgspec.json if is_json else msgspec.msgpack
+    pairs = []
+    for member in _choices(arm):
+        with contextlib.suppress(TypeError, OverflowError, msgspec.MsgspecError):  # `put` refuses such a member
+            pairs.append((library.decode(library.encode(member)), member))
+    # A member whose own value is that form comes first.
+    values = [_stored(member) for _, member in pairs]
+    return [(form, member) for form, member in pairs if form not in values]
+
+
+def _as_member(pairs: list[tuple[Any, Any]], found: Any) -> Any:
+    return next((member for form, member in pairs if form == found), found)
+
+
 def _is_misread(arm: Any, is_json: bool) -> bool:
     if typing.get_origin(arm) is typing.Literal:
         return any(choice != _stored(choice) for choice in typing.get_args(arm))
     if is_json and _is_a(arm, Mapping) and typing.get_args(arm):
         return bool(_numbered_keys(typing.get_args(arm)[0]))
-    return (is_json and _is_bytes(arm)) or _is_own_text(arm)
+    return (is_json and _is_bytes(arm)) or _is_own_text(arm) or bool(_disguised(arm, is_json) or init_aliases(arm))
 
 
 def _numbered_keys(hint: Any) -> dict[str, Any]:
@@ -95,6 +114,8 @@ def _arm_reviver(arm: Any, is_json: bool, of_model: OfModel) -> Convert:
     cls, args = class_of(arm), typing.get_args(arm)
     if typing.get_origin(arm) is typing.Literal:
         return lambda found: next((one for one in args if _stored(one) == found), found)
+    if _is_a(arm, enum.Enum):
+        return functools.partial(_as_member, _disguised(arm, is_json))
     if _is_bytes(arm) and is_json:
         return _from_base64
     if _is_own_text(arm):

@@ -25,7 +25,7 @@ import msgspec
 
 from pytikv._interrupts import pass_interrupt
 from pytikv.model.records.equality import is_kept
-from pytikv.model.records.hints import aliases_of, member_hints, per_class
+from pytikv.model.records.hints import aliases_of, init_aliases, member_hints, per_class
 from pytikv.model.records.pydantic_revivers import Convert, reviver, with_members
 from pytikv.model.records.pydantic_schemas import Traits, field_schemas, has_strict_part, traits_of
 
@@ -259,10 +259,12 @@ model_form: Final = per_class(ModelForm)
 
 
 def _validator_of(cls: Any) -> Callable[..., Any]:
-    """Return `cls.model_validate`. If the class overrides it without `by_name`, as SQLModel does, return an adapter."""
+    """Return `cls.model_validate`, or an adapter if `by_name` has no effect, as with SQLModel or an own `__init__`."""
     validate: Callable[..., Any] = cls.model_validate
     parameters = inspect.signature(validate).parameters
     if "by_name" in parameters or any(one.kind is one.VAR_KEYWORD for one in parameters.values()):
+        if needed := init_aliases(cls):
+            return lambda found, **options: validate(_renamed(found, needed), **options)
         return validate
     aliases = {name: alias for alias, name in aliases_of(cls).items()}
     if cls.model_config.get("validate_by_alias") is False:
@@ -271,8 +273,7 @@ def _validator_of(cls: Any) -> Callable[..., Any]:
     needs_object = any(hasattr(dict, name) for name in getattr(cls, "__sqlmodel_relationships__", ()))
 
     def adapted(found: Any, *, strict: bool | None, **_: bool) -> Any:
-        if isinstance(found, dict) and aliases:
-            found = {aliases.get(name, name): value for name, value in found.items()}
+        found = _renamed(found, aliases)
         if isinstance(found, dict) and needs_object:
             found = types.SimpleNamespace(**found)
         if "strict" in parameters:
@@ -282,8 +283,15 @@ def _validator_of(cls: Any) -> Callable[..., Any]:
     return adapted
 
 
+def _renamed(found: Any, aliases: Mapping[str, str]) -> Any:
+    if isinstance(found, dict) and aliases:
+        return {aliases.get(name, name): value for name, value in found.items()}
+    return found
+
+
 def _of_model(cls: Any, is_json: bool) -> Convert:
-    return functools.partial(model_form(cls, True).revived, is_json=is_json)
+    form, aliases = model_form(cls, True), init_aliases(cls)
+    return lambda found: _renamed(form.revived(found, is_json), aliases)
 
 
 def pydantic_reader(hint: Any, is_json: bool) -> Convert:
