@@ -11,13 +11,14 @@ import random
 import re
 import threading
 from pathlib import Path
+from uuid import uuid4
 
 import pydantic
 import pytest
 
 import pytikv
 from pytikv.errors import InvalidArgument
-from pytikv.model import Index, RowError, SchemaError, Table, UniqueViolation, Upgrade
+from pytikv.model import Index, RowError, SchemaError, Table, UniqueViolation, Upgrade, plan
 from pytikv.model.batch import batch, multi_get
 from pytikv.model.bulk import load
 from pytikv.model.catalog.leases import Leases
@@ -294,6 +295,17 @@ def test_some_fields_equal_those_of_the_record_whichever_release_wrote_last(db, 
             wanted = {name: getattr(record, name) for name in fields}
             assert new.get(db, 1, fields=fields) == new.first(db, fields=fields) == wanted
             assert new.first(db, terms=value, fields=fields) == wanted
+
+
+@pytest.mark.parametrize(
+    ("notes", "unsafe"),
+    [(lambda row: row.get("memo"), ["notes"]), (lambda row: "", []), (lambda row: str(uuid4()), [])],
+)
+def test_an_upgrade_that_needs_a_dropped_group_is_unsafe(db, notes, unsafe):
+    before, after = record_class(("memo", str, "")), record_class(("notes", str | None, None))
+    Table("invoice", before, key="id", groups={"memo": ["memo"]}).put(db, before(1, "PO 4711"))
+    new = Table("invoice", after, key="id", version=1, upgrade={0: lambda row: row | {"notes": notes(row)}})
+    assert [step.name for step in plan(db, [new]) if step.action == "unsafe"] == unsafe
 
 
 def test_a_message_is_upgraded(db):

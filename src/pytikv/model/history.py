@@ -142,6 +142,27 @@ class History:
             return {field.name: value for field, value in codec.decode(values).ListFields()}
         return plain_fields(codec, records, values, by_field=True)
 
+    async def look_at_groups(self, snapshot: AsyncSnapshot, rows: Sequence[Upgraded], groups: Iterable[str]) -> None:
+        """Count the rows whose upgrade needs one of some undeclared groups, which it does not get."""
+        old = [row for row, upgraded in rows if upgraded is not row.values]
+        for group in sorted(groups) if old else ():
+            places = {self._rows.layout.group_key(row.encoded_key, group): row for row in old}
+            fault = f"get another value from the upgrade without the group {group!r}: declare it until apply has run"
+            for place, value in (await snapshot.batch_get(list(places))).items():
+                for name in self._depending_on(value, places[place].values):
+                    self._misfits.add(name, fault, row_text(places[place]))
+
+    def _depending_on(self, group: bytes, values: Sequence[bytes]) -> list[str]:
+        """Return the fields to which the upgrade gives another value if it also gets a group."""
+        upgraded = self._rows.stored.upgraded
+        try:
+            # The second run shows which fields differ each time, as a random id does.
+            results = [self._values(upgraded(one)) for one in (values, values, [*values, group])]
+        except RowError:
+            return []
+        first, second, whole = results
+        return [name for name in self._rows.records.fields if first.get(name) == second.get(name) != whole.get(name)]
+
     async def lost_fields(self, snapshot: AsyncSnapshot) -> dict[str, str]:
         """Return the fields that the first rows have only in a group that is not declared, each with the group."""
         layout, lost = self._rows.layout, dict[str, str]()

@@ -93,7 +93,9 @@ async def plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | N
     history = History(table, None if stored is None else stored.description, row.memory, trial.misfits)
     rows = Sample(db, table, sample)
     async for snapshot, page in rows.pages():
-        history.look(await trial.look(snapshot, page))
+        readable = await trial.look(snapshot, page)
+        history.look(readable)
+        await history.look_at_groups(snapshot, readable, catalog.declaration.duty(row).other_groups)
         if sample is None and pace is not None and pace.rate is not None:
             await backend.rt.sleep(len(page) / pace.rate)
 

@@ -165,6 +165,15 @@ def test_a_release_that_has_dropped_the_rename_keeps_the_old_name_current(db, ki
     assert update(db, table(renamed={"mail": "email"}), visits=1) == user(id=1, email="b", visits=1)
 
 
+def test_a_release_from_before_a_rename_unsets_the_new_name_too(db):
+    unset = (str | msgspec.UnsetType, msgspec.UNSET)
+    old = Table("user", make_class("struct", id=(int, 0), coupon=unset), key="id")
+    new = Table("user", make_class("struct", id=(int, 0), promo=unset), key="id", renamed={"coupon": "promo"})
+    new.put(db, new.cls(1, "FREE"))
+    old.update(db, 1, coupon=msgspec.UNSET)
+    assert new.get(db, 1).promo is msgspec.UNSET
+
+
 def test_a_second_rename_keeps_the_first_name_current(db):
     second, third = (make_class("dataclass", id=(int, 0), **{name: (str, "")}) for name in "bc")
     db.run(Table("user", second, key="id", renamed={"a": "b"}).put, second(1, "x"))

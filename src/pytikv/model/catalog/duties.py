@@ -55,7 +55,7 @@ class Duty(NamedTuple):
     moved: str
     """Why the rows are not where the writer expects them, or empty."""
     renamed: Mapping[str, str]
-    """The renames that only other releases declare. An update must keep their old names current."""
+    """The names that only other releases give to fields, each with its source. An update must keep them current."""
     leaves_notes: bool
     """Whether a release with upgrades needs a note of each row that the writer stores; see `upgrade_proofs`."""
     new_groups: frozenset[str]
@@ -202,6 +202,7 @@ class Declaration:
         usable = {name: row.since.get(name, 0) for name in self.forms if self.state(row, name) == READY}
         known = self.stored_names | self.renamed.keys()
         renamed = {old: new for old, new in row.renamed.items() if old not in known}
+        renamed |= {new: old for old, new in row.renamed.items() if old in known and new not in known}
         live = frozenset(indexes.keys() & row.live())
         leaves_notes = any(self.version < int(version) for version in row.noted)
         new_groups = groups.unsettled(row.rows, self.groups)
