@@ -1,5 +1,7 @@
 """A field that is read on its own has the value that it has in the record, also if pydantic validates its default."""
 
+import dataclasses
+
 import pydantic
 import pytest
 
@@ -29,3 +31,17 @@ def test_a_row_from_before_the_field_gets_the_validated_default(db, after):
     assert cars.get(db, 1, fields=["seats"]) == {"seats": 4}
     assert list(cars.query(db, fields=["seats"])) == [{"seats": 4}]
     assert [car.id for car in cars.query(db, cars.c.seats == 4, scan=True)] == [1]
+
+
+def test_a_pydantic_dataclass_may_compute_a_field_that_has_no_default(db):
+    @pydantic.dataclasses.dataclass
+    class Line:
+        id: int
+        total: int = dataclasses.field(init=False)
+
+        def __post_init__(self):
+            self.total = self.id * 2
+
+    table = Table("computed_line", Line, key="id")
+    table.put(db, Line(2))
+    assert table.get(db, 2).total == 4

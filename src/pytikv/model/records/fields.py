@@ -156,7 +156,7 @@ def _dataclass_fields(cls: Any, fields: Mapping[str, Field]) -> list[Field]:
         if declared.name in unstored:
             continue
         field = fields[declared.name]._replace(is_argument=declared.init)
-        if is_pydantic_dataclass(cls):
+        if is_pydantic_dataclass(cls) and field.name in cls.__pydantic_fields__:
             # The standard library takes `pydantic.Field(...)` itself for the default.
             found.append(_with_pydantic_default(field, cls.__pydantic_fields__[field.name]))
         else:
