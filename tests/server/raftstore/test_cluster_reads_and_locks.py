@@ -71,6 +71,31 @@ def test_compare_and_swaps_at_the_same_time(tmp_path: Path) -> None:
     run(test, tmp_path)
 
 
+@pytest.mark.parametrize("is_served", [True, False])
+def test_each_raw_read_asks_one_follower_and_at_most_the_leader(tmp_path, monkeypatch, is_served) -> None:
+    monkeypatch.setattr("pytikv.client.regions.slowness.is_suspicious", lambda pace: False)
+    if not is_served:
+        monkeypatch.setattr("pytikv.server.raftstore.followers._READS", {})
+    asked = []
+
+    async def note(rpc, proceed):
+        asked.append(rpc.address)
+        return await proceed(rpc)
+
+    async def test(cluster: Cluster) -> None:
+        options = {"replica_read": "follower", "interceptors": (note,)}
+        async with await pytikv.AsyncRawClient.connect(cluster.url, **options) as kv:
+            await kv.put(b"a", b"1")
+            leader = asked[-1]
+            for read in (partial(kv.get, b"a"), partial(kv.batch_get, [b"a", b"b"]), kv.checksum):
+                asked.clear()
+                await read()
+                assert asked[0] != leader
+                assert asked[1:] == ([] if is_served else [leader])
+
+    run(test, tmp_path)
+
+
 def test_followers_respond_to_stale_reads_by_themselves(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     # On a loaded machine, the client might avoid a follower as slow.
     monkeypatch.setattr("pytikv.client.regions.slowness.is_suspicious", lambda pace: False)

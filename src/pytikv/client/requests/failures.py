@@ -311,6 +311,8 @@ class FailureHandler:
             return
         leader = Peer(named.id, named.store_id, named.role, named.is_witness)
         is_known = self._regions.switch_leader(request.region, leader, self._rt.now()) and selector.on_leader(leader)
+        # A replica that does not serve this read would be asked again and again if its store seems the healthiest.
+        selector.read_at_leader()
         if not self._may_retry_at_once(request.call):
             await backoffer.backoff(backoff.REGION_SCHEDULING, "the leader keeps changing")
         if not is_known:

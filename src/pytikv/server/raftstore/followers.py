@@ -28,6 +28,9 @@ _READS: Final[dict[str, type[Message]]] = {
     "RawGet": kvrpcpb.RawGetRequest,
     "RawBatchGet": kvrpcpb.RawBatchGetRequest,
     "RawScan": kvrpcpb.RawScanRequest,
+    "RawBatchScan": kvrpcpb.RawBatchScanRequest,
+    "RawGetKeyTTL": kvrpcpb.RawGetKeyTTLRequest,
+    "RawChecksum": kvrpcpb.RawChecksumRequest,
 }
 """Requests that followers can serve."""
 
