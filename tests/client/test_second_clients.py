@@ -7,6 +7,7 @@ import asyncio
 import pytest
 
 import pytikv
+from pytikv.client.keyspaces import create_keyspace
 from pytikv.testing import ServerProcess
 
 
@@ -31,6 +32,21 @@ def test_a_client_is_a_target_for_every_class():
         assert db.snapshot().get(b"k") == b"v"
     with pytest.raises(pytikv.ClientClosed):
         pytikv.RawClient.connect(db)
+
+
+def test_the_url_of_a_client_leads_to_its_keyspace():
+    with ServerProcess(api_version="2") as server:
+        for name in ("shop", "blog"):
+            create_keyspace(server.url, name)
+        with pytikv.RawClient.connect(f"{server.url}/blog") as blog:
+            for target, options in [
+                (f"{server.url}/shop", {}),
+                (f"{server.url}?keyspace=shop", {}),
+                (server.url, {"keyspace": "shop"}),
+                (blog, {"keyspace": "shop"}),
+            ]:
+                with pytikv.RawClient.connect(target, **options) as kv:
+                    assert kv.url == f"{server.url}/shop"
 
 
 @pytest.mark.own_server("about the embedded store")

@@ -202,7 +202,8 @@ class AsyncBase(Generic[BackendT]):
         drop_runtime: Callable[[], None] | None = None,
     ) -> _Self:
         backend = await cls._open_backend(rt, place, config)
-        connection = Connection(rt, backend, target=str(place), close_runtime=close_runtime, drop_runtime=drop_runtime)
+        url = str(dataclasses.replace(place, keyspace=config.keyspace))
+        connection = Connection(rt, backend, target=url, close_runtime=close_runtime, drop_runtime=drop_runtime)
         connection.place = _anchored(place)
         client = cls(connection, backend, is_owner=True)
         client._begin_work(backend)
@@ -257,7 +258,7 @@ class AsyncBase(Generic[BackendT]):
 
     @property
     def url(self) -> str:
-        """The URL of the store and keyspace, without options."""
+        """The URL of the store and keyspace, without options. The keyspace of an embedded store is an option."""
         return self._connection.target
 
     @property

@@ -167,7 +167,7 @@ class BlockingBase(Generic[CoreT]):
 
     @property
     def url(self) -> str:
-        """The URL of the store and keyspace, without options."""
+        """The URL of the store and keyspace, without options. The keyspace of an embedded store is an option."""
         # By hand: this needs no connection after a fork.
         return self._last_core.url
 
