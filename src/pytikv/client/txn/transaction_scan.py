@@ -64,7 +64,10 @@ class TransactionScan:
         most = None
         if limit is not None:
             # Each own write may hide a stored pair.
-            most, paging = limit + len(self._buffer), paging._replace(first=max(1, min(paging.first, limit)))
+            most = limit + len(self._buffer)
+            near = self._buffer.view(low, high, reverse=reverse).chunk(paging.first)
+            deleted = sum(entry.found is None for _, entry in near)
+            paging = paging._replace(first=max(1, min(paging.first, limit + deleted)))
         theirs = reader.scan(low, high, reverse=reverse, keys_only=keys_only, batch_size=paging, limit=most)
         own = self._buffer.view(low, high, reverse=reverse)
         return MergedScan(theirs, own, reverse=reverse, keys_only=keys_only, limit=limit, page_size=paging.first)

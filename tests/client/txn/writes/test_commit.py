@@ -387,6 +387,20 @@ def test_a_start_timestamp_from_the_future_is_refused(store: Store) -> None:
     store.run(run(), node)
 
 
+def test_a_scan_with_a_limit_asks_for_the_keys_that_the_transaction_has_deleted_at_once(store: Store) -> None:
+    node = store.node()
+
+    async def run() -> None:
+        async with node.begin() as txn:
+            await txn.batch_put({b"%03d" % number: b"1" for number in range(50)})
+        async with node.begin() as txn:
+            while first := [key async for key, _ in txn.scan(limit=1)]:
+                await txn.delete(first[0])
+        assert len(node.requests("KvScan")) <= 52
+
+    store.run(run(), node)
+
+
 # --- batches and regions ----------------------------------------------------------------------------------------------
 
 
