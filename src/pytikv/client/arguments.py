@@ -13,17 +13,30 @@ from operator import countOf
 from typing import Any, Final
 
 from pytikv.errors import InvalidArgument, WrongType
+from pytikv.types import Timestamp
 
 MAX_SCAN_PAGE: Final = 10_240
 MAX_BARRIER_TTL_S: Final = (1 << 62) - 1
 _MAX_TTL: Final = (1 << 63) - 1
 _OF_TRANSACTIONS: Final = ("lock", "write")
+_PER_SECOND: Final = {"seconds": 1, "milliseconds": 10**3, "microseconds": 10**6, "nanoseconds": 10**9}
 
 
 def check_bytes(name: str, value: object) -> None:
     """Raise WrongType unless `value` is bytes."""
     if not isinstance(value, bytes):
         raise WrongType(f"{name} must be bytes, not {_kind(value)}")
+
+
+def refuse_unix_time(ts: int, now_s: float) -> None:
+    """Raise InvalidArgument if `ts` is near the present as a Unix time. As a timestamp it is decades away."""
+    for unit, per_second in _PER_SECOND.items():
+        if now_s / 2 < ts / per_second < now_s * 2:
+            meant = Timestamp.compose(ts * 1000 // per_second)
+            raise InvalidArgument(
+                f"{ts} looks like a Unix time in {unit}, but a timestamp of TiKV is needed. "
+                f"That moment has the timestamp {int(meant)}"
+            )
 
 
 def check_key(key: object) -> None:

@@ -6,7 +6,6 @@ import pytest
 
 import pytikv
 from pytikv.client.regions.features import Feature
-from pytikv.client.txn.writes import committer
 from pytikv.client.watch import stalls
 from tests.client.watch.conftest import QUICK, read_up_to, write
 from tests.support.older_tikv import OWN_REGIONS
@@ -27,15 +26,11 @@ def db(new_place, quick):
             yield client
 
 
-@pytest.fixture
-def other_client(monkeypatch):
-    """Transactions roll back like those of client-go and of earlier releases."""
-    monkeypatch.setattr(committer, "_RECORDED_KEYS", 0)
-
-
-def fail_at(db, start_ts, key):
-    """Lock a key as a secondary of a transaction that fails."""
+def fail_at(db, start_ts, key, *, is_id=True):
+    """Lock a key as a secondary of a transaction that fails. Other clients use a given timestamp as the id."""
     txn = db.begin(start_ts=start_ts)
+    if is_id:
+        txn._core._id = txn.start_ts
     txn.put(b"account", b"1")
     txn.put(key, b"paid")
     txn.insert(TAKEN, b"2")
@@ -66,14 +61,14 @@ def keys_up_to(watch, ts):
 
 @pytest.mark.parametrize("commit", [after_put, after_delete, after_lock])
 @pytest.mark.parametrize("ordered", [True, False])
-def test_a_watch_that_begins_later_goes_on(db, other_client, commit, ordered):
+def test_a_watch_that_begins_later_goes_on(db, commit, ordered):
     fail_at(db, commit(db, b"order_1"), b"order_1")
     with db.watch(b"order_", ordered=ordered) as watch:
         for key in (b"order_2", b"order_3"):
             assert keys_up_to(watch, write(db, {key: b"placed"})) == [key]
 
 
-def test_an_open_watch_goes_on_after_many_retries_and_many_lost_locks(db, other_client):
+def test_an_open_watch_goes_on_after_many_retries_and_many_lost_locks(db):
     with db.watch(b"order_") as watch:
         for number in range(20):
             fail_at(db, after_put(db, b"order_retried"), b"order_retried")
@@ -82,7 +77,7 @@ def test_an_open_watch_goes_on_after_many_retries_and_many_lost_locks(db, other_
 
 
 @pytest.mark.needs(Feature.WATCHED_LOCKS_BY_RANGE)
-def test_the_store_counts_the_lock_for_a_later_subscription(new_place, quick, other_client, monkeypatch):
+def test_the_store_counts_the_lock_for_a_later_subscription(new_place, quick, monkeypatch):
     monkeypatch.setattr(stalls, "STALL_S", 3600)
     with new_place("served v2", feed=QUICK).connect() as db:
         db.split([b"z"])
@@ -127,7 +122,7 @@ def test_a_watch_goes_on_after_a_range_delete_has_removed_a_lock(db, begins_late
 def test_a_given_start_ts_leaves_no_lost_lock(db, monkeypatch):
     monkeypatch.setattr(stalls, "STALL_S", 3600)
     with db.watch(b"order_") as watch:
-        fail_at(db, after_put(db, b"order_1"), b"order_1")
+        fail_at(db, after_put(db, b"order_1"), b"order_1", is_id=False)
         assert keys_up_to(watch, write(db, {b"order_2": b"placed"})) == [b"order_1", b"order_2"]
 
 

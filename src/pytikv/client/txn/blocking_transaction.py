@@ -53,8 +53,10 @@ class Transaction(Scans[AsyncTransaction]):
 
     @property
     def start_ts(self) -> Timestamp:
-        """The transaction's read timestamp, which is also its id. Raises InvalidArgument before the transaction
-        begins."""
+        """The transaction's read timestamp. Raises InvalidArgument before the transaction begins.
+
+        It is also the id in its locks, unless it was given as an option.
+        """
         return self._core.start_ts
 
     @property

@@ -26,6 +26,7 @@ _HOMES: Final = {
     "SnapshotScan": "pytikv.client.txn.reads.scan",
     "batches": "pytikv.client.txn.plan",
     "committer_of": "pytikv.client.txn.writes.ending",
+    "refuse_changes": "pytikv.client.txn.writes.ending",
     "release": "pytikv.client.txn.writes.ending",
     "release_in_background": "pytikv.client.txn.writes.ending",
     "run_bounded": "pytikv.client.requests.by_region",
@@ -49,6 +50,7 @@ if TYPE_CHECKING:
     from pytikv.client.txn.writes.committer import DirectCommit as DirectCommit
     from pytikv.client.txn.writes.ending import ASSERTION_LEVELS as ASSERTION_LEVELS
     from pytikv.client.txn.writes.ending import committer_of as committer_of
+    from pytikv.client.txn.writes.ending import refuse_changes as refuse_changes
     from pytikv.client.txn.writes.ending import release as release
     from pytikv.client.txn.writes.ending import release_in_background as release_in_background
     from pytikv.client.txn.writes.heartbeat import Heartbeats as Heartbeats

@@ -206,7 +206,7 @@ class TxnOptions:
 
     start_ts: int | None = field(default=None, metadata=_kind(_count(1, _MAX_U64 - 1)))
     """Timestamp at which to begin. Reads see this moment, and writes conflict with everything since. With None, a new
-    timestamp is used."""
+    timestamp is used. Two pipelined transactions must not get the same one."""
 
     # --- commit -------------------------------------------------------------------------------------------------------
 

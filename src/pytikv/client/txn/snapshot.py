@@ -11,7 +11,7 @@ from collections.abc import Coroutine, Generator, Iterable
 from typing import Any
 
 from pytikv.calls.current import end_of_call
-from pytikv.client.arguments import check_key, check_keys
+from pytikv.client.arguments import check_key, check_keys, refuse_unix_time
 from pytikv.client.connections.shared_loads import SharedLoads
 from pytikv.client.pages import BatchSize, Pages
 from pytikv.client.txn import engine
@@ -78,6 +78,7 @@ class AsyncSnapshot(AsyncScans, ReadOnly):
         if ts is None:
             ts = self._last_ts = await self._backend.timestamp(deadline)
         else:
+            refuse_unix_time(ts, self._backend.rt.time())
             await self._backend.validate_read_ts(ts, deadline)
         reader = engine.SnapshotReader(self._backend, ts, self._options)
         if self._ts is not None or self._options.isolation != "RC":

@@ -34,6 +34,7 @@ from pytikv.client.arguments import (
     check_pairs,
     check_seconds,
     check_value,
+    refuse_unix_time,
 )
 from pytikv.client.pages import BatchSize, Pages
 from pytikv.client.txn import engine
@@ -52,7 +53,6 @@ from pytikv.types import Timestamp
 
 logger: Final = logging.getLogger("pytikv")
 
-_MAX_AGE_ERROR_S: Final = 0.1
 _SHARED_SAVEPOINT: Final = (
     "another operation of this transaction is still running: await it first. Calls cannot overlap a savepoint or each "
     "other inside one, because its rollback would undo the writes of all tasks"
@@ -81,6 +81,7 @@ class AsyncTransaction(AsyncScans):
         "_conditions",
         "_connection",
         "_drop_guard",
+        "_id",
         "_life",
         "_locks",
         "_on_done",
@@ -104,6 +105,7 @@ class AsyncTransaction(AsyncScans):
         self._calls: Lifecycle | None = None  # the turns of the calls of tables; see `access.in_turn`
         self._buffer = WriteBuffer(options.max_entry_bytes, None if options.pipelined else options.max_txn_bytes)
         self._start_ts: Timestamp | None = None
+        self._id: Timestamp | None = None  # the start_ts in its locks and records
         self._commit_ts: Timestamp | None = None
         self._outcome = _NOT_APPLIED
         self._begun_s = 0.0
@@ -129,15 +131,12 @@ class AsyncTransaction(AsyncScans):
         self._life.enter()
         try:
             backend, options = self._backend, self._options
-            given = options.start_ts
             self._begun_s = now = backend.rt.now()
-            if given is None:
-                ts = await backend.timestamp(end_of_call(now, backend.config))
+            ts = await backend.timestamp(end_of_call(now, backend.config))
+            if options.start_ts is None:
+                self._start_ts = self._id = ts
             else:
-                ts = Timestamp(given)
-                await backend.validate_read_ts(given, self._deadline())
-                self._begun_s -= await self._age_s(ts)
-            self._start_ts = ts
+                ts = await self._begin_at(Timestamp(options.start_ts), ts)
             if options.pessimistic:
                 self._locks = engine.PessimisticLocks(backend, options, ts, self._begun_s, self._buffer)
             if options.pipelined:
@@ -149,18 +148,29 @@ class AsyncTransaction(AsyncScans):
             self._life.leave()
         return self
 
-    async def _age_s(self, ts: Timestamp) -> float:
-        """Return the age of a given start_ts. Stores count the TTL of locks from that timestamp."""
-        newest = await self._backend.low_resolution_timestamp(_MAX_AGE_ERROR_S, self._deadline())
-        return max(0, newest.physical_ms - ts.physical_ms) / 1000
+    async def _begin_at(self, given: Timestamp, newest: Timestamp) -> Timestamp:
+        """Begin at a given timestamp, and return the transaction's id.
+
+        Stores take two transactions with one id for the same, and a caller may give a timestamp twice. So the id is
+        the newest timestamp, except in a pipelined transaction, whose conflicts only the stores can find.
+        """
+        refuse_unix_time(given, newest.physical_ms / 1000)
+        await self._backend.validate_read_ts(given, self._deadline())
+        own_id = given if self._options.pipelined else max(newest, given)
+        # Stores count the TTL of locks from the id.
+        self._begun_s -= max(0, newest.physical_ms - own_id.physical_ms) / 1000
+        self._start_ts, self._id = given, own_id
+        return own_id
 
     async def __aenter__(self: _Self) -> _Self:
         return await self._begin() if self._life.state is NEW else self
 
     @property
     def start_ts(self) -> Timestamp:
-        """The transaction's read timestamp, which is also its id. Raises InvalidArgument before the transaction
-        begins."""
+        """The transaction's read timestamp. Raises InvalidArgument before the transaction begins.
+
+        It is also the id in its locks, unless it was given as an option.
+        """
         if self._start_ts is None:
             raise InvalidArgument(f"the transaction {NEW.value}")
         return self._start_ts
@@ -576,6 +586,10 @@ class AsyncTransaction(AsyncScans):
                         await self._locks.release_in_doubt()
 
     async def _commit(self) -> None:
+        own_id = self._id
+        assert own_id is not None
+        if own_id is not self._start_ts and self._locks is None:
+            await engine.refuse_changes(self._backend, self._options, self._buffer, self.start_ts, own_id)
         directly: engine.DirectCommit | None = self._backend.shared.get(engine.DirectCommit)
         if self._conditions:
             for condition in self._conditions.values():
@@ -585,7 +599,7 @@ class AsyncTransaction(AsyncScans):
             # This outcome stays if the commit is cancelled.
             self._outcome = _UNDETERMINED
             try:
-                commit_ts = await directly(self._backend, self.start_ts, self._begun_s, self._buffer, self._options)
+                commit_ts = await directly(self._backend, own_id, self._begun_s, self._buffer, self._options)
             except TikvError as error:
                 self._outcome = error.outcome
                 raise
@@ -597,9 +611,8 @@ class AsyncTransaction(AsyncScans):
         try:
             call = self._backend.call()
             if pipeline is None or not pipeline.has_flushed:
-                assert self._start_ts is not None
                 committer = engine.committer_of(
-                    self._backend, self._options, self._start_ts, self._begun_s, self._buffer, self._locks
+                    self._backend, self._options, own_id, self._begun_s, self._buffer, self._locks
                 )
             else:
                 committer = await pipeline.committer(call)
@@ -641,9 +654,9 @@ class AsyncTransaction(AsyncScans):
             if self._pipeline is not None:
                 await self._pipeline.roll_back()
             if self._locks is not None:
-                await engine.release(self._backend, self._start_ts, self._locks, waits=waits)
+                await engine.release(self._backend, self._id, self._locks, waits=waits)
         except ClientClosed:
-            logger.info("the client is closed: the locks of transaction %s will expire", self._start_ts)
+            logger.info("the client is closed: the locks of transaction %s will expire", self._id)
 
     def _end_unsent(self) -> None:
         """End the transaction after its client was closed: nothing can be sent any more."""

@@ -9,9 +9,8 @@ from typing import Final, NamedTuple
 
 from pytikv.errors import ConfigError, InvalidArgument, ServerError, TikvError, UnsupportedByServer
 from pytikv.proto import cdcpb_pb2 as cdcpb
-from pytikv.types import Timestamp
 
-__all__ = ["Verdict", "check_api_v1", "classify", "is_passing", "patience_s", "pause_s", "refuse_unix_time"]
+__all__ = ["Verdict", "check_api_v1", "classify", "is_passing", "patience_s", "pause_s"]
 
 SILENCE_S: Final = 10.0
 """A store reports a resolved timestamp every second, unless its `cdc.min-ts-interval` was raised."""
@@ -19,7 +18,6 @@ _SCAN_FACTOR: Final = 3
 _FIRST_PAUSE_S: Final = 0.05
 _MAX_PAUSE_S: Final = 2.0
 _BUSY_PAUSE_S: Final = 0.5
-_UNITS: Final = {"seconds": 1, "milliseconds": 10**3, "microseconds": 10**6, "nanoseconds": 10**9}
 
 
 class Verdict(NamedTuple):
@@ -69,18 +67,6 @@ def pause_s(failures: int, jitter: float) -> float:
 def patience_s(silences: int, *, is_scanning: bool) -> float:
     """Return how long a subscription may be silent. The time doubles, so that even the slowest store gets through."""
     return SILENCE_S * (_SCAN_FACTOR if is_scanning else 1) * 2.0 ** min(silences, 8)
-
-
-def refuse_unix_time(start_ts: int, now: Timestamp) -> None:
-    """Raise InvalidArgument if `start_ts` is near the present as a Unix time. As a timestamp it is decades away."""
-    now_s = now.physical_ms / 1000
-    for unit, per_second in _UNITS.items():
-        if now_s / 2 < start_ts / per_second < now_s * 2:
-            meant = Timestamp.compose(start_ts * 1000 // per_second)
-            raise InvalidArgument(
-                f"start_ts {start_ts} looks like a Unix time in {unit}, but a watch needs a timestamp of TiKV. "
-                f"That moment has the timestamp {int(meant)}"
-            )
 
 
 def check_api_v1(start_key: bytes, end_key: bytes, *, is_allowed: bool) -> None:

@@ -16,6 +16,7 @@ from typing import Final
 
 from pytikv._interrupts import ignore_timeout
 from pytikv.calls.current import effective, forget_ambient
+from pytikv.client.arguments import refuse_unix_time
 from pytikv.client.watch import decisions
 from pytikv.client.watch.changes import Lag, LagReason
 from pytikv.client.watch.frontier import Frontier, Part
@@ -57,7 +58,7 @@ async def start_feed(rt: Runtime, plan: Plan, stores: Stores, history: History, 
     while True:
         now = await history.now()
         start_ts = now if plan.start_ts is None else plan.start_ts
-        decisions.refuse_unix_time(start_ts, now)
+        refuse_unix_time(start_ts, now.physical_ms / 1000)
         if start_ts > now:
             raise InvalidArgument(f"start_ts {start_ts} is in the future: PD's time is {int(now)}")
         try:

@@ -120,6 +120,49 @@ def test_a_start_ts_of_the_future(db: pytikv.TransactionClient, kind: str) -> No
     assert db.snapshot().get(b"k") == b"1"
 
 
+@pytest.mark.parametrize("per_second", [1, 10**3, 10**6, 10**9])
+def test_a_unix_time_is_no_timestamp(db: pytikv.TransactionClient, per_second: int) -> None:
+    unix_time = db.current_timestamp().physical_ms * per_second // 1000
+    with pytest.raises(InvalidArgument, match="looks like a Unix time"):
+        db.snapshot(unix_time).get(b"k")
+    with pytest.raises(InvalidArgument, match="looks like a Unix time"):
+        db.begin(start_ts=unix_time)
+
+
+# --- one start_ts for several transactions ----------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("kind", ["1PC", "async commit", "2PC"])
+@pytest.mark.parametrize("first_value", [b"first", None], ids=["put", "delete"])
+def test_transactions_with_one_start_ts_conflict_like_any_others(db, kind, first_value) -> None:
+    db.run(lambda txn: txn.put(b"page", b"draft"))
+    shown_at = db.current_timestamp()
+    first, second, elsewhere = (db.begin(start_ts=shown_at, **KINDS[kind]) for _ in range(3))
+    if first_value is None:
+        first.delete(b"page")
+    else:
+        first.put(b"page", first_value)
+    first.commit()
+    second.batch_put({b"page": b"second", b"history": b"second"})
+    with pytest.raises(pytikv.WriteConflict):
+        second.commit()
+    assert (elsewhere.start_ts, elsewhere.get(b"page")) == (shown_at, b"draft")
+    write(elsewhere, b"other", b"1")
+    assert db.snapshot().get(b"page") == first_value
+    assert db.snapshot().batch_get([b"history", b"other"]) == {b"other": b"1"}
+
+
+def test_pessimistic_transactions_with_one_start_ts_exclude_each_other(db) -> None:
+    start_ts = db.current_timestamp()
+    with (
+        db.begin(start_ts=start_ts, pessimistic=True) as first,
+        db.begin(start_ts=start_ts, pessimistic=True) as second,
+    ):
+        first.lock_keys([b"k"])
+        with pytest.raises(pytikv.KeyLocked):
+            second.lock_keys([b"k"], wait=0)
+
+
 # --- a snapshot is read only ------------------------------------------------------------------------------------------
 
 

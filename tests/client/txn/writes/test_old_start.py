@@ -1,4 +1,4 @@
-"""Transactions that begin at an earlier timestamp. Stores count the TTL of a lock from that timestamp."""
+"""Transactions that begin at an earlier timestamp. Stores count the TTL of a lock from the transaction's id."""
 
 from __future__ import annotations
 
@@ -42,13 +42,13 @@ async def _lock(node: Any, key: bytes) -> None:
 
 
 def test_no_reader_ends_the_commit_of_a_transaction_with_an_old_start(store: Store) -> None:
-    """Another client reads the keys between the two phases."""
+    """Another client reads the keys between the two phases. Only a pipelined transaction has an old id."""
     node, other = store.node(), store.node()
     # The request for the commit timestamp is lost, which costs 50 ms or more.
-    node.faults.append(Fault("timestamp", "drop answer", 0))
+    node.faults.append(Fault("timestamp", "drop answer", 1))
 
     async def run() -> None:
-        txn = await node.begin(start_ts=earlier(store), async_commit=False, one_pc=False)
+        txn = await node.begin(start_ts=earlier(store), pipelined=True, async_commit=False, one_pc=False)
         await txn.put(b"a", b"1")
         other.rt.spawn(_read_soon(other), name="reader")
         await txn.commit()

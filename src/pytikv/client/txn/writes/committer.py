@@ -51,7 +51,6 @@ from pytikv.client.txn.plan import (
 from pytikv.client.txn.reads.visibility import Visibility
 from pytikv.client.txn.writes.cleanup import (
     end_transaction,
-    record_rollbacks,
     release_locks,
     resolve_keys,
     resolve_range,
@@ -75,7 +74,6 @@ from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.types import Timestamp
 
 _AGE_MAX_S: Final = 24 * 3600.0
-_RECORDED_KEYS: Final = 256
 _PREWRITE_MS: Final = 250  # conditions that run out sooner than this are renewed before the prewrite
 _NOT_COMMITTED: Final = ("txn_lock_not_found", "commit_ts_expired")
 """Errors for the commit of the primary that prove that no earlier request committed the primary."""
@@ -372,16 +370,9 @@ class Committer:
         backend, terms, keys = self._backend, self._terms, self._keys
         leaves_locks = self._prewrite.was_sent and not terms.is_one_pc
         if keys and leaves_locks:
-            await self._submit(self._roll_back, "rollback")
+            await self._submit(lambda: roll_back_keys(backend, keys, terms.start_ts, self._context), "rollback")
         elif keys and terms.for_update_ts:
             await self._submit(lambda: release_locks(backend, keys, terms.start_ts, self._context), "rollback")
-
-    async def _roll_back(self) -> None:
-        start_ts = self._terms.start_ts
-        await roll_back_keys(self._backend, self._keys, start_ts, self._context)
-        # Unlike a new timestamp, a given one may be a commit timestamp. For many keys, the remedy is left to watches.
-        if self._options.start_ts is not None and len(self._keys) <= _RECORDED_KEYS:
-            await record_rollbacks(self._backend, [(start_ts, key) for key in self._keys if key != self._terms.primary])
 
     async def _finish_committed(self) -> None:
         """Remove the locks of a committed transaction, so that readers need not wait for them."""

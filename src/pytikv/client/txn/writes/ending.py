@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import logging
 from typing import Final
 
@@ -12,6 +13,7 @@ from pytikv.client.txn.background import Background
 from pytikv.client.txn.buffer import ASSERT_EXIST, WriteBuffer
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.plan import Plan, Terms, broken_assertion, choose_primary, lock_ttl_ms, plan_mutations
+from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
 from pytikv.client.txn.writes.committer import Committer
 from pytikv.client.txn.writes.pessimistic import PessimisticLocks
 from pytikv.errors import AssertionFailed, ClientClosed, TikvError, format_key
@@ -48,6 +50,17 @@ def committer_of(
         return Committer(backend, options, terms, plan, begun_s)
     terms.for_update_ts = locks.for_update_ts
     return Committer(backend, options, terms, plan, begun_s, locks.beat, _broken_assertion(buffer, start_ts))
+
+
+async def refuse_changes(
+    backend: TxnBackend, options: TxnOptions, buffer: WriteBuffer, since: Timestamp, own_id: Timestamp
+) -> None:
+    """Raise WriteConflict if a key of the buffer was written after `since`. The prewrite finds those after `own_id`."""
+    keys = buffer.sorted_keys()
+    at_leaders = dataclasses.replace(options.read_options(), isolation="SI", replica_read="leader", cache=False)
+    # After this read, no async commit of these keys can get a timestamp below the id.
+    await SnapshotReader(backend, own_id, at_leaders).batch_get(keys)
+    await SnapshotReader(backend, since, dataclasses.replace(at_leaders, isolation="RCCheckTS")).batch_get(keys)
 
 
 def _broken_assertion(buffer: WriteBuffer, start_ts: Timestamp) -> AssertionFailed | None:
