@@ -305,8 +305,11 @@ def test_a_column_of_times_with_points_is_not_read_as_fractions_of_seconds(db, t
     assert ([row.id for row in rows], [line for line, _ in report.errors]) == ([2], [2])
 
 
-@pytest.mark.parametrize(("amount", "share", "notes"), [("1.250", "2,5", 1), ("1.250", "2.5", 0), ("1.25", "2,5", 0)])
-def test_a_point_that_may_separate_thousands_is_reported_beside_decimal_commas(db, tmp_path, amount, share, notes):
+@pytest.mark.parametrize(
+    ("amount", "share", "notes"),
+    [("1.250", "2,5", 1), ("1.250", "980", 1), ("1.250-", "", 1), ("1.250", "2.5", 0), ("1.25", "2,5", 0)],
+)
+def test_a_point_that_may_separate_thousands_is_reported_unless_the_file_settles_it(db, tmp_path, amount, share, notes):
     _, report = loaded(db, TABLES["Order"], tmp_path / "x.csv", f"id;amount;share\n1;{amount};{share}\n")
     assert ["decimal='comma'" in note for note in report.notes] == [True] * notes
 

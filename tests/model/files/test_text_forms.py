@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+import random
 from typing import Any
 
 import pytest
@@ -116,6 +117,26 @@ def test_a_column_has_one_form() -> None:
 def test_an_ambiguous_column_is_refused(texts: tuple[str, ...], has_dates: bool, words: str) -> None:
     with pytest.raises(ValueError, match=words):
         form_of(*texts, has_dates=has_dates)
+
+
+def outcome_of(pieces):
+    column = ColumnForm(has_dates=False)
+    for piece in pieces:
+        column.look(piece)
+    try:
+        return column.form()
+    except ValueError as error:
+        return str(error)
+
+
+def test_only_numbers_decide_the_decimal_mark_however_the_column_is_cut():
+    numbers = ["7", "1,250", "1.250", "1.250-", "(1.250)", "1.250 ", "2,5", "2.5", ".5", "1.234.567", "1,234.5"]
+    others = ["", ".", ",", "-.", "unbek.", "n.a.", "ca. 3", "3.5 kg"]
+    rng = random.Random(0)
+    for _ in range(500):
+        texts = rng.choices(numbers + others, k=rng.randint(1, 5))
+        expected = outcome_of([[text for text in texts if text in numbers]])
+        assert outcome_of([texts]) == outcome_of([text] for text in texts) == expected, texts
 
 
 def test_names_of_forms() -> None:

@@ -40,12 +40,12 @@ class ColumnForms:
             for at, _, look in self._looks:
                 look.look([cells[at] for cells in piece[1] if isinstance(cells[at], str)])
         found = {name: _named(name, look.form)._replace(zone=self._zone) for _, name, look in self._looks}
-        has_commas = any(form.decimal == "," for form in found.values())
+        marks = {form.decimal for form in found.values() if form.decimal}
         for _, name, look in self._looks:
-            if has_commas and look.pointed and found[name].decimal is None:
+            if marks != {"."} and look.pointed and found[name].decimal is None:
                 note(
-                    f"column {name!r} contains {look.pointed!r}, and other columns have a decimal comma: "
-                    "if the point separates thousands, pass decimal='comma'"
+                    f"column {name!r} contains {look.pointed!r}, whose point is read as a decimal mark: "
+                    "it may separate thousands, so pass decimal='point' or decimal='comma'"
                 )
         return self.given | found
 

@@ -106,6 +106,8 @@ def marks_of(text: str) -> set[Mark]:
     """Return the possible decimal marks of a number. The set is empty for other texts."""
     text = _GROUP_SPACE.sub("", _with_sign(text))
     found: set[Mark] = set()
+    if not text.strip("+-.,"):
+        return found
     if _POINT.fullmatch(text):
         found.add(".")
     if _COMMA.fullmatch(text):
@@ -363,12 +365,9 @@ class ColumnForm:
         if self.has_dates:
             if _DAY_OR_MONTH_FIRST.search(joined):
                 self._look_at_each(texts, orders_of)
-        elif "," in joined or _THREE_DIGITS.search(joined) or _TWO_POINTS.search(joined):
+        # Once a number has shown the decimal point, only those that allow a decimal comma are worth the time.
+        elif "." not in self._clear or "," in joined or _THREE_DIGITS.search(joined) or _TWO_POINTS.search(joined):
             self._look_at_each([text for text in texts if "," in text or "." in text], marks_of)
-        elif "." in joined:
-            if "." not in self._clear:
-                self._clear["."] = next(text for text in texts if "." in text)
-            self._restrict({"."})
 
     def _look_at_each(self, texts: Iterable[str], readings: Callable[[str], Iterable[str]]) -> None:
         for text in texts:
@@ -380,10 +379,7 @@ class ColumnForm:
             if len(found) == 1:
                 self._clear.setdefault(next(iter(found)), text.strip())
             if found:
-                self._restrict(found)
-
-    def _restrict(self, found: set[str]) -> None:
-        self._left = found if self._left is None else self._left & found
+                self._left = found if self._left is None else self._left & found
 
     def check_stream(self) -> None:
         """Raise ValueError if a value that is read by itself has another meaning in this column."""
