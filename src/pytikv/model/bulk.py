@@ -44,7 +44,7 @@ from pytikv.client.arguments import check_count
 from pytikv.client.txn.access import backend_of, core_of, runtime_of
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.errors import InvalidArgument, KeyExists, Outcome, TikvError, WrongType
+from pytikv.errors import InvalidArgument, KeyExists, Outcome, TikvError, TransactionTooLarge, WrongType
 from pytikv.model.batch import AsyncBatchWriter
 from pytikv.model.dispatch import recorded_in_client
 from pytikv.model.errors import read_only
@@ -68,7 +68,7 @@ _MAX_SPLIT: Final = 1024
 _MORE, _ALL, _STOP = object(), object(), object()
 
 _key_of_item: Final = operator.itemgetter(1)
-_REFUSALS: Final = (InvalidArgument, KeyExists)
+_REFUSALS: Final = (InvalidArgument, KeyExists, TransactionTooLarge)
 
 
 class ArrowStream(Protocol):
@@ -220,7 +220,7 @@ def load(
         on_progress: Function that is called with the report as it grows.
 
     Raises:
-        InvalidArgument: The columns of the file do not fit the class.
+        InvalidArgument: The columns of the file do not fit the class, or rows that need ids have a `checkpoint`.
         ConfigError: The format needs an extra that is not installed.
         OSError: The file cannot be read.
     """
@@ -329,6 +329,8 @@ class _Loader:
         report.error = report.error or self._unreadable
         if report.duplicates:
             report.tell(self._duplicates.note)
+        if self._keys.fills and report.rows and (report.errors or not report.is_complete):
+            report.tell("the written rows got new ids, so another load would add them again: leave them out of it")
         report.seconds = backend_of(self._db).rt.now() - self._began_s
         if self._state is not None:
             if report.is_complete:
@@ -353,7 +355,7 @@ class _Loader:
                             if keys.must_reserve:
                                 self._held.append(row)
                                 return _MORE
-                            id = keys.next_id()
+                            id = keys.next_id(row[1])
                         lines[add(table, row[1], id)] = row[0]
                         self._added += 1
                     except InvalidArgument as error:

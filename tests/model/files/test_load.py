@@ -252,3 +252,14 @@ def pieces(db: Any) -> list[Any]:
         return list(await backend.pieces(encode(b"\x02"), encode(b"\x03"), backend.call()))
 
     return list(db._rt.run(found()))
+
+
+@pytest.mark.parametrize("max_errors", [0, 1])
+def test_a_row_that_is_too_large_is_a_bad_row(max_errors):
+    rows = made(3)
+    rows[1] = dataclasses.replace(rows[1], tags=["x" * 7_000_000])
+    with pytikv.TransactionClient.connect("embedded://:memory:") as db:
+        report = load(db, flights, rows, max_errors=max_errors)
+    [(line, reason)] = report.errors
+    assert (line, "max_entry_bytes" in reason) == (2, True)
+    assert (report.rows, report.error, report.is_complete) == (1 + max_errors, None, bool(max_errors))

@@ -96,8 +96,22 @@ def test_a_load_refuses_rows_that_it_could_lose_or_double(db, orders, tmp_path):
     (error,) = bulk.load(db, orders, [Order(), Order(1, "given")]).errors
     assert error.line == 2
     assert "is None in only some rows" in error.reason
-    (error,) = bulk.load(db, orders, [Order()], checkpoint=tmp_path / "state").errors
-    assert "may write a row twice" in error.reason
+    for max_errors in (0, 100):
+        with pytest.raises(RowError, match="may write a row twice"):
+            bulk.load(db, orders, [Order(), Order()], checkpoint=tmp_path / "state", max_errors=max_errors)
+    assert not (tmp_path / "state").exists()
+
+
+def test_a_load_with_a_checkpoint_skips_single_rows_without_ids(db, orders, tmp_path):
+    report = bulk.load(db, orders, [Order(), Order(7, "given")], checkpoint=tmp_path / "state", max_errors=1)
+    assert ([error.line for error in report.errors], stored(db, orders)) == ([1], [Order(7, "given")])
+
+
+@pytest.mark.parametrize("max_errors", [0, 1])
+@pytest.mark.parametrize(("id", "last", "warns"), [(None, "bad", True), (None, Order(), False), (1, "bad", False)])
+def test_a_load_that_gave_ids_warns_against_repeating_it(db, orders, max_errors, id, last, warns):
+    report = bulk.load(db, orders, [Order(id), last], max_errors=max_errors)
+    assert any("would add them again" in note for note in report.notes) == warns
 
 
 def numbered(default, key):

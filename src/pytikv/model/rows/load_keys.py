@@ -65,7 +65,7 @@ class LoadKeys(Generic[R]):
     def _first_rows(
         self, ids: Ids[R], source: Iterator[Numbered | BadRow], note: Callable[[str], None]
     ) -> list[Numbered | BadRow]:
-        """Set `fills`, and return the rows that were read for that."""
+        """Set `fills`, and return the rows that were read for that. Raises RowError if the load may not fill."""
         first: list[Numbered | BadRow] = []
         keys: list[tuple[Any, ...]] = []
         for row in itertools.islice(source, _LOOK_AHEAD):
@@ -75,10 +75,17 @@ class LoadKeys(Generic[R]):
             record: Any = row[1]
             self.fills = ids.is_missing(record)
             # An id of its own and None are clear. So is a second row with one key, which no export has.
-            if not self.fills or self._records.get(record, ids.field) is None or self._key_of(record) in keys:
+            is_new = self._records.get(record, ids.field) is None or self._key_of(record) in keys
+            # A load that can repeat may not fill, so it looks on for a row with an id.
+            if not self.fills or (is_new and not self._can_repeat):
                 return [*first, row]
             keys.append(self._key_of(record))
             first.append(self._copied(row[0], record))
+        if self._can_repeat:
+            raise ids.error(
+                "is not set, but a load that can be resumed may write a row twice: give each row its id, or load "
+                "without a progress file"
+            )
         note(f"{ids.field!r} has its default in all of the first rows, so the rows count as new and get other ids")
         return first
 
@@ -114,10 +121,6 @@ class LoadKeys(Generic[R]):
         assert self._ids is not None
         if not self._ids.is_missing(record):
             raise self._mixed()
-        if self._can_repeat:
-            raise self._ids.error(
-                "is not set, but a load with a checkpoint may write a row twice: give each row its id"
-            )
 
     def _check_given(self, record: R) -> None:
         assert self._ids is not None
@@ -141,9 +144,9 @@ class LoadKeys(Generic[R]):
         """Whether the next record needs an id, and the stock is empty."""
         return self.fills and not self._stock
 
-    def next_id(self) -> int | None:
-        """Return the id for the next record, or None if the records have their own."""
-        if self.fills:
+    def next_id(self, record: R) -> int | None:
+        """Return the id for a record, or None if the records have their own or this one is of another class."""
+        if self.fills and isinstance(record, self._records.cls):
             return self._stock.pop()
         return None
 

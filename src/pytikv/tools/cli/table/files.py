@@ -34,6 +34,7 @@ if TYPE_CHECKING:
 __all__ = ["export", "load"]
 
 _ERRORS_SHOWN = 10
+_NOT_RESUMABLE = "with --resume FILE, a load can be resumed, unless the table gives the rows their ids"
 _SILENT = logging.NullHandler()
 _SourceArgument = Annotated[
     str,
@@ -113,7 +114,7 @@ def load(
                 on_progress=tell,
             )
         except KeyboardInterrupt:
-            how = "run the same command again to resume" if resume else "with --resume FILE, a load can be resumed"
+            how = "run the same command again to resume" if resume else _NOT_RESUMABLE
             output.note(f"interrupted: rows up to {written:,} are safely written; {how}")
             raise typer.Exit(INTERRUPTED) from None
     _finish(report, resumable=resume is not None, as_json=as_json)
