@@ -21,8 +21,8 @@ class BackupInfo:
     Attributes:
         folder: Its path or URL, without secrets.
         state: "complete"; "empty" if it is complete but has no pairs; "damaged" if a part or a file of its log is
-            missing or has the wrong size; "unfinished" if it is running or was interrupted; "unreadable" if nothing
-            else is known about it.
+            missing or has the wrong size, or a log has no manifest; "unfinished" if it is running or was interrupted;
+            "unreadable" if nothing else is known about it.
         time: The moment that it saves: that of `ts`, or its start if it has only raw data.
         ts: Timestamp of the transactional data.
         origin: URL of the store.

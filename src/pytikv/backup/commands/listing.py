@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from pytikv.backup.errors import BackupDamaged, BackupError
 from pytikv.backup.folder.claims import VOLUME_FILES, is_backup_file
-from pytikv.backup.folder.documents import read_manifest, read_outline, read_plan, size_problem
+from pytikv.backup.folder.documents import lost_manifest, read_manifest, read_outline, read_plan, size_problem
 from pytikv.backup.folder.folders import Entry, Folder
 from pytikv.backup.folder.log_reader import Log
 from pytikv.backup.format import manifests
@@ -126,11 +126,15 @@ def _examine(folder: Folder, entries: dict[str, Entry]) -> _Found:
         if MANIFEST not in entries:
             plan = read_plan(folder)
             label = manifests.label(plan, []) if isinstance(plan, Plan) else plan
-            return _Found(_labelled(info, label), folder, entries, label)
-        outline = read_outline(folder)
-        info = _judged(_labelled(info, outline.label), outline, folder, sizes)
-        found = _Found(info, folder, entries, outline.label, outline.finished)
-        return _with_log(found, outline.label, sizes) if has_log(sizes) else found
+            if problem := lost_manifest(folder, sizes):
+                info = dataclasses.replace(info, state="damaged", problem=problem)
+            found = _Found(_labelled(info, label), folder, entries, label)
+        else:
+            outline = read_outline(folder)
+            label = outline.label
+            info = _judged(_labelled(info, label), outline, folder, sizes)
+            found = _Found(info, folder, entries, label, outline.finished)
+        return _with_log(found, label, sizes) if has_log(sizes) else found
     except (BackupError, ValueError) as error:
         return _Found(dataclasses.replace(info, state="unreadable", problem=str(error)), folder, entries)
 

@@ -12,7 +12,7 @@ import contextlib
 from collections.abc import Iterable, Sequence
 
 from pytikv.backup.errors import BackupDamaged, BackupError
-from pytikv.backup.folder.documents import read_outline
+from pytikv.backup.folder.documents import lost_manifest, read_outline
 from pytikv.backup.folder.folders import Folder
 from pytikv.backup.folder.local_files import TEMPORARY
 from pytikv.backup.format import manifests
@@ -43,6 +43,10 @@ class Claim:
         names = set(folder.files()) - VOLUME_FILES
         if MANIFEST in names and PLAN in names:
             raise self._complete()
+        if problem := lost_manifest(folder, names):
+            raise BackupDamaged(
+                f"{problem}: put it back, or use a new folder. `restore --skip-damaged` still reads this one"
+            )
         self._temporary = {name for name in names if TEMPORARY.fullmatch(name) and is_backup_file(name)}
         names -= self._temporary
         if foreign := sorted(name for name in names if PLAN not in names or not is_backup_file(name)):

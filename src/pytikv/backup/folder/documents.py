@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from pytikv.backup.errors import BackupError
 from pytikv.backup.folder.folders import Folder
@@ -29,13 +29,19 @@ def read_outline(folder: Folder) -> Outline:
 
 def find_manifest(folder: Folder, sizes: Mapping[str, int]) -> Manifest | Outline:
     """Read the manifest of a folder that has the files `sizes`. Raises BackupError if there is none."""
-    # A log begins only after the manifest is written, so then the manifest is lost.
-    if MANIFEST in sizes or has_log(sizes):
+    if MANIFEST in sizes or lost_manifest(folder, sizes):
         return read_manifest(folder)
     if PLAN in sizes:
         raise BackupError(f"the backup in {folder} is unfinished: it has no {MANIFEST}")
     folder.check_name()
     raise BackupError(f"there is no backup in {folder}")
+
+
+def lost_manifest(folder: Folder, names: Collection[str]) -> str | None:
+    """Return the problem if a backup without a manifest was once complete. A log begins only after the manifest."""
+    if MANIFEST in names or not has_log(names):
+        return None
+    return f"{folder.path(MANIFEST)} is missing, although a log shows that the backup was complete"
 
 
 def size_problem(folder: Folder, sizes: Mapping[str, int], part: Part | File) -> str | None:
