@@ -114,3 +114,20 @@ def test_the_default_keyspace_is_the_same_with_and_without_its_name(keyspaces, f
     url = keyspaces().rpartition("/")[0]
     backup(url, folder)
     verify(folder, f"{url}/DEFAULT", same_ts=True)
+
+
+@pytest.mark.parametrize("raw_key", [b"a", b"m", b"z" * 17])
+@pytest.mark.parametrize("value", [None, b"short", b"long" * 100], ids=["deleted", "short", "long"])
+def test_the_kind_auto_leaves_out_no_raw_data(data, tmp_path, raw_key, value):
+    store, pairs = data.new(V1), {b"b": value, b"y": value}
+    data.put(store, pairs)
+    saved = backup(store, tmp_path / "before", kind="auto").pairs
+    assert saved == (2 if value else 0)
+    with pytikv.RawClient.connect(store) as kv:
+        kv.put(raw_key, b"raw")
+    with pytest.raises(BackupError, match=f"raw keys such as {raw_key!r}.*cf=default"):
+        backup(store, tmp_path / "mixed", kind="auto")
+    assert not (tmp_path / "mixed").exists()
+    assert backup(store, tmp_path / "named", kind="txn").pairs == saved
+    assert backup(store, tmp_path / "beside", kind="auto", prefix=b"b").pairs == saved / 2
+    assert backup(f"{store}&cf=default", tmp_path / "raw", kind="auto").pairs >= 1

@@ -76,7 +76,7 @@ def backup(
         end: End of the range (exclusive).
         kind: "txn" or "raw". None: both. API v1 cannot tell them apart, so a URL needs the kind there, and an open
             client stands for its own kind. "auto" is None, except that it takes "txn" there if transactions have
-            written to the store, and otherwise "raw".
+            written to the store, and otherwise "raw". It refuses such a store if the range has raw keys too.
         rate: Limit in bytes of keys and values per second.
         jobs: Number of regions that are read at once, 1 to 64.
         start_over: Discard an unfinished backup in the folder instead of continuing that backup.
@@ -118,7 +118,7 @@ def run_backup(request: BackupRequest, on_progress: OnProgress | None) -> Report
     folder.check_name()
     with open_store(request.store, must_exist=True) as source:
         if request.guesses_kind:
-            scope = dataclasses.replace(scope, kind=source.apparent_kind())
+            scope = dataclasses.replace(scope, kind=source.apparent_kind(scope.keys))
         follower = None if request.follow is None else Follower(source, scope, request.follow, job)
         sizes = {} if follower is None else folder.files()
         job.report.continued = MANIFEST in sizes and (PLAN in sizes or logs.has_log(sizes))
@@ -189,10 +189,9 @@ def _spans(source: Store, keys: KeyRange, kind: Kind | None, at: Timestamp | Non
 
 
 def _warn_of_cut_tables(source: Store, spans: list[Span]) -> None:
+    advice = "save a wider range, or rebuild them after a restore with `pytikv table check --tables MODULE --repair`"
     try:
-        refuse_cut_tables(
-            source.scan, spans, "save a wider range, or rebuild them after a restore with `pytikv table check --repair`"
-        )
+        refuse_cut_tables(source.scan, spans, advice)
     except BackupError as error:
         # A backup of the rows alone is better than none.
         logger.warning("%s", error)

@@ -9,6 +9,7 @@ from typing import Any, Final, TypeVar, cast
 
 from pytikv.backup.errors import BackupError
 from pytikv.backup.format.manifests import Origin
+from pytikv.backup.markers import RESERVED
 from pytikv.backup.spans import KIND_NAMES, KINDS, Kind, Span, check_kind
 from pytikv.client.base import ConnectTarget
 from pytikv.client.bulk_access import confirm_version
@@ -16,13 +17,16 @@ from pytikv.client.raw.blocking import RawClient
 from pytikv.client.raw.client import AsyncRawClient
 from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.errors import CommitUndetermined, InvalidArgument, TikvError, UnsupportedByServer
+from pytikv.codec import memcomparable
+from pytikv.errors import CommitUndetermined, InvalidArgument, TikvError, UnsupportedByServer, format_key
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import parse_target
+from pytikv.types import KeyRange
 
 T = TypeVar("T")
 
 _ATTEMPTS: Final = 3
+_TS_BYTES: Final = 8
 _PRIVATE: Final = "embedded://:memory:"
 _MAX_RESPONSE_BYTES: Final = 34 << 20
 """Enough for the largest pair that a part can hold."""
@@ -52,6 +56,14 @@ def write_all(txn: Transaction, writes: Mapping[bytes, bytes | None]) -> None:
     """Put each value, and delete the keys that have None."""
     txn.batch_put({key: value for key, value in writes.items() if value is not None})
     txn.batch_delete([key for key, value in writes.items() if value is None])
+
+
+def _is_version(stored: bytes) -> bool:
+    """Return whether a key of the family `default` is an encoded key with a timestamp, as for a long txn value."""
+    try:
+        return len(memcomparable.decode(stored)[1]) == _TS_BYTES
+    except ValueError:
+        return False
 
 
 def _without_haste(target: ConnectTarget) -> dict[str, Any]:
@@ -128,12 +140,24 @@ class Store:
             )
         return self._one_kind(kind)
 
-    def apparent_kind(self) -> Kind | None:
-        """Return the kind of data that a store with API v1 shows signs of. None if the kind need not be named."""
+    def apparent_kind(self, keys: KeyRange) -> Kind | None:
+        """Return the kind of data that a store with API v1 shows signs of. None if the kind need not be named.
+
+        Raises BackupError if that kind would leave out raw data among `keys`.
+        """
         if self.holds_both or self._only is not None:
             return None
         may_have_txn = not self.raw.config.cf and not self.has_ttl()
-        return "txn" if may_have_txn and self._family_has("write", Span("raw", b"", b"")) else "raw"
+        if not may_have_txn or not self._family_has("write", Span("raw", b"", b"")):
+            return "raw"
+        for span in Span("raw", *keys).without(RESERVED):
+            for key, _ in self.view("raw").scan(span.start, span.end, keys_only=True):
+                if not _is_version(key):
+                    raise BackupError(
+                        f"{self} has API v1, records of transactions, and raw keys such as {format_key(key)}: name the "
+                        "kind txn, or for the raw data add cf=default to the URL"
+                    )
+        return "txn"
 
     def spans_to_write(self, spans: Sequence[Span], has_data: Callable[[Span], bool]) -> list[Span]:
         """Return those of a source's spans that go into this store.
