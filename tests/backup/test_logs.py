@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import datetime
 import json
@@ -26,7 +27,10 @@ from pytikv.backup import (
     verify,
 )
 from pytikv.backup.folder.claims import is_backup_file
+from pytikv.backup.folder.log_reader import Log
+from pytikv.backup.folder.overlays import Overlay
 from pytikv.backup.follow import following, log_writer
+from pytikv.client.txn.barrier import HeldBarrier
 from pytikv.model import Table
 from tests.backup.following import at_once, now, restored, running
 from tests.backup.running import command, contents
@@ -362,3 +366,24 @@ def test_a_log_of_the_first_format_opens(tmp_path):
     report = verify(sample)
     assert restored(sample, report.ts) == {b"kept": b"1", b"changed": b"1", b"deleted": b"1"}
     assert restored(sample, "latest") == {b"kept": b"1", b"changed": b"2", b"empty": b""}
+
+
+@pytest.mark.parametrize("to", [None, "latest"])
+def test_verify_holds_back_garbage_collection_before_it_reads_the_log(data, folder, monkeypatch, to):
+    source, _ = logged(data, folder, rounds=1)
+    events = []
+
+    def noting(event, method):
+        return lambda *arguments: events.append(event) or method(*arguments)
+
+    monkeypatch.setattr(HeldBarrier, "__enter__", noting("barrier", HeldBarrier.__enter__))
+    monkeypatch.setattr(Log, "read", noting("log", Log.read))
+    verify(folder, source, to=to, same_ts=True)
+    assert events == ["barrier", "log"]
+
+
+def test_the_values_of_a_log_are_not_in_the_tree_that_sorts_its_keys():
+    """SQLite would read large values for each comparison."""
+    with contextlib.closing(Overlay()) as overlay:
+        columns = overlay._db.execute("SELECT name FROM pragma_index_xinfo('sqlite_autoindex_change_1')").fetchall()
+    assert columns == [("key",), (None,)]

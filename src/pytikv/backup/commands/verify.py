@@ -103,27 +103,35 @@ def run_verify(request: VerifyRequest, on_progress: OnProgress | None) -> Report
 
 def _verify_contents(request: VerifyRequest, archive: Archive, check: _Check, job: Job) -> None:
     check.note(archive.manifest.gaps())
-    if request.to is None:
-        check.examine_log(lambda: archive.log, archive.count_changes)
-        if request.against is not None:
-            archive.warn_of_unused_log("compares")
-    else:
+    ts = archive.ts
+    if request.to is not None:
         moment = moment_in(request.to, str(archive.folder), archive.log_facts())
         if moment.warning:
             logger.warning("%s", moment.warning)
-        archive.move_to(moment.ts or 0)
-    archive.describe(job.report)
+        ts = moment.ts
     spans = selected(str(archive.folder), archive.plan, request.scope)
     with contextlib.ExitStack() as stack:
+        # The barrier comes first, because reading the log may take longer than garbage collection waits.
         if request.against is not None:
             store = stack.enter_context(open_store(request.against, must_exist=True))
             if request.same_ts and store.origin.identity != archive.plan.origin.identity:
                 raise InvalidArgument(f"the backup's timestamp belongs to {archive.plan.origin.url}, not to {store}")
             held = store.spans_to_write(spans, archive.has_data)
-            reader = stack.enter_context(reading(store, held, "verify", archive.ts if request.same_ts else None, job))
+            reader = stack.enter_context(reading(store, held, "verify", ts if request.same_ts else None, job))
             check.readers = {span.kind: reader for span in held}
             check.note(f"the store holds {marker}" for marker in Markers(store, held).find(reader.ts))
+        _read_log(request, archive, ts, check)
+        archive.describe(job.report)
         _examine_parts(archive, spans, check, job)
+
+
+def _read_log(request: VerifyRequest, archive: Archive, ts: int | None, check: _Check) -> None:
+    if request.to is not None:
+        archive.move_to(ts or 0)
+        return
+    check.examine_log(lambda: archive.log, archive.count_changes)
+    if request.against is not None:
+        archive.warn_of_unused_log("compares")
 
 
 def _examine_parts(archive: Archive, spans: list[Span], check: _Check, job: Job) -> None:

@@ -22,7 +22,6 @@ from pytikv.backup.spans import Span
 from pytikv.client.pages import Pair
 
 _CACHE_KIB: Final = 32 << 10
-_MAX_CATALOGS: Final = 10_000
 _key: Final = itemgetter(0)
 
 
@@ -36,7 +35,8 @@ class Overlay:
         with self._using() as db:
             db.execute("PRAGMA journal_mode = OFF")
             db.execute(f"PRAGMA cache_size = -{_CACHE_KIB}")
-            db.execute("CREATE TABLE change (key BLOB PRIMARY KEY, ts INTEGER, value BLOB) WITHOUT ROWID")
+            # WITHOUT ROWID would put the values into the tree of keys, and comparisons would read large ones.
+            db.execute("CREATE TABLE change (key BLOB PRIMARY KEY, ts INTEGER, value BLOB)")
 
     def close(self) -> None:
         """Delete the file."""
@@ -67,8 +67,8 @@ class Overlay:
         """Return the keys of the catalog rows, given those of the backup."""
         with self._using() as db:
             kept = [key for key in saved if not db.execute("SELECT 1 FROM change WHERE key = ?", [key]).fetchone()]
-            query = "SELECT key FROM change WHERE substr(value, 1, ?) = ? LIMIT ?"
-            written = db.execute(query, [len(CATALOG_START), CATALOG_START, _MAX_CATALOGS]).fetchall()
+            query = "SELECT key FROM change WHERE substr(value, 1, ?) = ?"
+            written = db.execute(query, [len(CATALOG_START), CATALOG_START]).fetchall()
         return sorted([*kept, *map(_key, written)])
 
     def _changes(self, span: Span) -> Iterator[tuple[bytes, bytes | None]]:
