@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import json
+import random
 import shutil
 
 import pyrage
@@ -11,6 +12,7 @@ import pytest
 from fsspec.implementations.local import LocalFileSystem
 
 from pytikv.backup import BackupDamaged, BackupError, PartsLost, backup, list_backups, prune_backups, restore, verify
+from pytikv.backup.store import occupancy
 from tests.backup.following import at_once
 from tests.backup.running import command
 
@@ -162,3 +164,70 @@ def test_a_log_with_a_bad_segment_pushes_out_no_other(data, tmp_path, how):
     good, bad = list_backups(tmp_path)
     assert (good.state, bad.state, segment.name[:26] in bad.problem) == ("complete", "damaged", True)
     assert prune_backups(tmp_path, keep=1) == []
+
+
+@pytest.mark.parametrize("start_over", [False, True])
+@pytest.mark.parametrize("recipient", [None, str(KEY.to_public())], ids=["plain", "encrypted"])
+def test_no_backup_changes_a_folder_whose_log_has_lost_its_manifest(data, folder, recipient, start_over):
+    source = data.filled(txn=5, raw=0)
+    backup(source, folder, follow=at_once(), encrypt_to=recipient)
+    (folder / "manifest.json").unlink()
+    before = {path: path.read_bytes() for path in folder.iterdir()}
+    for follow in (at_once(), False):
+        with pytest.raises(BackupDamaged, match=r"manifest.json is missing.*new folder"):
+            backup(source, folder, kind="txn", follow=follow, encrypt_to=recipient, start_over=start_over)
+    assert {path: path.read_bytes() for path in folder.iterdir()} == before
+
+
+def test_a_log_without_its_manifest_is_damaged_and_only_another_log_pushes_it_out(data, tmp_path, monkeypatch):
+    monkeypatch.setattr("pytikv.backup.plan.retention.ABANDONED_AFTER_S", -3600)
+    source = data.filled(txn=5, raw=0)
+    backup(source, tmp_path / "old", follow=at_once())
+    (tmp_path / "old" / "manifest.json").unlink()
+    backup(source, tmp_path / "nightly", kind="txn")
+    old, _ = list_backups(tmp_path)
+    assert (old.state, "manifest.json is missing" in old.problem) == ("damaged", True)
+    assert prune_backups(tmp_path, keep=1) == []
+    backup(source, tmp_path / "new", follow=at_once())
+    assert old in prune_backups(tmp_path, keep=1)
+
+
+def with_lost_part(data, folder, seed):
+    """Make a backup with random changes in its log, and damage a part. Return the source, the changes and the part."""
+    rng, source = random.Random(seed), data.filled(txn=100, raw=0)
+    backup(source, folder, follow=at_once())
+    changes = {b"key_%04d" % n: rng.choice([None, b"", b"new"]) for n in rng.sample(range(150), 70)}
+    data.put(source, changes)
+    backup(source, folder, follow=at_once())
+    part = rng.choice(sorted(folder.glob("txn-*")))
+    flip(part)
+    return source, changes, part
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_damaged_part_costs_no_key_that_the_log_has(data, folder, seed):
+    (source, changes, _), target = with_lost_part(data, folder, seed), data.new()
+    with pytest.raises(PartsLost) as caught:
+        restore(folder, target, to="latest", skip_damaged=True)
+    [lost] = caught.value.lost
+    expected = {key: value for key, value in data.txn(source).items() if key in changes or not lost.contains(key)}
+    assert (data.txn(target), caught.value.pairs) == (expected, len(expected))
+
+
+@pytest.mark.parametrize("is_repaired", [False, True])
+def test_a_continued_restore_does_not_take_the_range_of_a_damaged_part_for_done(data, folder, monkeypatch, is_repaired):
+    def interrupt(*_):
+        raise KeyboardInterrupt
+
+    (source, _, part), target = with_lost_part(data, folder, 0), data.new()
+    with monkeypatch.context() as patch:
+        patch.setattr(occupancy, "refuse_changes", interrupt)
+        with pytest.raises(KeyboardInterrupt):
+            restore(folder, target, to="latest", skip_damaged=True)
+    if is_repaired:
+        flip(part)
+        assert restore(folder, target, to="latest").continued
+        assert data.txn(target) == data.txn(source)
+    else:
+        with pytest.raises(PartsLost, match=part.name):
+            restore(folder, target, to="latest", skip_damaged=True)

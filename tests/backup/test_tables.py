@@ -14,6 +14,7 @@ from pytikv.backup import BackupError, PartsLost, backup, copy, restore, unfinis
 from pytikv.model import Index, SchemaError, Table, UniqueViolation, apply
 from pytikv.model.patterns import Sequence
 from pytikv.model.storage.tuples import encode
+from tests.backup.following import at_once
 from tests.backup.test_advice import damage, fails, succeeds
 from tests.backup.test_commands import run
 from tests.backup.test_refusals import forge
@@ -310,7 +311,7 @@ def test_a_lost_range_with_a_part_of_a_table_comes_from_an_older_backup(data, db
     [lost] = json.loads(run("restore", folder, "--url", target, "--skip-damaged", "--json").stdout)["lost"]
     words = ["restore", older, "--url", target, "--kind", lost["kind"], "--start", lost["start"], "--end", lost["end"]]
     if shape == "text":
-        fails(words, "or add --allow-partial and then run `pytikv table check --repair`")
+        fails(words, "or add --allow-partial and then run `pytikv table check --tables MODULE --repair`")
     succeeds(*words, "--allow-partial")
     table.check(db, repair=True)
     assert table.check(db).is_sound
@@ -384,3 +385,29 @@ def test_bad_arguments(data, folder, options, message):
         backup(db, folder)
         with pytest.raises(pytikv.InvalidArgument, match=message):
             restore(folder, db, **options)
+
+
+@pytest.mark.usefixtures("no_waits")
+@pytest.mark.parametrize("how", ["full list", "full list of a lost part", "no lists", "no lists, and a log"])
+def test_a_name_is_ambiguous_although_the_manifest_does_not_list_all_tables(data, folder, monkeypatch, how):
+    monkeypatch.setattr("pytikv.backup.format.parts.PART_BYTES", 1 << 20)
+    monkeypatch.setattr("pytikv.backup.plan.table_search.MAX_OTHER_KEYS", 5)
+    source = data.filled(txn=10, raw=0)
+    # User data can fill the list too.
+    data.put(source, {b"m%03d" % n: b'{"indexes": 1}' for n in range(100)})
+    with pytikv.TransactionClient.connect(source) as db:
+        fill(db, declare(prefix=b"z/"), ROWS[:1])
+        if "log" in how:
+            backup(source, folder, follow=at_once())
+        fill(db, declare(prefix=b"a/"), ROWS[:1])
+        backup(source, folder, follow=at_once())
+    if "no lists" in how:
+        forge(folder, lambda content: [part.pop("catalogs", None) for part in content["parts"]])
+    if "lost" in how:
+        damage(*folder.glob("txn-*"))
+    target = data.new()
+    with pytest.raises(BackupError, match="with --prefix"):
+        restore(folder, target, tables=["member"], to="latest", skip_damaged=True)
+    assert not data.txn(target)
+    if "lost" not in how:
+        assert restore(folder, target, tables=["member"], to="latest", prefix=b"z/").pairs

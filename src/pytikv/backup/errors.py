@@ -20,7 +20,7 @@ class PartsLost(BackupDamaged):
     """A restore with `skip_damaged` has finished without some files.
 
     Attributes:
-        lost: The ranges that were not restored, each with `kind`, `start` and `end`.
+        lost: The ranges of damaged parts, each with `kind`, `start` and `end`. They got only the keys of the log.
         tables: The names of the tables that have lost keys.
         problems: What is wrong with each file.
         pairs: The number of pairs that were restored.

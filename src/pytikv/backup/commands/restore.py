@@ -27,9 +27,10 @@ from pytikv.backup.store.stores import Store, open_store
 from pytikv.backup.store.tables import raise_sequences, write_catalogs
 from pytikv.backup.store.writer import FOR_DAMAGE, LARGE_AT_ONCE, Writer
 from pytikv.client.base import ConnectTarget
+from pytikv.model.schema.footprint import Footprint
 
 _FOR_CUT_TABLE: Final = (
-    "restore it with --table {name}, or add --allow-partial and then run `pytikv table check --repair`"
+    "restore it with --table {name}, or add --allow-partial and then run `pytikv table check --tables MODULE --repair`"
 )
 _FOR_SEGMENT: Final = "add --skip-damaged to restore the later changes without those of this file"
 
@@ -152,10 +153,15 @@ def _observe_backup(request: RestoreRequest, source: Source) -> BackupFacts:
             log = archive.log_facts()
         moment = _go_to_moment(request, archive, log)
     with _advising_on_damage(request):
-        prefix = request.scope.prefix
-        tables = [find_table(source.scan_sound, archive.catalogs, name, prefix) for name in sorted(request.names)]
+        tables = [_find_table(source, name, request.scope.prefix) for name in sorted(request.names)]
     damage = {part: problem for part in archive.parts if (problem := archive.damage(part))}
     return BackupFacts(str(archive.folder), archive.manifest, log, moment, damage, tables)
+
+
+def _find_table(source: Source, name: str, prefix: bytes | None) -> Footprint:
+    # Only a search among all tables shows that a name alone is unambiguous.
+    catalogs = source.catalogs() if prefix is None else source.archive.catalogs
+    return find_table(source.scan_sound, catalogs, name, prefix)
 
 
 def _go_to_moment(request: RestoreRequest, archive: Archive, log: LogFacts | None) -> Choice:
@@ -218,6 +224,9 @@ def _write(plan: RestorePlan, source: Source, writer: Writer, job: Job) -> None:
     if not has_log:
         job.expect((task.part, task.source) for task in plan.tasks)
     job.run(lambda task: writer.write(task.span, source.read(task)), restore_plan.spread(plan.tasks, job.jobs))
+    for task in plan.tasks:
+        if task in source.lost:
+            writer.write_remains(task.span, source.read_log(task))
     for key, value in write_catalogs(writer, plan.moves):
         job.report.add("txn", 1, len(key) + len(value))
 
@@ -236,7 +245,8 @@ def _result(plan: RestorePlan, source: Source, job: Job) -> Report:
     if lost:
         more = f" and {len(lost) - 1:,} more ranges" if len(lost) > 1 else ""
         among = f", with keys of table {' and '.join(map(repr, tables))}" if tables else ""
-        lack = f"not {lost[0]}{more}{among}"
+        which = "" if archive.overlay is None else "all of "
+        lack = f"not {which}{lost[0]}{more}{among}"
     else:
         lack = archive.unknown[0]
     message = f"restored {report.pairs:,} pairs, but {lack}: {problems[0]}"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pytikv.backup.errors import BackupDamaged
+from pytikv.backup.errors import BackupDamaged, BackupError
 from pytikv.backup.folder.archives import Archive
 from pytikv.backup.format.parts import Block, Part
 from pytikv.backup.plan.routes import PartIndex, Task
@@ -30,6 +30,11 @@ class Source:
                 raise
             self.lost[task] = str(error)
 
+    def read_log(self, task: Task) -> Iterator[Block]:
+        """Iterate over the blocks of a task as if its part were empty."""
+        overlay = self.archive.overlay
+        return map(task.route.moved, () if overlay is None else overlay.blocks(task.source, ()))
+
     def check(self, task: Task) -> None:
         """Find out now whether the part of a task is damaged."""
         next(self.read(task), None)
@@ -46,13 +51,31 @@ class Source:
                 yield from zip(found.keys, found.values, strict=True)
 
     def scan_sound(self, span: Span) -> Iterator[Pair]:
-        """Like `scan`. With `skip_damaged`, damaged parts have no pairs."""
+        """Like `scan`. With `skip_damaged`, damaged parts have only the pairs of the log."""
         for _, inside in self._index.parts_in(span):
             try:
                 yield from self.scan(inside)
             except BackupDamaged:
                 if not self.archive.skip_damaged:
                     raise
+                if self.archive.overlay is not None:
+                    yield from self.archive.overlay.pairs(inside, ())
+
+    def catalogs(self) -> Iterator[bytes]:
+        """Iterate over the keys of all catalog rows, also those that the manifest does not list. Raises BackupError."""
+        parts = [part for part in self.archive.parts if part.span.kind == "txn"]
+        # Manifests of earlier releases list no catalogs.
+        has_lists = any(part.catalogs for part in parts)
+        saved: list[bytes] = []
+        try:
+            for part in parts:
+                if has_lists and not part.may_have_unlisted:
+                    saved += part.catalogs
+                else:
+                    saved += [key for block in self._blocks(part) for key in block.catalogs()]
+        except BackupDamaged as error:
+            raise BackupError(f"{error}, so not all tables are known: give the table's prefix with --prefix") from None
+        yield from saved if self.archive.overlay is None else self.archive.overlay.catalogs(saved)
 
     def _blocks(self, part: Part) -> list[Block]:
         # Several look-ups in a row usually concern the same part.

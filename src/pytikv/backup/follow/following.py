@@ -45,7 +45,7 @@ RETRY_AFTER_S: Final = 2.0
 CHORES_EVERY_S: Final = 5.0
 """The interval at which a log closes its segment, and the barrier moves."""
 _COLLECTED: Final = "garbage collection has removed the later changes"
-_RANGE_DELETED: Final = "a range delete has removed keys of the source, and no watch sees that"
+_RANGE_DELETED: Final = "a range delete has removed keys of the source, which no watch sees, or the source was put back"
 
 logger: Final = logging.getLogger("pytikv.backup")
 

@@ -94,6 +94,11 @@ class Part(msgspec.Struct, frozen=True, omit_defaults=True):
     expiring: Count
     catalogs: tuple[bytes, ...] = ()
 
+    @property
+    def may_have_unlisted(self) -> bool:
+        """Whether `catalogs` may be incomplete: it is full, or the part only stands in for a lost file."""
+        return len(self.catalogs) >= _MAX_CATALOGS or not self.file
+
 
 class _Head(msgspec.Struct):
     backup: str

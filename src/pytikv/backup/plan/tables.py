@@ -36,7 +36,7 @@ class Move(NamedTuple):
 
 
 def find_table(scan: Scan, catalogs: Iterable[bytes], name: str, prefix: bytes | None) -> Footprint:
-    """Find a table in a backup whose manifest lists the keys `catalogs`. Raises BackupError."""
+    """Find a table in a backup whose catalog rows have the keys `catalogs`. Raises BackupError."""
     if name.isascii() and (table := _at_prefix(scan, name, prefix or b"")) is not None:
         return table
     listed = [place for place in map(place_of, catalogs) if place is not None]

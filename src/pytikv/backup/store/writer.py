@@ -79,6 +79,7 @@ class Writer:
         self._large = threading.Semaphore(LARGE_AT_ONCE)
         self._saved_at = self._alone_at = 0.0
         self._has_begun = self._is_writing = False
+        self._with_remains: Unfinished | None = None
         self.marker = entry.marker
         if not entry.continues:
             self.marker = replace(entry.marker, began=time.time(), txn_digest=0, raw_digest=0)
@@ -214,6 +215,17 @@ class Writer:
             self._record(own, written, len(block.keys) - len(written.keys))
             self._job.advance(span.kind, len(written.keys), written.size)
 
+    def write_remains(self, span: Span, blocks: Iterable[Block]) -> None:
+        """After the last `write`, write what is left of a damaged transactional span.
+
+        The stored marker does not count it, so that a run which continues this one reads the span again.
+        """
+        for own, block in occupancy.with_spans(span, blocks):
+            with self._naming_changes():
+                self._write_txn(own, block)
+            self._with_remains = occupancy.counting(self._with_remains or self.marker, own, block, 0)
+            self._job.advance(span.kind, len(block.keys), block.size)
+
     def _write_txn(self, span: Span, block: Block) -> Block:
         def put(wanted: slice, txn: Transaction) -> None:
             present = occupancy.own_keys(txn, span, block)
@@ -259,7 +271,7 @@ class Writer:
         time.sleep(max(self._alone_at - time.monotonic(), 0))
         checked_at = int(patiently(self._store.txn.current_timestamp)) if self.marker.follows else 0
         with self._naming_changes():
-            occupancy.refuse_changes(self._store, self.marker, self.marker.spans, self._job)
+            occupancy.refuse_changes(self._store, self._with_remains or self.marker, self.marker.spans, self._job)
         if self.marker.follows:
             checked = replace(self.marker, untouched_until=checked_at)
             self.marker = self._markers.change(self.marker, Event.FOLLOW, checked)

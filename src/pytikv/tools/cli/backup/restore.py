@@ -130,7 +130,7 @@ def _show_losses(error: PartsLost, *, as_json: bool) -> None:
     for name in error.tables:
         output.line(
             f"table {name} has lost keys: restore it from another backup with --table {name} --replace, or keep what "
-            "is left with `pytikv table check --repair`"
+            "is left with `pytikv table check --tables MODULE --repair`"
         )
     what = "damaged file" if error.unknown else "damaged part"
     output.note(f"error: the restore has finished without {output.amount(len(error.problems), what)}")
