@@ -51,7 +51,7 @@ def test_csv_open_quote_is_reported() -> None:
     ("odd", "encoding"),
     [
         (rb"\\x,C:\temp", "escaped"),
-        (b"\xff,\x81", "text"),
+        (b"\xff,\xfe", "text"),
         (b"zz,00", "hex"),
         (b"'',\xc3\xa4", None),
         (b"alone", "text"),

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from pytikv.errors import InvalidArgument
 
-__all__ = ["KEPT_BYTES", "FoundEncoding", "check_encoding", "find_encoding"]
+__all__ = ["FoundEncoding", "check_encoding", "find_encoding"]
 
 
 class FoundEncoding(NamedTuple):
@@ -23,7 +23,9 @@ class FoundEncoding(NamedTuple):
     note: str | None = None
 
 
-KEPT_BYTES: Final = FoundEncoding("utf-8", "the file is not UTF-8, and its bytes are kept: if it is text, convert it")
+_KEPT_BYTES: Final = FoundEncoding(
+    "utf-8", "the file is not UTF-8, and its bytes are kept: if it is text, convert it first"
+)
 _MARKS: Final = (
     (codecs.BOM_UTF8, "utf-8-sig"),
     (codecs.BOM_UTF32_LE, "utf-32"),  # before UTF-16, whose mark is a prefix of this one
@@ -44,13 +46,17 @@ _WORD: Final = re.compile("\\w{0,20}[\u0080-\uffff]\\w{0,20}")
 
 
 def find_encoding(pieces: Iterable[bytes], *, keep_bytes: bool = False) -> FoundEncoding:
-    """Return the encoding of a file. If it is unclear, raise InvalidArgument, or return `KEPT_BYTES` if allowed."""
+    """Return the encoding of a file. Raises InvalidArgument if it cannot be determined.
+
+    `keep_bytes`: the file may be an export of binary values, which Windows-1252 would change.
+    """
     try:
-        return _detected(pieces)
-    except UnicodeError as error:
+        found = _detected(pieces)
+    except InvalidArgument:
         if keep_bytes:
-            return KEPT_BYTES
-        raise InvalidArgument(str(error)) from None
+            return _KEPT_BYTES
+        raise
+    return _KEPT_BYTES if keep_bytes and found.name == "cp1252" else found
 
 
 def _detected(pieces: Iterable[bytes]) -> FoundEncoding:
@@ -69,7 +75,7 @@ def _detected(pieces: Iterable[bytes]) -> FoundEncoding:
             line += data.count(b"\n", 0, start)
             if is_ascii and data[:start].isascii():
                 return _western(data[start:], line)
-            raise UnicodeError(
+            raise InvalidArgument(
                 f"line {line} is not UTF-8, unlike earlier lines: correct it, or name the file's encoding, as in "
                 "encoding='cp1252'"
             ) from None
@@ -96,7 +102,7 @@ def _western(rest: bytes, line: int) -> FoundEncoding:
     shown = word[0] if word else text[:20]
     odd = sum(1 for _ in _IMPLAUSIBLE.finditer(text))
     if "\ufffd" in text or odd > _MOST_ODD * sum(1 for _ in _BEYOND_ASCII.finditer(text)):
-        raise UnicodeError(
+        raise InvalidArgument(
             f"line {line} is not UTF-8 and would be {shown!r} in Windows-1252: name the file's encoding, as in "
             "encoding='cp1251'"
         )

@@ -19,7 +19,7 @@ from pathlib import Path, PurePosixPath
 from typing import Any, BinaryIO, Final, cast
 
 from pytikv.errors import InvalidArgument
-from pytikv.transfer.encodings import KEPT_BYTES, FoundEncoding, check_encoding, find_encoding
+from pytikv.transfer.encodings import FoundEncoding, check_encoding, find_encoding
 from pytikv.transfer.lines import bounded_lines
 
 __all__ = ["Source", "guess_format", "open_source"]
@@ -87,28 +87,26 @@ def guess_format(name: str) -> str:
 def open_source(name: str, encoding: str | None = None, *, keep_bytes: bool = False) -> Source:
     """Open a file, or standard input for ``-``. `.gz` and `.zip` are decompressed; a `.zip` must contain one file.
 
-    `encoding` None: detect it. `keep_bytes`: if that fails, preserve the bytes (surrogateescape). Raises
+    `encoding` None: detect it. `keep_bytes`: preserve bytes that are not UTF-8 (surrogateescape). Raises
     InvalidArgument, OSError.
     """
     given = check_encoding(encoding) if encoding else None
+    errors = "surrogateescape" if keep_bytes else _REFUSING
     if name == "-" or not stat.S_ISREG(Path(name).stat().st_mode):
         stream, close = _stream(name)
         found = FoundEncoding(given) if given else find_encoding([stream.peek(_PIECE_BYTES)], keep_bytes=keep_bytes)
-        return Source(_decoded(stream, found), None, lambda: 0, close, found.note, name)
+        text = io.TextIOWrapper(stream, encoding=found.name, errors=errors, newline="")
+        return Source(text, None, lambda: 0, close, found.note, name)
     found, may_escape = _look_through(name, given, keep_bytes=keep_bytes)
 
     def opened() -> Source:
         stack = contextlib.ExitStack()
         raw, data, inner = stack.enter_context(_unpacked(name))
-        return Source(_decoded(data, found), size, raw.tell, stack.close, found.note, inner, opened, may_escape)
+        text = io.TextIOWrapper(data, encoding=found.name, errors=errors, newline="")
+        return Source(text, size, raw.tell, stack.close, found.note, inner, opened, may_escape)
 
     size = Path(name).stat().st_size
     return opened()
-
-
-def _decoded(data: BinaryIO, found: FoundEncoding) -> io.TextIOWrapper:
-    errors = "surrogateescape" if found is KEPT_BYTES else _REFUSING
-    return io.TextIOWrapper(data, encoding=found.name, errors=errors, newline="")
 
 
 def _stream(name: str) -> tuple[io.BufferedReader, Callable[[], None]]:

@@ -178,8 +178,8 @@ def test_import_reports_empty_and_duplicate_keys(run: Run, tmp_path: Path, name:
     assert json.loads(run(*arguments, "--json").out)["duplicates"] == 1
 
 
-@pytest.mark.parametrize("charset", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
-def test_plain_text_is_imported_in_any_detected_encoding(run, tmp_path, charset):
+@pytest.mark.parametrize("charset", ["utf-8", "utf-8-sig", "utf-16"])
+def test_plain_text_is_imported_in_any_unicode_encoding(run, tmp_path, charset):
     path = tmp_path / "depots.csv"
     path.write_text("key,value\nKöln,C:\\Müller\n", encoding=charset)
     done = run("import", str(path), "--encoding", "text")
@@ -187,8 +187,9 @@ def test_plain_text_is_imported_in_any_detected_encoding(run, tmp_path, charset)
     assert run("get", "Köln", "--encoding", "text").out == "C:\\Müller\n"
 
 
-def test_plain_text_in_no_known_encoding_keeps_its_bytes_and_is_reported(run, tmp_path):
+@pytest.mark.parametrize("value", [b"\xff\x81", b"K\xf6ln"])
+def test_plain_text_that_is_not_unicode_keeps_its_bytes_and_is_reported(run, tmp_path, value):
     path = tmp_path / "bytes.csv"
-    path.write_bytes(b"key,value\na,\xff\x81\n")
+    path.write_bytes(b"key,value\na," + value + b"\n")
     assert "bytes are kept" in run("import", str(path), "--encoding", "text").err
-    assert run("get", "a", "--encoding", "hex").out == "ff81\n"
+    assert run("get", "a", "--encoding", "hex").out == value.hex() + "\n"
