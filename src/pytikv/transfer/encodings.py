@@ -48,7 +48,7 @@ _WORD: Final = re.compile("\\w{0,20}[\u0080-\uffff]\\w{0,20}")
 def find_encoding(pieces: Iterable[bytes], *, keep_bytes: bool = False) -> FoundEncoding:
     """Return the encoding of a file. Raises InvalidArgument if it cannot be determined.
 
-    `keep_bytes`: the file may be an export of binary values, which Windows-1252 would change.
+    `keep_bytes`: the values may be binary, so the file is not converted from Windows-1252.
     """
     try:
         found = _detected(pieces)
