@@ -172,7 +172,8 @@ class RowReader(Generic[R]):
         if self._records.kind not in ("dataclass", "struct"):
             return None
         names = [column.name for column in self._columns]
-        if not all(self._records.fields[name].is_argument for name in names):
+        fields = self._records.fields
+        if not all(name in fields and fields[name].is_argument for name in names):
             return None
         parameters = [
             name for name, one in inspect.signature(cls).parameters.items() if one.kind is one.POSITIONAL_OR_KEYWORD

@@ -12,7 +12,7 @@ from pytikv.model.files.arrow_input import Frame, open_parquet
 from pytikv.model.files.columns import Numbered, RowReader, read_by_pieces
 from pytikv.model.files.notations import Form
 from pytikv.model.files.parquet_folders import ParquetFile, Partitions
-from pytikv.model.files.text_rows import TextRows
+from pytikv.model.files.text_rows import AS_JSON, TextRows
 from pytikv.model.files.typed_cells import typed_reader
 from pytikv.transfer.csv_rows import BadRow
 
@@ -44,7 +44,7 @@ class FrameRows:
         if twice := [name for name in wanted.known if columns.count(name) > 1]:
             raise InvalidArgument(f"the source has the column {twice[0]!r} twice")
         texts.note_ignored(columns, self.note)
-        if missing := [name for name in wanted.required if name not in columns]:
+        if missing := [name for name in wanted.required if name not in columns and name + AS_JSON not in columns]:
             table = texts.records.table
             raise InvalidArgument(
                 f"table {table!r} needs the column {missing[0]!r}, but the columns are {', '.join(columns)}"

@@ -59,7 +59,8 @@ class ObjectReader(Generic[R]):
         self._forms = forms
         self._aliases = aliases_of(records.cls)
         self._known = frozenset((*records.fields, *self._aliases))
-        self._members_of = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+        self._members_of = texts.raw_members
+        self._release = texts.release
         self._join = msgspec.json.Encoder().encode
         self._dates = [name for name, field in records.fields.items() if has_dates(field)]
         classes = {one for field in records.fields.values() for one in field.classes or ()}
@@ -84,10 +85,13 @@ class ObjectReader(Generic[R]):
         except (ValueError, RecursionError):
             self._refuse_nan(text)
             return self._texts.from_json(text)  # raises the RowError
+        if self._release and not self._release.names.isdisjoint(members):
+            members = self._release.members(members)
+            text = self._join(members).decode()
         names = tuple(members)
         if names not in self._plain and not self._look(names):
             return self._by_members(text)
-        if (self._has_decimals and _LONG_NUMBER.search(text)) or self._needs_comma(text):
+        if (self._has_decimals and _LONG_NUMBER.search(text)) or self._needs_comma(text) or self._needs_names(members):
             return self._by_members(text)
         for name in self._misread_dates:
             if name in members and _COMPACT_DATE.match(members[name]):
@@ -97,6 +101,14 @@ class ObjectReader(Generic[R]):
             return self._texts.from_json(self._join(dict(zip(wires, members.values(), strict=True))) if wires else text)
         except RowError as error:
             return self._by_members(text, error)
+
+    def _needs_names(self, members: Mapping[str, Any]) -> bool:
+        """Tell whether a nested struct has the names of its fields, where the decoder needs the stored ones."""
+        for name, rename in self._texts.renamers.items():
+            raw = members.get(name) or members.get(self._records.wire_names.get(name, name), b"")
+            if rename(text := bytes(raw).decode()) != text:
+                return True
+        return False
 
     def _needs_comma(self, text: str) -> bool:
         """Tell whether the decoder would take a point that separates thousands for a decimal mark."""

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 from pytikv.model.errors import RowError, shown
+from pytikv.model.files.releases import VERSION
 from pytikv.model.records.classes import Records
 from pytikv.model.records.equality import comparer_of
 
@@ -22,12 +23,24 @@ class ReadBack:
         self._is_deep = records.is_deep
 
     def sample(self, records: list[Any]) -> list[Any]:
-        """Return the first records of a page, as many as must be checked."""
+        """Return the first records of a page, as many as must be checked. Raises RowError."""
+        if self._records.kind == "reflected" and self._format != "jsonl":
+            # A row of another version is exported as it is stored, and the load judges it.
+            self._refuse_missing([row for row in records if VERSION not in row])
         # Messages check themselves, and reflected rows have no class to be loaded into.
         if self._records.kind in ("protobuf", "reflected"):
             return []
         # Plain values always fit. One row of each page shows whether the class's constructor changes them.
         return records if self._is_deep else records[:1]
+
+    def _refuse_missing(self, rows: list[Any]) -> None:
+        """Raise RowError if a row lacks a field whose empty cell would be loaded as a value, not as the default."""
+        for name, field in self._records.fields.items():
+            if {str, type(None)}.isdisjoint(field.classes or ()):
+                continue
+            if lacking := [row for row in rows if name not in row]:
+                why = "the row lacks it, which an empty cell cannot express: add --tables, or use the format jsonl"
+                raise self._refused(lacking[0], name, why)
 
     def check(self, sample: list[Any], written: Iterable[Any], read: Callable[[Any], Any]) -> None:
         """Raise RowError unless `read` returns each record from what was written for it."""

@@ -8,7 +8,7 @@ import functools
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.files.arrow_input import is_frame, open_frame
@@ -18,6 +18,7 @@ from pytikv.model.files.frame_rows import FrameRows, ParquetRows
 from pytikv.model.files.json_objects import ObjectReader
 from pytikv.model.files.notations import Form, date_order, decimal_mark, time_zone
 from pytikv.model.files.parquet_folders import ParquetFile, fingerprint, parquet_files, partitions_above
+from pytikv.model.files.releases import Release
 from pytikv.model.files.text_rows import TextRows
 from pytikv.model.files.text_values import has_dates
 from pytikv.model.files.typed_cells import allows_none, typed_reader
@@ -28,6 +29,9 @@ from pytikv.transfer.dump_text import read_dump
 from pytikv.transfer.formats import WORKBOOKS, input_format
 from pytikv.transfer.readers import BadRow, CsvFile, Source, open_source, read_csv, read_objects
 from pytikv.transfer.workbooks import read_sheet
+
+if TYPE_CHECKING:
+    from pytikv.model.rows.by_key import Rows
 
 __all__ = ["Numbered", "OpenedRows", "Reading", "RowStream", "row_source"]
 
@@ -68,19 +72,22 @@ class RowStream(NamedTuple):
         return Checkpoint(path, f"{self.name} into table {table!r}", file=self.file, note=note)
 
 
-def row_source(records: Records[Any], rows: Any, reading: Reading, note: Note) -> RowStream:
+def row_source(
+    records: Records[Any], rows: Any, reading: Reading, note: Note, table: Rows[Any] | None = None
+) -> RowStream:
     """Return the source of a table's rows. `note` receives remarks about how it is read."""
+    release = Release(records, table, note)
     for name, field in records.fields.items() if reading.time_zone else ():
         if not has_dates(field) and datetime.datetime in reachable(field.hint):
             note(f"the time zone is not added to the times within field {name!r}: write them with an offset")
     if not isinstance(rows, (str, Path)):
         if is_frame(rows):
-            texts = _text_rows(records, reading)
+            texts = _text_rows(records, reading, release)
             return RowStream("a data frame", lambda: _opened_frame(texts, rows, reading, note))
         if not isinstance(rows, Iterable):
             raise WrongType(f"rows must be an iterable, a data frame or the name of a file, not {type(rows).__name__}")
-        return RowStream("an iterable", lambda: contextlib.nullcontext(_iterated(records, rows)))
-    return _file_source(_text_rows(records, reading), str(rows), reading, note)
+        return RowStream("an iterable", lambda: contextlib.nullcontext(_iterated(records, rows, release)))
+    return _file_source(_text_rows(records, reading, release), str(rows), reading, note)
 
 
 def _file_source(texts: TextRows[Any], name: str, reading: Reading, note: Note) -> RowStream:
@@ -101,9 +108,9 @@ def _file_source(texts: TextRows[Any], name: str, reading: Reading, note: Note) 
     return RowStream(place if reading.sheet is None else f"sheet {reading.sheet!r} of {place}", opened, name)
 
 
-def _text_rows(records: Records[Any], reading: Reading) -> TextRows[Any]:
+def _text_rows(records: Records[Any], reading: Reading, release: Release | None) -> TextRows[Any]:
     # Numbers in JSON have a decimal point, whatever `decimal` says.
-    return TextRows(records, null=reading.null, form=_given_form(reading)._replace(decimal=None))
+    return TextRows(records, null=reading.null, form=_given_form(reading)._replace(decimal=None), release=release)
 
 
 @contextlib.contextmanager
@@ -160,7 +167,7 @@ def _csv_rows(texts: TextRows[Any], source: Source, reading: Reading, note: Note
     dump = read_dump(source, note, reading.delimiter) if reading.null in (None, r"\N") else None
     if dump is not None:
         source, reading = dump, reading._replace(delimiter="\t", null=dump.null)
-        texts = _text_rows(texts.records, reading)
+        texts = _text_rows(texts.records, reading, texts.release)
     file = opened(source)
     head = file.head
     for line in head.notes:
@@ -205,14 +212,14 @@ def _json_rows(texts: TextRows[Any], source: Source, given: Form, note: Note) ->
     return read_each(read_objects(source.text), reader)
 
 
-def _iterated(records: Records[Any], rows: Iterable[Any]) -> OpenedRows:
+def _iterated(records: Records[Any], rows: Iterable[Any], release: Release) -> OpenedRows:
     texts: list[TextRows[Any]] = []
 
     def converted(row: Any) -> Any:
         if not isinstance(row, Mapping):
             return row
         if not texts:
-            texts.append(TextRows(records))
+            texts.append(TextRows(records, release=release))
         return texts[0].from_mapping(row)
 
     return OpenedRows(read_each(enumerate(rows, 1), converted), None, lambda: 0)

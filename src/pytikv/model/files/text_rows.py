@@ -6,7 +6,7 @@ base64). NaN and infinite numbers are texts. Protobuf messages use protobuf's JS
 CSV: one cell per field, see `text_values`. An empty cell, `NULL` or `\\N` means None, or only the text `null` if it is
 given. Quoted, all of these are text. If a field cannot be None, they mean its default, but a `str` keeps them unless
 they are `null`. In a column named `field:json`, every cell is JSON. It is written for fields whose plain text would be
-ambiguous.
+ambiguous, and read for any field. The members of `model_extra:json` fill the fields that have no column.
 
 Values are converted to the declared types. Names may be aliases, or differ from the fields in case. Unknown names are
 ignored and reported to `note`. Missing fields get their defaults. A value that does not fit raises RowError with the
@@ -28,6 +28,8 @@ from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError, explained, shown
 from pytikv.model.files.columns import DEFAULT, Cells, Column, RowReader
 from pytikv.model.files.notations import ANY_FORM, Form, for_one_value
+from pytikv.model.files.releases import VERSION, Release
+from pytikv.model.files.stored_names import renamer
 from pytikv.model.files.text_values import (
     chosen,
     column_reader,
@@ -61,10 +63,12 @@ class TextRows(Generic[R]):
     """Converts the records of one class. Thread-safe, except for the readers of a file.
 
     `null` is the text for None. By default an empty cell, `NULL` and `\\N` are read as None, and None is written empty.
-    `form` is the format of numbers and dates, unless `columns` gets another one.
+    `form` is the format of numbers and dates, unless `columns` gets another one. A load passes its `release`.
     """
 
-    def __init__(self, records: Records[R], *, null: str | None = None, form: Form = ANY_FORM) -> None:
+    def __init__(
+        self, records: Records[R], *, null: str | None = None, form: Form = ANY_FORM, release: Release | None = None
+    ) -> None:
         require_msgspec("files of rows")
         import msgspec
 
@@ -76,7 +80,9 @@ class TextRows(Generic[R]):
         self.nulls = null_texts(null)
         self.fields = tuple(records.fields)
         self.form = form
+        self.release = release
         self._plain = Plain("json", records.cls)
+        self.raw_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
         self._unset, self._encode_error = msgspec.UNSET, msgspec.EncodeError
         self._model = model_form(records.cls, False) if records.kind == "pydantic" else None
         self._to_plain = to_plain
@@ -86,6 +92,7 @@ class TextRows(Generic[R]):
         """The fields whose cells are written as JSON."""
         names = [name + AS_JSON if name in self.ambiguous else name for name in self.fields]
         self.header = (*names, EXTRAS + AS_JSON) if records.has_extras else tuple(names)
+        self.renamers = {name: found for name, field in records.fields.items() if (found := renamer(field.hint))}
         self._any_form = {name: self.cells(name, form) for name in self.fields}
         self._from_json = self._object_reader()
 
@@ -103,8 +110,11 @@ class TextRows(Generic[R]):
         """The possible and the required columns of a file."""
         fields = self.records.fields
         required = [name for name, field in fields.items() if field.is_required and name not in self.ambiguous]
-        aliases = tuple(pair for pair in aliases_of(self.records.cls).items() if pair[0] not in fields)
-        return Wanted(tuple(dict.fromkeys((*self.fields, *self.header))), tuple(required), aliases)
+        aliases = [pair for pair in aliases_of(self.records.cls).items() if pair[0] not in fields]
+        for old, new in self.release.renamed.items() if self.release else ():
+            aliases += [(old, new), (old + AS_JSON, new + AS_JSON)]
+        known = (*fields, *(name + AS_JSON for name in (*fields, EXTRAS)))
+        return Wanted(known, tuple(required), tuple(aliases))
 
     def _object_reader(self) -> Callable[[Any], R]:
         if self.records.kind == "protobuf":
@@ -126,6 +136,8 @@ class TextRows(Generic[R]):
 
     def from_mapping(self, row: Mapping[str, Any]) -> R:
         """Return the record of a mapping by field name. Values may be in their JSON form. Raises RowError."""
+        if self.release and not self.release.names.isdisjoint(row):
+            row = self.release.members(row)
         try:
             if self._model is not None:
                 return self.records.create(dict(row))
@@ -152,8 +164,7 @@ class TextRows(Generic[R]):
             if name in self._any_form:
                 form = (forms or {}).get(name)
                 taken.append(Column(at, name, self._any_form[name] if form is None else self.cells(name, form, note)))
-            elif name in self.header:
-                field = name.removesuffix(AS_JSON)
+            elif name.endswith(AS_JSON) and (field := name.removesuffix(AS_JSON)) in self._json_columns:
                 taken.append(Column(at, field, self._json_columns[field]))
         found = {column.name for column in taken}
         missing = [name for name, field in self.records.fields.items() if field.is_required and name not in found]
@@ -186,6 +197,19 @@ class TextRows(Generic[R]):
             raise self.records.error(f"cannot be {shown(text)}: {for_one_value(str(error))}", name) from None
         return None if value is DEFAULT else value
 
+    def compared(self, name: str, text: str) -> Any:
+        """Like `value`, for a condition, which no validation of a record follows. Raises RowError."""
+        value, field = self.value(name, text), self.records.part(name)
+        assert field is not None
+        if self._model is None or str in (field.classes or (str,)) or plain_reader(field, self.form):
+            return value
+        # The condition itself refuses a value of another type.
+        with contextlib.suppress(ValueError, TypeError):
+            if name in self.records.fields:
+                return self._model.read_field(name, value, is_json=True)
+            return self._plain.convert(value, field.hint, strict=False)
+        return value
+
     def element(self, name: str, text: str) -> Any:
         """Convert the text of one element of a field that holds a collection. Raises RowError."""
         inner = [typing.get_args(arm) for arm in arms(self.records.fields[name].hint)]
@@ -196,13 +220,33 @@ class TextRows(Generic[R]):
             raise self.records.error(f"cannot contain {shown(text)}: {error}", name) from None
 
     def _make(self, values: dict[str, Any]) -> R:
+        if EXTRAS in values:
+            values = self._extra_values(values.pop(EXTRAS)) | values
         try:
-            if self._model is not None:
-                values = {**values.pop(EXTRAS), **values} if EXTRAS in values else values
-                values = self._model.revived(values, True) if self._is_misread else values
+            if self._model is not None and self._is_misread:
+                values = self._model.revived(values, True)
             return self.records.create(values)
         except (ValueError, TypeError, LookupError) as error:  # a validator may look for a member that is not there
             raise self._refused(error) from None
+
+    def _extra_values(self, members: dict[str, Any]) -> dict[str, Any]:
+        """Convert the members of the column `model_extra:json`. Those of a newer release have their stored names."""
+        records = self.records
+        values: dict[str, Any] = {}
+        by_stored_name: dict[str, str] = {stored: name for name, stored in records.wire_names.items()}
+        config: Any = getattr(records.cls, "model_config", {})
+        # A validator may read a member that is no field.
+        takes_any = self._model is not None and config.get("extra") != "forbid"
+        for stored, raw in (self.release.members(members) if self.release else members).items():
+            name, text = by_stored_name.get(stored, stored), bytes(raw).decode()
+            if self.release and name not in records.fields and not records.has_extras:
+                self.release.ignore(name)
+            try:
+                if name in records.fields or takes_any:
+                    values[name] = self._json_readers.get(name, json.loads)(text)
+            except (ValueError, TypeError) as error:
+                raise records.error(f"cannot be {shown(text)}: {error}", name) from None
+        return values
 
     def _refused(self, error: Exception) -> RowError:
         name, why = self.records.field_of(error), " ".join(explained(error).split())
@@ -227,7 +271,7 @@ class TextRows(Generic[R]):
         read = self._reader(field, form)
         is_checked = typing.get_origin(field.hint) is typing.Annotated  # cell by cell
         read_many = None if is_checked else column_reader(field, form)
-        if self.records.kind in ("dataclass", "struct") and is_nested(field):
+        if self.records.kind in ("dataclass", "struct") and is_nested(field) and name not in self.renamers:
             read_many = functools.partial(_each, self._plain.decoder(field.hint))
         on_word = functools.partial(_note_word, note, name) if note and self.nulls is FILE_NULLS else None
         return Cells(field, read, read_many, self.nulls, has_own_null=bool(self.null), on_word=on_word)
@@ -241,18 +285,20 @@ class TextRows(Generic[R]):
         if self._model is not None:
             is_loose = field.classes is None or is_nested(field) or is_ambiguous(field)
             return plain or (functools.partial(_loosely, _json_parser(field)) if is_loose else str)
+        if self.records.kind == "reflected" and field.classes is None:
+            return functools.partial(_json_or_text, self.json_reader(field))
         if plain is None:
             is_json = field.classes is None or is_nested(field)
-            return self.json_reader(field) if is_json else functools.partial(self._scalar, hint)
+            return self.json_reader(field) if is_json else functools.partial(self._scalar, field)
         if typing.get_origin(hint) is not typing.Annotated:
             return plain
         return lambda text: convert(plain(text), hint)  # checks the constraints of the annotated type
 
-    def _scalar(self, hint: Any, text: str) -> Any:
+    def _scalar(self, field: Field, text: str) -> Any:
         if text[:1] in ("[", "{"):
             with contextlib.suppress(ValueError):
-                return self._plain.decoder(hint)(str(text))
-        return self._plain.convert(str(text), hint, strict=False)
+                return (self._json_readers.get(field.name) or self.json_reader(field))(text)
+        return self._plain.convert(str(text), field.hint, strict=False)
 
     def json_reader(self, field: Field) -> Callable[[str], Any]:
         """Return a function that reads the JSON of a field. pydantic converts the value later."""
@@ -261,16 +307,22 @@ class TextRows(Generic[R]):
         if self.records.kind == "protobuf":
             return functools.partial(message_part, self.records.cls, field.name)
         exact, loose = (self._plain.decoder(field.hint, strict=strict) for strict in (True, False))
+        rename = self.renamers.get(field.name, str)
         # msgspec refuses a subclass of str, such as QuotedText.
-        return lambda text: (loose if _NAN.search(text) else exact)(str(text))
+        return lambda text: (loose if _NAN.search(text) else exact)(rename(str(text)))
+
+    @functools.cached_property
+    def _json_readers(self) -> dict[str, Callable[[str], Any]]:
+        return {name: self.json_reader(field) for name, field in self.records.fields.items()}
 
     @functools.cached_property
     def _json_columns(self) -> dict[str, Cells]:
-        fields = [_EXTRAS_FIELD, *(self.records.fields[name] for name in self.ambiguous)]
+        readers = [(field, self._json_readers[name]) for name, field in self.records.fields.items()]
+        readers.append((_EXTRAS_FIELD, lambda text: self.raw_members(str(text))))
         # JSON has its own null, so a cell without a value stands for the default.
         return {
-            field.name: Cells(field._replace(classes=()), self.json_reader(field), None, self.nulls, has_own_null=False)
-            for field in fields
+            field.name: Cells(field._replace(classes=()), read, None, self.nulls, has_own_null=False)
+            for field, read in readers
         }
 
     # --- writing ------------------------------------------------------------------------------------------------------
@@ -328,7 +380,7 @@ class TextRows(Generic[R]):
         if self.records.has_extras:
             return
         # Reflection adds the version to a row of another release. It is no stored field.
-        if names := [name for name in self.records.extras(record) if name != "@version"]:
+        if names := [name for name in self.records.extras(record) if name != VERSION]:
             raise self.records.error(
                 f"has a stored field {names[0]!r} that its description lacks, so it has no column: run pytikv table "
                 "apply with the newest classes, or use the format jsonl"
@@ -377,6 +429,14 @@ def _json_parser(field: Field) -> Callable[[str], Any]:
 def _exact_number(text: str) -> float | decimal.Decimal:
     number, exact = float(text), decimal.Decimal(text)
     return number if decimal.Decimal(repr(number)) == exact else exact
+
+
+def _json_or_text(parse: Callable[[str], Any], text: str) -> Any:
+    """Read a value whose type the description does not state, such as a URL."""
+    try:
+        return parse(text)
+    except ValueError:
+        return str(text)
 
 
 def _loosely(parse: Callable[[str], Any], text: str) -> Any:
