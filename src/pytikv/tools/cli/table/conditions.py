@@ -7,9 +7,9 @@ import functools
 import operator
 import re
 from collections.abc import Iterator, Sequence
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, Generic, NamedTuple, TypeVar
 
-from pytikv.model import Condition, Prefix, Table
+from pytikv.model import Condition, Prefix, RowError, Table
 from pytikv.model.files.text_rows import TextRows
 from pytikv.model.queries.keywords import keyword_condition
 from pytikv.tools.cli import output
@@ -79,21 +79,31 @@ class _Words(Generic[R]):
             return _Term(~condition, None)
         return _Term(condition, field if sign in ("=", "==", "^=") else None)
 
+    def _value(self, field: str, text: str) -> Any:
+        value = self._texts.compared(field, text)
+        if isinstance(value, datetime.datetime) and _is_day(text, value):
+            try:
+                self._table.queries.types.of(field).convert(value)
+            except RowError:  # the field has only times with a zone
+                output.warn(f"{field} has times with a zone, so {text} means that day in UTC")
+                return value.replace(tzinfo=datetime.UTC)
+        return value
+
     def _condition(self, field: str, sign: str, text: str) -> Condition:
         column, types = self._table.c[field], self._table.queries.types
         if sign in _COMPARISONS:
-            bound = self._texts.value(field, text)
+            bound = self._value(field, text)
             _explain_day(field, sign, text, bound)
             compared: Condition = _COMPARISONS[sign](column, bound)
             return compared
         if sign == "~=":
             kind = types.of(field)
-            convert = self._texts.value if kind.may_be(str, bytes) else self._texts.element
+            convert = self._value if kind.may_be(str, bytes) else self._texts.element
             return column.contains(text if kind.choices else convert(field, text))
 
         # These forms are the keywords of a query, so they are about elements if an index has the field as its `each`.
         of_elements = field in types.by_element
-        convert = self._texts.element if of_elements else self._texts.value
+        convert = self._texts.element if of_elements else self._value
         low, dots, high = text.partition("..")
         given: object
         if sign == "^=":
@@ -118,9 +128,13 @@ def _explain_range(field: str, sign: str, text: str) -> None:
     output.warn(f"{field}{sign}{text} is read as a range{bounds}; for the text itself, write {exact}")
 
 
+def _is_day(text: str, value: datetime.datetime) -> bool:
+    return value.time() == datetime.time() and not _HAS_TIME.search(text)
+
+
 def _explain_day(field: str, sign: str, text: str, value: object) -> None:
     """Warn if a day stands for its first moment, where the reader would expect the whole day."""
-    if not isinstance(value, datetime.datetime) or value.time() != datetime.time() or _HAS_TIME.search(text):
+    if not isinstance(value, datetime.datetime) or not _is_day(text, value):
         return
     day = value.date()
     if sign in ("<", ">=") or day == datetime.date.max:
