@@ -48,6 +48,7 @@ from pytikv.errors import InvalidArgument, KeyExists, Outcome, TikvError, Transa
 from pytikv.model.batch import AsyncBatchWriter
 from pytikv.model.dispatch import recorded_in_client
 from pytikv.model.errors import read_only
+from pytikv.model.files.releases import Release
 from pytikv.model.files.row_source import Numbered, OpenedRows, Reading, RowStream, row_source
 from pytikv.model.rows.load_keys import LoadKeys
 from pytikv.model.table import ReflectedTable, Table
@@ -230,7 +231,7 @@ def load(
     reading = Reading(format, delimiter, columns, null, encoding, decimal, date_format, time_zone, sheet)
     if isinstance(table, ReflectedTable):
         raise read_only(table.name)
-    source = row_source(table.rows.records, rows, reading, report.tell)
+    source = row_source(_release_of(table, report.tell), rows, reading)
     if split and isinstance(rows, Iterator):
         raise InvalidArgument("split reads the rows twice: give it a list or a file, not an iterator")
     if not isinstance(db, (TransactionClient, AsyncTransactionClient)):
@@ -242,6 +243,11 @@ def load(
     wave_bytes = check_count("max_bytes", max_bytes)
     loader = _Loader(core, table, source, writer, wave_bytes, max_errors, state, split, on_progress, report)
     return loader.run_blocking(db) if isinstance(db, TransactionClient) else loader.run()
+
+
+def _release_of(table: Table[Any], note: Callable[[str], None]) -> Release:
+    rows = table.rows
+    return Release(rows.records, note, rows.codec.renamed, (rows.stored.upgrades or rows.codec).version)
 
 
 # --- the load ---------------------------------------------------------------------------------------------------------

@@ -8,7 +8,7 @@ import functools
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.files.arrow_input import is_frame, open_frame
@@ -29,9 +29,6 @@ from pytikv.transfer.dump_text import read_dump
 from pytikv.transfer.formats import WORKBOOKS, input_format
 from pytikv.transfer.readers import BadRow, CsvFile, Source, open_source, read_csv, read_objects
 from pytikv.transfer.workbooks import read_sheet
-
-if TYPE_CHECKING:
-    from pytikv.model.rows.by_key import Rows
 
 __all__ = ["Numbered", "OpenedRows", "Reading", "RowStream", "row_source"]
 
@@ -72,11 +69,9 @@ class RowStream(NamedTuple):
         return Checkpoint(path, f"{self.name} into table {table!r}", file=self.file, note=note)
 
 
-def row_source(
-    records: Records[Any], rows: Any, reading: Reading, note: Note, table: Rows[Any] | None = None
-) -> RowStream:
-    """Return the source of a table's rows. `note` receives remarks about how it is read."""
-    release = Release(records, table, note)
+def row_source(release: Release, rows: Any, reading: Reading) -> RowStream:
+    """Return the source of a table's rows. `release.note` receives remarks about how it is read."""
+    records, note = release.records, release.note
     for name, field in records.fields.items() if reading.time_zone else ():
         if not has_dates(field) and datetime.datetime in reachable(field.hint):
             note(f"the time zone is not added to the times within field {name!r}: write them with an offset")

@@ -34,7 +34,7 @@ def key_of(table: Table[Any], words: Sequence[str]) -> Any:
         raise Failure(
             f"table {table.name!r} needs one value for each field of its key: {', '.join(fields)}", code=USAGE
         )
-    values = [texts.value(part, text) for part, text in zip(fields, words, strict=True)]
+    values = [texts.compared(part, text) for part, text in zip(fields, words, strict=True)]
     return tuple(values) if len(values) > 1 else values[0]
 
 
