@@ -17,6 +17,7 @@ from pytikv.model.catalog import groups
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.leases import Leases, is_alone, lease
 from pytikv.model.catalog.row import BUILDING, LEAVING, MISSING, READY, CatalogRow, marked_version
+from pytikv.model.catalog.shared_indexes import claim
 
 __all__ = ["Transitions", "is_empty"]
 
@@ -81,6 +82,7 @@ class Transitions:
         if has_no_rows or declaration.schema.is_text:  # programs that wrote text keys have kept their indexes
             row.indexes = dict.fromkeys(declaration.forms, READY)
         if has_no_rows:
+            await claim(txn, declaration.schema, declaration.forms)
             row.indexes |= dict.fromkeys(declaration.marks, READY)
         return row
 
@@ -93,7 +95,9 @@ class Transitions:
             is_new = bool(unready or declaration.moved(row)) and await is_empty(txn, self._layout.everything())
             if is_new:
                 row.rows = declaration.rows
+            known = set(row.indexes)
             declaration.note(row)
+            await claim(txn, declaration.schema, row.indexes.keys() - known)
             return unready if is_new else []
 
         if unready := await self._change(note):
@@ -117,6 +121,7 @@ class Transitions:
                     row.forget(name)
             declaration.note(row)
             wanted = [name for name in names if row.indexes.get(name) != READY]
+            await claim(txn, declaration.schema, wanted)  # a build deletes the entries that it does not know
             return {name: row.enter(name, BUILDING, int(txn.start_ts)) for name in wanted}
 
         while (began := await self._change(enter)) is None:

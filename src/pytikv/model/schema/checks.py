@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+import logging
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
@@ -28,6 +29,7 @@ from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.catalog.row import READY
+from pytikv.model.catalog.shared_indexes import sharers
 from pytikv.model.errors import RowError, UniqueViolation, shown
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.rows.expiry import late_notes
@@ -39,6 +41,8 @@ from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Walk, repeatable
 
 __all__ = ["Check", "CheckReport", "Problem"]
+
+logger: Final = logging.getLogger("pytikv")
 
 _KEPT_PROBLEMS: Final = 100
 _ATTEMPTS: Final = 20
@@ -121,6 +125,7 @@ class Check:
         self._may_misplace = not rows.schema.is_text and any(map(rows.records.may_misfit, rows.schema.key_fields))
         self._doubts_all = False
         self._position = b""
+        self._shared: dict[str, str] = {}  # the indexes that also have entries of another table
 
     async def run(self, db: AsyncTransactionClient, after: bytes | None = None) -> CheckReport:
         """Check all rows, then all entries, or only what follows the position `after`."""
@@ -131,6 +136,7 @@ class Check:
             await rows.catalog.learn_upgrades(backend_of(db), await db.run(rows.catalog.read))
         names = [name for name in indexes if catalog and rows.catalog.declaration.state(catalog, name) == READY]
         report.skipped = [name for name in indexes if name not in names]
+        await self._find_shared(db, names)
         self._position, self._doubts_all = after or b"", bool(after)
         for name, spans in self._passes(after).items():
             if name is None:
@@ -138,6 +144,17 @@ class Check:
             elif name in names:
                 await self._check_entries(db, name, spans)
         return report
+
+    async def _find_shared(self, db: AsyncTransactionClient, names: Sequence[str]) -> None:
+        schema = self._rows.schema
+        if schema.is_text:
+            self._shared = await sharers(await db.snapshot(), schema, names)
+        for index, other in self._shared.items():
+            logger.warning(
+                "index %r of table %r shares its text keys with table %r, so queries can be wrong, and a repair only "
+                "adds missing entries: copy one table to another prefix, truncate it, and repair the other",
+                *(index, schema.name, other),
+            )
 
     def _passes(self, after: bytes | None) -> dict[str | None, Spans]:
         """Return the keys to read of the rows (None) and of each index. Raises InvalidArgument for a foreign key."""
@@ -261,6 +278,8 @@ class Check:
         """Correct one entry according to the current rows. Return False if two rows claim it, or the index is gone."""
         catalog, claims = self._rows.catalog, Claims(self._rows, txn, problem.index)
         there = (await read_to_write(txn, [problem.key])).get(problem.key)
+        if there is not None and problem.index in self._shared:
+            return False  # the entry may belong to the other table
         owners = [claims.owner(problem.key, value) for value in (there, problem.expected) if value is not None]
         if self._rows.can_drift:
             if not await self._end_drift(txn, owners):

@@ -23,7 +23,7 @@ Text keys can be ambiguous. Therefore these are refused:
   follows. Ranges of dates, datetimes, UUIDs, bools and of a str at the end work. Other ranges can only filter rows that
   another condition finds, or need `scan=True`. Rows come in the order of their texts.
 
-All tables of a program with the same prefix share `idx_`, so their indexes need different names, such as `user_email`.
+All tables of a store with the same prefix share `idx_`, so their indexes need different names, such as `user_email`.
 """
 
 from __future__ import annotations

@@ -1,0 +1,46 @@
+"""Text keys of entries do not name their table, so the indexes of two tables can have the same keys.
+
+A table cannot add or build such an index. Tables that share one already stay in use, since their rows are right.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from pytikv.client.txn.access import Reader
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.catalog.row import CatalogRow, catalog_key, marked_version
+from pytikv.model.errors import SchemaError
+from pytikv.model.storage.table_schema import TableSchema
+from pytikv.model.storage.text_layout import overlap
+from pytikv.model.storage.tuples import prefix_range
+
+__all__ = ["claim", "sharers"]
+
+
+async def sharers(reader: Reader, schema: TableSchema, indexes: Collection[str]) -> dict[str, str]:
+    """Return those `indexes` whose keys overlap with an index of another stored table, each with that table's name."""
+    found: dict[str, str] = {}
+    if not schema.is_text or not indexes:
+        return found
+    head = catalog_key("", schema.prefix, "text")
+    async for key, value in reader.scan(*prefix_range(head)):
+        table = key.removeprefix(head).decode(errors="replace")
+        if table != schema.name and value.startswith(b'{"indexes"'):
+            for taken in CatalogRow.decode(value).indexes:
+                found |= {index: table for index in indexes if overlap(index, taken)}
+    return found
+
+
+async def claim(txn: AsyncTransaction, schema: TableSchema, names: Collection[str]) -> None:
+    """Raise SchemaError if another table has the keys of one of these indexes. Version marks are ignored."""
+    indexes = [name for name in names if not marked_version(name)]
+    if not schema.is_text or not indexes:
+        return
+    # Two tables that claim at once write different rows, so only this lock makes them conflict.
+    await txn.lock_keys([catalog_key("", schema.prefix, "text")])
+    for index, table in (await sharers(txn, schema, indexes)).items():
+        raise SchemaError(
+            f"the text keys of index {index!r} of table {schema.name!r} overlap with those of an index of table "
+            f"{table!r}: rename it with Index(..., name='{schema.name}_{index}'), or give the table a prefix"
+        )

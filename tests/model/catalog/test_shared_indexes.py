@@ -1,0 +1,71 @@
+"""Two programs whose tables have text keys, and indexes with the same keys."""
+
+import dataclasses
+
+import pytest
+
+from pytikv.model import Index, SchemaError, Table
+from pytikv.model.storage import registry
+
+
+@dataclasses.dataclass
+class Row:
+    id: int
+    status: str
+
+
+@pytest.fixture
+def declare(monkeypatch):
+    """Return a function that declares a table as a program of its own does."""
+
+    def declared(name, **options):
+        monkeypatch.setattr(registry, "_registered", {})
+        return Table(name, Row, key="id", keys="text", **options)
+
+    return declared
+
+
+def stored(db, prefix=b""):
+    return dict(db.snapshot().scan_prefix(prefix))
+
+
+@pytest.mark.parametrize("has_rows", [False, True])
+@pytest.mark.parametrize("name", ["status", "status_open"])
+def test_a_table_cannot_take_the_keys_of_another_tables_index(db, declare, name, has_rows):
+    course = declare("course", index=["status"])
+    course.put(db, Row(1, "open"))
+    if has_rows:
+        declare("wallet").put(db, Row(2, "open"))
+    before = stored(db)
+
+    wallet = declare("wallet", index=[Index("status", name=name)])
+    for change in (lambda: wallet.put(db, Row(3, "open")), lambda: wallet.build_index(db, name)):
+        with pytest.raises(SchemaError, match=f"index '{name}' of table 'wallet' overlap .* table 'course'"):
+            change()
+    assert stored(db) == before
+
+    declare("wallet", index=[Index("status", name="wallet_status")]).put(db, Row(3, "open"))
+    declare("wallet", index=["status"], prefix=b"w/").put(db, Row(3, "open"))
+    assert course.count(db, status="open") == 1
+
+
+@pytest.mark.parametrize("has_catalog", [False, True])
+@pytest.mark.parametrize("kind", ["index", "unique"])
+def test_tables_that_already_share_an_index_are_read_and_keep_their_entries(db, declare, caplog, kind, has_catalog):
+    course = declare("course", **{kind: ["status"]})
+    course.put_many(db, [Row(1, "a"), Row(2, "b"), Row(5, "e")])
+    rows = [Row(3, "b"), Row(4, "c")]
+    declare("wallet", prefix=b"w/", **{kind: ["status"]}).put_many(db, rows)
+    with db.begin() as txn:
+        for key, value in stored(db, b"w/").items():
+            if has_catalog or b"catalog_" not in key:
+                txn.put(key.removeprefix(b"w/"), value)
+    wallet = declare("wallet", **{kind: ["status"]})
+    assert [wallet.first(db, status=row.status) for row in rows] == rows
+
+    entries = stored(db, b"idx_")
+    db.run(lambda txn: txn.delete(max(entries)))
+    report = course.check(db, repair=True)
+    assert (report.repaired, report.is_sound) == (1, False)
+    assert stored(db, b"idx_") == entries
+    assert "shares its text keys with table 'wallet'" in caplog.text
