@@ -7,7 +7,6 @@ keeps the meaning that it always had, and warns. A call that changes rows refuse
 from __future__ import annotations
 
 import functools
-import inspect
 import warnings
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, Generic, NamedTuple, TypeVar, cast
@@ -17,7 +16,7 @@ from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.columns import Column, FieldTypes
 from pytikv.model.queries.conditions import AllOf, Condition
 from pytikv.model.queries.keywords import QueryWarning, has_none, is_unclear_empty, is_unclear_pair, keyword_condition
-from pytikv.model.storage.table_schema import Part, TableSchema
+from pytikv.model.storage.table_schema import Part, TableSchema, verdict
 from pytikv.model.storage.tuples import Desc
 
 __all__ = ["METHODS", "Parser", "Query", "QueryWarning"]
@@ -287,14 +286,4 @@ def _limit(limit: object) -> int | None:
 def _function(where: object) -> Callable[[object], object] | None:
     if where is not None and not callable(where):
         raise WrongType(f"where must be a function of a record, not {type(where).__name__}")
-    return None if where is None else functools.partial(_verdict, where)
-
-
-def _verdict(where: Callable[[object], object], record: object) -> object:
-    result = where(record)
-    # A coroutine is true, so every row would meet the condition.
-    if type(result) is not bool and inspect.isawaitable(result):
-        if inspect.iscoroutine(result):
-            result.close()
-        raise WrongType("where must not be async: it is called for each row, and its result is not awaited")
-    return result
+    return None if where is None else functools.partial(verdict, where)

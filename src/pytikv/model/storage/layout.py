@@ -22,7 +22,6 @@ Tables with text keys use `text_layout.TextLayout` instead.
 from __future__ import annotations
 
 import dataclasses
-import types
 import zlib
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final, NamedTuple
@@ -33,7 +32,8 @@ from pytikv.model.errors import RowError, shown
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.storage.digests import sha256
-from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema
+from pytikv.model.storage.loose import Loose
+from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema, verdict
 from pytikv.model.storage.tuples import Desc, decode, encode, encode_int, prefix_range
 
 __all__ = ["FIRST_SHARD", "EncodedKey", "Entry", "Layout", "Range", "Span", "given_key"]
@@ -315,12 +315,12 @@ class Layout:
             return True
         if self.schema.groups:
             fields = {name: self._records.get(record, name) for name in self.schema.main_fields}
-            record = types.SimpleNamespace(**fields)
+            record = Loose(self._records.view, fields)
         try:
-            return bool(index.where(record))
+            return verdict(index.where, record)
         except Exception as error:
             pass_interrupt()
-            hint = " (it sees no methods and no fields of groups)" if self.schema.groups else ""
+            hint = " (it sees no fields of groups)" if self.schema.groups else ""
             raise self._records.error(
                 f"cannot evaluate where= of index {index.name!r} for {shown(record)}{hint}: {error!r}"
             ) from error

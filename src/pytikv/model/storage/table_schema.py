@@ -15,12 +15,14 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
+import inspect
 import re
 import warnings
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from enum import Enum
 from typing import Any, Final, NamedTuple
 
+from pytikv.errors import WrongType
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.records.classes import Records
 from pytikv.model.records.hints import arms
@@ -39,6 +41,7 @@ __all__ = [
     "check_name",
     "index_list",
     "table_schema",
+    "verdict",
     "warn_of_tuple",
 ]
 
@@ -109,6 +112,20 @@ class Index:
         options = {name: getattr(self, name) for name in ("unique", "covering", "where", "each", "name")}
         shown = [*map(repr, self.parts), *(f"{name}={value!r}" for name, value in options.items() if value)]
         return f"Index({', '.join(shown)})"
+
+
+def verdict(where: Callable[[Any], object], record: object) -> bool:
+    """Call the `where` of an index or a query. Raises WrongType for a result that would be true for every row."""
+    result = where(record)
+    if type(result) is bool:
+        return result
+    if inspect.isawaitable(result):
+        if inspect.iscoroutine(result):
+            result.close()
+        raise WrongType("where must not be async: it is called for each row, and its result is not awaited")
+    if inspect.isroutine(result):
+        raise WrongType("where returned a method or function, which is always true: call it, as in row.is_open()")
+    return bool(result)
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
