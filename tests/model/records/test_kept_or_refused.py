@@ -25,6 +25,7 @@ from pytikv.model.bulk import load
 from pytikv.model.export import export
 
 PARIS = zoneinfo.ZoneInfo("Europe/Paris")
+NINE_IN_PARIS = datetime.time(9, tzinfo=PARIS)
 every_codec = pytest.mark.parametrize("codec", ["json", "msgpack"])
 
 
@@ -284,6 +285,16 @@ REFUSED = {
         data(datetime.time, datetime.time(1, tzinfo=datetime.timezone(datetime.timedelta(0, 5)))),
         "value",
     ),
+    **{
+        f"a time of day without an offset in {make.__name__} {hint}": (make(hint, value), "value")
+        for make in (data, model)
+        for hint, value in [
+            (datetime.time, NINE_IN_PARIS),
+            (list[datetime.time], [NINE_IN_PARIS]),
+            (set[datetime.time], {NINE_IN_PARIS}),
+            (dict[datetime.time, int], {NINE_IN_PARIS: 1}),
+        ]
+    },
     "extra field": (assigned(model(int, 1, extra="allow"), more={1, 2}), "more"),
     "extra field of a foreign class": (assigned(model(int, 1, extra="allow"), more=Tag("a")), "more"),
 }
@@ -601,3 +612,52 @@ def test_update_of_a_strict_model_is_strict_with_the_changes(db):
     table.put(db, record)
     with pytest.raises(RowError, match="field 'value'"):
         table.update(db, 1, value="2")
+
+
+@pytest.mark.parametrize(
+    ("hint", "around"),
+    [(Place, lambda one: one), (list[Place], lambda one: [one]), (dict[str, Place | None], lambda one: {"a": one})],
+)
+def test_update_refuses_a_key_that_a_nested_model_would_ignore(db, hint, around):
+    record = model(hint, around(Place(zipCode="0150")))
+    table = Table("mistyped", type(record), key="id")
+    table.put(db, record)
+    with pytest.raises(RowError, match=r"field 'value'.*Place has no field 'zip'"):
+        table.update(db, 1, value=around({"zip": "0151"}))
+    assert table.get(db, 1) == record
+    for name in ("zip_code", "zipCode"):
+        assert table.update(db, 1, value=around({name: name})).value == around(Place(zipCode=name))
+
+
+def test_update_accepts_the_keys_that_a_nested_model_expects(db):
+    class Lenient(BaseModel, extra="ignore"):
+        size: int = 0
+
+    class Nested(BaseModel):
+        size: int = Field(0, validation_alias=pydantic.AliasPath("box", 0))
+
+    for cls, given in (Lenient, {"size": 1, "more": 2}), (Nested, {"box": [1]}):
+        record = model(cls, cls())
+        table = Table(cls.__name__, type(record), key="id")
+        table.put(db, record)
+        assert table.update(db, 1, value=given).value.size == 1
+
+
+def test_only_a_validator_that_can_see_a_stored_form_gets_advice_about_it(db):
+    class Payment(BaseModel):
+        id: int
+        day: datetime.date | None = None
+
+        @pydantic.model_validator(mode="after")
+        def has_no_day(self):
+            assert "day" not in self.model_fields_set
+            return self
+
+    with pytest.raises(RowError) as caught:
+        Table("payment", Payment, key="id").put(db, Payment(id=1))
+    assert "ISO 8601" not in str(caught.value)
+
+    german = pydantic.BeforeValidator(lambda text: datetime.date(*map(int, reversed(text.split(".")))))
+    record = model(Annotated[datetime.date, german], "25.03.2026")
+    with pytest.raises(RowError, match="ISO 8601"):
+        Table("german", type(record), key="id").put(db, record)

@@ -17,6 +17,7 @@ UUIDs and Decimals are text, and bytes in JSON are base64.
 
 from __future__ import annotations
 
+import datetime
 import itertools
 import warnings
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
@@ -150,9 +151,18 @@ class RowCodec(Framing[R]):
                 raise self._changed(Change(name, value, None)) from error
             held = f": {shown(value)}" if name else ""
             text = f"does not match the declared type{held} ({explained(error)})"
-            if self._records.kind == "pydantic" and self._records.runs_code:
+            if self._may_reject_stored_form(name, value):
                 text += ". A validator must also accept the stored form of a value, such as a date in ISO 8601"
             raise self._records.error(text, name) from error
+
+    def _may_reject_stored_form(self, name: str, value: object) -> bool:
+        """Tell whether a validator of a field, or without `name` of the model, got a value in another form."""
+        if self._records.kind != "pydantic" or not self._records.runs_code:
+            return False
+        if name:
+            return type(value) not in (str, int, float, bool, type(None))
+        model: Any = self._records.cls
+        return any(one.info.mode != "after" for one in model.__pydantic_decorators__.model_validators.values())
 
     def _changed(self, change: Change) -> RowError:
         name, given, back = change
@@ -160,6 +170,8 @@ class RowCodec(Framing[R]):
             text = f"is a private attribute, so {shown(given)} would be lost: make it a field, or reset it"
         elif self.body.loses_nan(given):
             text = f"cannot store {shown(given)}: JSON cannot store NaN and infinite numbers: use the codec msgpack"
+        elif isinstance(given, datetime.time) and given.tzinfo and given.utcoffset() is None:
+            text = f"would lose the zone of {shown(given)}: use a fixed offset, or give the zone a field of its own"
         else:
             text = (
                 f"would not come back equal: {shown(given)} would be read as {shown(back)}. Declare the exact type of "

@@ -5,6 +5,7 @@ This is `==`, with these differences:
 * Records are compared field by field, whatever their own `__eq__` ignores. Only `__post_init__` of a dataclass may
   give another value to a field with `compare=False`.
 * NaN equals NaN, and two times are equal if they are the same instant, also in the hour that occurs twice.
+* A time of day differs from a naive one even if its zone gives it no offset, as a `ZoneInfo` does.
 * A value that did not have its declared type may have been converted to it, if that kept all its parts. Text and
   bytes must have the same content in UTF-8.
 """
@@ -64,8 +65,7 @@ class Comparer:
         self._recomputed = {one.name for one in fields if not one.compare and hasattr(cls, "__post_init__")}
         for name in unstored:
             del self.hints[name]
-        # `==` would use the `__eq__` of nested records, which may ignore fields.
-        self._nested = {name: hint for name, hint in self.hints.items() if _may_have_own_eq(hint)}
+        self._nested = {name: hint for name, hint in self.hints.items() if _may_fool_eq(hint)}
         simple = [name for name in self.hints if name not in self._nested]
         self._simple = _getter(simple)
         hidden = ["__pydantic_extra__", "__pydantic_private__"] if self._is_model else self._private
@@ -94,7 +94,7 @@ class Comparer:
             return comparer.is_equal(given, back)
         if kind is list or kind is tuple:
             return len(given) == len(back) and all(map(self._is_equal_part, given, back))
-        if kind is dict:
+        if kind is dict and datetime.time not in map(type, back):
             return given.keys() == back.keys() and all(self._is_equal_part(given[key], back[key]) for key in given)
         if given is back or not is_record(kind):
             return given is back or (kind in (str, int, float) and given == back)
@@ -144,9 +144,9 @@ def _getter(names: list[str]) -> Callable[[Any], tuple[Any, ...]]:
     return operator.attrgetter(*names)
 
 
-def _may_have_own_eq(hint: Any) -> bool:
-    """Unlike `fields.has_records`, this leaves out typed dicts and named tuples, whose `==` ignores no member."""
-    return any(is_record(class_of(arm)) for arm in reachable(hint))
+def _may_fool_eq(hint: Any) -> bool:
+    """Tell whether `==` may ignore a part of a value: a field of a nested record, or the zone of a time of day."""
+    return any(is_record(cls) or cls is datetime.time for cls in map(class_of, reachable(hint)))
 
 
 def _undeclared_change(given: Any, back: Any) -> Change | None:
@@ -358,6 +358,8 @@ def _text(value: Any) -> str:
 def _same_scalars(given: Any, back: Any) -> bool:
     if isinstance(given, decimal.Decimal) and isinstance(back, decimal.Decimal) and given.is_nan():
         return back.is_nan()
+    if isinstance(given, datetime.time) and isinstance(back, datetime.time):
+        return given == back and (given.tzinfo is None) == (back.tzinfo is None)
     if given == back:
         return True
     # NaN is unequal to itself, but has the same text.

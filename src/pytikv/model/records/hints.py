@@ -16,6 +16,7 @@ __all__ = [
     "arms",
     "class_of",
     "init_aliases",
+    "input_names",
     "is_model",
     "is_pydantic_dataclass",
     "is_record",
@@ -157,6 +158,15 @@ def aliases_of(cls: Any) -> dict[str, str]:
         for name, info in cls.model_fields.items():
             pairs += [(alias, name) for alias in getattr(info.validation_alias, "choices", [info.validation_alias])]
     return {alias: name for alias, name in pairs if isinstance(alias, str) and alias != name}
+
+
+def input_names(model: Any) -> dict[str, str]:
+    """Return the keys that a pydantic model reads in a dict, each with its field. The start of a path has none."""
+    names: dict[str, str] = {}
+    for info in model.model_fields.values():
+        for alias in getattr(info.validation_alias, "choices", [info.validation_alias]):
+            names |= dict.fromkeys(getattr(alias, "path", [])[:1], "")
+    return names | {name: name for name in model.model_fields} | aliases_of(model)
 
 
 @per_class
