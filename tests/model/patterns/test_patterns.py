@@ -415,3 +415,36 @@ def test_bad_input(db: pytikv.TransactionClient) -> None:
         Adaptive(db, attempts=0)
     with pytest.raises(WrongType, match="keys must be bytes, not str"):
         Adaptive(db).run(lambda txn: None, keys=["k"])  # type: ignore[list-item]
+
+
+def test_a_release_that_failed_can_be_repeated(tikv_db):
+    lease = Lease("repeated", ttl_s=3600)
+    assert lease.acquire(tikv_db)
+    with pytest.raises(pytikv.DeadlineExceeded), pytikv.deadline(0):
+        lease.release(tikv_db)
+    lease.release(tikv_db)
+    assert lease.token == 0
+    assert Lease("repeated").acquire(tikv_db)
+
+
+def test_a_held_lease_that_another_thread_acquires_gives_a_warning(tikv_db):
+    lease = Lease("shared", ttl_s=3600)
+    assert lease.acquire(tikv_db)
+    assert lease.acquire(tikv_db)
+    with ThreadPoolExecutor(1) as other:
+        with pytest.warns(RuntimeWarning, match="its own Lease"):
+            assert other.submit(lease.acquire, tikv_db).result()
+        lease.release(tikv_db)
+        assert lease.acquire(tikv_db)
+
+
+def test_a_held_lease_that_another_task_acquires_gives_a_warning():
+    async def main():
+        lease = Lease("shared", ttl_s=3600)
+        async with pytikv.AsyncTransactionClient.connect("embedded://:memory:") as db:
+            assert await lease.acquire(db)
+            assert await lease.acquire(db)
+            with pytest.warns(RuntimeWarning, match="its own Lease"):
+                await asyncio.create_task(lease.acquire(db))
+
+    asyncio.run(main())

@@ -19,6 +19,9 @@ A lease that is held at a fork stays with the parent. In the child, the object h
 
 from __future__ import annotations
 
+import sys
+import threading
+import warnings
 from collections.abc import Coroutine
 from typing import Any, Final, overload
 
@@ -47,6 +50,17 @@ class LeaseLost(TransactionError):
         self.token = token
 
 
+def _caller() -> tuple[int, str]:
+    """Return the current thread, and the name of the current asyncio task if there is one."""
+    # A blocking program should not have to import asyncio.
+    asyncio = sys.modules.get("asyncio")
+    try:
+        task = None if asyncio is None else asyncio.current_task()
+    except RuntimeError:
+        task = None
+    return threading.get_ident(), "" if task is None else task.get_name()
+
+
 class Lease:
     """A named lease: one `Lease` object at a time can hold it, in all programs.
 
@@ -59,6 +73,8 @@ class Lease:
 
     _is_parents = False
     """Whether the object held the lease when this process was forked, and was not asked to acquire it since."""
+
+    _acquired_by: object = None
 
     def __init__(self, name: str, *, ttl_s: float = 10.0, owner: str = "", prefix: bytes = b"") -> None:
         if isinstance(ttl_s, bool) or not isinstance(ttl_s, (int, float)) or not _MIN_TTL_S <= ttl_s <= _MAX_TTL_S:
@@ -77,7 +93,8 @@ class Lease:
     def acquire(self, db: Any) -> Any:
         """Try to acquire the lease. Return whether this object holds it now.
 
-        If it held the lease before, it gets a new token and holds it for `ttl_s` from now.
+        If it held the lease before, it gets a new token and holds it for `ttl_s` from now. The holder is the
+        object, so this gives a warning if another thread or task acquired it.
         """
         return in_client(db, self._acquire)
 
@@ -135,6 +152,8 @@ class Lease:
             now_ms = txn.start_ts.physical_ms
             if now_ms < end_ms and token != self.token:
                 return 0
+            if now_ms < end_ms and caller != self._acquired_by:
+                self._warn_of_sharing()
             # A restore may have taken the row back to before tokens that are still in use. Fewer than 1,000 are given
             # out in a millisecond, so all of those are below the restore's time in microseconds.
             restored = Timestamp(await last_restore(txn, [(self._key, self._key + b"\0")]))
@@ -144,8 +163,14 @@ class Lease:
 
         in_child(self, Lease._leave_to_parent)
         self._is_parents = False
+        caller = _caller()
         self.token = await db.run(work)
+        self._acquired_by = caller
         return self.token != 0
+
+    def _warn_of_sharing(self) -> None:
+        text = f"lease {self.name!r} is held by another thread or task through the same object, and now by both"
+        warnings.warn(f"{text}: give each its own Lease, or extend it with renew", RuntimeWarning, stacklevel=1)
 
     async def _renew(self, db: AsyncTransactionClient) -> None:
         async def work(txn: AsyncTransaction) -> None:
@@ -155,7 +180,7 @@ class Lease:
         await db.run(work)
 
     async def _release(self, db: AsyncTransactionClient) -> None:
-        mine, self.token = self.token, 0
+        mine = self.token
 
         async def work(txn: AsyncTransaction) -> None:
             token, _, _ = await self._read(txn)
@@ -163,6 +188,9 @@ class Lease:
                 await self._write(txn, token, 0)
 
         await db.run(work)
+        # After an error the token stays, so that the call can be repeated.
+        if self.token == mine:
+            self.token = 0
 
     async def _guard(self, txn: AsyncTransaction) -> None:
         await self._check(txn)
