@@ -38,6 +38,9 @@ def attempts(count: int | None, *, clock: Any = None, timeout: float = 10.0, is_
     [
         (pytikv.WriteConflict("x"), Outcome.NOT_APPLIED, True),
         (pytikv.WriteConflict("x"), None, True),
+        (ExceptionGroup("", [ExceptionGroup("", [pytikv.WriteConflict("x")])]), Outcome.NOT_APPLIED, True),
+        (ExceptionGroup("", [pytikv.WriteConflict("x"), ValueError()]), Outcome.NOT_APPLIED, False),
+        (ExceptionGroup("", [pytikv.WriteConflict("x")]), Outcome.UNDETERMINED, False),
         (pytikv.Deadlock("x"), Outcome.NOT_APPLIED, True),
         (pytikv.ConnectionFailed("x"), Outcome.NOT_APPLIED, True),
         (pytikv.KeyExists("x"), Outcome.NOT_APPLIED, False),

@@ -90,6 +90,9 @@ def refuse_fields_as_options(fn: object, options: Iterable[str], **named: object
 
 def may_retry(error: BaseException, outcome: Outcome | None) -> bool:
     """Return whether a transaction that ended with `outcome` may be retried after `error`."""
+    # An `asyncio.TaskGroup` wraps the errors of its tasks.
+    if isinstance(error, BaseExceptionGroup):
+        return all(may_retry(one, outcome) for one in cast("BaseExceptionGroup[BaseException]", error).exceptions)
     if not isinstance(error, TikvError) or not error.retryable or error.outcome is not Outcome.NOT_APPLIED:
         return False
     return outcome in (None, Outcome.NOT_APPLIED)
