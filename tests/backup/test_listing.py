@@ -64,6 +64,7 @@ def test_each_state_is_listed_in_the_order_of_time(data, source, save, tmp_path)
         *[("newer", "unreadable"), ("unreadable", "unreadable"), ("z", "complete"), ("y", "complete")],
         *[("damaged", "damaged"), ("empty", "empty"), ("unfinished", "unfinished")],
     ]
+    assert not any(info.encrypted for info in found.values())
     first = found["z"]
     assert (first.pairs, first.ts, first.time) == (64, verify(tmp_path / "z").ts, first.ts.datetime)
     assert source.startswith(first.origin)

@@ -112,6 +112,17 @@ def assert_whole(folder, decrypt=None):
     return position
 
 
+def test_the_folder_is_listed_only_after_several_new_segments(monkeypatch):
+    monkeypatch.setattr(log_writer, "CHECK_EVERY_S", 3600)
+    folder = Files()
+    writer = start(folder)
+    follow(writer, log_layout.FANOUT)
+    files, listings = folder.files, []
+    monkeypatch.setattr(folder, "files", lambda: listings.append(None) or files())
+    follow(writer, 3 * log_layout.FANOUT)
+    assert 1 <= len(listings) <= 3
+
+
 def test_the_number_of_files_grows_with_the_logarithm_of_the_age():
     folder = Files()
     writer = start(folder)

@@ -3,6 +3,7 @@
 import dataclasses
 import datetime
 import json
+import typing
 import uuid
 
 import pydantic
@@ -151,3 +152,9 @@ def test_the_type_of_a_map_s_keys_does_not_constrain_their_json():
     schema = Table("counts", cls, key="id").description.fields["by_hour"].schema
     # A validator applies `propertyNames` to the names, which are texts, so it would refuse every row.
     assert schema == {"type": "object", "additionalProperties": {"type": "integer"}, "x-keys": {"type": "integer"}}
+
+
+@pytest.mark.parametrize("hint", [typing.Any, object, typing.TypeVar("hint")])
+def test_a_field_that_may_hold_anything_has_an_empty_schema(hint):
+    cls = dataclasses.make_dataclass("Open", [("id", int), ("value", hint)])
+    assert Table("described-open", cls, key="id").description.fields["value"].schema == {}

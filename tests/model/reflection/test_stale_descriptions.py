@@ -82,3 +82,10 @@ def test_no_row_is_hidden_after_expiry_was_removed(db, removal):
     assert Table.reflect(db, "user").get(db, 0) is None
     removal(db, release(UNTIL))
     assert Table.reflect(db, "user").get(db, 0) == {"id": 0, "until": PAST}
+
+
+def test_expired_rows_stay_hidden_after_a_write_of_a_release_with_the_same_expiry(db):
+    filled(db, release(UNTIL, expires="until"), 1, until=PAST)
+    new = release(UNTIL, NAME, expires="until")
+    new.put(db, new.cls(1))
+    assert Table.reflect(db, "user").get(db, 0) is None
