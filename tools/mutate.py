@@ -44,6 +44,7 @@ TIME_LIMIT_S = 600
 class Fault(NamedTuple):
     path: str
     line: int
+    is_in_function: bool
     source: str
     """The whole file with the fault."""
 
@@ -57,19 +58,25 @@ def draw_fault(rng: random.Random, paths: list[Path]) -> Fault:
         (path,) = rng.choices(paths, [one.stat().st_size for one in paths])
         text = path.read_text()
         if places := list(places_in(text)):
-            operator, occurrence, line = rng.choice(places)
-            return Fault(str(path.relative_to(COPY)), line, mutating.mutate_code(text, operator, occurrence))
+            operator, occurrence, line, is_in_function = rng.choice(places)
+            source = mutating.mutate_code(text, operator, occurrence)
+            return Fault(str(path.relative_to(COPY)), line, is_in_function, source)
 
 
-def places_in(text: str) -> Iterator[tuple[Any, int, int]]:
-    """Yield each possible fault of a file: its operator, which occurrence of that it is, and its line."""
+def places_in(text: str) -> Iterator[tuple[Any, int, int, bool]]:
+    """Yield each possible fault of a file: its operator, which occurrence of that it is, and its place."""
     nodes = list(ast.ast_nodes(ast.get_ast(text)))
     for name in sorted(filter(OPERATORS.fullmatch, plugins.operator_names())):
         operator = plugins.get_operator(name)()
         found = [(node, start[0]) for node in nodes for start, _ in operator.mutation_positions(node)]
         for occurrence, (node, line) in enumerate(found):
             if not is_for_type_checkers(node):
-                yield operator, occurrence, line
+                yield operator, occurrence, line, is_in_body_of_function(node)
+
+
+def is_in_body_of_function(node: Any) -> bool:
+    function = node.search_ancestor("funcdef")
+    return function is not None and node.start_pos >= function.children[-1].start_pos
 
 
 def is_for_type_checkers(node: Any) -> bool:
@@ -132,7 +139,7 @@ def tests_of(fault: Fault, data: coverage.CoverageData) -> list[str]:
     by_line = data.contexts_by_lineno(str(COPY / fault.path))
     contexts = set(by_line.get(fault.line, ()))
     # A constant or a default is executed at the import, so any user of the module may notice it.
-    if "" in contexts:
+    if not fault.is_in_function:
         contexts = {context for of_line in by_line.values() for context in of_line}
     tests = {context.rpartition("|")[0] for context in contexts} - {""}
     own = fault.path.replace("src/pytikv", "tests")
