@@ -102,6 +102,27 @@ def test_a_value_is_saved_with_its_own_expiry(data, monkeypatch, query, before, 
         assert (kv.get(b"lock"), kv.get_ttl(b"lock") or 0) == (after, pytest.approx(ttl, abs=60))
 
 
+@pytest.mark.parametrize(("others", "unlucky"), [(0, 1), (0, 3), (100, 1)])
+def test_a_lock_that_is_free_while_its_ttl_is_read_keeps_its_expiry(data, monkeypatch, others, unlucky):
+    source, target = data.filled(txn=0, raw=others), data.new()
+    ask, rounds = pytikv.RawClient.batch_get_ttl, iter(range(unlucky))
+
+    def disturbed(*args):
+        if next(rounds, None) is None:
+            return ask(*args)
+        kv.delete(b"a_lock")
+        found = ask(*args)
+        kv.put(b"a_lock", b"1", ttl=500)
+        return found
+
+    with pytikv.RawClient.connect(source) as kv:
+        kv.put(b"a_lock", b"1", ttl=500)
+        monkeypatch.setattr(pytikv.RawClient, "batch_get_ttl", disturbed)
+        copy(kv, target)
+    with pytikv.RawClient.connect(target) as kv:
+        assert kv.get_ttl(b"a_lock") == pytest.approx(500, abs=60)
+
+
 def test_the_short_time_limits_of_a_service_do_not_apply_to_its_backup(data, keyspaces, folder):
     url = data.filled(keyspaces())
     with pytikv.TransactionClient.connect(url, sla={"core": 30}, service_class="core") as db:

@@ -28,6 +28,8 @@ from pytikv.types import Timestamp
 PAGE_BYTES: Final = 3 << 20
 """The limit for a response with several pairs. A response takes about five times its size in memory."""
 _TTL_ROUNDS: Final = 4
+_FEW_KEYS: Final = 64
+"""So many keys without expiry are cheap to ask about in every round. More are asked about twice."""
 
 
 class Reader:
@@ -86,12 +88,13 @@ class Reader:
         """Add the expiry times to raw pairs, and leave out those that are gone by now.
 
         A TTL takes its own request, and belongs to a value only if that value is the same before and after. API v2 even
-        reports a deleted key as a key without expiry. Saved like that, a session or a lock would live for ever.
+        reports a deleted key as a key without expiry. Saved like that, a session or a lock would live for ever. A lock
+        may also be back with the same value, so "no expiry" must be confirmed.
         """
         values = dict(zip(block.keys, block.values, strict=True))
         expires: dict[bytes, int] = {}
         asked = block.keys
-        for _ in range(_TTL_ROUNDS):
+        for attempt in range(_TTL_ROUNDS):
             ttls = patiently(partial(client.batch_get_ttl, asked))
             now = int(time.time())
             with self._large if block.size > PAGE_BYTES else contextlib.nullcontext():
@@ -103,7 +106,9 @@ class Reader:
                 if key not in again:
                     del values[key]
             values |= changed
-            if not (asked := list(changed)):
+            lasting = [key for key in again if key not in changed and not ttls[key]]
+            doubtful = lasting if not attempt or len(lasting) <= _FEW_KEYS else []
+            if not (asked := [*changed, *doubtful]):
                 break
         times = [expires.get(key, 0) for key in values]
         return Block(block.end, list(values), list(values.values()), times if any(times) else [])
