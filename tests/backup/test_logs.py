@@ -181,9 +181,9 @@ def test_an_interrupted_restore_continues_at_its_moment_although_the_log_has_gro
 @pytest.mark.long
 def test_latest_is_not_the_moment_of_an_unfinished_restore_of_other_keys(data, folder):
     source, target = data.filled(raw=0), data.new()
-    first = backup(source, folder, follow=at_once()).position
+    backup(source, folder, follow=at_once())
     with pytest.raises(KeyboardInterrupt):
-        restore(folder, target, to=first, prefix=b"key_00", on_progress=data.stop_after(20))
+        restore(folder, target, to="latest", prefix=b"key_00", on_progress=data.stop_after(20))
     data.put(source, {b"key_0199": b"later"})
     later = backup(source, folder, follow=at_once()).position
     with pytest.raises(BackupError, match="finish it first, or give --to a time"):

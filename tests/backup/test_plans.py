@@ -12,6 +12,7 @@ import re
 
 import msgspec
 import pytest
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from pytikv import InvalidArgument, Timestamp
@@ -85,6 +86,8 @@ class Case:
         to = MIDDLE if self.to == "latest" else self.to
         first = dataclasses.replace(self, to=to, marker="none", keys="empty", log="sound", damaged=None).plan()
         marker = replace(first.entry.marker, ts=first.ts, run="r", done=[first.tasks[0].span])
+        if self.to == "latest" and self.marker != "timed":
+            marker = replace(marker, is_latest=UNSET if self.marker == "older" else True)
         return [in_state(marker, State.DELETING if self.marker == "deleting" else State.STOPPED)]
 
     def plan(self):
@@ -100,7 +103,7 @@ class Case:
 
     @property
     def continues(self):
-        return self.marker == "own" and not self.start_over
+        return self.marker in ("own", "older") and not self.start_over
 
     @property
     def ts(self):
@@ -121,6 +124,8 @@ class Case:
             return "name the moment"
         if self.marker == "foreign" and not self.start_over:
             return "holds an unfinished copy"
+        if self.marker == "timed" and not self.start_over:
+            return f"--to {MIDDLE}: run that restore again to finish it, or add --start-over"
         if self.marker == "deleting" and not self.start_over and not self.replace:
             return "stopped while it deleted"
         is_in_the_way = self.keys != "empty" if not self.table else self.keys == self.name
@@ -132,6 +137,9 @@ class Case:
 def cases(table, to):
     both = [False, True]
     markers = ["none", "own", "foreign", "deleting"]
+    if to == "latest":
+        # A restore --to MIDDLE, and one of a release that did not store how the moment was named.
+        markers += ["timed", "older"]
     for rest in itertools.product(both, both, both, LOGS, [None, "second", "third"], KEYS, markers, both):
         # The state of the log and the identity of the store matter only with --to.
         if to or (rest[3] == "sound" and not rest[-1]):

@@ -99,6 +99,8 @@ class Unfinished(msgspec.Struct, frozen=True):
     # Only a copy that follows stores these.
     last_commit: int | UnsetType = UNSET
     untouched_until: int | UnsetType = UNSET
+    # Only a restore stores this: whether its moment was named `latest`.
+    is_latest: bool | UnsetType = UNSET
 
     def __str__(self) -> str:
         what = [f"table {name!r}" for name in self.tables] or map(str, self.spans)

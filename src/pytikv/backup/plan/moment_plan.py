@@ -63,6 +63,9 @@ def choose_moment(request: RestoreRequest, folder: str, log: LogFacts | None, ma
 
 
 def _is_begun(marker: Unfinished, request: RestoreRequest, log: LogFacts) -> bool:
+    # Earlier releases did not store `is_latest`, and their restores must still continue.
+    if marker.is_latest is False:
+        return False
     return marker.identity.startswith(f"{log.backup_id}@") and set(marker.tables) == set(request.names.values())
 
 

@@ -114,7 +114,7 @@ def plan_restore(
     manifest, moment = backup.manifest, backup.moment
     _refuse_own_deletes(request, backup, target)
     clears = _clears(request, selection, target)
-    entry = plan_entry(_marker(backup, selection), clears, target, start_over=request.start_over)
+    entry = plan_entry(_marker(request, backup, selection), clears, target, start_over=request.start_over)
     if moment.begun is not None and not entry.continues:
         advice = "finish it first, or give --to a time instead of latest"
         raise BackupError(f"{target.name} holds {moment.begun}: {advice}")
@@ -149,7 +149,7 @@ def _clears(request: RestoreRequest, selection: Selection, target: TargetFacts) 
     return selection.spans if request.replace else []
 
 
-def _marker(backup: BackupFacts, selection: Selection) -> Unfinished:
+def _marker(request: RestoreRequest, backup: BackupFacts, selection: Selection) -> Unfinished:
     """Describe the run. Another one continues it only if it has the same identity and spans."""
     source, identity = backup.folder, backup.manifest.plan.id
     if (ts := backup.moment.ts) is not None:
@@ -157,7 +157,7 @@ def _marker(backup: BackupFacts, selection: Selection) -> Unfinished:
     for saved, restored in selection.moves:
         identity += f" {saved.place.name}:{restored.place.name}"
     names = [move.restored.place.name for move in selection.moves]
-    return Unfinished("restore", source, selection.spans, identity, tables=names)
+    return Unfinished("restore", source, selection.spans, identity, tables=names, is_latest=request.to == "latest")
 
 
 def _borders(tasks: Sequence[Task], regions: Sequence[Span]) -> list[Span]:
