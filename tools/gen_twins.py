@@ -37,6 +37,11 @@ CLIENT_RESULTS = {
     "BatchWriter": "BatchWriter({}, self._rt)",
     "RawBatchWriter": "RawBatchWriter({}, self._rt)",
 }
+CLIENT_ARGUMENTS = {
+    "Iterable[": "listed({})",
+    "Mapping[bytes, bytes] | Iterable[": "listed({})",
+    "PairsArgument": "listed({})",
+}
 
 
 @dataclasses.dataclass(frozen=True)
@@ -58,8 +63,8 @@ class Twin:
     """Waits for a method of the original."""
     results: Mapping[str, str] = dataclasses.field(default_factory=CLIENT_RESULTS.copy)
     """Convert a result whose annotation in the twin begins with the key."""
-    arguments: Mapping[str, str] = dataclasses.field(default_factory=dict)
-    """Convert an argument whose annotation in the original is the key."""
+    arguments: Mapping[str, str] = dataclasses.field(default_factory=CLIENT_ARGUMENTS.copy)
+    """Convert an argument whose annotation in the original begins with the key."""
     constructor: str = ""
     """For a class that users call: the body of `__init__`. Its signature and the class's docstring are generated."""
 
@@ -239,7 +244,9 @@ def arguments(function: Function, conversions: Mapping[str, str]) -> Iterator[st
     """Yield the arguments of a call that passes on all parameters of a method, except `self`."""
 
     def value(parameter: ast.arg) -> str:
-        return conversions.get(translated(parameter.annotation, ()), "{}").format(parameter.arg)
+        annotation = translated(parameter.annotation, ())
+        wraps = (wrap for kind, wrap in conversions.items() if annotation.startswith(kind))
+        return next(wraps, "{}").format(parameter.arg)
 
     given = function.args
     yield from map(value, [*given.posonlyargs, *given.args][1:])

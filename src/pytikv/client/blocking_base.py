@@ -9,18 +9,19 @@ After a fork, `client.inherited` replaces the twin and the runtime.
 from __future__ import annotations
 
 import contextlib
+import itertools
 import threading
-from collections.abc import Iterator
+from collections.abc import Generator, Iterable, Iterator, Mapping
 from contextvars import Context
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, ClassVar, Final, Generic, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Generic, NoReturn, TypeVar, cast
 
 from pytikv.calls.service_classes import Sla
 from pytikv.client.base import AsyncBase, ConnectTarget, not_picklable
 from pytikv.client.inherited import close_unused, connect_again, disconnect
 from pytikv.client.lifetime import Forked
-from pytikv.client.pages import Pages, Pair
-from pytikv.errors import ClientClosed, WrongType
+from pytikv.client.pages import SCAN_FAILED, Pages, Pair
+from pytikv.errors import ClientClosed, InvalidArgument, WrongType
 from pytikv.rt.caller import CallerRuntime
 from pytikv.rt.forks import in_child, is_same_process, notice_fork
 from pytikv.settings.client_config import ClientConfig
@@ -32,12 +33,23 @@ if TYPE_CHECKING:
     from pytikv.client.option_types import ConnectOptions
     from pytikv.observe.metrics import MetricsServer
 
-__all__ = ["BlockingBase", "iterate"]
+__all__ = ["BlockingBase", "iterate", "listed"]
 
+T = TypeVar("T")
 CoreT = TypeVar("CoreT", bound=AsyncBase[Any])
 _Self = TypeVar("_Self", bound="BlockingBase[Any]")
 
 _HANDLER_WAIT_S: Final = 1.0
+
+
+def listed(items: T) -> T:
+    """Read an iterable before its call begins, because it may use the same client, and calls cannot be nested.
+
+    Mappings and wrong arguments stay as they are, for the call to check.
+    """
+    if isinstance(items, (list, str, bytes, bytearray, memoryview, Mapping)) or not isinstance(items, Iterable):
+        return items
+    return cast("T", list(items))
 
 
 def iterate(rt: CallerRuntime, pages: Pages, owner: object) -> Iterator[Pair]:
@@ -45,8 +57,43 @@ def iterate(rt: CallerRuntime, pages: Pages, owner: object) -> Iterator[Pair]:
 
     `owner` lives as long as the iterator.
     """
-    while page := rt.run(pages.next_page()):
-        yield from page
+    end = _End()
+    generator = _read_pairs(rt, pages, owner, end)
+    pairs = _Pairs(generator, end)
+    pairs.generator = generator
+    return pairs
+
+
+class _Pairs(itertools.chain[Pair]):
+    """The pairs of a generator and then an `_End`, with the generator's methods. A chain runs no Python for a pair."""
+
+    generator: Generator[Pair, None, None]
+
+    def send(self, value: None, /) -> Pair:
+        return next(self)
+
+    def throw(self, *error: Any) -> Pair:
+        return self.generator.throw(*error)
+
+    def close(self) -> None:
+        self.generator.close()
+
+
+class _End(Iterator[Pair]):
+    """Follows the generator of a scan, which would report a normal end after an error."""
+
+    has_failed = False
+
+    def __next__(self) -> NoReturn:
+        raise InvalidArgument(SCAN_FAILED) if self.has_failed else StopIteration
+
+
+def _read_pairs(rt: CallerRuntime, pages: Pages, owner: object, end: _End) -> Generator[Pair, None, None]:
+    end.has_failed = True
+    with contextlib.suppress(GeneratorExit):
+        while page := rt.run(pages.next_page()):
+            yield from page
+    end.has_failed = False
 
 
 class BlockingBase(Generic[CoreT]):

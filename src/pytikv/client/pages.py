@@ -6,15 +6,17 @@ are requested. `Paging` says how the pages of one scan grow, and `client.scannin
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
-from typing import Final, NamedTuple, Protocol
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
+from typing import Any, Final, NamedTuple, Protocol
 
 from pytikv.client.arguments import MAX_SCAN_PAGE, check_count
 from pytikv.codec.columns import Columns
+from pytikv.errors import InvalidArgument
 
 __all__ = [
     "DEFAULT_BATCH_SIZE",
     "LARGE_PAGE_BYTES",
+    "SCAN_FAILED",
     "SMALL_PAGE_BYTES",
     "BatchSize",
     "Page",
@@ -38,6 +40,8 @@ LARGE_PAGE_BYTES: Final = 8 << 20
 """After a larger page, fewer pairs are requested."""
 SMALL_PAGE_BYTES: Final = 1 << 20
 """After a smaller page, more pairs are requested if allowed."""
+SCAN_FAILED: Final = "this scan has failed or was interrupted: start a new scan after the last key that you got"
+"""An iterator does not continue after an error, because an interrupt may have dropped a page on its way."""
 
 
 class _NotGiven(int):
@@ -184,11 +188,46 @@ class Pages(Protocol):
         ...
 
 
-async def iterate(pages: Pages, owner: object) -> AsyncIterator[Pair]:
+def iterate(pages: Pages, owner: object) -> AsyncIterator[Pair]:
     """Iterate over the pairs. `owner` lives as long as the iterator."""
-    while page := await pages.next_page():
-        for pair in page:
-            yield pair
+    return _AsyncPairs(pages, owner)
+
+
+class _AsyncPairs(AsyncGenerator[Pair, None]):
+    """Like an asynchronous generator, which would however report a normal end after an error."""
+
+    def __init__(self, pages: Pages, owner: object) -> None:
+        self._scan: tuple[Pages, object] | None = pages, owner
+        self._page: Iterator[Pair] = iter(())
+        self._has_ended = False
+
+    async def __anext__(self) -> Pair:
+        for pair in self._page:
+            return pair
+        if self._has_ended:
+            raise StopAsyncIteration
+        # The scan is put back only with its next page.
+        scan, self._scan = self._scan, None
+        if scan is None:
+            raise InvalidArgument(f"{SCAN_FAILED}. Or another task is reading it")
+        page = await scan[0].next_page()
+        if not page:
+            self._has_ended = True
+            raise StopAsyncIteration
+        self._page, self._scan = iter(page), scan
+        return next(self._page)
+
+    async def asend(self, value: None, /) -> Pair:
+        return await anext(self)
+
+    async def athrow(self, *error: Any) -> Pair:
+        self._page, self._scan = iter(()), None
+        return await super().athrow(*error)
+
+    async def aclose(self) -> None:
+        if self._scan is not None:
+            self._page, self._scan = iter(()), None
+            self._has_ended = True
 
 
 async def drain(pages: Pages) -> list[Pair]:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from pytikv.client.arguments import check_bytes, prefix_end
 from pytikv.client.batch_result import MAX_BYTES
-from pytikv.client.blocking_base import BlockingBase, iterate
+from pytikv.client.blocking_base import BlockingBase, iterate, listed
 from pytikv.client.inherited import connect_again
 from pytikv.client.pages import DEFAULT_BATCH_SIZE, Pair
 from pytikv.client.raw.batch_writer import RawBatchWriter
@@ -166,7 +166,7 @@ class RawClient(BlockingBase[AsyncRawClient]):
 
     def batch_get(self, keys: Iterable[bytes]) -> dict[bytes, bytes]:
         """Return the pairs of those keys that exist, in the order of `keys` and without duplicates."""
-        return self._rt.run(self._core.batch_get(keys))
+        return self._rt.run(self._core.batch_get(listed(keys)))
 
     def batch_get_ttl(self, keys: Iterable[bytes]) -> dict[bytes, int | None]:
         """Return the seconds until each key expires (None: never), in the order of `keys`. Raises like `get_ttl`.
@@ -174,7 +174,7 @@ class RawClient(BlockingBase[AsyncRawClient]):
         Keys that do not exist are left out. In API v2, stores report a deleted key as never expiring, until garbage
         collection removes the key.
         """
-        return self._rt.run(self._core.batch_get_ttl(keys))
+        return self._rt.run(self._core.batch_get_ttl(listed(keys)))
 
     def batch_put(self, pairs: PairsArgument, ttl: int | None = None) -> None:
         """Write pairs, given as a mapping or as an iterable of (key, value[, ttl]). This is not a transaction.
@@ -182,11 +182,11 @@ class RawClient(BlockingBase[AsyncRawClient]):
         `ttl` applies to all pairs; use either this or a TTL per pair. If a key occurs twice, the last pair counts.
         Raises BatchError if a part fails: `failed` maps its keys to their errors, and all other keys are written.
         """
-        self._rt.run(self._core.batch_put(pairs, ttl))
+        self._rt.run(self._core.batch_put(listed(pairs), ttl))
 
     def batch_delete(self, keys: Iterable[bytes]) -> None:
         """Delete keys. They need not exist. Raises BatchError like `batch_put`."""
-        self._rt.run(self._core.batch_delete(keys))
+        self._rt.run(self._core.batch_delete(listed(keys)))
 
     def scan(
         self,
@@ -233,7 +233,9 @@ class RawClient(BlockingBase[AsyncRawClient]):
     ) -> list[list[Pair]]:
         """Scan several ranges at once. Return a list for each range, with up to `each_limit` pairs. Ranges may
         overlap."""
-        return self._rt.run(self._core.batch_scan(ranges, each_limit=each_limit, reverse=reverse, keys_only=keys_only))
+        return self._rt.run(
+            self._core.batch_scan(listed(ranges), each_limit=each_limit, reverse=reverse, keys_only=keys_only)
+        )
 
     def delete_range(self, start: bytes | None, end: bytes | None) -> None:
         """Delete all keys of `[start, end)`. This is not atomic: after an error, some keys may be deleted.
@@ -258,7 +260,7 @@ class RawClient(BlockingBase[AsyncRawClient]):
 
         Keys where a region already begins are skipped. An embedded store has no regions and returns none.
         """
-        return self._rt.run(self._core.split(keys))
+        return self._rt.run(self._core.split(listed(keys)))
 
     def coprocessor(
         self, name: str, version: str, ranges: Iterable[tuple[bytes | None, bytes | None]], data: bytes
@@ -268,7 +270,7 @@ class RawClient(BlockingBase[AsyncRawClient]):
         `version` is the required version of the plugin, such as `^1.0`. Raises UnsupportedByServer if there are no
         plugins. A plugin may write, so a lost response is UNDETERMINED.
         """
-        return self._rt.run(self._core.coprocessor(name, version, ranges, data))
+        return self._rt.run(self._core.coprocessor(name, version, listed(ranges), data))
 
     def gc(
         self, life_time: float = 600.0, *, timeout: float | None = None, on_progress: OnProgress | None = None

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from pytikv.client.blocking_base import listed
 from pytikv.client.txn.reads.read_only import ReadOnly
 from pytikv.client.txn.reads.scans import Scans
 from pytikv.client.txn.snapshot import AsyncSnapshot
@@ -54,4 +55,4 @@ class Snapshot(Scans[AsyncSnapshot], ReadOnly):
 
     def batch_get(self, keys: Iterable[bytes]) -> dict[bytes, bytes]:
         """Return the pairs of those keys that exist, in the order of `keys`."""
-        return self._rt.run(self._core.batch_get(keys))
+        return self._rt.run(self._core.batch_get(listed(keys)))

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping
 from types import TracebackType
 from typing import TypeVar
 
+from pytikv.client.blocking_base import listed
 from pytikv.client.txn.lifecycle import OPEN
 from pytikv.client.txn.reads.scans import Scans
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -90,7 +91,7 @@ class Transaction(Scans[AsyncTransaction]):
 
     def batch_get(self, keys: Iterable[bytes]) -> dict[bytes, bytes]:
         """Return the pairs of those keys that exist, in the order of `keys` and without duplicates."""
-        return self._rt.run(self._core.batch_get(keys))
+        return self._rt.run(self._core.batch_get(listed(keys)))
 
     def put(self, key: bytes, value: bytes) -> None:
         """Write a pair. A pessimistic transaction locks the key first, and raises the errors of `lock_keys`.
@@ -120,11 +121,11 @@ class Transaction(Scans[AsyncTransaction]):
         If one pair is refused, none is written, unless the transaction is pipelined. A pessimistic transaction locks
         all keys together.
         """
-        self._rt.run(self._core.batch_put(pairs))
+        self._rt.run(self._core.batch_put(listed(pairs)))
 
     def batch_delete(self, keys: Iterable[bytes]) -> None:
         """Delete keys. They need not exist. Otherwise like `batch_put`."""
-        self._rt.run(self._core.batch_delete(keys))
+        self._rt.run(self._core.batch_delete(listed(keys)))
 
     def savepoint(self) -> Savepoint:
         """Return a block, for `with` or `async with`, whose writes are undone if an exception leaves the block.
@@ -156,7 +157,7 @@ class Transaction(Scans[AsyncTransaction]):
 
         An optimistic transaction sends nothing now. Its commit raises WriteConflict if somebody wrote one of the keys.
         """
-        self._rt.run(self._core.lock_keys(keys, wait=wait, shared=shared))
+        self._rt.run(self._core.lock_keys(listed(keys), wait=wait, shared=shared))
 
     def get_for_update(self, key: bytes, *, wait: float | None = None, only_if_exists: bool = False) -> bytes | None:
         """Lock a key and return its value.
@@ -175,7 +176,7 @@ class Transaction(Scans[AsyncTransaction]):
         With `only_if_exists`, each missing key costs a round trip until the transaction has its first lock. If
         thousands of keys may be missing, lock another key first.
         """
-        return self._rt.run(self._core.batch_get_for_update(keys, wait=wait, only_if_exists=only_if_exists))
+        return self._rt.run(self._core.batch_get_for_update(listed(keys), wait=wait, only_if_exists=only_if_exists))
 
     def exists_for_update(self, key: bytes, *, wait: float | None = None) -> bool:
         """Lock a key and return whether it exists, without reading its value. Otherwise like `get_for_update`."""

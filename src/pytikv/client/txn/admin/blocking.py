@@ -7,7 +7,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, TypeVar
 
-from pytikv.client.blocking_base import BlockingBase
+from pytikv.client.blocking_base import BlockingBase, listed
 from pytikv.client.txn.admin.facade import AsyncAdministration
 from pytikv.client.txn.backend import GcState
 from pytikv.types import Consistency
@@ -109,14 +109,14 @@ class Administration(BlockingBase[CoreT]):
         `scatter` asks PD to spread them over the stores, `wait` waits until this is done. Keys where a region already
         begins are skipped. An embedded store has no regions and returns none.
         """
-        return self._rt.run(self._core.split(keys, scatter=scatter, wait=wait))
+        return self._rt.run(self._core.split(listed(keys), scatter=scatter, wait=wait))
 
     def scatter(self, region_ids: Iterable[int], *, wait: bool = False) -> None:
         """Ask PD to spread regions over the stores. `wait` waits until this is done, or raises DeadlineExceeded.
 
         Raises ServerError at the end if some regions do not exist any more.
         """
-        self._rt.run(self._core.scatter(region_ids, wait=wait))
+        self._rt.run(self._core.scatter(listed(region_ids), wait=wait))
 
     def mvcc(self, key: bytes) -> MvccInfo:
         """Return everything that the store has for `key`: its lock and all versions, newest first."""
