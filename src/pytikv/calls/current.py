@@ -15,12 +15,13 @@ started with a copied context, and the coroutines of a blocking call. A call rea
 * A service class names an entry of the client's `sla`, whose seconds replace `timeout` (`end_of_call`).
 
 Work that outlives its call, such as the commit of secondary keys, keeps the context but not the deadline: `on_behalf`.
-Tasks that work for many calls first call `forget_ambient`.
+Tasks that work for many calls first call `forget_ambient`, and so do the processes of `multiprocessing`.
 """
 
 from __future__ import annotations
 
 import math
+import sys
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from contextvars import ContextVar, Token
 from typing import Any, NamedTuple, Protocol, TypeVar
@@ -30,6 +31,7 @@ from pytikv.calls.context import NOBODY, CallContext
 from pytikv.calls.service_classes import Sla
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.rt.clock import ambient_clock
+from pytikv.rt.forks import in_every_child
 
 
 class Ambient(NamedTuple):
@@ -289,3 +291,16 @@ def on_behalf(work: Callable[[], Coroutine[Any, Any, T]]) -> Callable[[], Corout
 def forget_ambient() -> None:
     """Remove all settings from the current task, which was started by one call but works for many."""
     _ambient.set(None)
+
+
+def _forget_in_worker() -> None:
+    """Let a process of `multiprocessing` start without settings: it never leaves the blocks around its fork.
+
+    The child of a plain fork continues in those blocks, so it keeps their settings. Only the former runs this hook.
+    """
+    util = sys.modules.get("multiprocessing.util")
+    if util is not None and _ambient.get() is not None:
+        util.register_after_fork(forget_ambient, lambda forget: forget())
+
+
+in_every_child(_forget_in_worker)
