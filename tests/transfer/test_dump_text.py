@@ -19,7 +19,12 @@ from pytikv.transfer.opening import open_source
 from pytikv.transfer.readers import BadRow, RowSource, read_rows
 
 ESCAPES = {"\\": r"\\", "\b": r"\b", "\f": r"\f", "\n": r"\n", "\r": r"\r", "\t": r"\t", "\v": r"\v"}
+END = "\\.\n\n\n"  # as pg_dump writes it
 TEXTS = st.text(st.sampled_from('ab\\\t\n\r\v"N,; é'), max_size=6) | st.sampled_from(["", "NULL", r"\N", "a\\"])
+
+
+def records(text: str) -> list[list[str]]:
+    return list(filter(None, csv.reader(io.StringIO(text, newline=""), delimiter="\t")))
 
 
 def dumped(cells: list[str]) -> str:
@@ -38,24 +43,49 @@ def test_escaped_line_ends_and_tabs_belong_to_the_cell() -> None:
     assert list(csv.reader(lines, delimiter="\t")) == [[], ["1", "Rome\nItaly\tEU", r"\N"], ["2", "x", "y"]]
 
 
-def read(path: Path, text: str, delimiter: str | None = None) -> tuple[str, list[str]]:
+def read(path: Path, text: str, delimiter: str | None = None, **options: Any) -> tuple[str, list[str]]:
     path.write_text(text, newline="")
     notes: list[str] = []
     with contextlib.closing(open_source(str(path))) as opened:
-        source = read_dump(opened, notes.append, delimiter) or opened
+        source = read_dump(opened, notes.append, delimiter, **options)
         return "".join(source.lines()), notes
 
 
-@given(st.lists(st.lists(TEXTS, min_size=2, max_size=2), min_size=1, max_size=4))
-@example([["a\nb", '"Great"']])
-def test_a_dump_is_read_as_one_or_refused(tmp_path_factory, rows):
+@given(st.lists(st.lists(TEXTS, min_size=2, max_size=2), min_size=1, max_size=4), st.sampled_from(["", END]))
+@example([["a\nb", '"Great"']], "")
+@example([["a\nb", ""]], END)
+def test_a_dump_is_read_as_one_or_refused(tmp_path_factory, rows, end):
     path = tmp_path_factory.mktemp("dump") / "x.tsv"
     try:
-        text, _ = read(path, "1\t\\N\n" + "".join(map(dumped, rows)))
+        text, _ = read(path, "1\t\\N\n" + "".join(map(dumped, rows)) + end)
     except InvalidArgument:
         assert any(cell.startswith('"') for row in rows for cell in row)
     else:
-        assert list(csv.reader(io.StringIO(text, newline=""), delimiter="\t"))[1:] == rows
+        assert records(text)[1:] == rows
+
+
+@given(st.lists(st.lists(TEXTS, min_size=2, max_size=2), min_size=1, max_size=4), st.sampled_from(["", END]))
+@example([["a\nb", '"Great"']], "")
+def test_a_dump_without_null_is_read_if_it_is_named_and_never_misread_in_silence(tmp_path_factory, rows, end):
+    path, dump = tmp_path_factory.mktemp("dump") / "x.tsv", "id\tname\n" + "".join(map(dumped, rows)) + end
+    text, notes = read(path, dump, is_dump=True)
+    assert (records(text)[1:], notes) == (rows, [])
+    text, notes = read(path, dump, null=r"\N")
+    assert text == dump
+    assert notes or records(text)[1:] == rows or any(cell.startswith('"') for row in rows for cell in row)
+
+
+@pytest.mark.parametrize(("cell", "null"), [(r"a\nb", None), (r"C:\\new", None), ('"Heroes"', r"\N")])
+def test_a_file_that_may_be_a_dump_names_the_option(tmp_path, cell, null):
+    text = f"id\tname\n1\t{cell}\n"
+    same, (note,) = read(tmp_path / "x.tsv", text, null=null)
+    assert (same, "line 2" in note, "format='dump'" in note) == (text, True, True)
+
+
+@pytest.mark.parametrize("options", [{"delimiter": ";"}, {"null": "NA"}])
+def test_a_dump_has_no_other_separator_or_null(tmp_path, options):
+    with pytest.raises(InvalidArgument, match="a dump has tabs"):
+        read(tmp_path / "x.tsv", "a\tb\n", is_dump=True, **options)
 
 
 def test_the_separator_decides_for_csv_if_there_are_signs_of_both(tmp_path):
@@ -78,7 +108,7 @@ def test_a_bare_null_identifies_a_dump(tmp_path: Path) -> None:
         "id,name\n1,\\N\n2,C:\\temp\n",
         "id\tname\n1\t\\N\n2\tC:\\windows\n",
         '"id"\t"name"\n1\t\\N\n2\t"C:\\temp"\n',
-        "id\tname\n1\tC:\\temp\n",
+        'id\tname\n1\t"C:\\temp"\n',
     ],
 )
 def test_other_files_are_unchanged(tmp_path: Path, text: str) -> None:
@@ -99,7 +129,6 @@ def test_null_cells_of_a_dump_are_null_in_json_and_refused_elsewhere(tmp_path: P
     def rows(source: RowSource) -> list[Any]:
         opened = open_source(str(path))
         dump = read_dump(opened, lambda text: None)
-        assert dump is not None
         with contextlib.closing(opened):
             return list(read_rows(dump, source))
 

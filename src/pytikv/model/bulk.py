@@ -203,7 +203,8 @@ def load(
         rows: Records, mappings by field name, a data frame, an Arrow stream, a folder of Parquet files, or the name of
             a file: `.parquet`, `.xlsx`, `.xlsb`, `.xls`, `.ods`, or `.csv`, `.tsv`, `.json`, `.jsonl`, these also as
             `.gz` or `.zip`; `-` is standard input.
-        format: "csv", "jsonl", "parquet", "xlsx", "xlsb", "xls" or "ods". None: by the file's name and content.
+        format: "csv", "jsonl", "parquet", "xlsx", "xlsb", "xls", "ods", or "dump", the text format of PostgreSQL's
+            `COPY` and MySQL's `INTO OUTFILE`. None: by the file's name and content.
         delimiter: Separator in CSV. None: detected.
         columns: Names of the columns, for CSV or a sheet without a header.
         null: The only text that means None in CSV; "" is the empty cell. None: an empty cell, `NULL` or `\\N`.

@@ -24,9 +24,9 @@ _MAIN_PARTS: Final = {"workbook.xml": "xlsx", "workbook.bin": "xlsb"}
 
 
 def input_format(name: str, given: str | None, note: Callable[[str], None]) -> str:
-    """Return csv, jsonl, parquet or one of `WORKBOOKS`. `given`: the user's choice. Raises InvalidArgument, OSError."""
-    if given not in (None, "csv", "jsonl", *_BINARY):
-        raise InvalidArgument(f"format must be csv, jsonl, parquet, xlsx, xlsb, xls or ods, not {given!r}")
+    """Return csv, dump, jsonl, parquet or one of `WORKBOOKS`. `given`: by the user. Raises InvalidArgument, OSError."""
+    if given not in (None, "csv", "dump", "jsonl", *_BINARY):
+        raise InvalidArgument(f"format must be csv, dump, jsonl, parquet, xlsx, xlsb, xls or ods, not {given!r}")
     path = Path(name)
     if name != "-" and path.is_dir():
         raise InvalidArgument(f"{name} is a folder: name a file. Only a table can be loaded from a folder, of Parquet")

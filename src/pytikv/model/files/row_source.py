@@ -116,7 +116,7 @@ def _opened_file(texts: TextRows[Any], name: str, format: str, reading: Reading,
         with contextlib.closing(open_source(name, reading.encoding)) as source:
             if source.note:
                 note(source.note)
-            if format == "csv":
+            if format in ("csv", "dump"):
                 read = _csv_rows(texts, source, reading, note)
             else:
                 read = _json_rows(texts, source, _given_form(reading), note)
@@ -159,9 +159,9 @@ def _csv_rows(texts: TextRows[Any], source: Source, reading: Reading, note: Note
         delimiter, columns = reading.delimiter, reading.columns
         return read_csv(text, texts.wanted, delimiter=delimiter, columns=columns, nulls=texts.nulls, optional=optional)
 
-    dump = read_dump(source, note, reading.delimiter) if reading.null in (None, r"\N") else None
-    if dump is not None:
-        source, reading = dump, reading._replace(delimiter="\t", null=dump.null)
+    source = read_dump(source, note, reading.delimiter, null=reading.null, is_dump=reading.format == "dump")
+    if source.null is not None:
+        reading = reading._replace(delimiter="\t", null=source.null)
         texts = _text_rows(texts.records, reading, texts.release)
     file = opened(source)
     head = file.head

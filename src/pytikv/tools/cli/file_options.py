@@ -19,6 +19,7 @@ class Format(enum.StrEnum):
 
 class ImportFormat(enum.StrEnum):
     CSV = "csv"
+    DUMP = "dump"
     JSONL = "jsonl"
     XLSX = "xlsx"
     XLS = "xls"
@@ -28,6 +29,7 @@ class ImportFormat(enum.StrEnum):
 
 class LoadFormat(enum.StrEnum):
     CSV = "csv"
+    DUMP = "dump"
     JSONL = "jsonl"
     PARQUET = "parquet"
     XLSX = "xlsx"

@@ -13,7 +13,7 @@ from typing import Annotated, Any
 import typer
 
 from pytikv.tools.cli import output
-from pytikv.tools.cli.failures import FAILED, INTERRUPTED, USAGE, Failure, fail
+from pytikv.tools.cli.failures import FAILED, INTERRUPTED, USAGE, Failure, fail, for_commands
 from pytikv.tools.cli.file_options import (
     ColumnsOption,
     DelimiterOption,
@@ -161,10 +161,12 @@ def _load(
 
 def _rows(opened: Source, source: RowSource) -> Iterator[Row | BadRow]:
     is_exported = (source.key, source.value) == ("key", "value") and source.encoding != "text"
-    if source.format == "csv" and not is_exported:
-        converted = read_dump(opened, output.note, source.delimiter)
-        if converted is not None:
-            return read_rows(converted, dataclasses.replace(source, delimiter="\t"), output.note)
+    is_dump = source.format == "dump"
+    if is_dump or (source.format == "csv" and not is_exported):
+        opened = read_dump(opened, lambda text: output.note(for_commands(text)), source.delimiter, is_dump=is_dump)
+    if opened.null is not None:
+        # The escapes of a dump replace those of an export.
+        source = dataclasses.replace(source, format="csv", delimiter="\t", encoding=source.encoding or "text")
     return read_rows(opened, source, output.note)
 
 
