@@ -231,6 +231,24 @@ def test_a_text_dump_of_a_database(db: Any, tmp_path: Path) -> None:
     assert not report.errors
 
 
+def test_a_dump_can_be_named(db: Any, tmp_path: Path) -> None:
+    text = 'id\tname\n1\ta\\nb\n2\t"Heroes"\n3\t\n\\.\n\n\n'
+    rows, report = loaded(db, TABLES["Order"], tmp_path / "3337.dat", text, format="dump")
+    assert ([row.name for row in rows], report.errors, report.notes) == (["a\nb", '"Heroes"', ""], [], [])
+
+
+def test_a_null_within_a_quoted_cell_makes_no_dump(db: Any, tmp_path: Path) -> None:
+    rows, _ = loaded(db, TABLES["Order"], tmp_path / "x.tsv", 'id\tname\n1\t"pasted:\n7\t\\N\n8\tx"\n')
+    assert [row.name for row in rows] == ["pasted:\n7\t\\N\n8\tx"]
+
+
+def test_a_refused_duration_names_the_forms_that_work(db: Any, tmp_path: Path) -> None:
+    films = Table("film", dataclasses.make_dataclass("Film", [("id", int), ("length", datetime.timedelta)]), key="id")
+    rows, report = loaded(db, films, tmp_path / "x.csv", "id,length\n1,PT1H30M\n2,5400\n3,01:30:00\n", max_errors=1)
+    assert [row.length for row in rows] == [datetime.timedelta(minutes=90)] * 2
+    assert ["PT1H30M" in reason for _, reason in report.errors] == [True]
+
+
 def test_a_missing_header_names_the_option(db: Any, tmp_path: Path) -> None:
     with pytest.raises(InvalidArgument, match=r"no header.*columns="):
         loaded(db, TABLES["Order"], tmp_path / "x.csv", "1,Ann,2.50\n")

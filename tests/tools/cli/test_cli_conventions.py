@@ -200,3 +200,33 @@ def test_an_empty_listing_names_the_keyspaces_that_have_tables(run, fill, monkey
     monkeypatch.delenv("PYTIKV_TABLES")
     done = run("table", "ls")
     assert (done.out, done.err) == ("", "this keyspace has no tables, but these have: shop; name one in the URL\n")
+
+
+# --- mistakes ---------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("word", "code", "advice"),
+    [
+        ("title<>a", 2, "!="),
+        ("title <> a", 2, "!="),
+        ("title = 'a'", 0, "quotes"),
+        ('title!="a"', 0, "quotes"),
+        ("title=>a", 0, "title>=a"),
+        ("title =< a", 0, "title<=a"),
+        ("title==>a", 0, ""),
+        ("title < >a", 0, ""),
+        ("title='tis", 0, ""),
+    ],
+)
+def test_a_habit_from_sql_is_not_misread_in_silence(run, fill, word, code, advice):
+    fill("a", "b")
+    done = run("table", "query", "post", word, "--count", "--scan")
+    assert (done.code, advice in done.err, bool(done.err)) == (code, True, bool(advice))
+
+
+@pytest.mark.parametrize("line", ["put k v --ttl soon", "scan --limit -1", "txn put n -5", "table get", "no", "--no"])
+def test_wrong_usage_is_an_object_with_json(run, line):
+    done = run(*line.split(), "--json")
+    assert (done.code, done.out) == (2, "")
+    assert json.loads(done.err)["error"]["message"]

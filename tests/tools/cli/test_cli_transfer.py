@@ -193,3 +193,10 @@ def test_plain_text_that_is_not_unicode_keeps_its_bytes_and_is_reported(run, tmp
     path.write_bytes(b"key,value\na," + value + b"\n")
     assert "bytes are kept" in run("import", str(path), "--encoding", "text").err
     assert run("get", "a", "--encoding", "hex").out == value.hex() + "\n"
+
+
+def test_a_dump_from_standard_input_is_reported_unless_it_is_named(run: Run) -> None:
+    dump = "key\tvalue\na\tC:\\\\new\\n\n"
+    assert "add --format dump" in run("import", "-", "--format", "csv", "--encoding", "text", stdin=dump).err
+    assert run("import", "-", "--format", "dump", stdin=dump).code == 0
+    assert run("get", "a", "--raw").raw == b"C:\\new\n"

@@ -16,6 +16,7 @@ name of its field.
 from __future__ import annotations
 
 import contextlib
+import datetime
 import decimal
 import functools
 import json
@@ -298,7 +299,12 @@ class TextRows(Generic[R]):
         if text[:1] in ("[", "{"):
             with contextlib.suppress(ValueError):
                 return (self._json_readers.get(field.name) or self.json_reader(field))(text)
-        return self._plain.convert(str(text), field.hint, strict=False)
+        try:
+            return self._plain.convert(str(text), field.hint, strict=False)
+        except ValueError as error:
+            if datetime.timedelta not in (field.classes or ()):
+                raise
+            raise ValueError(f"{error}; write a duration as PT1H30M or P21D, or as a number of seconds") from None
 
     def json_reader(self, field: Field) -> Callable[[str], Any]:
         """Return a function that reads the JSON of a field. pydantic converts the value later."""

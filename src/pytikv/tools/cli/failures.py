@@ -7,11 +7,13 @@ the output was closed. With `--json`, the line is a JSON object.
 
 from __future__ import annotations
 
+import contextlib
 import contextvars
 import json
 import os
 import re
 import sys
+from collections.abc import Iterator
 from typing import Any
 
 import typer
@@ -52,6 +54,7 @@ _IN_PYTHON: tuple[tuple[str, str], ...] = (
     (r"pass scan=True", "add --scan"),
     (r"pass (columns|delimiter|sheet)=\.\.\.", r"add --\1"),
     (r"pass delimiter='tab'", "add --delimiter tab"),
+    (r"pass format='dump'", "add --format dump"),
     (r"pass (decimal|format)='(\w+)' or \1='(\w+)'", r"add --\1 \2 or --\1 \3"),
     (r"pass date_format='([DMY/]+)' or '([DMY/]+)'", r"add --date-format \1 or \2"),
     (r"as in types=\{'(\w+)': '([^']+)'\}", r"as in --type '\1=\2'"),
@@ -153,18 +156,32 @@ def exit_code(error: BaseException) -> int:
     return next((code for kind, code in _CODES if isinstance(error, kind)), FAILED)
 
 
+@contextlib.contextmanager
+def _usage_as_json() -> Iterator[None]:
+    """With --json, print an error of the argument parser like any other."""
+    usage_error: Any = typer.BadParameter.__base__  # Typer does not export this class
+    try:
+        yield
+    except usage_error as error:
+        if not WANTS_JSON.get():
+            raise
+        raise typer.Exit(fail(Failure(error.format_message(), code=USAGE), as_json=True)) from None
+
+
 class CommandGroup(TyperGroup):
     """The group of all commands. It prints expected errors without a traceback."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Check for --json now, because an error may occur before the command parses its options."""
         WANTS_JSON.set("--json" in args)
-        return super().parse_args(ctx, args)
+        with _usage_as_json():
+            return super().parse_args(ctx, args)
 
     def invoke(self, ctx: Any) -> Any:
         """Run the command and convert errors to a message and an exit code."""
         try:
-            return super().invoke(ctx)
+            with _usage_as_json():
+                return super().invoke(ctx)
         except BrokenPipeError:
             # The reader closed the pipe, as `| head` does. Exit silently, and discard the output flushed at exit.
             os.dup2(os.open(os.devnull, os.O_WRONLY), 1)

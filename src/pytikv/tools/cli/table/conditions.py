@@ -22,6 +22,7 @@ R = TypeVar("R")
 # Spaces after the operator belong to the value, unless there are some before it too.
 _WORD: Final = re.compile(r"(?P<field>\w+)(?P<gap> +)?(?P<sign>[<>!^~=]?=|[<>])(?(gap) *)(?P<text>.*)", re.DOTALL)
 _COMPARISONS: Final = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
+_IN_QUOTES: Final = re.compile(r"(['\"]).*\1", re.DOTALL)
 _HAS_TIME: Final = re.compile(r"[0-9][:T][0-9]")
 _FORMS: Final = "field=value, field==value, field!=value, field>=value (also <, <=, >), field^=prefix or field~=part"
 
@@ -71,9 +72,11 @@ class _Words(Generic[R]):
             advice = "quote a condition that has < or >, or the shell takes it for a file name"
             raise Failure(f"invalid condition {word!r}: use {_FORMS}", advice=advice, code=USAGE)
         field, sign, text = found.group("field", "sign", "text")
-        if self._table.rows.records.part(field) is None:
+        part = self._table.rows.records.part(field)
+        if part is None:
             known = ", ".join(self._table.rows.records.fields)
             raise Failure(f"table {self._table.name!r} has no field {field!r}; it has {known}", code=USAGE)
+        _check_habits(found, is_json=part.classes is None)
         condition = self._condition(field, sign, text)
         if is_negated:
             return _Term(~condition, None)
@@ -118,6 +121,19 @@ class _Words(Generic[R]):
             given = [value]
         condition = keyword_condition(types, field, given).meaning
         return ~condition if sign == "!=" else condition
+
+
+def _check_habits(found: re.Match[str], *, is_json: bool) -> None:
+    """Refuse `<>`, and warn of other signs that would become a part of the value."""
+    field, sign, text = found.group("field", "sign", "text")
+    signs = found.string[found.start("sign") :][:2]
+    if signs == "<>":
+        raise Failure(f"invalid condition {found.string!r}: write != instead of <>", code=USAGE)
+    if signs in ("=>", "=<"):
+        meant = f"{field}{signs[::-1]}{text[1:].lstrip()}"
+        output.warn(f"{field} must equal {text!r}; to compare, write {meant}, or for that text, {field}=={text}")
+    if _IN_QUOTES.fullmatch(text) and not (is_json and text.startswith('"')):
+        output.warn(f"the quotes of {text} are a part of the value; without them, write {field}{sign}{text[1:-1]}")
 
 
 def _explain_range(field: str, sign: str, text: str) -> None:
