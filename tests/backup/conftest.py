@@ -12,7 +12,7 @@ from pytikv.backup.format import parts
 from pytikv.backup.store import writer
 from pytikv.client.bulk_access import watch_log
 from pytikv.server.feed.local import LocalSource
-from pytikv.tools.simulation.watch_judge import Delivery
+from tests.backup.following import unwitnessed
 
 
 @pytest.fixture(autouse=True)
@@ -33,9 +33,7 @@ def only_sources_are_witnessed(monkeypatch, witness):
 
     def watch_target(db, *arguments, **options):
         targets.add(db.cluster_id)
-        watch = watch_log(db, *arguments, **options)
-        watch._core.witnessed = Delivery(watch._core._plan, 0)
-        return watch
+        return unwitnessed(watch_log(db, *arguments, **options))
 
     def note_engine(store, subscription):
         if store.cluster_id in targets - sources:

@@ -10,6 +10,7 @@ import sys
 
 import pytikv
 from pytikv.backup import Follow, restore
+from pytikv.tools.simulation.watch_judge import Delivery
 from tests.support.waiting import until
 
 
@@ -30,6 +31,12 @@ def restored(folder, to, **options):
     with pytikv.TransactionClient.connect("embedded://:memory:") as db:
         restore(folder, db, to=to, **options)
         return dict(db.snapshot().scan())
+
+
+def unwitnessed(watch):
+    """Return a watch of a copy's target, which the witness must not compare with the source."""
+    watch._core.witnessed = Delivery(watch._core._plan, 0)
+    return watch
 
 
 class Killed(BaseException):

@@ -13,7 +13,7 @@ from typing import Final, Protocol
 
 from pytikv.errors import StorageError, format_key
 
-__all__ = ["RECORD_PREFIX", "RESERVED_PREFIX", "encode_record", "hides_records", "last_restore"]
+__all__ = ["RECORD_PREFIX", "RESERVED_PREFIX", "encode_record", "ended_between", "hides_records", "last_restore"]
 
 RESERVED_PREFIX: Final = b"\xff\xffpytikv/unfinished/"
 RECORD_PREFIX: Final = RESERVED_PREFIX + b"record/"
@@ -35,12 +35,30 @@ def encode_record(operation: str, ranges: Iterable[tuple[bytes, bytes]], ts: int
 class _View(Protocol):
     """A snapshot or a transaction."""
 
+    async def get(self, key: bytes, /) -> bytes | None: ...
+
     def scan_prefix(self, prefix: bytes, /) -> AsyncIterable[tuple[bytes, bytes]]: ...
 
 
 async def last_restore(view: _View, ranges: Sequence[tuple[bytes, bytes]]) -> int:
     """Return the timestamp of the last restore or copy into any of some ranges, or 0. Raises StorageError."""
-    last = 0
+    return max((await _records(view, ranges)).values(), default=0)
+
+
+async def ended_between(then: _View, now: _View, ranges: Sequence[tuple[bytes, bytes]]) -> bool:
+    """Return whether a restore or copy into any of some ranges has lost its marker between two views.
+
+    A marker that is deleted by hand, as in a fail-over, leaves the record with the time at which the run began.
+    """
+    for marker in await _records(now, ranges):
+        if await now.get(marker) is None and await then.get(marker) is not None:
+            return True
+    return False
+
+
+async def _records(view: _View, ranges: Sequence[tuple[bytes, bytes]]) -> dict[bytes, int]:
+    """Return the timestamps of the records that concern some ranges, by the keys of their markers."""
+    found: dict[bytes, int] = {}
     async for key, value in view.scan_prefix(RECORD_PREFIX):
         try:
             record = json.loads(value)
@@ -48,7 +66,7 @@ async def last_restore(view: _View, ranges: Sequence[tuple[bytes, bytes]]) -> in
             if any(
                 (not end or low < end) and (not high or start < high) for low, high in written for start, end in ranges
             ):
-                last = max(last, int(record["ts"]))
+                found[RESERVED_PREFIX + key.removeprefix(RECORD_PREFIX)] = int(record["ts"])
         except (ValueError, TypeError, KeyError):
             raise StorageError(f"the reserved key {format_key(key)} is no record of a restore: delete it") from None
-    return last
+    return found

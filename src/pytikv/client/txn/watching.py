@@ -13,7 +13,7 @@ from pytikv.client.txn.backend import WATCHES, TxnBackend
 from pytikv.client.txn.key_errors import user_key
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.options import ReadOptions
-from pytikv.client.txn.restores import last_restore
+from pytikv.client.txn.restores import ended_between, last_restore
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.writes.cleanup import record_rollbacks
 from pytikv.client.watch.changes import Change
@@ -66,11 +66,19 @@ class _History:
         return max(state.txn_safe_point, state.gc_safe_point)
 
     async def last_restore(self, start_key: bytes, end_key: bytes) -> int:
+        return await last_restore(self._snapshot(None), [self._user_range(start_key, end_key)])
+
+    async def restore_ended_after(self, start_key: bytes, end_key: bytes, ts: int) -> bool:
+        then, now = self._snapshot(Timestamp(ts)), self._snapshot(None)
+        return await ended_between(then, now, [self._user_range(start_key, end_key)])
+
+    def _snapshot(self, ts: Timestamp | None) -> AsyncSnapshot:
+        return AsyncSnapshot(self._backend, ts, ReadOptions())
+
+    def _user_range(self, start_key: bytes, end_key: bytes) -> tuple[bytes, bytes]:
         # Without the keyspace's prefix, nothing is left of the end of a whole keyspace.
         size = len(self._backend.codec.prefix)
-        return await last_restore(
-            AsyncSnapshot(self._backend, None, ReadOptions()), [(start_key[size:], end_key[size:])]
-        )
+        return start_key[size:], end_key[size:]
 
     async def set_barrier(self, name: str, ts: int, ttl_s: int) -> None:
         await self._backend.set_gc_barrier(name, ts, ttl_s, self._deadline())

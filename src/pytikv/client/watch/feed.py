@@ -72,10 +72,13 @@ async def start_feed(rt: Runtime, plan: Plan, stores: Stores, history: History, 
     return Feed(rt, plan, stores, history, start_ts, now, running)
 
 
-async def _refuse_restore(plan: Plan, history: History, start_ts: int) -> None:
-    if start_ts < (restored := await history.last_restore(plan.start_key, plan.end_key)):
+async def _refuse_restore(plan: Plan, history: History, start_ts: int, *, is_open: bool = False) -> None:
+    keys = plan.start_key, plan.end_key
+    restored = await history.last_restore(*keys)
+    # The start of an open watch may have been collected by now, so only a new one reads there.
+    if start_ts < restored or (restored and not is_open and await history.restore_ended_after(*keys, start_ts)):
         raise SnapshotTooOld(
-            f"the watch needs the changes after {int(start_ts)}, but its range was restored or copied at {restored}, "
+            f"the watch needs the changes after {int(start_ts)}, but its range was restored or copied since then, "
             "and every restored pair would come as a change: read a new snapshot and watch from its timestamp"
         )
 
@@ -218,7 +221,7 @@ class Feed:
         if not (count := len(self.inbox.held)):
             return
         try:
-            await _refuse_restore(self._plan, self._history, self.start_ts)
+            await _refuse_restore(self._plan, self._history, self.start_ts, is_open=True)
         except TikvError as error:
             if isinstance(error, SnapshotTooOld) or not decisions.is_passing(error):
                 raise

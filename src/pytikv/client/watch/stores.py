@@ -84,6 +84,10 @@ class History(Protocol):
         """Return the timestamp below which garbage collection may have removed versions."""
         ...
 
+    async def restore_ended_after(self, start_key: bytes, end_key: bytes, ts: int) -> bool:
+        """Return whether a restore or copy into a range was unfinished at `ts`, and has ended since."""
+        ...
+
     async def last_restore(self, start_key: bytes, end_key: bytes) -> int:
         """Return the timestamp of the last restore or copy into a range of wire keys, or 0."""
         ...
