@@ -103,3 +103,11 @@ def test_a_large_export_does_not_ask_for_every_ttl(data, monkeypatch):
     assert len(done.stdout.splitlines()) == 61
     assert "keys may expire, but the file has no expiry times" in done.stderr
     assert "expir" not in run("export", "-", "--url", data.filled(data.new("?api_version=1"), txn=0)).stderr
+
+
+def test_ctrl_c_in_a_restore_says_how_to_go_on(data, folder, monkeypatch):
+    run("backup", folder, "--url", data.filled())
+    monkeypatch.setattr(commands, "_logger", lambda *_, **__: data.stop_after(1))
+    done = run("restore", folder, "--url", data.new())
+    assert done.exit_code == 130
+    assert re.search(r"is unfinished; .*again", done.stderr)

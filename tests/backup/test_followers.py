@@ -29,7 +29,7 @@ from pytikv.backup.follow import following, log_writer, mirror, steps
 from pytikv.client.regions.features import Feature
 from pytikv.client.txn.followers import NOTE_PREFIX
 from pytikv.client.watch import spill
-from tests.backup.following import at_once, restored, running
+from tests.backup.following import at_once, restored, running, unwitnessed
 from tests.backup.running import command
 
 pytestmark = pytest.mark.usefixtures("small_parts", "no_waits")
@@ -448,3 +448,26 @@ def test_bad_arguments_are_refused_before_anything_is_written(data, folder):
         assert words[-2] in command("backup", folder, "--url", source, *words, code=2).stderr
     assert not folder.exists()
     assert not notes(source)
+
+
+def test_a_fail_over_ends_the_positions_of_watches(data):
+    source, standby = data.filled(raw=0), data.new()
+    with pytikv.TransactionClient.connect(standby) as db:
+        with running(copy, source, standby) as follower:
+            position = db.current_timestamp()
+            data.put(source, {b"order": b"1"})
+            follower.catch_up()
+            with unwitnessed(db.watch(prefix=b"order", start_ts=position)) as changes:
+                assert next(changes).key == b"order"
+        [marker] = unfinished(db)
+        db.run(lambda txn: txn.delete(marker.key))
+        with pytest.raises(pytikv.SnapshotTooOld, match="read a new snapshot"):
+            db.watch(prefix=b"order", start_ts=position).close()
+        unwitnessed(db.watch(prefix=b"order", start_ts=db.current_timestamp())).close()
+
+
+def test_verify_says_that_it_leaves_out_raw_data_while_a_copy_follows(data):
+    source, target = data.filled(), data.new()
+    with running(copy, source, target, kind="txn"):
+        assert "raw data is not compared" in command("verify", source, "--against", target).stderr
+        assert "raw data" not in command("verify", source, "--against", target, "--kind", "txn").stderr

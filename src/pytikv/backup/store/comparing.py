@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import logging
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
@@ -21,6 +22,8 @@ from pytikv.types import KeyRange
 
 EXPIRY_SLACK_S: Final = 30
 """Stores take and tell the remaining time, so an expiry time shifts by the duration of the requests."""
+
+logger: Final = logging.getLogger("pytikv.backup")
 
 
 class Sides(NamedTuple):
@@ -44,6 +47,8 @@ def both_sides(source: Store, copy: Store, keys: KeyRange, kind: Kind | None, jo
             if position is not None:
                 raise BackupError(f"several copies follow into {copy}: choose the range of one")
             position, followed = marker.position, marker.spans[0]
+            if first_data(source, [span for span in spans if span.kind == "raw"]) is not None:
+                logger.warning("raw data is not compared while the copy in %s follows", copy)
             spans = [
                 inside for span in spans if span.kind == "txn" and (inside := span.within(followed.start, followed.end))
             ]

@@ -103,6 +103,11 @@ def running(name: str, *, as_json: bool) -> Iterator[Callable[[Report], None]]:
             if error.outcome is Outcome.UNDETERMINED and (notes := getattr(error, "__notes__", None)):
                 raise Failure(str(error), advice=notes[-1]) from error
             raise
+        except KeyboardInterrupt as error:
+            with unless_unread():
+                for note in getattr(error, "__notes__", ()):
+                    output.note(note)
+            raise
 
 
 @contextlib.contextmanager
