@@ -1,5 +1,7 @@
 """A fingerprint changes with what a function does, and not with its looks or the version of Python."""
 
+import itertools
+
 import pytest
 
 from pytikv.model.description.fingerprints import changed_labels, fingerprint
@@ -8,10 +10,10 @@ from tests.model.description.sources import load
 from tests.support.earlier_release import tables
 
 SOURCE = '''\
-import re, time
+import re
 BASE = 10
 RATE = BASE * 10
-STARTED = time.time()
+STARTED = 5.5
 WORD = re.compile("a+")
 calls = []
 def rounded(amount):
@@ -40,7 +42,14 @@ def printed(tmp_path, monkeypatch):
 
 
 def test_fingerprints_are_the_same_in_every_python(printed):
-    assert printed(SOURCE) == ("aa5162f9399c82d0", "955538347101a959")
+    assert printed(SOURCE) == ("3202012223dc777d+2ef771558a64e558", "955538347101a959")
+
+
+def test_a_fingerprint_that_was_stored_without_values_still_matches(printed):
+    source = SOURCE.replace("5.5", "time.time()").replace("import re", "import re, time")
+    stored = {"f": "aa5162f9399c82d0"}
+    assert changed_labels(stored, {"f": printed(source)[0]}) == []
+    assert changed_labels(stored, {"f": printed(source.replace("one * RATE", "one / RATE"))[0]}) == ["f"]
 
 
 def test_descriptions_are_the_same_with_every_python_and_pydantic():
@@ -120,3 +129,61 @@ def test_the_methods_that_it_calls_on_fields_count(tmp_path, monkeypatch, old, n
     modules = [load(source, tmp_path, monkeypatch) for source in (NESTED, NESTED.replace(old, new))]
     before, after = (fingerprint(module.is_listed, module.Order) for module in modules)
     assert (before != after) == counts
+
+
+WAYS_TO_BUILD = [
+    "{name} = rules.OPEN",
+    "{name} = ('new', *rules.OPEN)",
+    "{name} = list(rules.OPEN)",
+    "{name} = ()\n{name} += rules.OPEN",
+    "{name} = set()\n{name}.update(rules.OPEN)",
+    "def build(): return rules.OPEN\n{name} = build()",
+    "{name} = {{one for one in enum.StrEnum('Status', rules.OPEN)}}",
+    "if True: {name} = rules.OPEN",
+]
+WAYS_TO_READ = [
+    "where = lambda row: row.status in {name}",
+    "def helper(text): return text in {name}\nwhere = lambda row: helper(row.status)",
+    "def where(row, known={name}): return row.status in known",
+    "where = (lambda known: lambda row: row.status in known)({name})",
+    "class Rules:\n {name} = {name}\n @classmethod\n def has(cls, text): return text in cls.{name}\n"
+    "where = lambda row: Rules.has(row.status)",
+    "class Status(str):\n @property\n def is_open(self): return self in {name}\n"
+    "def parsed(text): return Status(text)\nwhere = lambda row: parsed(row.status).is_open",
+    "class Settings: pass\nsettings = Settings()\nsettings.known = {name}\n"
+    "where = lambda row: row.status in settings.known",
+    "Known = enum.Enum('Known', sorted({name}))\nwhere = lambda row: any(one.name == row.status for one in Known)",
+]
+
+
+class Row:
+    status: str
+
+
+def test_a_constant_counts_by_its_value_however_it_is_built_and_read(tmp_path, monkeypatch):
+    def printed(source, *states):
+        rules = load(f"OPEN = {states}", tmp_path, monkeypatch)
+        module = load(f"import enum, {rules.__name__} as rules\n{source}\n", tmp_path, monkeypatch)
+        return {"f": fingerprint(module.where, Row)}
+
+    for build, read, name in itertools.product(WAYS_TO_BUILD, WAYS_TO_READ, ["ACTIVE", "active"]):
+        source = f"{build}\n{read}".format(name=name)
+        assert printed(source, "held") == printed(source, "held"), source
+        assert changed_labels(printed(source, "held"), printed(source, "held", "late")) == ["f"], source
+
+
+@pytest.mark.parametrize(
+    ("state", "change"),
+    [
+        ("CACHE = {}", "CACHE[row] = 1"),
+        ("seen = set()", "seen.add(row)"),
+        ("count = 0", "global count; count += 1"),
+        ("class Calls: count = 0", "Calls.count += 1"),
+        ("class Ids:\n def take(self): self.last = self.last + 1\nids = Ids()\nids.last = 0", "ids.take()"),
+    ],
+)
+def test_what_functions_change_does_not_count(tmp_path, monkeypatch, state, change):
+    module = load(f"{state}\ndef where(row): {change}\n", tmp_path, monkeypatch)
+    before = fingerprint(module.where, Row)
+    module.where(1)
+    assert fingerprint(module.where, Row) == before

@@ -4,6 +4,10 @@ A function counts by its syntax tree, without comments, docstrings, annotations 
 the helpers and constants that it uses. What belongs to Python or to a library of records counts by its name alone. So
 an upgrade of those changes no fingerprint.
 
+The source of a constant does not always show its value. So the code of a table's class, which may compute the entries
+of indexes, gets a second part after a `+`, with the values that it reads. Earlier versions of pytikv stored only the
+first part, and then only that is compared.
+
 A function without source counts by its bytecode. Its fingerprint begins with the Python version, and is compared only
 with those of the same version.
 """
@@ -21,7 +25,14 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from pytikv._interrupts import pass_interrupt
-from pytikv.model.description.functions import UNKNOWN, assignment_text, codes_of, references, source_text
+from pytikv.model.description.functions import (
+    UNKNOWN,
+    assignment_text,
+    changed_names,
+    codes_of,
+    references,
+    source_text,
+)
 from pytikv.model.description.stored_form import checksum
 from pytikv.model.records.fields import kind_of
 from pytikv.model.records.hints import class_of, is_model, reachable
@@ -41,9 +52,20 @@ _PROPERTIES: Final = (property, functools.cached_property)
 def fingerprint(value: Any, owner: type | None = None) -> str:
     """Return a short text that changes with a value or its code.
 
-    Functions may use methods of `owner` and of the classes within it.
+    Functions may use methods of `owner` and of the classes within it. Without an owner, as for a computed default, a
+    constant counts only by its source, since its value may differ in each run.
     """
-    reader = _Reader(owner)
+    of_source = _digest(_Reader(owner), value)
+    if owner is None:
+        return of_source
+    reader = _ValueReader(owner)
+    _digest(reader, value)  # finds the classes, which a function may get from a helper that is read after it
+    of_values = _digest(reader, value)
+    return of_source if of_values == of_source else f"{of_source}+{of_values}"
+
+
+def _digest(reader: _Reader, value: Any) -> str:
+    reader.seen.clear()
     try:
         text = reader.text(value)
     except Exception:  # an object may raise anything when it is looked at, and a table must work all the same
@@ -61,6 +83,10 @@ def changed_labels(old: Mapping[str, str], new: Mapping[str, str]) -> list[str]:
 
 
 def _is_same(old: str, new: str) -> bool:
+    return all(map(_is_same_part, old.split("+"), new.split("+")))
+
+
+def _is_same_part(old: str, new: str) -> bool:
     old_python, new_python = old.rpartition(":")[0], new.rpartition(":")[0]
     if old_python and new_python and old_python != new_python:
         return True
@@ -110,7 +136,7 @@ class _Reader:
 
     def __init__(self, owner: type | None) -> None:
         self._owner = owner
-        self._seen: dict[int, Any] = {}
+        self.seen: dict[int, Any] = {}
         self.has_bytecode = False
 
     def text(self, value: Any) -> str:
@@ -126,9 +152,9 @@ class _Reader:
             return f"{{{', '.join(sorted(map(self.text, value)))}}}"
         if type(value) is dict:
             return self.text(sorted(value.items(), key=lambda item: str(item[0])))
-        if id(value) in self._seen:
+        if id(value) in self.seen:
             return "as above"
-        self._seen[id(value)] = value
+        self.seen[id(value)] = value
         return self._of_object(value)
 
     def _of_object(self, value: Any) -> str:
@@ -213,6 +239,34 @@ class _Reader:
         if is_code or (name.isupper() and member is not None and is_data(member)):
             return self.text(member)
         return ""
+
+
+class _ValueReader(_Reader):
+    """Takes all data by its present value, except for what the program changes, and follows the classes in use."""
+
+    def _of_reference(self, function: types.FunctionType, name: str, value: Any) -> str:
+        last = name.rpartition(".")[2]
+        if value is UNKNOWN:
+            return super()._of_reference(function, name, value) + self._of_held(function, last)
+        if last.startswith("__") or last in changed_names(function):
+            return ""
+        holder = value.__self__ if isinstance(value, types.MethodType) else value
+        cls = holder if isinstance(holder, type) else type(holder)
+        if _package(cls) == _package(function) and cls not in self._classes:
+            self._classes.append(cls)
+        if isinstance(value, enum.EnumType) and not is_library(value):
+            return self.text(list(value.__members__))
+        return self.text(value) if is_data(value) else super()._of_reference(function, name, value)
+
+    def _of_held(self, function: types.FunctionType, name: str) -> str:
+        """Return the text of the data that an attribute may mean, as in `settings.limit` or `cls.limit`."""
+        if name.startswith("__") or name in changed_names(function):
+            return ""
+        objects = [one for _, one in references(function) if not is_library(type(one)) and not is_data(one)]
+        # In a record, the attribute of the class is only the default of a field.
+        classes = [cls for cls in self._classes if kind_of(cls) is None]
+        held = [inspect.getattr_static(one, name, UNKNOWN) for one in (*objects, *classes)]
+        return "".join(self.text(one) for one in held if is_data(one))
 
 
 def _own_members(cls: type) -> Iterator[tuple[str, Any]]:

@@ -12,13 +12,16 @@ import types
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-__all__ = ["UNKNOWN", "assignment_text", "codes_of", "references", "source_text"]
+__all__ = ["UNKNOWN", "assignment_text", "changed_names", "codes_of", "references", "source_text"]
 
 UNKNOWN: Final = object()
 """The value of a reference that is known only when the function runs."""
 
 _IGNORED: Final = ("annotation", "returns", "decorator_list", "type_comment", "type_params", "kind", "ctx")
 """The parts of a syntax tree that do not change what a function returns."""
+
+_CHANGING: Final = ("add", "append", "clear", "discard", "extend", "insert", "pop", "remove", "setdefault", "update")
+"""The methods that change a list, a set or a dict."""
 
 _Function = ast.FunctionDef | ast.Lambda
 
@@ -94,6 +97,24 @@ def assignment_text(function: types.FunctionType, name: str) -> str | None:
     return _tree_text([module.assigned[one] for one in names], {})
 
 
+def changed_names(function: types.FunctionType) -> set[str]:
+    """Return the variables and attributes that the functions of a function's module change, such as a cache."""
+    module = _module_of(function)
+    return set() if module is None else module.changed
+
+
+def _changed_by(node: ast.AST) -> list[str]:
+    match node:
+        case ast.Global(names) | ast.Nonlocal(names):
+            return names
+        case ast.AugAssign(target=ast.Attribute() as target) | ast.Subscript(value=target, ctx=ast.Store()):
+            return [getattr(target, "id", "") or getattr(target, "attr", "")]
+        case ast.Attribute(value=target, attr=method) if method in _CHANGING:
+            return [getattr(target, "id", "") or getattr(target, "attr", "")]
+        case _:
+            return []
+
+
 class _Module:
     """The functions of a source file by their first line, and the values of its global names."""
 
@@ -109,6 +130,11 @@ class _Module:
                 targets = statement.targets if isinstance(statement, ast.Assign) else [statement.target]
                 for name in (target.id for target in targets if isinstance(target, ast.Name)):
                     self.assigned.setdefault(name, []).append(statement.value)
+
+    @functools.cached_property
+    def changed(self) -> set[str]:
+        nodes = (node for found in self.functions.values() for function in found for node in ast.walk(function))
+        return {name for node in nodes for name in _changed_by(node)}
 
 
 def _module_of(function: types.FunctionType) -> _Module | None:
