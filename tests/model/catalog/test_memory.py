@@ -481,3 +481,21 @@ def test_migrate_deletes_a_removed_group_and_apply_does_not(db):
     assert old.get(db, 1).name == "Ann"
     assert release(version=3).migrate(db).changed == 3
     assert list(db.snapshot().scan(*old.rows.layout.group_range())) == []
+
+
+@pytest.mark.parametrize("is_applied", [False, True])
+def test_migrate_deletes_a_removed_group_in_all_rows_but_those_of_a_newer_release(db, is_applied):
+    old = filled(db, release(NAME, groups={"cold": ["name"]}), 3, name="Ann")
+    new = filled(db, release(version=2), 1)
+    if is_applied:
+        apply(db, [new])
+    newer = release(NAME, groups={"cold": ["name"]}, version=3)
+    newer.put(db, newer.cls(2, "Bo"))
+    new.migrate(db)
+    assert [old.get(db, key).name for key in range(3)] == ["", "", "Bo"]
+
+
+def test_migrate_without_a_version_deletes_no_group(db):
+    old = filled(db, release(NAME, groups={"cold": ["name"]}, version=0), 1, name="Ann")
+    release(version=0).migrate(db)
+    assert old.get(db, 0).name == "Ann"

@@ -116,7 +116,8 @@ class Maintenance(Generic[R]):
                 "convert some of them twice after an interruption: use convert with jobs=1"
             )
         transitions, marks = Transitions(self._declaration, backend_of(db)), self._declaration.marks
-        await self._catalog.load(backend_of(db))
+        view = await self._catalog.load(backend_of(db))
+        removed_groups = () if keeps_unknown or not version else self._declaration.duty(view.row).other_groups
         began = await transitions.begin(marks) if marks else {}
         mark = version_mark(upgrades_to)
         work = f"build {mark}" if mark in began else f"migrate {version}"
@@ -124,6 +125,7 @@ class Maintenance(Generic[R]):
         async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
             old = self._stored.all_at({key: value for key, value in found if self._is_older(key, value)})
             changed = await self._rewrite(txn, old, convert, keeps_unknown)
+            await self._delete_groups(txn, found, removed_groups)
             await self._rename_in_rows(txn, found)
             await self._rename_in_entries(txn, [row_key for row_key, _ in found])
 
@@ -178,7 +180,7 @@ class Maintenance(Generic[R]):
         changed: set[str] = set()
         if not old:
             return changed
-        duty = await self._catalog.duty(txn, is_upkeep=True)
+        await self._catalog.duty(txn, is_upkeep=True)
         records = []
         for row in await self._stored.whole(functools.partial(read_to_write, txn), old):
             record = self._stored.record_of(row)
@@ -195,7 +197,6 @@ class Maintenance(Generic[R]):
             await self._rows.update_rows(txn, [row.encoded_key for row in old], {}, self._declaration.version)
         else:
             await self._rows.replace(txn, records, are_changed=convert is not None)
-            await self._delete_groups(txn, old, duty.other_groups)
         return changed
 
     async def _rename_in_rows(self, txn: AsyncTransaction, found: Sequence[Found]) -> None:
@@ -235,7 +236,12 @@ class Maintenance(Generic[R]):
             if outdated:
                 await write_all(txn, outdated)
 
-    async def _delete_groups(self, txn: AsyncTransaction, rows: Sequence[StoredRow], groups: Collection[str]) -> None:
+    async def _delete_groups(self, txn: AsyncTransaction, found: Sequence[Found], groups: Collection[str]) -> None:
+        """Delete groups, also in rows of the present version: a `put` raises the version and keeps unknown groups."""
+        if not groups:
+            return
+        version_of, version = self._rows.codec.version_of, self._declaration.version
+        rows = self._stored.all_at({key: value for key, value in found if version_of(value) <= version})
         keys = [self._layout.group_key(row.encoded_key, group) for row in rows for group in groups]
         if keys:
             await write_all(txn, dict.fromkeys(await read_to_write(txn, keys)))
