@@ -125,3 +125,21 @@ def test_an_index_over_elements_of_another_type_is_built_again(db, hint):
     old.put(db, old.cls(2, [str(tag)]))
     with pytest.raises(SchemaError, match="out of date"):
         rows(db, new, tags=tag)
+
+
+@dataclasses.dataclass
+class Tag:
+    name: str
+
+
+@pytest.mark.parametrize(
+    ("hint", "tags"),
+    [(list[Tag], [Tag("a")]), (list[str | Tag] | None, [Tag("a")]), (list[list[str]], [["a"]]), (Tag, Tag("a"))],
+)
+def test_an_undeclared_index_over_elements_that_no_key_can_hold_is_taken_out_of_use(db, hint, tags):
+    old = release(ID, ("tags", list[str]), index=[Index("tags", each="tags")])
+    old.put(db, old.cls(1, ["a"]))
+    new = release(ID, ("tags", hint))
+    new.put(db, new.cls(2, tags))
+    with pytest.raises(SchemaError, match="out of date"):
+        rows(db, old, tags="a")

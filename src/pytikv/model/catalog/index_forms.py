@@ -72,18 +72,24 @@ def _message_field(records: Records[Any], name: str) -> Any:
 
 def _element_types(schema: TableSchema, each: str | None, records: Records[Any]) -> str:
     """Return the types that the elements of a list have in keys. Empty: unknown."""
+    return "|".join(_types(_element_classes(schema, each, records)))
+
+
+def _element_classes(schema: TableSchema, each: str | None, records: Records[Any]) -> list[type]:
+    """Return the classes of the elements of a list. `object` stands for an unknown one."""
     field = None if each is None or schema.is_text else records.part(each)
     if field is None:
-        return ""
+        return [object]
     classes: list[type] = []
     for arm in arms(field.hint):
         if arm is type(None):
             continue
         hints = [hint for hint in typing.get_args(arm) if hint is not ...]
+        unknown = Any if issubclass(class_of(arm) or list, Iterable) else arm
         # The elements of a dict are its keys.
-        for hint in (hints[:1] if class_of(arm) is dict else hints) or [Any]:
+        for hint in (hints[:1] if class_of(arm) is dict else hints) or [unknown]:
             classes += classes_of(hint) or [object]
-    return "|".join(_types(classes))
+    return classes
 
 
 def described_index(
@@ -109,9 +115,16 @@ def described_index(
     stored, own = form.get("types", []), _parts(schema, parts, records).get("types", [])
     if list(map(bool, stored)) != list(map(bool, own)) or not _fits("types", stored, own, records.fields.__contains__):
         return f"its types are {_shown(stored)}, and those in the writer's class {_shown(own)}"
-    if _have_no_common_type(form.get("element_types", ""), _element_types(schema, each, records)):
+    if not _elements_fit(form.get("element_types", ""), _element_classes(schema, each, records)):
         return f"its elements have the type {form['element_types']}, and another one in the writer's class"
     return index
+
+
+def _elements_fit(stored: str, classes: Sequence[type]) -> bool:
+    """Tell whether elements may have the stored types. Those of a class that no key can hold do not."""
+    if not stored or object in classes:
+        return True
+    return not set(stored.split("|")).isdisjoint(_types(classes))
 
 
 def _given(form: dict[str, Any]) -> Form:
