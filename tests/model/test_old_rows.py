@@ -337,7 +337,7 @@ def test_an_index_that_an_upgrade_changes_waits_for_the_migration(db):
     for key in (1, 2):  # the second time after a rollback
         db.run(old.put, cls(key, 3, "Oslo"))
         assert new.count(db.snapshot(), city="Oslo") == key
-        with pytest.raises(SchemaError, match=r"an upgrade changes its values .* Run table.migrate\(db\)"):
+        with pytest.raises(SchemaError, match=r"an upgrade changes its values .* Run pytikv table apply"):
             new.count(db.snapshot(), price=300)
         assert new.index_report(db)["price"].state == "unmigrated"
         assert old.migrate(db).changed == 0

@@ -261,7 +261,7 @@ class Catalog:
         state = "out of date" if status.state in ("outdated", "unmigrated") else self.declaration.state(row, index)
         advice = f"table.build_index(db, {index!r}) or pytikv table build-index"
         if status is _UNMIGRATED:
-            advice = "table.migrate(db) or pytikv table migrate"
+            advice = "pytikv table apply"  # `migrate` would also delete the fields that the class lacks
         return SchemaError(
             f"index {index!r} of table {self._schema.name!r} is {state}, because {status.reason}. Run {advice}"
         )

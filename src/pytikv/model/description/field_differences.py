@@ -148,7 +148,8 @@ class _Judge:
             names += [old for old in old_names if old not in self._evidence.former_names or old in self._stored.renamed]
         for name in names:
             if name in retired and name not in own:
-                reason = f"another field was stored as {name!r}, and this one would get its values: do not use it again"
+                reason = f"a field was stored as {name!r} before, and this one gets its values: use another name"
+                reason += ", unless the same field returns after a rollback"
                 return Difference(Change.NAME_REUSED, record.name_of(field), reason)
         return None
 
