@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 import pytikv
+from pytikv.calls.current import end_of_call
 from pytikv.client.batch_result import BatchResult, unanswered
 from pytikv.client.raw.batch_writer import AsyncRawBatchWriter
 from pytikv.errors import ConnectionFailed, InvalidArgument, Outcome, TikvError
@@ -220,3 +221,32 @@ def test_over_regions_blocking_and_asyncio(tikv_server: Any) -> None:
             assert set((await kv.batch_get(KEYS)).values()) == {b"w"}
 
     asyncio.run(again())
+
+
+@pytest.mark.parametrize("refusals", [0, 1, 2, 3])
+def test_a_flush_ends_after_timeout_with_all_its_retries(refusals: int) -> None:
+    class Hanging(Store):
+        """Refuses the first requests after a while. The later ones take all the time of their call."""
+
+        async def batch_put(self, writes: Any) -> dict[bytes, TikvError]:
+            self.requests.append(len(writes))
+            left_s = end_of_call(self.rt.now(), self.config) - self.rt.now()
+            await self.rt.sleep(min(left_s, 0.3) if len(self.requests) <= refusals else left_s)
+            raise ConnectionFailed("no connection", outcome=Outcome.NOT_APPLIED)
+
+    store: Any = Hanging()
+    store.config = ClientConfig(timeout=1)
+
+    async def run() -> None:
+        batch = AsyncRawBatchWriter(store.rt, lambda: store, max_items=None, max_bytes=100)
+        await batch.put(b"k", b"v")
+        began = store.rt.now()
+        result = await batch.flush()
+        assert store.rt.now() - began <= 1.001
+        assert result.unprocessed == [b"k"]
+        assert result.errors[b"k"].outcome is Outcome.NOT_APPLIED
+        assert (len(store.requests) > 1) == (refusals > 0)
+
+    with World(1) as world:
+        store.rt = world.process("main")
+        world.run(run())

@@ -12,11 +12,11 @@ at once (`client.requests.by_region`). The call that fills the batch waits until
 memory to one batch.
 
 If a batch has several operations on one key, the last operation counts. Batches are sent in order; the keys within a
-batch have no order. Retryable failures are repeated, `_MAX_ATTEMPTS` times in all with growing waits, and then reported
-in `result`, and the writer continues. An item that may have been applied is repeated only with `retry_lost_writes`, and
-its outcome stays UNDETERMINED unless the retry succeeds. If a flush is interrupted (KeyboardInterrupt, cancellation),
-items without a response are reported as unprocessed with an UNDETERMINED outcome. If the block ends with an exception,
-the collected items are not sent.
+batch have no order. Retryable failures are repeated, `_MAX_ATTEMPTS` times in all with growing waits and within the
+time of one call. Then they are reported in `result`, and the writer continues. An item that may have been applied is
+repeated only with `retry_lost_writes`, and its outcome stays UNDETERMINED unless the retry succeeds. If a flush is
+interrupted (KeyboardInterrupt, cancellation), items without a response are reported as unprocessed with an UNDETERMINED
+outcome. If the block ends with an exception, the collected items are not sent.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import Final
 
+from pytikv.calls.current import deadline, end_of_call
 from pytikv.client.arguments import check_count, check_key, check_ttl, check_value
 from pytikv.client.batch_result import BatchResult, unanswered, warn_of_errors
 from pytikv.client.raw.backend import RawBackend, Write
@@ -51,7 +52,7 @@ class AsyncRawBatchWriter:
         check_count("max_bytes", max_bytes, low=1)
         self._rt = rt
         self._backend = backend
-        self._retries_lost_writes = backend().config.retry_lost_writes
+        self._config = backend().config
         self._max_items = max_items
         self._max_bytes = max_bytes
         self._waiting: dict[bytes, Write | None] = {}  # None: a deletion
@@ -103,25 +104,31 @@ class AsyncRawBatchWriter:
     async def _send_all(self, waiting: dict[bytes, Write | None]) -> None:
         """Send items and repeat failures. Each item is removed from `waiting` once the result has the item."""
         lost: Counter[bytes] = Counter()
+        began = self._rt.now()
+        failed = await self._send(waiting) if waiting else {}
         for attempt in range(1, _MAX_ATTEMPTS + 1):
-            if not waiting:
-                return
-            if attempt > 1:
-                await self._rt.sleep(_WAIT_S * 2 ** (attempt - 1) * (0.5 + self._rt.rng.random()))
-            failed = await self._send(waiting)
             self.result.written += len(waiting) - len(failed)
+            wait_s = _WAIT_S * 2**attempt * (0.5 + self._rt.rng.random()) if failed else 0.0
             again = {}
             for key, error in failed.items():
                 lost[key] += error.outcome is not Outcome.NOT_APPLIED
-                if attempt < _MAX_ATTEMPTS and self._may_repeat(error):
+                if attempt < _MAX_ATTEMPTS and self._may_repeat(error) and wait_s < self._left_s(began):
                     again[key] = waiting[key]
                 else:
                     self.result.note(key, error, lost[key])
             waiting.clear()
             waiting.update(again)
+            if not waiting:
+                return
+            with deadline(self._left_s(began)):
+                await self._rt.sleep(wait_s)
+                failed = await self._send(waiting)
+
+    def _left_s(self, began: float) -> float:
+        return max(0.0, end_of_call(began, self._config) - self._rt.now())
 
     def _may_repeat(self, error: TikvError) -> bool:
-        return error.retryable and (error.outcome is Outcome.NOT_APPLIED or self._retries_lost_writes)
+        return error.retryable and (error.outcome is Outcome.NOT_APPLIED or self._config.retry_lost_writes)
 
     async def _send(self, waiting: dict[bytes, Write | None]) -> dict[bytes, TikvError]:
         """Send operations on distinct keys, and return the errors by key."""
