@@ -47,7 +47,7 @@ from pytikv.rt.tasks import Cancelled, LoopFuture, LoopTask, LoopTimer
 from pytikv.rt.tls import TlsContext
 from pytikv.rt.waits import gather, wait_shared, with_deadline
 
-__all__ = ["CallerRuntime"]
+__all__ = ["CallerRuntime", "before_exit"]
 
 T = TypeVar("T")
 
@@ -457,6 +457,8 @@ class CallerRuntime:
 
 
 _runtimes: Final[weakref.WeakSet[CallerRuntime]] = weakref.WeakSet()
+before_exit: Final[list[Callable[[], None]]] = []
+"""Called when the program exits, while the runtimes are still open. Each must limit its own time."""
 
 
 def _at_exit() -> None:
@@ -468,8 +470,13 @@ def _at_exit() -> None:
 
     # Daemon threads are about to get ClientClosed. Python aborts if it exits while one of them prints a traceback.
     threading.excepthook = report_unless_closed
-    for runtime in list(_runtimes):
-        runtime.close()
+    try:
+        notice_fork()
+        for finish in before_exit:
+            finish()
+    finally:
+        for runtime in list(_runtimes):
+            runtime.close()
 
 
 atexit.register(_at_exit)

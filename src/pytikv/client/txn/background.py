@@ -13,7 +13,8 @@ limit its own time. Errors are logged and have no other effect, because others f
 resolve the locks that they meet. Work without an end, such as heartbeats, does not belong here: `drain` would wait for
 such work.
 
-`drain` waits for all jobs when the client closes. Jobs that are not finished by then are dropped.
+`drain` waits for all jobs when the client closes. Jobs that are not finished by then are dropped. A program that exits
+waits for the jobs of its open blocking clients too, but only for `EXIT_S` in all, because the cluster may be gone.
 
 Thread-safe: the blocking client submits from any thread.
 """
@@ -22,21 +23,25 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import math
 from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
 from pytikv._interrupts import pass_interrupt
 from pytikv.calls.current import forget_ambient, on_behalf
+from pytikv.client.lifetime import open_connections
 from pytikv.client.requests.background_limits import BackgroundLimits, current_limits
 from pytikv.client.txn.backend import TxnBackend, shared_service
 from pytikv.errors import TikvError
 from pytikv.observe.telemetry import behind, forget_record
+from pytikv.rt.caller import CallerRuntime, before_exit
 from pytikv.rt.interface import Runtime
 from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
 
 MAX_JOBS: Final = 4096
 GATHER_S: Final = 0.0005
+EXIT_S: Final = 3.0
 _PHASES: Final = {"commit of secondaries": "secondaries", "rollback": "rollback"}
 
 logger: Final = logging.getLogger("pytikv")
@@ -184,3 +189,20 @@ async def _run(job: Job) -> None:
         logger.info("background work failed (%s): %s", name, error)
     except Exception:
         logger.exception("background work failed (%s)", name)
+
+
+def _drain_at_exit() -> None:
+    deadline = math.inf
+    for connection in open_connections():
+        rt, place = connection.rt, connection.place
+        background = getattr(connection.backend, "shared", {}).get(Background)
+        # Other threads may not use an embedded store any more (`rt.exit_guard`).
+        if background is None or place is None or place.scheme == "embedded" or not isinstance(rt, CallerRuntime):
+            continue
+        deadline = min(deadline, rt.now() + EXIT_S)
+        # The outer limit is for the jobs that `drain` runs itself. Another thread may have closed the client.
+        with contextlib.suppress(TimeoutError, TikvError):
+            rt.run(rt.with_deadline(background.drain(deadline), deadline))
+
+
+before_exit.append(_drain_at_exit)

@@ -1,0 +1,43 @@
+"""A program that exits without `close` finishes its background work, within a limit."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+import pytikv
+
+PROGRAM = """
+import sys
+import pytikv
+from pytikv.client.txn import background
+
+# The job begins so late that an exit which does not wait always drops it.
+background.GATHER_S = {delay_s}
+background.EXIT_S = {limit_s}
+db = pytikv.TransactionClient.connect(sys.argv[1], timeout=3600)
+with db.begin(pessimistic=True) as txn:
+    txn.get_for_update(b"k")
+    sys.exit(7)
+"""
+
+
+def exit_with_a_lock(url: str, *, delay_s: float, limit_s: float) -> None:
+    command = [sys.executable, "-c", PROGRAM.format(delay_s=delay_s, limit_s=limit_s), url]
+    program = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    assert program.returncode == 7
+    assert "Traceback" not in program.stderr
+
+
+def lock_at_once(url: str) -> None:
+    with pytikv.TransactionClient.connect(url) as db, db.begin(pessimistic=True) as txn:
+        txn.lock_keys([b"k"], wait=0)
+
+
+def test_the_exit_releases_the_locks_of_a_block_that_it_ended(clean_tikv_server) -> None:
+    exit_with_a_lock(clean_tikv_server.url, delay_s=0.2, limit_s=60)
+    lock_at_once(clean_tikv_server.url)
+
+
+def test_the_exit_does_not_wait_for_work_that_hangs(clean_tikv_server) -> None:
+    exit_with_a_lock(clean_tikv_server.url, delay_s=3600, limit_s=0.1)
