@@ -222,7 +222,7 @@ class _AsyncPairs(AsyncGenerator[Pair, None]):
 
     async def athrow(self, *error: Any) -> Pair:
         self._page, self._scan = iter(()), None
-        return await super().athrow(*error)
+        return await super().athrow(*error)  # pyright: ignore[reportAbstractUsage]  # the base raises the error
 
     async def aclose(self) -> None:
         if self._scan is not None:
