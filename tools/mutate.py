@@ -60,7 +60,17 @@ def draw_fault(rng: random.Random, paths: list[Path]) -> Fault:
         if places := list(places_in(text)):
             operator, occurrence, line, is_in_function = rng.choice(places)
             source = mutating.mutate_code(text, operator, occurrence)
-            return Fault(str(path.relative_to(COPY)), line, is_in_function, source)
+            if compiles(source):
+                return Fault(str(path.relative_to(COPY)), line, is_in_function, source)
+
+
+def compiles(source: str) -> bool:
+    """Tell whether this is Python. Cosmic Ray also takes the star of `*args` for a multiplication."""
+    try:
+        compile(source, "fault", "exec")
+    except SyntaxError:
+        return False
+    return True
 
 
 def places_in(text: str) -> Iterator[tuple[Any, int, int, bool]]:

@@ -1,5 +1,6 @@
 """A description holds what stored values mean, and a fingerprint of all that it cannot express."""
 
+import collections
 import dataclasses
 import datetime
 import decimal
@@ -18,7 +19,7 @@ from typing_extensions import TypeAliasType, TypedDict
 
 from pytikv.model import SchemaError, Table, Upgrade, apply, plan
 from pytikv.model.description.changes import Change
-from pytikv.model.description.defaults import is_constant
+from pytikv.model.description.defaults import _MAX_DEPTH, is_constant
 from pytikv.model.description.differences import differences
 from pytikv.model.description.stored_form import decode, encode
 
@@ -332,3 +333,11 @@ def test_a_rewritten_row_keeps_a_nested_default_that_changes_later(db, rewrite):
     old.put(db, old.cls(1, [Box(before(1))]))
     rewrite(db, with_inner(("b", int, 20), version=1))
     assert with_inner(("b", int, 50), version=1).get(db, 1).value[0].item.b == 20
+
+
+def test_a_factory_that_is_nested_beyond_the_limit_counts_as_computed():
+    factory = list
+    for _ in range(_MAX_DEPTH):
+        factory = functools.partial(collections.defaultdict, factory)
+    assert is_constant(factory)
+    assert not is_constant(functools.partial(collections.defaultdict, factory))

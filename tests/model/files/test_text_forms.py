@@ -45,6 +45,7 @@ NOON = datetime.datetime(2026, 3, 25, 12, 30)
         (read_float, "1e9", 1e9),
         (read_date, "2026-03-25 00:00:00", NOON.date()),
         (read_date, "20260325", NOON.date()),
+        (read_date, "20260325000000", NOON.date()),
         (read_date, "25.03.2026", NOON.date()),
         (read_date, "3/25/2026", NOON.date()),
         (read_date, "2026/03/25", NOON.date()),
