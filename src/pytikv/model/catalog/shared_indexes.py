@@ -21,6 +21,7 @@ __all__ = ["claim", "sharers"]
 async def sharers(reader: Reader, schema: TableSchema, indexes: Collection[str]) -> dict[str, str]:
     """Return those `indexes` whose keys overlap with an index of another stored table, each with that table's name."""
     found: dict[str, str] = {}
+    indexes = [name for name in indexes if not marked_version(name)]
     if not schema.is_text or not indexes:
         return found
     head = catalog_key("", schema.prefix, "text")

@@ -13,7 +13,7 @@ A table is created by its first use, so a program that goes on using it creates 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 from pytikv.client.txn.access import backend_of
@@ -21,15 +21,14 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.row import CatalogRow, marked_version
+from pytikv.model.catalog.shared_indexes import sharers
 from pytikv.model.catalog.transitions import Transitions, is_empty
 from pytikv.model.errors import SchemaError
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.schema.footprint import TEXT_CATALOGS, Footprint, Place, footprint, is_catalog
-from pytikv.model.storage.text_layout import overlap
-from pytikv.model.storage.tuples import prefix_range
+from pytikv.model.schema.footprint import Footprint, Place, footprint
 from pytikv.model.storage.walk import Found, OnProgress, repeatable, walk
 
-__all__ = ["drop_table", "shared_entries"]
+__all__ = ["drop_table"]
 
 
 async def drop_table(db: AsyncTransactionClient, rows: Rows[Any], on_progress: OnProgress | None = None) -> int | None:
@@ -40,17 +39,6 @@ async def drop_table(db: AsyncTransactionClient, rows: Rows[Any], on_progress: O
     return await _Drop(db, rows).run(on_progress)
 
 
-async def shared_entries(db: AsyncTransactionClient, place: Place, indexes: Collection[str]) -> tuple[str, str] | None:
-    """Return one of `indexes` whose text keys lie among those of an index of another table, and that table's name."""
-    head = place.prefix + TEXT_CATALOGS
-    async for key, value in (await db.snapshot()).scan(*prefix_range(head)):
-        others = CatalogRow.decode(value).indexes if key != place.catalog_key and is_catalog(value) else {}
-        for index in indexes:
-            if not marked_version(index) and any(overlap(index, other) for other in others):
-                return index, key.removeprefix(head).decode()
-    return None
-
-
 def _live_indexes(row: CatalogRow) -> dict[str, str]:
     return {name: "" for name in row.live() if not marked_version(name)}
 
@@ -59,6 +47,7 @@ class _Drop:
     def __init__(self, db: AsyncTransactionClient, rows: Rows[Any]) -> None:
         schema = rows.schema
         self._db = db
+        self._schema = schema
         self._place = Place(schema.name, schema.prefix, schema.is_text)
         self._catalog_key = self._place.catalog_key
         self._description_key = self._place.description_key
@@ -98,8 +87,7 @@ class _Drop:
             return
         catalog = (await self._footprint()).catalog
         own = self._declared if catalog is None else CatalogRow.decode(catalog).indexes
-        if (shared := await shared_entries(self._db, self._place, own)) is not None:
-            index, other = shared
+        for index, other in (await sharers(await self._db.snapshot(), self._schema, own)).items():
             raise SchemaError(
                 f"table {self._place.name!r} was not dropped: text keys cannot distinguish its index {index!r} "
                 f"from one of table {other!r}. truncate deletes its rows"

@@ -25,6 +25,7 @@ from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument
 from pytikv.model.catalog.row import BUILDING, CatalogRow, version_mark
+from pytikv.model.catalog.shared_indexes import sharers
 from pytikv.model.catalog.transitions import Transitions
 from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.records.renames import resolved
@@ -33,8 +34,6 @@ from pytikv.model.rows.writes import read_to_write
 from pytikv.model.schema.builds import Build
 from pytikv.model.schema.checks import CheckReport, Problem
 from pytikv.model.schema.claims import Claims
-from pytikv.model.schema.dropping import shared_entries
-from pytikv.model.schema.footprint import Place
 from pytikv.model.schema.job_records import note_position, revise
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.upgrades import plain_fields
@@ -290,12 +289,11 @@ class Maintenance(Generic[R]):
             )
         check_count("batch", batch, low=1, high=10_240)
         entries = self._layout.index_range(name)
-        place = Place(table, self._rows.schema.prefix, self._rows.schema.is_text)
         # Text keys of entries do not name their table. A restored copy, for one, has the original's index names.
-        if place.is_text and (shared := await shared_entries(db, place, [name])) is not None:
+        if shared := await sharers(await db.snapshot(), self._rows.schema, [name]):
             raise SchemaError(
                 f"index {name!r} of table {table!r} was not dropped: its text keys are those of an index of table "
-                f"{shared[1]!r}, which would lose its entries"
+                f"{shared[name]!r}, which would lose its entries"
             )
 
         async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:

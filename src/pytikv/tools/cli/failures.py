@@ -71,7 +71,6 @@ _IN_PYTHON: tuple[tuple[str, str], ...] = (
     (r"of a file: time_zone='UTC'", "of a file: --time-zone UTC"),
     (r"tzinfo=UTC or \+00:00", "+00:00"),
     (r"table\.build_index\(db, '([\w.-]+)'\)(?: or pytikv table build-index)?", r"`pytikv table build-index TABLE \1`"),
-    (r"table\.migrate\(db\) or pytikv table migrate", "`pytikv table migrate TABLE`"),
     (r"table\.drop_index\(db, '([\w.-]+)'\)", r"`pytikv table drop-index TABLE \1`"),
 )
 """Advice that the library gives to Python programs, and the same advice for the command line."""
