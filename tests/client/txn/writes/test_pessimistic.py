@@ -17,6 +17,7 @@ from pytikv.errors import (
     TransactionAborted,
 )
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+from pytikv.rt.shared import SharedFuture
 from tests.support.txn_world import Fault, Node, Store, error_of
 
 
@@ -609,6 +610,47 @@ def test_a_lock_that_is_taken_after_its_release_is_released_again(store: Store) 
         assert store.locks() == 1
         await node.rt.sleep(0.2)
         assert store.locks() == 0
+
+    store.run(run(), node)
+
+
+def keep_abandoned_requests(node: Node) -> None:
+    """Keep a request in the store's queue after its caller has gone, as TiKV does."""
+
+    async def wait(waiting: Any) -> Any:
+        answer: SharedFuture[Any] = SharedFuture()
+        waiting.on_done(answer.set_result)
+        node.rt.call_at(node.rt.now() + waiting.deadline_s, waiting.expire)
+        return await node.rt.wait(answer, None)
+
+    node._wait = wait  # type: ignore[method-assign]  # only this client's requests stay
+
+
+@pytest.mark.parametrize("waiters", [1, 6])
+@pytest.mark.parametrize("held_s", [0.55, 0.7, 1.0])
+def test_cancelled_waiters_do_not_keep_a_busy_key(store: Store, waiters: int, held_s: float) -> None:
+    node = store.node()
+    keep_abandoned_requests(node)
+
+    async def lock() -> None:
+        async with node.begin(pessimistic=True, fair_locking=True) as txn:
+            await txn.lock_keys([b"a"])
+
+    async def give_up() -> None:
+        with pytest.raises(TimeoutError):
+            await node.rt.with_deadline(lock(), node.rt.now() + 0.5)
+
+    async def run() -> None:
+        slow = await holder(node, b"a")
+        await node.rt.gather(node.rt.sleep(held_s), *(give_up() for _ in range(waiters)))
+        await slow.rollback()
+        began = node.rt.now()
+        await lock()
+        assert node.rt.now() - began < 0.03 * (waiters + 1)
+        await node.rt.sleep(3)
+        sent = len(node.steps)
+        await node.rt.sleep(3)
+        assert (len(node.steps), store.locks()) == (sent, 0)
 
     store.run(run(), node)
 

@@ -31,7 +31,8 @@ locks never use the mode, and the backend turns the mode off for TiKV before 7.2
 
 A key that was requested in this mode is *always requested in this mode*. The request of a cancelled call stays in the
 store's queue, and may get the lock above the transaction's for_update_ts. An ordinary request would find that lock,
-check no conflict, and return an old value.
+check no conflict, and return an old value. All other waiters stand behind such a lock. So with asyncio the request
+outlives its call, and the ended transaction releases the key as soon as the response arrives.
 
 *The primary* is the smallest key of the first call that locked something. That key is locked before the other keys,
 because all locks refer to the primary and its heartbeat keeps them alive. A shared lock cannot be the primary.
@@ -42,11 +43,13 @@ acquire_pessimistic_lock.rs. For one task at a time.
 
 from __future__ import annotations
 
+import contextlib
 import math
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple, NoReturn
 
+from pytikv._interrupts import ignore_timeout
 from pytikv.client.connections import backoff
 from pytikv.client.connections.rpcs import KV_PESSIMISTIC_LOCK
 from pytikv.client.requests.call import Call
@@ -63,6 +66,7 @@ from pytikv.client.txn.reads.snapshot_reader import CACHE_BYTES, SnapshotReader
 from pytikv.client.txn.writes.cleanup import release_locks
 from pytikv.client.txn.writes.heartbeat import Beat, Heartbeats
 from pytikv.errors import (
+    ClientClosed,
     InvalidArgument,
     KeyExists,
     KeyLocked,
@@ -76,6 +80,7 @@ from pytikv.errors import (
 )
 from pytikv.observe.telemetry import current_record, status_of
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+from pytikv.rt.shared import SharedFuture
 from pytikv.types import MAX_TIMESTAMP
 
 _ALIVE_MS: Final = 300
@@ -129,6 +134,16 @@ class _Taking:
         """How often another transaction's lock was met."""
 
 
+async def _settle(response: SharedFuture[Any], send: Callable[[], Awaitable[Any]]) -> None:
+    try:
+        response.set_result(await send())
+    except Exception as error:
+        response.set_exception(error)
+    finally:
+        if not response.done():
+            response.set_exception(ClientClosed("the client was closed"))
+
+
 class PessimisticLocks:
     """The pessimistic locks of one transaction. `lock` and the buffer use users' keys, the rest wire keys."""
 
@@ -160,6 +175,8 @@ class PessimisticLocks:
         `only_if_exists`, which TiKV before 6.3 locks without saying so."""
         self._queued_until = 0.0
         """Until then, a store may queue a request without a response."""
+        self._abandoned: list[tuple[Any, SharedFuture[Any]]] = []
+        """The task and the response of each request that has outlived the last call."""
         self.beat: Beat | None = None
 
     # --- locking ------------------------------------------------------------------------------------------------------
@@ -171,6 +188,9 @@ class PessimisticLocks:
         still usable.
         """
         self._check(keys, wish)
+        # A request of an earlier call must not be repeated beside those of this call.
+        while self._abandoned:
+            self._abandoned.pop()[0].cancel()
         found = await self._look_at_held(keys, wish)
         wanted = [key for key in keys if not self._buffer.flags(key) & LOCKED]
         done = 0
@@ -337,13 +357,32 @@ class PessimisticLocks:
             sent_at = self._backend.rt.now()
             self._queued_until = max(self._queued_until, sent_at + request.wait_timeout / 1000 + _MARGIN_S)
             try:
-                response = await self._backend.send(KV_PESSIMISTIC_LOCK, region, request, call, self._context)
+                response = await self._send(region, request, call)
                 if not response.errors:
                     self._read(request, response, taking)
                     return
                 await self._on_errors(response.errors, taking, call, sent_at)
             except InvalidArgument as error:
                 raise refused_entry(error, [(key, len(key)) for key in batch], self._backend.codec) from error
+
+    async def _send(self, region: Any, request: kvrpcpb.PessimisticLockRequest, call: Call) -> Any:
+        """Send a request. One in force-lock mode gets its own task, unless only Ctrl-C can cancel the call."""
+        rt = self._backend.rt
+        send = partial(self._backend.send, KV_PESSIMISTIC_LOCK, region, request, call, self._context)
+        if rt.exclusive_connections or request.wake_up_mode != kvrpcpb.WakeUpModeForceLock:
+            return await send()
+        response: SharedFuture[Any] = SharedFuture()
+        task = rt.spawn(_settle(response, send), name="pessimistic lock")
+        try:
+            # The limit is for a task that the client's close cancels before its first step.
+            with ignore_timeout():
+                await rt.wait(response, call.backoffer.deadline + _MARGIN_S)
+        finally:
+            if not response.done():
+                self._abandoned.append((task, response))
+        if not response.done():
+            raise call.backoffer.exhausted()
+        return response.result()
 
     def _request(self, batch: Sequence[bytes], taking: _Taking) -> kvrpcpb.PessimisticLockRequest:
         wish, now = taking.wish, self._backend.rt.now()
@@ -487,14 +526,18 @@ class PessimisticLocks:
         """Release again what a store may still lock, because the store does not know that nobody waits any more."""
         rt, keys = self._backend.rt, self._keys_in_doubt()
         wait_s = self._queued_until - rt.now()
-        if not keys or wait_s <= 0:
+        if not keys:
             return
 
-        async def release() -> None:
-            await rt.sleep(wait_s)
+        async def release(response: SharedFuture[Any] | None) -> None:
+            with contextlib.suppress(TikvError):
+                await (rt.sleep(wait_s) if response is None else rt.wait(response, None))
             await self._submit_release(keys)
 
-        rt.spawn(release(), name="release of pessimistic locks")
+        while self._abandoned:
+            rt.spawn(release(self._abandoned.pop()[1]), name="release of pessimistic locks")
+        if wait_s > 0:
+            rt.spawn(release(None), name="release of pessimistic locks")
 
     async def _submit_release(self, wire_keys: Sequence[bytes], for_update_ts: int = MAX_TIMESTAMP) -> None:
         backend, start_ts, context = self._backend, self._start_ts, self._context
