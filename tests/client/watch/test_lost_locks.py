@@ -6,6 +6,7 @@ import pytest
 
 import pytikv
 from pytikv.client.regions.features import Feature
+from pytikv.client.txn.access import use_start_ts_as_id
 from pytikv.client.watch import stalls
 from tests.client.watch.conftest import QUICK, read_up_to, write
 from tests.support.older_tikv import OWN_REGIONS
@@ -30,7 +31,7 @@ def fail_at(db, start_ts, key, *, is_id=True):
     """Lock a key as a secondary of a transaction that fails. Other clients use a given timestamp as the id."""
     txn = db.begin(start_ts=start_ts)
     if is_id:
-        txn._core._id = txn.start_ts
+        use_start_ts_as_id(txn._core)
     txn.put(b"account", b"1")
     txn.put(key, b"paid")
     txn.insert(TAKEN, b"2")

@@ -62,6 +62,7 @@ __all__ = [
     "snapshot_at",
     "telemetry_of",
     "unwrap",
+    "use_start_ts_as_id",
     "watch_parts",
     "write_all",
     "write_at_once",
@@ -174,6 +175,11 @@ def reads_before(txn: Reader, backend: object, ts: int) -> bool:
     """Tell whether a transaction or snapshot has this backend, and began or last read before a timestamp."""
     own = txn._last_ts if isinstance(txn, AsyncSnapshot) else txn._start_ts
     return own is not None and own < ts and txn._backend is backend
+
+
+def use_start_ts_as_id(txn: AsyncTransaction) -> None:
+    """Let a new optimistic transaction use its given start_ts as its id, as other clients do. For simulations."""
+    txn._id = txn._start_ts
 
 
 def has_one_timestamp(snapshot: AsyncSnapshot) -> bool:

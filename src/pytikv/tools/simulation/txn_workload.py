@@ -28,6 +28,7 @@ from typing import Any, Final
 from pytikv import AsyncTransactionClient
 from pytikv.calls.current import deadline
 from pytikv.client.pages import Paging, drain
+from pytikv.client.txn.access import use_start_ts_as_id
 from pytikv.errors import Outcome, TikvError
 from pytikv.rt.interface import Runtime
 from pytikv.testing.isolation import Op, OpKind, Txn, TxnHistory
@@ -277,6 +278,8 @@ class TxnProcess:
         if not skips:
             options = options | {"start_ts": await self._client.current_timestamp() - 1}
         txn = await self._client.begin(**options)
+        if not skips:
+            use_start_ts_as_id(txn)
         record.start_ts = int(txn.start_ts)
         return Running(txn, record, "pipelined" in options)
 
