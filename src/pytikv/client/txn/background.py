@@ -27,7 +27,7 @@ import math
 from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._interrupts import ignore_timeout, pass_interrupt
 from pytikv.calls.current import forget_ambient, on_behalf
 from pytikv.client.lifetime import open_connections
 from pytikv.client.requests.background_limits import BackgroundLimits, current_limits
@@ -201,7 +201,7 @@ def _drain_at_exit() -> None:
             continue
         deadline = min(deadline, rt.now() + EXIT_S)
         # The outer limit is for the jobs that `drain` runs itself. Another thread may have closed the client.
-        with contextlib.suppress(TimeoutError, TikvError):
+        with contextlib.suppress(TikvError), ignore_timeout():
             rt.run(rt.with_deadline(background.drain(deadline), deadline))
 
 
