@@ -171,7 +171,9 @@ def verdict(fault: Fault, tests: list[str]) -> tuple[str, str]:
         path.write_text(original)
     if code == 0:
         return "survived", f"{len(tests)} tests"
-    if code > 1 and "error" not in output.splitlines()[-1].lower() and "while loading conftest" not in output:
+    # A fault may already fail the import of a test module.
+    fails_import = re.search(r"^\d+ errors? in |while loading conftest", output, re.MULTILINE)
+    if code > 1 and not fails_import:
         sys.exit(f"pytest could not run the tests of {fault.path}:{fault.line}:\n{output}")
     return "caught", "".join(re.findall(r"^FAILED (\S+)", output, re.MULTILINE)[:1])
 
