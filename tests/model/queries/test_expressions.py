@@ -374,3 +374,10 @@ def test_combined_flags_are_found_by_text_keys(db):
     values = [right(0), right.READ, right.READ | right.WRITE]
     for table in with_and_without_index(db, right, values, keys="text"):
         assert [found(db, table, table.c.value == value) for value in values] == [[0], [1], [2]]
+
+
+def test_any_number_of_single_keys_can_be_merged_into_an_order(db):
+    table = Table("merged", User, key=("city", "id"))
+    table.put_many(db, [User(2, 20, "7"), User(1, 20, "2999")])
+    cities = table.c.city.in_(map(str, range(3000)))
+    assert [row.id for row in table.query(db, cities, table.c.id.in_([1, 2]), order_by="id")] == [1, 2]
