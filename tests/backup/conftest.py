@@ -122,3 +122,8 @@ def keyspaces(new_place):
     """Return a function that gives the URL of an unused keyspace of a server with API v2."""
     place, numbers = new_place("served v2", any_safe_point=True), itertools.count()
     return lambda: place.other_keyspace(f"space{next(numbers)}")
+
+
+def in_family(url, cf):
+    """Return a URL with a column family. Only the URLs of some stores have options already."""
+    return f"{url}{'&' if '?' in url else '?'}cf={cf}"

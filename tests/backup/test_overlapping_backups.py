@@ -16,6 +16,7 @@ import pytikv
 from pytikv.backup import BackupError, backup, restore, verify
 from pytikv.backup.folder.folders import Folder
 from pytikv.backup.format import parts
+from tests.backup.conftest import in_family
 from tests.backup.running import contents, interrupted_backup
 
 pytestmark = pytest.mark.usefixtures("small_parts")
@@ -202,7 +203,7 @@ def test_a_server_without_conditional_writes(monkeypatch):
 @pytest.mark.own_server("raw data in another column family can crash TiKV")
 def test_a_run_continues_only_in_its_column_family(data, tmp_path):
     store = data.new("?api_version=1")
-    urls = {cf: f"{store}{'&' if '?' in store else '?'}cf={cf}" for cf in ("default", "write", "lock")}
+    urls = {cf: in_family(store, cf) for cf in ("default", "write", "lock")}
     for cf, url in urls.items():
         with pytikv.RawClient.connect(url) as kv:
             kv.batch_put({b"key_%03d" % n: cf.encode() for n in range(100)})
@@ -213,7 +214,7 @@ def test_a_run_continues_only_in_its_column_family(data, tmp_path):
             backup(urls[goes_on], folder, kind="raw")
         assert backup(urls[began], folder, kind="raw").continued
         target = data.new("?api_version=1")
-        target += f"{'&' if '?' in target else '?'}cf={began}"
+        target = in_family(target, began)
         restore(folder, target)
         verify(folder, urls[began])
         verify(folder, target)

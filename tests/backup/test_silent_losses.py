@@ -8,6 +8,7 @@ import pytest
 
 import pytikv
 from pytikv.backup import BackupError, backup, copy, restore, verify
+from tests.backup.conftest import in_family
 from tests.support.older_tikv import KEYSPACES
 
 V1 = "?api_version=1"
@@ -69,7 +70,7 @@ def test_other_column_families_are_not_left_out_in_silence(data, tmp_path):
         kv.put(b"other", b"family")
     with pytest.raises(BackupError, match="column family 'lock'"):
         backup(store, tmp_path / "all", kind="raw")
-    assert [backup(f"{store}&cf={cf}", tmp_path / cf, kind="raw").pairs for cf in ("default", "lock")] == [60, 1]
+    assert [backup(in_family(store, cf), tmp_path / cf, kind="raw").pairs for cf in ("default", "lock")] == [60, 1]
 
 
 @pytest.mark.parametrize("place", [Path("s3://bucket/nightly"), "s3:/bucket/nightly", "gs:/bucket"])
@@ -151,4 +152,4 @@ def test_the_kind_auto_leaves_out_no_raw_data(data, tmp_path, raw_key, value):
     assert not (tmp_path / "mixed").exists()
     assert backup(store, tmp_path / "named", kind="txn").pairs == saved
     assert backup(store, tmp_path / "beside", kind="auto", prefix=b"b").pairs == saved / 2
-    assert backup(f"{store}&cf=default", tmp_path / "raw", kind="auto").pairs >= 1
+    assert backup(in_family(store, "default"), tmp_path / "raw", kind="auto").pairs >= 1
