@@ -55,7 +55,7 @@ def twin(request):
 
 @contextlib.asynccontextmanager
 async def filled(twin, kind):
-    """Yield a client or a transaction that has `PAIRS`."""
+    """Yield a client or a transaction whose store contains `PAIRS`."""
     name = ("Async" if twin == "asyncio" else "") + ("RawClient" if kind == "raw" else "TransactionClient")
     client = await done(getattr(pytikv, name).connect(MEMORY))
     try:

@@ -42,7 +42,7 @@ Note = Callable[[str], None]
 def read_dump(
     source: Source, note: Note, delimiter: str | None = None, *, null: str | None = None, is_dump: bool = False
 ) -> Source:
-    """Return the text as CSV. That of a dump has tabs, and its `null` is set. `note` receives remarks for the user.
+    """Convert a dump to CSV with tabs and set its `null`. Other text stays. `note` receives remarks for the user.
 
     `delimiter`, `null` and `is_dump` are the user's options. Only `is_dump` makes standard input a dump, because it
     cannot be read twice. Raises InvalidArgument if the options conflict, or if the user must decide.
@@ -114,7 +114,7 @@ def _is_doubtful(line: str, null: str | None) -> bool:
 
 
 def _has_null_cell(lines: Iterable[str]) -> bool:
-    """Return False if the text is valid CSV in which every null is only a part of a quoted cell."""
+    """Tell whether a whole cell is null if the text is read as CSV. Invalid CSV counts as having one."""
     allow_large_cells()
     try:
         return any(r"\N" in cells for cells in csv.reader(lines, delimiter="\t", strict=True))

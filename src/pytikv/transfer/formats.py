@@ -24,7 +24,10 @@ _MAIN_PARTS: Final = {"workbook.xml": "xlsx", "workbook.bin": "xlsb"}
 
 
 def input_format(name: str, given: str | None, note: Callable[[str], None]) -> str:
-    """Return csv, dump, jsonl, parquet or one of `WORKBOOKS`. `given`: by the user. Raises InvalidArgument, OSError."""
+    """Return csv, dump, jsonl, parquet or one of `WORKBOOKS`.
+
+    `given` is the user's choice. Raises InvalidArgument, OSError.
+    """
     if given not in (None, "csv", "dump", "jsonl", *_BINARY):
         raise InvalidArgument(f"format must be csv, dump, jsonl, parquet, xlsx, xlsb, xls or ods, not {given!r}")
     path = Path(name)

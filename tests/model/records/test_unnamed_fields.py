@@ -37,7 +37,7 @@ HABITS = {
     "only_dicts": lambda: before("lines", lambda value: [one for one in value if isinstance(one, dict)]),
     "only_texts": lambda: before("day", lambda value: value if isinstance(value, str) else None),
 }
-"""Validators that keep what a read gives them, but not the same values in another form."""
+"""Validators that leave stored values as they are, but change the same values if they get them as Python objects."""
 
 
 def drawn_model(rng):

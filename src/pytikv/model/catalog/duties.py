@@ -55,7 +55,7 @@ class Duty(NamedTuple):
     moved: str
     """Why the rows are not where the writer expects them, or empty."""
     renamed: Mapping[str, str]
-    """The names that only other releases give to fields, each with its source. An update must keep them current."""
+    """Maps the names that only other releases use to this release's names. An update must write both."""
     leaves_notes: bool
     """Whether a release with upgrades needs a note of each row that the writer stores; see `upgrade_proofs`."""
     new_groups: frozenset[str]

@@ -23,7 +23,17 @@ from pytikv.model.catalog.index_forms import Form
 from pytikv.model.description.memory import Memory
 from pytikv.model.storage import tuples
 
-__all__ = ["BUILDING", "LEAVING", "MISSING", "READY", "CatalogRow", "catalog_key", "marked_version", "version_mark"]
+__all__ = [
+    "BUILDING",
+    "LEAVING",
+    "MISSING",
+    "READY",
+    "CatalogRow",
+    "catalog_key",
+    "is_catalog",
+    "marked_version",
+    "version_mark",
+]
 
 READY: Final = "ready"
 BUILDING: Final = "building"
@@ -151,3 +161,11 @@ class CatalogRow:
         self.reset(name, MISSING)
         for held in (self.indexes, self.forms, self.outdated, self.upgraded):
             held.pop(name, None)
+
+
+def is_catalog(value: bytes | None) -> bool:
+    """Tell whether a value is a catalog row."""
+    try:
+        return value is not None and value.startswith(b'{"indexes"') and bool(CatalogRow.decode(value))
+    except (ValueError, TypeError, AttributeError):
+        return False

@@ -9,7 +9,7 @@ from collections.abc import Collection
 
 from pytikv.client.txn.access import Reader
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.model.catalog.row import CatalogRow, catalog_key, marked_version
+from pytikv.model.catalog.row import CatalogRow, catalog_key, is_catalog, marked_version
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.table_schema import TableSchema
 from pytikv.model.storage.text_layout import overlap
@@ -27,7 +27,7 @@ async def sharers(reader: Reader, schema: TableSchema, indexes: Collection[str])
     head = catalog_key("", schema.prefix, "text")
     async for key, value in reader.scan(*prefix_range(head)):
         table = key.removeprefix(head).decode(errors="replace")
-        if table != schema.name and value.startswith(b'{"indexes"'):
+        if table != schema.name and is_catalog(value):
             for taken in CatalogRow.decode(value).indexes:
                 found |= {index: table for index in indexes if overlap(index, taken)}
     return found

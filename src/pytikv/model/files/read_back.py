@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 from pytikv.model.errors import RowError, shown
-from pytikv.model.files.releases import VERSION
 from pytikv.model.records.classes import Records
 from pytikv.model.records.equality import comparer_of
+from pytikv.model.records.framing import VERSION
 
 __all__ = ["ReadBack"]
 

@@ -1,36 +1,34 @@
-"""Read rows that another release has written, as an export without the module has them. No I/O."""
+"""Read the rows of another release from an export that was made without `--tables`. No I/O."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any, Final
+from typing import Any
 
 from pytikv.model.records.classes import Records
+from pytikv.model.records.framing import BODY, VERSION
 
-__all__ = ["VERSION", "Release"]
-
-VERSION: Final = "@version"
-_BODY: Final = "@protobuf"
+__all__ = ["Release"]
 
 
 class Release:
-    """The release that loads rows. `oldest` is the lowest version that needs no upgrade; None accepts no version."""
+    """The release that loads rows. `oldest` is the lowest version that needs no upgrade."""
 
     def __init__(
-        self, records: Records[Any], note: Callable[[str], None], renamed: Mapping[str, str], oldest: int | None
+        self, records: Records[Any], note: Callable[[str], None], renamed: Mapping[str, str], oldest: int
     ) -> None:
         self.records = records
         self.note = note
         self._ignored: set[str] = set()
         self._oldest = oldest
         self.renamed = renamed
-        self.names = frozenset((VERSION, _BODY, *self.renamed))
+        self.names = frozenset((VERSION, BODY, *self.renamed))
         """The members that `members` acts on."""
 
     def members(self, row: Mapping[str, Any]) -> dict[str, Any]:
         """Return the members of a row by their present names. Raises RowError if the row would change."""
         members = dict(row)
-        if _BODY in members:
+        if BODY in members:
             raise self.records.error("cannot load the bytes of a message: export the table with --tables")
         if VERSION in members:
             self._check_version(members.pop(VERSION))
@@ -42,7 +40,7 @@ class Release:
     def _check_version(self, version: Any) -> None:
         # A file has lost the stored types and the removed fields that an upgrade function expects.
         text = bytes(version).decode() if type(version).__name__ == "Raw" else str(version)
-        if self._oldest is None or not text.isdecimal() or int(text) < self._oldest:
+        if not text.isdecimal() or int(text) < self._oldest:
             raise self.records.error(
                 f"cannot load a row of version {text}, because a load runs no upgrade: export the table with "
                 "--tables, or load the row with the release of that version"

@@ -81,7 +81,7 @@ def row_source(release: Release, rows: Any, reading: Reading) -> RowStream:
             return RowStream("a data frame", lambda: _opened_frame(texts, rows, reading, note))
         if not isinstance(rows, Iterable):
             raise WrongType(f"rows must be an iterable, a data frame or the name of a file, not {type(rows).__name__}")
-        return RowStream("an iterable", lambda: contextlib.nullcontext(_iterated(records, rows, release)))
+        return RowStream("an iterable", lambda: contextlib.nullcontext(_iterated(rows, release)))
     return _file_source(_text_rows(records, reading, release), str(rows), reading, note)
 
 
@@ -207,14 +207,14 @@ def _json_rows(texts: TextRows[Any], source: Source, given: Form, note: Note) ->
     return read_each(read_objects(source.text), reader)
 
 
-def _iterated(records: Records[Any], rows: Iterable[Any], release: Release) -> OpenedRows:
+def _iterated(rows: Iterable[Any], release: Release) -> OpenedRows:
     texts: list[TextRows[Any]] = []
 
     def converted(row: Any) -> Any:
         if not isinstance(row, Mapping):
             return row
         if not texts:
-            texts.append(TextRows(records, release=release))
+            texts.append(TextRows(release.records, release=release))
         return texts[0].from_mapping(row)
 
     return OpenedRows(read_each(enumerate(rows, 1), converted), None, lambda: 0)

@@ -29,7 +29,7 @@ from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError, explained, shown
 from pytikv.model.files.columns import DEFAULT, Cells, Column, RowReader
 from pytikv.model.files.notations import ANY_FORM, Form, for_one_value
-from pytikv.model.files.releases import VERSION, Release
+from pytikv.model.files.releases import Release
 from pytikv.model.files.stored_names import renamer
 from pytikv.model.files.text_values import (
     chosen,
@@ -43,6 +43,7 @@ from pytikv.model.files.text_values import (
 )
 from pytikv.model.records.classes import Records, require_msgspec
 from pytikv.model.records.fields import Field
+from pytikv.model.records.framing import VERSION
 from pytikv.model.records.hints import aliases_of, arms, class_of, reachable
 from pytikv.transfer.csv_head import Wanted
 from pytikv.transfer.csv_rows import FILE_NULLS, QuotedText, null_texts

@@ -137,7 +137,7 @@ class Between(Leaf):
             return False
 
     def _refuse_incomparable(self, value: object, error: TypeError) -> None:
-        """Raise RowError unless the field may hold several classes, and the value is not of that of the bounds."""
+        """Raise RowError, unless the field may hold several classes and this value has another than the bounds."""
         bound = self.low
         if bound is None:
             bound = self.high

@@ -193,7 +193,7 @@ class Planner(Generic[R]):
     def _limit_combinations(self, path: AccessPath, lists: Sequence[Sequence[object]]) -> None:
         sizes = list(map(len, lists))
         if math.prod(sizes) > max(MAX_COMBINATIONS, *sizes):
-            raise self._too_many(path, f"would combine its lists to more than {MAX_COMBINATIONS} keys")
+            raise self._too_many(path, f"would need more than {MAX_COMBINATIONS} keys for these lists of values")
 
     def _too_many(self, path: AccessPath, text: str) -> _TooManyRanges:
         error = self._records.error(text)

@@ -20,9 +20,14 @@ from pytikv.errors import ConfigError
 from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.records.classes import Records
 
-__all__ = ["CODECS", "MAX_VALUE_BYTES", "Framing", "codec_of"]
+__all__ = ["BODY", "CODECS", "MAX_VALUE_BYTES", "VERSION", "Framing", "codec_of"]
 
 R = TypeVar("R")
+
+VERSION: Final = "@version"
+"""The member of a reflected row that has its version, if the row is shown as it is stored."""
+BODY: Final = "@protobuf"
+"""The member of a reflected row that has the bytes of a message whose descriptor is unknown or incomplete."""
 
 CODECS: Final = {"json": 1, "msgpack": 2, "protobuf": 3}
 MAX_VALUE_BYTES: Final = 256 << 20

@@ -83,7 +83,7 @@ def _stored(choice: Any) -> Any:
 
 
 def _disguised(arm: Any, is_json: bool) -> list[tuple[Any, Any]]:
-    """Return the members of an enum whose values are decoded in another form, each after that form."""
+    """Return (decoded value, member) for each member of an enum whose value changes when it is stored."""
     library: Any = msgspec.json if is_json else msgspec.msgpack
     pairs = []
     for member in _choices(arm):

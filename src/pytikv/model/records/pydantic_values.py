@@ -187,11 +187,11 @@ class ModelForm:
         return with_members(revivers, found)
 
     def revived_fields(self, found: dict[str, Any], is_json: bool) -> dict[str, Any]:
-        """Prepare some decoded fields for validation."""
+        """Convert the decoded fields that pydantic would misread, such as bytes in base64."""
         return dict(with_members(self.revivers(is_json), found))
 
     def check_strictly(self, values: dict[str, Any], names: Collection[str], *, by_alias: bool) -> None:
-        """Raise ValueError if the named ones of some valid `values` have a type that a strict field refuses."""
+        """Raise ValueError if a strict field among `names` refuses the type of its value."""
         import pydantic
 
         if not self._is_strict or not names:

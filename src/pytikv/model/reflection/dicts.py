@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, Final, NoReturn
+from typing import Any, NoReturn
 
 import msgspec
 
@@ -14,17 +14,13 @@ from pytikv.model.records.bodies import REFUSALS, Body
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.fields import ClassView, Field, classes_of
+from pytikv.model.records.framing import BODY
 from pytikv.model.records.renames import resolved
 from pytikv.model.reflection.typed_values import TypedValues, hint_of
 
-__all__ = ["BODY", "VERSION", "DictBody", "DictRecords", "Row", "dict_codec"]
+__all__ = ["DictBody", "DictRecords", "Row", "dict_codec"]
 
 Row = dict[str, Any]
-
-VERSION: Final = "@version"
-"""The member with the version of a row that is shown as it is stored."""
-BODY: Final = "@protobuf"
-"""The member with the bytes of a message whose descriptor is unknown, or lacks some of its fields."""
 
 
 class DictRecords(Records[Row]):

@@ -12,16 +12,16 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import WrongType
 from pytikv.model.catalog.descriptions import read_description
-from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.catalog.row import CatalogRow, is_catalog
 from pytikv.model.description.field_types import NULL, Schema, union
 from pytikv.model.description.matching import TOP
 from pytikv.model.description.value import Description, FieldDescription
 from pytikv.model.errors import RowError, SchemaError
-from pytikv.model.records.framing import codec_of
+from pytikv.model.records.framing import BODY, codec_of
 from pytikv.model.records.scalars import BY_CLASS, SCALARS
-from pytikv.model.reflection.dicts import BODY, DictBody, DictRecords, Row, dict_codec
+from pytikv.model.reflection.dicts import DictBody, DictRecords, Row, dict_codec
 from pytikv.model.reflection.rows import Reflection, key_shape
-from pytikv.model.schema.footprint import Place, is_catalog
+from pytikv.model.schema.footprint import Place
 from pytikv.model.storage.table_schema import Part, check_name
 from pytikv.model.storage.tuples import Desc, decode, encode, prefix_range
 

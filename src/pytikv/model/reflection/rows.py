@@ -16,7 +16,8 @@ from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.description.value import Description
 from pytikv.model.errors import RowError, SchemaError, read_only
 from pytikv.model.records.codecs import RowCodec
-from pytikv.model.reflection.dicts import VERSION, DictBody, DictRecords, Row, dict_codec
+from pytikv.model.records.framing import VERSION
+from pytikv.model.reflection.dicts import DictBody, DictRecords, Row, dict_codec
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiring import ExpiringRows
 from pytikv.model.storage.layout import Layout

@@ -147,7 +147,7 @@ class RowReads(Generic[R]):
         groups = self.groups_of(fields)
         await self.catalog.require_table(txn)
         if None in groups or self.stored.upgrades is not None:
-            # Only the main value has the row's version, because a release leaves the groups alone that it lacks.
+            # Only the main value has the row's version, because a release does not rewrite groups that it lacks.
             groups = [None, *filter(None, groups)]
         if groups == [None]:
             places = [[row_key] for row_key in self.layout.row_keys(encoded)]

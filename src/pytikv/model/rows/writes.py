@@ -233,7 +233,7 @@ class Write:
     async def _search(
         self, snapshot: AsyncSnapshot, name: str, rows: Sequence[StoredRow]
     ) -> AsyncIterator[tuple[bytes, bytes]]:
-        """Yield entries of an index, among them all of some rows. An upgrade often keeps them, which saves a scan."""
+        """Yield the index entries of some rows, and perhaps others. Scan the index only if a look-up misses a row."""
         # In an index over elements, one entry of a row does not rule out others.
         if self._layout.schema.indexes[name].each is None and all(self._stored.is_old(row.values[0]) for row in rows):
             keys = self._stored.upgraded_keys(self._layout, await self._stored.whole(self._read, rows), name)

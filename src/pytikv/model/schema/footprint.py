@@ -9,7 +9,7 @@ import re
 from typing import Final, NamedTuple
 
 from pytikv.errors import InvalidArgument
-from pytikv.model.catalog.row import CatalogRow, catalog_key, marked_version
+from pytikv.model.catalog.row import CatalogRow, catalog_key, is_catalog, marked_version
 from pytikv.model.description.stored_form import description_key
 from pytikv.model.schema.discovery import TEXT_CATALOG, TUPLE_KEY
 from pytikv.model.storage.layout import Range
@@ -123,14 +123,6 @@ def place_of(key: bytes) -> Place | None:
     """Return the table that a key seems to belong to. Of text keys, only those of catalog rows show that."""
     match = TUPLE_KEY.search(key) or TEXT_CATALOG.search(key)
     return match and Place(match[1].decode(), key[: match.start()], match.re is TEXT_CATALOG)
-
-
-def is_catalog(value: bytes | None) -> bool:
-    """Tell whether a value is a catalog row."""
-    try:
-        return value is not None and value.startswith(b'{"indexes"') and bool(CatalogRow.decode(value))
-    except (ValueError, TypeError, AttributeError):
-        return False
 
 
 def later_sequence(one: bytes | None, other: bytes) -> bytes:

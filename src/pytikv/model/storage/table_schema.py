@@ -115,7 +115,7 @@ class Index:
 
 
 def verdict(where: Callable[[Any], object], record: object) -> bool:
-    """Call the `where` of an index or a query. Raises WrongType for a result that would be true for every row."""
+    """Call the `where` of an index or a query. Raises WrongType if it returns a function or an awaitable."""
     result = where(record)
     if type(result) is bool:
         return result

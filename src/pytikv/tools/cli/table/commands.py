@@ -65,7 +65,7 @@ def _chosen(row: dict[str, Any], fields: Sequence[str] | None) -> dict[str, Any]
     """Return some fields of a row. A row that waits for an upgrade keeps its version, which explains its values."""
     if not fields:
         return row
-    from pytikv.model.reflection.dicts import VERSION
+    from pytikv.model.records.framing import VERSION
 
     return {field: row.get(field) for field in fields} | ({VERSION: row[VERSION]} if VERSION in row else {})
 
