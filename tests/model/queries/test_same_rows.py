@@ -301,6 +301,7 @@ def same_rows(db, prefix, kind, has_hook, declared, stored, others, own, is_pess
         pytest.param(300, marks=[pytest.mark.long, pytest.mark.own_server("takes minutes on real TiKV")]),
     ],
 )
+@pytest.mark.filterwarnings("ignore:.*without a return type")
 def test_every_way_to_read_gives_the_same_rows(db, new_prefix, examples):
     @settings(max_examples=examples)
     @given(

@@ -60,7 +60,9 @@ def test_a_record_comes_back_equal_or_is_refused(db, tmp_path_factory, codec, da
             continue
         copy = declared()
         report = load(db, copy, file)
-        assert (report.errors, report.notes) == ([], []), file.read_text()
+        # A CSV file does not say who wrote it, so a lone `1.125` gets a note even in an export.
+        notes = [note for note in report.notes if suffix != "csv" or "is read as a decimal mark" not in note]
+        assert (report.errors, notes) == ([], []), file.read_text()
         assert exposed(copy.get(db.snapshot(), 1)) == wanted, file.read_text()
 
 
