@@ -67,10 +67,10 @@ class Data:
     def __init__(self, new_place):
         self._new_place = new_place
 
-    def new(self, query=""):
+    def new(self, query="", *, unsplit=False):
         """Return the URL of a new store in memory. `query` has the options of its URL."""
         version = "1ttl" if "ttl=" in query else "1" if "api_version=1" in query else "2"
-        return self._new_place(f"embedded v{version}", any_safe_point=True).url
+        return self._new_place(f"embedded v{version}", unsplit=unsplit, any_safe_point=True).url
 
     def filled(self, url=None, *, txn=200, raw=60):
         url = url or self.new()

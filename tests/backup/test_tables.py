@@ -302,7 +302,8 @@ def test_the_table_that_a_damaged_part_belongs_to_is_named_and_can_be_repaired(d
 @both_apis
 def test_a_lost_range_with_a_part_of_a_table_comes_from_an_older_backup(data, db, target, folder, shape):
     older = folder.with_name("older")
-    with pytikv.TransactionClient.connect(data.new()) as old:
+    # Regions decide where parts begin, and the first part must end inside the table.
+    with pytikv.TransactionClient.connect(data.new(unsplit=True)) as old:
         table = fill(old, declare(shape=shape))
         backup(old, older, kind="txn")
         table.update(old, 20, email="changed@example.org")

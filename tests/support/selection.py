@@ -36,11 +36,13 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     wanted = {item: item not in too_long and _suits_the_servers(item, config) for item in items}
     config.hook.pytest_deselected(items=[item for item in items if not wanted[item]])
     items[:] = [item for item in items if wanted[item]]
+    is_on_tikv = bool(config.getoption("--pytikv-binaries"))
     for item in items:
-        # The limit is there to end a hang, so a slow machine must stay far below it.
-        if item.get_closest_marker("long") and not item.get_closest_marker("timeout"):
+        # The limit is there to end a hang, so a slow machine must stay far below it. On real TiKV, a test may have to
+        # start several clusters first.
+        if (is_on_tikv or item.get_closest_marker("long")) and not item.get_closest_marker("timeout"):
             item.add_marker(pytest.mark.timeout(_LONG_TIMEOUT_S))
-    if config.getoption("--pytikv-binaries"):
+    if is_on_tikv:
         items.sort(key=_api_version)
 
 
