@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import dataclasses
 import threading
 from collections import deque
@@ -27,6 +28,7 @@ from pytikv.model.patterns import (
     put_version,
 )
 from pytikv.model.patterns.estimate import Range
+from pytikv.model.storage.tuples import decode, encode
 
 
 @dataclasses.dataclass
@@ -218,26 +220,114 @@ def test_the_holder_acquires_its_lease_again(store: Any) -> None:
     store.run(run(), one)
 
 
-@pytest.mark.parametrize("is_pessimistic", [False, True])
-def test_a_guarded_commit_and_an_acquisition_exclude_each_other(store: Any, is_pessimistic: bool) -> None:
-    one, other = store.node(), store.node()
+MODES = [{}, {"pessimistic": True}, {"causal": True}, {"pessimistic": True, "isolation": "RC"}]
+
+
+@pytest.mark.parametrize("options", MODES, ids=str)
+@pytest.mark.parametrize("writes", [False, True])
+@pytest.mark.parametrize(
+    ("events", "error"),
+    [
+        ("wait guard", None),
+        ("wait wait guard", LeaseLost),
+        ("guard wait wait", LeaseLost),
+        ("guard wait renew wait renew wait", None),
+        ("wait renew wait guard", None),
+        ("guard release", LeaseLost),
+        ("guard release rival", WriteConflict),
+        ("guard wait wait rival", WriteConflict),
+        ("wait wait rival guard", LeaseLost),
+        ("guard acquire guard", (WriteConflict, LeaseLost)),
+        ("guard other", None),
+    ],
+)
+def test_a_guarded_transaction_commits_exactly_if_the_lease_was_held_throughout(
+    store: Any, events: str, error: Any, writes: bool, options: dict[str, Any]
+) -> None:
+    """The guard is in nobody's way: neither of the holder's other calls, nor of a rival after the expiry."""
+    one = store.node()
 
     async def run() -> None:
-        lease, rival = Lease("l", ttl_s=1), Lease("l", ttl_s=1)
-        assert await lease.acquire(Client(one).made)
-        txn = await one.begin(pessimistic=is_pessimistic)
-        if not is_pessimistic:  # a pessimistic transaction holds the lease until it ends
-            await lease.guard(txn)
-        await one.rt.sleep(5)
-        assert await other.do(rival.acquire(Client(other).made))
-        await txn.put(b"work", b"late")
-        with pytest.raises(LeaseLost if is_pessimistic else WriteConflict):
-            await (lease.guard(txn) if is_pessimistic else txn.commit())
-        if txn.is_open:
-            await txn.rollback()
-        assert await other.read(b"work") == [None]
+        db, lease, rival = Client(one).made, Lease("l", ttl_s=3), Lease("l", ttl_s=3)
+        assert await lease.acquire(db)
+        steps = {
+            "wait": lambda: one.rt.sleep(2),
+            "guard": lambda: lease.guard(txn),
+            "renew": lambda: lease.renew(db),
+            "release": lambda: lease.release(db),
+            "acquire": lambda: lease.acquire(db),
+            "rival": lambda: rival.acquire(db),
+            "other": lambda: db.run(lease.guard, **options),
+        }
+        with contextlib.nullcontext() if error is None else pytest.raises(error):
+            async with db.begin(**options) as txn:
+                await txn.batch_put({b"work": b"done"} if writes else {})
+                for event in events.split():
+                    assert await steps[event]() is not False
+        assert await one.read(b"work") == [b"done" if writes and error is None else None]
 
     store.run(run(), one)
+
+
+def test_a_guard_refuses_a_snapshot_from_before_the_acquisition(db: pytikv.TransactionClient) -> None:
+    lease = Lease("l", ttl_s=600)
+    with db.begin() as txn:
+        assert lease.acquire(db)
+        with pytest.raises(LeaseLost, match="acquired after this transaction began"):
+            lease.guard(txn)
+
+
+def test_a_lease_is_one_row_that_other_releases_read_and_write(db: pytikv.TransactionClient) -> None:
+    lease, key = Lease("l", ttl_s=600, owner="me"), encode(("~lease", "l"))
+    assert lease.acquire(db)
+    db.run(lease.guard)
+    lease.renew(db)
+    [(found, value)] = db.snapshot().scan_prefix(key)
+    token, end_ms, owner = decode(value)
+    assert (found, token, owner) == (key, 1, "me")
+    txn = db.begin()
+    lease.guard(txn)
+    db.run(lambda other: other.put(key, encode((2, end_ms, "another release"))))
+    with pytest.raises(WriteConflict):
+        txn.commit()
+
+
+# --- counters with locks ----------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("options", MODES, ids=str)
+def test_a_counter_has_a_value_that_existed_plus_the_own_additions(store: Any, options: dict[str, Any]) -> None:
+    one = store.node()
+
+    async def run() -> None:
+        db = Client(one).made
+        for number in range(30):
+            counter = Counter(f"c{number}", shards=1 + number % 3)
+            txn = await db.begin(**options)
+            for amount in (40, -30):
+                await counter.add(db, amount)
+            assert await counter.value(txn) == (10 if "isolation" in options else 0)
+            await counter.add(txn, 1)
+            async with txn.savepoint() as savepoint:
+                await counter.add(txn, 2)
+                savepoint.rollback()
+            assert await counter.value(txn) == (11 if txn.is_pessimistic else 1)
+            await txn.rollback()
+
+    store.run(run(), one)
+
+
+def test_a_transaction_adds_to_one_shard_and_transactions_use_all(db: pytikv.TransactionClient) -> None:
+    """With two shards, transactions could lock them in different orders."""
+    counter, head = Counter("c", shards=4), encode(("~counter", "c"))
+    for _ in range(100):
+        with db.begin(pessimistic=True) as txn:
+            before = set(txn.scan_prefix(head))
+            for _ in range(4):
+                counter.add(txn)
+            assert len(set(txn.scan_prefix(head)) - before) == 1
+    assert len(list(db.snapshot().scan_prefix(head))) == 4
+    assert counter.value(db) == 400
 
 
 # --- the choice of a strategy -----------------------------------------------------------------------------------------
@@ -396,6 +486,9 @@ def test_bad_input(db: pytikv.TransactionClient) -> None:
             untyped.add_now(txn)
     with pytest.raises(WrongType, match="first argument must be a transaction or a snapshot, not str"):
         untyped.add("db")
+    for write in (untyped.add, Lease("l").guard):
+        with pytest.raises(WrongType, match="a snapshot is read-only"):
+            write(db.snapshot())  # type: ignore[call-overload]
     for make in (Counter, Sequence, Lease):
         with pytest.raises(WrongType, match="must be a non-empty str, not ''"):
             make("")

@@ -23,9 +23,11 @@ from pytikv.model.patterns import (
     pessimistic,
     put_version,
 )
+from pytikv.model.patterns.lease import _Held, _read
 from pytikv.model.rows.id_blocks import IdBlocks
 from pytikv.model.storage.tuples import decode, encode
 from pytikv.testing.sim import SimRuntime
+from pytikv.types import MAX_TIMESTAMP
 from tests.support.model_simulation import Tally, Work, run
 
 
@@ -186,7 +188,7 @@ class Leased(Work):
         await self.log.put(txn, Account(number, entry, lease.token))
 
     async def client(self, db: AsyncTransactionClient, name: str, rt: SimRuntime, rng: random.Random) -> None:
-        lease = Lease("log", ttl_s=rng.choice([0.1, 0.3]), owner=name)
+        lease = Lease("log", ttl_s=rng.choice([0.3, 1.0]), owner=name)
         for number in range(self.operations):
             try:
                 if not await lease.acquire(db):
@@ -240,14 +242,14 @@ def test_guarantees_hold_under_faults(work: type[Work], seeds: Any) -> None:
 # --- planted mistakes ---
 
 
-def guard_that_does_not_lock(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Lease, "_guard", Lease._check)
+def guard_that_the_commit_does_not_check(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(_Held, "holds_until", lambda self: MAX_TIMESTAMP)
 
 
 def lease_by_the_clock_of_the_client(patch: pytest.MonkeyPatch) -> None:
     async def acquire(self: Lease, db: AsyncTransactionClient) -> bool:
         async def work(txn: Any) -> int:
-            token, end_ms, _ = await self._read(txn)
+            token, end_ms, _ = await _read(txn, self._key)
             now_ms = int(txn._backend.rt.time() * 1000)
             if now_ms < end_ms:
                 return 0
@@ -292,7 +294,7 @@ def block_taken_again(patch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(
     ("plant", "work"),
     [
-        (guard_that_does_not_lock, Leased),
+        (guard_that_the_commit_does_not_check, Leased),
         (lease_by_the_clock_of_the_client, Leased),
         (update_upon_a_plain_get, Updating),
         (counter_that_reads_its_snapshot, Counting),

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 import pytikv
-from pytikv.model.patterns import Adaptive, strategies
+from pytikv.model.patterns import Adaptive
 from pytikv.rt.turns import Turns
 
 
@@ -31,12 +31,12 @@ def burst(buyers, work):
 
 
 def test_transactions_wait_while_the_queue_moves(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(strategies, "_MAX_STALL_S", 0.3)
+    monkeypatch.setattr("pytikv.rt.turns._MAX_STALL_S", 0.3)
     assert burst(40, lambda _: asyncio.sleep(0.02)) == (40, 40)
 
 
 def test_a_transaction_that_is_stuck_is_passed(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(strategies, "_MAX_STALL_S", 0.02)
+    monkeypatch.setattr("pytikv.rt.turns._MAX_STALL_S", 0.02)
     has_passed = asyncio.Event()
 
     async def work(call):

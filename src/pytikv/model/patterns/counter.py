@@ -3,24 +3,26 @@
 
 An addition counts exactly once if its transaction commits, and not at all otherwise. A snapshot sees the sum of all
 additions that committed before it. Additions to the same part conflict and are retried like any transaction; with s
-parts and n concurrent writers, about n/s of them meet.
+parts and n concurrent writers, about n/s of them meet. All additions of a transaction go to one part, because
+transactions that lock several parts could wait for each other.
 
 Reading scans all stored parts, so programs that declare different numbers of parts see the same value.
 """
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Coroutine
 from typing import Any, Final, overload
 
 from pytikv.client.arguments import check_count
-from pytikv.client.txn.access import backend_of
+from pytikv.client.txn.access import backend_of, has_written, snapshot_at
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model.dispatch import AsyncReadable, AsyncWritable, Readable, Writable, in_client, in_transaction
-from pytikv.model.patterns.names import name_key
+from pytikv.model.patterns.names import name_key, refuse_snapshot
 from pytikv.model.rows.by_key import Reader
 from pytikv.model.storage.tuples import decode, encode
 
@@ -54,6 +56,7 @@ class Counter:
             raise WrongType(f"amount must be an int, not {type(amount).__name__}")
         if isinstance(txn, (TransactionClient, AsyncTransactionClient)):
             return in_client(txn, self._add_now, amount)
+        refuse_snapshot("add", txn)
         return in_transaction(txn, self._add, amount)
 
     @overload  # generated
@@ -71,11 +74,15 @@ class Counter:
     @overload
     def value(self, txn: AsyncReadable) -> Coroutine[Any, Any, int]: ...
     def value(self, txn: Any) -> Any:
-        """Return the value that a transaction or snapshot sees. With a client, return the newest value."""
+        """Return the value that a transaction or snapshot sees. With a client, return the newest value.
+
+        A pessimistic transaction that has added sees the newest value plus its own additions, as with `get_for_update`.
+        """
         return in_transaction(txn, self._value)
 
     async def _add(self, txn: AsyncTransaction, amount: int) -> None:
-        key = self._keys[backend_of(txn).rt.rng.randrange(len(self._keys))]
+        # The lowest bits of most timestamps are the same.
+        key = self._keys[zlib.crc32(b"%d" % txn.start_ts) % len(self._keys)]
         stored = await txn.get_for_update(key) if txn.is_pessimistic else await txn.get(key)
         before = 0 if stored is None else decode(stored)[0]
         await txn.put(key, encode((before + amount,)))
@@ -84,11 +91,18 @@ class Counter:
         await db.run(self._add, amount)
 
     async def _value(self, txn: Reader) -> int:
+        parts = await self._parts(txn)
+        if isinstance(txn, AsyncTransaction) and txn.is_pessimistic:
+            own = {key: value for key, value in parts.items() if has_written(txn, key)}
+            if own:  # it was made from the newest value of its part, so it fits only the newest values of the others
+                parts = await self._parts(snapshot_at(backend_of(txn), None)) | own
+        return sum(decode(value)[0] for value in parts.values())
+
+    async def _parts(self, txn: Reader) -> dict[bytes, bytes]:
         if isinstance(txn, AsyncTransaction) and txn.is_pipelined:  # it cannot scan once it has sent writes
-            found = await txn.batch_get(map(self._key_of, range(_MAX_SHARDS)))
-            return sum(decode(value)[0] for value in found.values())
+            return await txn.batch_get(map(self._key_of, range(_MAX_SHARDS)))
         parts = txn.scan(self._key_of(0), self._key_of(_MAX_SHARDS), batch_size=_MAX_SHARDS)
-        return sum([decode(value)[0] async for _, value in parts])
+        return {key: value async for key, value in parts}
 
     def _key_of(self, shard: int) -> bytes:
         return self._head + encode((shard,))

@@ -7,10 +7,10 @@
 Expiry uses the cluster's time (the start_ts of the transaction that checks it), so the clocks of programs do not
 matter. Each acquisition gets a *token* that is larger than all earlier ones, also after a restore.
 
-Call `guard` in every transaction that relies on the lease. Such a transaction cannot commit after another holder has
-acquired the lease, even if its program was suspended past the expiry: `guard` reads and locks the lease's row, and an
-acquisition writes it. To protect something outside this store, send the token along and refuse tokens that are smaller
-than one seen before.
+Call `guard` in every transaction that relies on the lease. Such a transaction cannot commit after the lease has ended,
+even if its program was suspended past the expiry: the commit reads the lease's row again when its keys are locked and
+it has its timestamp. The row is not locked, so guarded transactions and renewals are not in each other's way. To
+protect something outside this store, send the token along and refuse tokens that are smaller than one seen before.
 
 Nothing runs in the background. To keep a lease, renew it in time, for example after two thirds of `ttl_s`.
 
@@ -23,15 +23,17 @@ import sys
 import threading
 import warnings
 from collections.abc import Coroutine
-from typing import Any, Final, overload
+from typing import Any, Final, NamedTuple, overload
 
+from pytikv.client.txn.access import Reader, backend_of, conditions_of, now_ts, snapshot_at
+from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.blocking import Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.restores import last_restore
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.errors import ClientClosed, InvalidArgument, TransactionError
+from pytikv.errors import ClientClosed, InvalidArgument, TransactionError, WriteConflict
 from pytikv.model.dispatch import in_client, in_transaction, refuse_client
-from pytikv.model.patterns.names import name_key
+from pytikv.model.patterns.names import name_key, refuse_snapshot
 from pytikv.model.storage.tuples import decode, encode
 from pytikv.rt.forks import in_child, notice_fork
 from pytikv.types import Timestamp
@@ -59,6 +61,49 @@ def _caller() -> tuple[int, str]:
     except RuntimeError:
         task = None
     return threading.get_ident(), "" if task is None else task.get_name()
+
+
+class _Row(NamedTuple):
+    """The stored form of a lease. `end_ms` is the expiry in milliseconds of cluster time."""
+
+    token: int = 0
+    end_ms: int = 0
+    owner: str = ""
+
+
+async def _read(reader: Reader, key: bytes) -> _Row:
+    stored = await reader.get(key)
+    return _Row() if stored is None else _Row(*decode(stored))
+
+
+class _Held:
+    """The condition of a guarded commit. A token that is held now was held ever since it was given out."""
+
+    def __init__(self, name: str, token: int, key: bytes, backend: TxnBackend) -> None:
+        self._name = name
+        self._token = token
+        self._key = key
+        self._backend = backend
+        self._checked_ts = 0
+
+    def begin_commit(self) -> bool:
+        return False
+
+    def holds_until(self) -> int:
+        # Not the expiry, because a release or an acquisition can end the lease at any time.
+        return self._checked_ts
+
+    async def renew(self) -> None:
+        now = Timestamp(await now_ts(self._backend))
+        row = await _read(snapshot_at(self._backend, now), self._key)
+        if row.token != self._token:
+            raise WriteConflict(f"lease {self._name!r} was acquired again before the commit", key=self._key)
+        if now.physical_ms >= row.end_ms:
+            raise LeaseLost(f"lease {self._name!r} ended before the commit", token=row.token, key=self._key)
+        self._checked_ts = now
+
+    def end_commit(self) -> None:
+        pass
 
 
 class Lease:
@@ -121,8 +166,12 @@ class Lease:
     @overload
     def guard(self, txn: AsyncTransaction) -> Coroutine[Any, Any, None]: ...
     def guard(self, txn: Any) -> Any:
-        """Let a transaction commit only if the lease is still held then. Raises LeaseLost if it is not held now."""
+        """Let a transaction commit only if the lease is still held then. Raises LeaseLost if it is not held now.
+
+        The commit raises LeaseLost if the lease has ended since, or WriteConflict if it was acquired again.
+        """
         refuse_client("guard", txn)
+        refuse_snapshot("guard", txn)
         self._check_process()
         return in_transaction(txn, self._guard)
 
@@ -135,20 +184,12 @@ class Lease:
         if self._is_parents:
             raise ClientClosed(f"lease {self.name!r} was acquired before a fork and belongs to the parent process")
 
-    async def _read(self, txn: AsyncTransaction) -> tuple[int, int, str]:
-        """Return token, expiry in milliseconds of cluster time, and owner. A pessimistic transaction locks the row."""
-        stored = await txn.get_for_update(self._key) if txn.is_pessimistic else await txn.get(self._key)
-        if stored is None:
-            return 0, 0, ""
-        token, end_ms, owner = decode(stored)
-        return token, end_ms, owner
-
     async def _write(self, txn: AsyncTransaction, token: int, end_ms: int) -> None:
         await txn.put(self._key, encode((token, end_ms, self.owner)))
 
     async def _acquire(self, db: AsyncTransactionClient) -> bool:
         async def work(txn: AsyncTransaction) -> int:
-            token, end_ms, _ = await self._read(txn)
+            token, end_ms, _ = await _read(txn, self._key)
             now_ms = txn.start_ts.physical_ms
             if now_ms < end_ms and token != self.token:
                 return 0
@@ -174,7 +215,7 @@ class Lease:
 
     async def _renew(self, db: AsyncTransactionClient) -> None:
         async def work(txn: AsyncTransaction) -> None:
-            await self._check(txn)
+            await self._check(txn, txn.start_ts)
             await self._write(txn, self.token, txn.start_ts.physical_ms + self._ttl_ms)
 
         await db.run(work)
@@ -183,7 +224,7 @@ class Lease:
         mine = self.token
 
         async def work(txn: AsyncTransaction) -> None:
-            token, _, _ = await self._read(txn)
+            token, _, _ = await _read(txn, self._key)
             if mine and token == mine:
                 await self._write(txn, token, 0)
 
@@ -193,12 +234,21 @@ class Lease:
             self.token = 0
 
     async def _guard(self, txn: AsyncTransaction) -> None:
-        await self._check(txn)
-        await txn.lock_keys([self._key])
+        backend = backend_of(txn)
+        # A transaction without keys has no commit that could fail. Nobody else uses this key, and it gets no value.
+        await txn.lock_keys([self._key + encode((int(txn.start_ts),))])
+        now = Timestamp(await now_ts(backend))
+        token = await self._check(snapshot_at(backend, now), now)
+        conditions_of(txn).setdefault((self._key, token), _Held(self.name, token, self._key, backend))
+        # Its snapshot could miss the last writes of the previous holder.
+        if not txn.is_pessimistic and (await _read(txn, self._key)).token != token:
+            text = f"lease {self.name!r} was acquired after this transaction began. Begin a new one"
+            raise LeaseLost(text, token=token, key=self._key)
 
-    async def _check(self, txn: AsyncTransaction) -> None:
-        token, end_ms, owner = await self._read(txn)
-        if self.token and token == self.token and txn.start_ts.physical_ms < end_ms:
-            return
+    async def _check(self, reader: Reader, now: Timestamp) -> int:
+        """Return the token. Raises LeaseLost unless this object holds the lease at `now`."""
+        token, end_ms, owner = await _read(reader, self._key)
+        if self.token and token == self.token and now.physical_ms < end_ms:
+            return token
         who = f"held by {owner or 'another program'} (token {token})" if token != self.token else "not held: it expired"
         raise LeaseLost(f"lease {self.name!r} is {who}. Acquire it again", token=token, key=self._key)

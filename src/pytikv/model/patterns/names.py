@@ -1,11 +1,13 @@
-"""Keys of named objects (counters, sequences, leases)."""
+"""Keys and arguments of named objects (counters, sequences, leases)."""
 
 from __future__ import annotations
 
+from pytikv.client.txn.blocking import Snapshot
+from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import WrongType
 from pytikv.model.storage.tuples import encode
 
-__all__ = ["name_key"]
+__all__ = ["name_key", "refuse_snapshot"]
 
 
 def name_key(kind: str, name: str, prefix: bytes) -> bytes:
@@ -15,3 +17,9 @@ def name_key(kind: str, name: str, prefix: bytes) -> bytes:
     if not isinstance(prefix, bytes):
         raise WrongType(f"prefix must be bytes, not {type(prefix).__name__}")
     return prefix + encode((f"~{kind}", name))
+
+
+def refuse_snapshot(operation: str, txn: object) -> None:
+    """Raise WrongType if an operation that needs a commit was given a snapshot."""
+    if isinstance(txn, (Snapshot, AsyncSnapshot)):
+        raise WrongType(f"a snapshot is read-only, and {operation} needs a transaction: use db.begin() or db.run")

@@ -25,7 +25,6 @@ import zlib
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from typing import Any, Final, Self, TypeVar, cast, overload
 
-from pytikv._interrupts import ignore_timeout
 from pytikv.calls.current import end_of_call
 from pytikv.client.arguments import check_count
 from pytikv.client.txn.access import (
@@ -44,8 +43,7 @@ from pytikv.errors import WrongType
 from pytikv.model.patterns.estimate import Range
 from pytikv.rt.forks import in_child, notice_fork
 from pytikv.rt.locks import mutex
-from pytikv.rt.shared import SharedFuture
-from pytikv.rt.turns import Turn, Turns
+from pytikv.rt.turns import Turns
 
 __all__ = ["Adaptive", "optimistic", "pessimistic"]
 
@@ -54,7 +52,6 @@ T = TypeVar("T")
 OPTIMISTIC: Final = 10
 """Optimistic attempts of `Adaptive` before it locks, if `attempts` is not given."""
 _RANGES_KEPT: Final = 4096
-_MAX_STALL_S: Final = 1.0  # as long as TiKV lets a transaction wait for a lock
 _OPTIONS: Final = (TxnOptions(), TxnOptions(pessimistic=True))
 
 
@@ -128,14 +125,14 @@ class Adaptive:
         if isinstance(self._db, AsyncTransactionClient):
             return cast("T", self._run_async(fn, args, keys))
         with self._work(keys) as work:
-            if work.come is not None:
-                runtime_of(self._db).run(work.wait(work.come, backend_of(core_of(self._db))))
+            if work.is_queued:
+                runtime_of(self._db).run(work.wait(backend_of(core_of(self._db))))
             return cast("T", run_with_options(self._db, fn, args, self._attempts, work.options))
 
     async def _run_async(self, fn: Callable[..., Any], args: tuple[Any, ...], keys: Sequence[bytes]) -> Any:
         with self._work(keys) as work:
-            if work.come is not None:
-                await work.wait(work.come, backend_of(core_of(self._db)))
+            if work.is_queued:
+                await work.wait(backend_of(core_of(self._db)))
             return await run_with_options(self._db, fn, args, self._attempts, work.options)
 
     def _work(self, keys: Sequence[bytes]) -> _Work:
@@ -181,7 +178,17 @@ class _Ranges(dict[int, Range]):
 class _Work:
     """One transaction with all its attempts."""
 
-    __slots__ = ("_is_pessimistic", "_made", "_number", "_optimistic", "_range", "_ranges", "_turn", "_turns", "come")
+    __slots__ = (
+        "_is_pessimistic",
+        "_made",
+        "_number",
+        "_optimistic",
+        "_range",
+        "_ranges",
+        "_turn",
+        "_turns",
+        "is_queued",
+    )
 
     def __init__(self, ranges: _Ranges, number: int, turns: Turns, keys: Sequence[bytes], limit: int | None) -> None:
         self._ranges = ranges
@@ -191,19 +198,11 @@ class _Work:
         self._made = 0
         self._range, self._is_pessimistic = ranges.begin(number)
         self._turn = turns.join(() if self._is_pessimistic else keys)
-        self.come = self._turn.come
+        self.is_queued = self._turn.come is not None
 
-    async def wait(self, come: SharedFuture[None], backend: TxnBackend) -> None:
+    async def wait(self, backend: TxnBackend) -> None:
         """Wait for the transaction's turn as long as the queue moves, up to the time for a call."""
-        rt = backend.rt
-        end_s = end_of_call(rt.now(), backend.config)
-        # Behind a transaction that is stuck, half of the time must remain for the own work.
-        patience_s = min(_MAX_STALL_S, (end_s - rt.now()) / 2)
-        before: set[Turn] = set()
-        while (running := self._turns.running_before(self._turn)) != before and rt.now() < end_s:
-            before = running
-            with ignore_timeout():
-                return await rt.wait(come, min(rt.now() + patience_s, end_s))
+        await self._turns.wait(self._turn, backend.rt, end_of_call(backend.rt.now(), backend.config))
 
     def options(self) -> TxnOptions:
         """Return the options of the next attempt."""
