@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from typing import Final
 
+from pytikv._interrupts import ignore_timeout
+from pytikv.rt.interface import Runtime
 from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
 
 __all__ = ["Turn", "Turns"]
+
+_MAX_STALL_S: Final = 1.0  # as long as TiKV lets a transaction wait for a lock
 
 
 class Turn:
@@ -36,6 +41,20 @@ class Turns:
         self.enter(turn)
         return turn
 
+    async def wait(self, turn: Turn, rt: Runtime, until: float) -> bool:
+        """Wait until a turn has come or its queues stand still. Return False if neither happens before `until`."""
+        # Behind a call that is stuck, half of the time must remain for the own work.
+        patience_s = min(_MAX_STALL_S, (until - rt.now()) / 2)
+        before: set[Turn] = set()
+        while turn.come is not None and (running := self.running_before(turn)) != before:
+            before, end = running, min(rt.now() + patience_s, until)
+            with ignore_timeout():
+                await rt.wait(turn.come, end)
+                return True
+            if end == until:
+                return False
+        return True
+
     def running_before(self, turn: Turn) -> set[Turn]:
         """Return the turns at the heads of the queues that a turn waits in, directly or through other waiting turns.
 
@@ -51,7 +70,7 @@ class Turns:
         return heads
 
     def enter(self, turn: Turn) -> None:
-        """Enter the queues of the turn's keys. The caller waits for `Turn.come`, if it wants to, and must `leave`."""
+        """Enter the queues of the turn's keys. The caller may `wait`, and must `leave`."""
         with self._mutex:
             is_first = self._queues.keys().isdisjoint(turn.keys)
             if not is_first:

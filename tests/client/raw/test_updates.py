@@ -125,6 +125,31 @@ def test_the_calls_of_one_client_take_turns():
     simulate(scenario)
 
 
+def test_calls_keep_their_turns_in_a_queue_that_is_too_long_for_their_time():
+    async def scenario(rt, connect):
+        swaps, outcomes = [], []
+
+        async def slow(rpc, proceed):
+            swaps.append(rpc.name == "RawCompareAndSwap")
+            await rt.sleep(0.005)
+            return await proceed(rpc)
+
+        async def call():
+            try:
+                await kv.with_options(timeout=1).increment(b"n")
+                outcomes.append(Outcome.APPLIED)
+            except DeadlineExceeded as error:
+                outcomes.append(error.outcome)
+
+        kv = await connect(interceptors=(slow,))
+        await kv.put(b"n", b"0")
+        await rt.gather(*(call() for _ in range(200)))
+        assert set(outcomes) == {Outcome.APPLIED, Outcome.NOT_APPLIED}
+        assert int(await kv.get(b"n")) == outcomes.count(Outcome.APPLIED) == sum(swaps) > 40
+
+    simulate(scenario)
+
+
 def test_a_call_that_hangs_does_not_stop_the_next():
     async def scenario(rt, connect):
         delays = [3.0]

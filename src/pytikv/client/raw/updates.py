@@ -15,7 +15,6 @@ import re
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
-from pytikv._interrupts import ignore_timeout
 from pytikv.calls.current import deadline, end_of_call
 from pytikv.client.lifetime import Connection
 from pytikv.client.raw.backend import RawBackend
@@ -77,10 +76,9 @@ async def _in_turn(
         try:
             with deadline(max(0.0, until - began)):
                 turns.enter(turn)
-                # The swap is correct without a turn too, so earlier calls get at most half of the time.
-                if turn.come is not None:
-                    with ignore_timeout():
-                        await rt.wait(turn.come, (began + until) / 2)
+                # A swap that starts at the last moment would end as UNDETERMINED.
+                if turn.come is not None and not await turns.wait(turn, rt, until - (until - began) / 10):
+                    raise DeadlineExceeded(f"timed out behind other calls for {format_key(key)}: nothing was written")
                 return await update(_Tries(rt, key, until))
         finally:
             turns.leave(turn)

@@ -125,13 +125,13 @@ class Adaptive:
         if isinstance(self._db, AsyncTransactionClient):
             return cast("T", self._run_async(fn, args, keys))
         with self._work(keys) as work:
-            if work.is_queued:
+            if work.waits:
                 runtime_of(self._db).run(work.wait(backend_of(core_of(self._db))))
             return cast("T", run_with_options(self._db, fn, args, self._attempts, work.options))
 
     async def _run_async(self, fn: Callable[..., Any], args: tuple[Any, ...], keys: Sequence[bytes]) -> Any:
         with self._work(keys) as work:
-            if work.is_queued:
+            if work.waits:
                 await work.wait(backend_of(core_of(self._db)))
             return await run_with_options(self._db, fn, args, self._attempts, work.options)
 
@@ -178,17 +178,7 @@ class _Ranges(dict[int, Range]):
 class _Work:
     """One transaction with all its attempts."""
 
-    __slots__ = (
-        "_is_pessimistic",
-        "_made",
-        "_number",
-        "_optimistic",
-        "_range",
-        "_ranges",
-        "_turn",
-        "_turns",
-        "is_queued",
-    )
+    __slots__ = ("_is_pessimistic", "_made", "_number", "_optimistic", "_range", "_ranges", "_turn", "_turns", "waits")
 
     def __init__(self, ranges: _Ranges, number: int, turns: Turns, keys: Sequence[bytes], limit: int | None) -> None:
         self._ranges = ranges
@@ -198,7 +188,7 @@ class _Work:
         self._made = 0
         self._range, self._is_pessimistic = ranges.begin(number)
         self._turn = turns.join(() if self._is_pessimistic else keys)
-        self.is_queued = self._turn.come is not None
+        self.waits = self._turn.come is not None
 
     async def wait(self, backend: TxnBackend) -> None:
         """Wait for the transaction's turn as long as the queue moves, up to the time for a call."""
