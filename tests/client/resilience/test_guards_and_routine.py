@@ -3,10 +3,19 @@
 from __future__ import annotations
 
 import collections
+import contextlib
 
 import pytest
 
-from pytikv import AsyncRawClient, AsyncTransactionClient, CircuitOpen, CommitUndetermined, RegionUnavailable, TikvError
+from pytikv import (
+    AsyncRawClient,
+    AsyncTransactionClient,
+    CircuitOpen,
+    CommitUndetermined,
+    RegionUnavailable,
+    TikvError,
+    deadline,
+)
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.testing.sim import World
 from pytikv.tools.simulation.fleet import URL, Fleet
@@ -79,6 +88,48 @@ def test_such_a_commit_ends_at_its_deadline_and_new_calls_still_fail_at_once(fle
         assert rt.now() - began < 1
 
     run(fleet, rt, AsyncTransactionClient, {**GUARDS, "timeout": 5}, use)
+
+
+# --- clean-up ---------------------------------------------------------------------------------------------------------
+
+
+@each_guard
+def test_locks_of_a_rollback_during_an_outage_go_soon_after_it(fleet, rt, options):
+    async def give_up(txn):
+        with contextlib.suppress(TikvError), deadline(0.5):
+            await txn.get(b"price")
+        with deadline(0.5):
+            await txn.rollback()
+
+    async def use(db):
+        txns = [await db.begin(pessimistic=True) for _ in KEYS]
+        for key, txn in zip(KEYS, txns, strict=True):
+            await txn.lock_keys([key])
+        assert len(await db.list_locks()) == len(KEYS)
+        fleet.crash(1)
+        await rt.gather(*map(give_up, txns))
+        await rt.sleep(2)
+        fleet.revive(1)
+        await rt.sleep(12)
+        assert await db.list_locks() == []
+
+    run(fleet, rt, AsyncTransactionClient, options, use)
+
+
+@each_guard
+def test_an_own_async_commit_does_not_refuse_a_lock_without_waiting(fleet, rt, options):
+    async def slow_commits(rpc, proceed):
+        if rpc.name == "KvCommit":
+            await rt.sleep(1)
+        return await proceed(rpc)
+
+    async def use(db):
+        async with db.begin(one_pc=False) as txn:
+            await txn.put(b"seat", b"held")
+        async with db.begin(pessimistic=True) as txn:
+            assert await txn.get_for_update(b"seat", wait=0) == b"held"
+
+    run(fleet, rt, AsyncTransactionClient, options | {"interceptors": (slow_commits,)}, use)
 
 
 # --- a healthy cluster ------------------------------------------------------------------------------------------------

@@ -9,7 +9,8 @@ for `GATHER_S` and started together, and the locks of a committed transaction st
 nothing is collected.
 
 A job is a function that makes a coroutine. The job runs without the deadline of the call that submitted it and must
-limit its own time. Errors are logged and have no other effect, because others finish the work if need be: readers
+limit its own time. It must be safe to repeat: a circuit breaker or a retry budget ends a job at once, so a job that
+fails within `_REPEAT_S` starts again. Other errors are only logged, because others finish the work if need be: readers
 resolve the locks that they meet. Work without an end, such as heartbeats, does not belong here: `drain` would wait for
 such work.
 
@@ -42,6 +43,8 @@ from pytikv.rt.shared import SharedFuture
 MAX_JOBS: Final = 4096
 GATHER_S: Final = 0.0005
 EXIT_S: Final = 3.0
+_REPEAT_S: Final = 15.0  # less than any job's own time
+_PAUSE_S: Final = 1.0
 _PHASES: Final = {"commit of secondaries": "secondaries", "rollback": "rollback"}
 
 logger: Final = logging.getLogger("pytikv")
@@ -144,8 +147,10 @@ class Background:
         return jobs
 
     async def _work(self, job: Job) -> None:
+        until = self._rt.now() + _REPEAT_S
         try:
-            await _run(job)
+            while await _run(job) and self._rt.now() < until:
+                await self._rt.sleep(_PAUSE_S)
         finally:
             self._leave()
 
@@ -181,14 +186,17 @@ class Background:
         return True
 
 
-async def _run(job: Job) -> None:
+async def _run(job: Job) -> bool:
+    """Run a job once. Return whether it has failed and may succeed later."""
     work, name = job
     try:
         await work()
     except TikvError as error:
         logger.info("background work failed (%s): %s", name, error)
+        return error.retryable
     except Exception:
         logger.exception("background work failed (%s)", name)
+    return False
 
 
 def _drain_at_exit() -> None:

@@ -52,7 +52,7 @@ from typing import Any, Final, NamedTuple, NoReturn
 from pytikv._interrupts import ignore_timeout
 from pytikv.client.connections import backoff
 from pytikv.client.connections.rpcs import KV_PESSIMISTIC_LOCK
-from pytikv.client.requests.call import Call
+from pytikv.client.requests.call import Call, RegionStale
 from pytikv.client.requests.contexts import rpc_timeout_s
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.background import Background
@@ -530,7 +530,7 @@ class PessimisticLocks:
             return
 
         async def release(response: SharedFuture[Any] | None) -> None:
-            with contextlib.suppress(TikvError):
+            with contextlib.suppress(TikvError, RegionStale):
                 await (rt.sleep(wait_s) if response is None else rt.wait(response, None))
             await self._submit_release(keys)
 

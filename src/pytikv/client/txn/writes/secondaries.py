@@ -23,6 +23,8 @@ from pytikv.client.txn.backend import RequestContext, TxnBackend
 from pytikv.client.txn.background import Background, Job
 from pytikv.client.txn.key_batches import for_each_batch
 from pytikv.client.txn.key_errors import key_error
+from pytikv.client.txn.locks.decisions import TxnStatus
+from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.errors import ClientClosed
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
@@ -80,6 +82,9 @@ class Committed(NamedTuple):
 async def commit_secondaries(backend: TxnBackend, parts: Sequence[Part], txn: Committed, call: Call) -> None:
     """Commit keys without waiting for the responses. Raises ClientClosed."""
     background, post = Background.of(backend), backend.shared.get(Post)
+    if txn.is_async_commit:
+        # Until the keys are committed, the stores call this transaction alive, and a lock with `wait=0` would fail.
+        LockResolver.of(backend).statuses.put(txn.start_ts, TxnStatus.final(txn.commit_ts))
     left: list[bytes] = []
     for region, keys in parts:
         if post is None or len(parts) > _MOST_POSTED:
