@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import enum
 import hashlib
+from collections.abc import Sequence
 from typing import Final
 
 import msgspec
@@ -74,6 +75,8 @@ class Unfinished(msgspec.Struct, frozen=True):
         spans: What is being written: ranges with `kind`, `start` and `end`.
         ts: Timestamp of the transactional data in the source.
         position: For a copy that follows: the timestamp of the source whose state the range has. Otherwise None.
+        source_holds: The restore or copy into the source that was unfinished at `position`, or empty. The range has
+            only a part of its data.
     """
 
     operation: str
@@ -101,10 +104,12 @@ class Unfinished(msgspec.Struct, frozen=True):
     untouched_until: int | UnsetType = UNSET
     # Only a restore stores this: whether its moment was named `latest`.
     is_latest: bool | UnsetType = UNSET
+    source_holds: str = ""
 
     def __str__(self) -> str:
         what = [f"table {name!r}" for name in self.tables] or map(str, self.spans)
-        return f"an unfinished {self.operation} of {' and '.join(what)} from {self.source}"
+        half = f" (which held {self.source_holds})" if self.source_holds else ""
+        return f"an unfinished {self.operation} of {' and '.join(what)} from {self.source}{half}"
 
     @property
     def advice(self) -> str:
@@ -118,7 +123,12 @@ class Unfinished(msgspec.Struct, frozen=True):
     @property
     def key(self) -> bytes:
         """The key of the marker."""
-        return MARKER_PREFIX + hashlib.sha256(msgspec.json.encode(self.spans)).hexdigest()[:16].encode()
+        return MARKER_PREFIX + hash_of(self.spans)
+
+
+def hash_of(spans: Sequence[Span]) -> bytes:
+    """Return the part of a reserved key that stands for the spans of a run."""
+    return hashlib.sha256(msgspec.json.encode(spans)).hexdigest()[:16].encode()
 
 
 def state_of(marker: Unfinished | None) -> State:
@@ -146,7 +156,7 @@ def in_state(marker: Unfinished, state: State) -> Unfinished:
     """Return a marker with the stored fields that stand for a state."""
     if state is State.DELETING:
         # No release continues from a marker without an identity.
-        return replace(marker, identity="", done=[], is_stopped=False, position=None)
+        return replace(marker, identity="", done=[], is_stopped=False, position=None, source_holds="")
     if state is State.FOLLOWING:
         return replace(marker, position=marker.position or marker.ts, is_stopped=False)
     return replace(marker, is_stopped=state is State.STOPPED)

@@ -87,7 +87,10 @@ class Archive:
         """Return what the choice of a moment depends on. Raises BackupDamaged."""
         if (log := self.log) is None:
             return None
-        return LogFacts(self.plan.id, log.start, log.end, log.head.position, log.problem, log.head.ended, log.doubt)
+        head = log.head
+        return LogFacts(
+            self.plan.id, log.start, log.end, head.position, log.problem, head.ended, log.doubt, head.before_restore
+        )
 
     def warn_of_unused_log(self, verb: str) -> None:
         """Tell a user who has named no moment that there is a log, even if it cannot be read."""

@@ -23,6 +23,7 @@ from pytikv.backup.moments import show
 from pytikv.backup.plan.requests import Scope
 from pytikv.backup.spans import Span
 from pytikv.backup.store.clocks import oldest_moment
+from pytikv.backup.store.marking import Markers
 from pytikv.backup.store.stores import Store, patiently
 from pytikv.calls.current import current_deadline
 from pytikv.client.bulk_access import watch_log
@@ -211,7 +212,7 @@ class Follower:
 
     def _steps(self, watch: Watch[Change], target: Target) -> Iterator[Step]:
         """Iterate over the steps up to the moment of `stop`, and report in between."""
-        for step in steps_of(watch):
+        for step in self._with_restores(watch):
             if self.options.is_stopped and self.stopped_at == math.inf:
                 self.stopped_at = self._source.txn.current_timestamp()
             if step is not None:
@@ -222,6 +223,18 @@ class Follower:
             if self.stopped_at < math.inf and self._has_waited_enough():
                 lag = watch.lag
                 raise DeadlineExceeded(f"the follower cannot catch up: {lag.detail or lag.reason}")
+
+    def _with_restores(self, watch: Watch[Change]) -> Iterator[Step | None]:
+        """Like `steps_of`, with what the source's markers and records say. They may lie outside the watched range."""
+        markers = Markers(self._source, [self.span])
+        known = markers.restored(watch.start_ts)
+        for step in steps_of(watch):
+            if step is None:
+                yield None
+                continue
+            earlier, known = known, markers.restored(step.position)
+            holds = " and ".join(map(str, markers.find(step.position)))
+            yield step._replace(restored=[span for span, _ in known - earlier], source_holds=holds)
 
     def _observe(self, target: Target) -> None:
         if is_due := time.monotonic() >= self._chores_at:

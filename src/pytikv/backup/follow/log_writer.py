@@ -93,6 +93,7 @@ class LogWriter:
         self._earlier, self._run, self._count = self._head.runs, secrets.token_hex(6), 0
         self._pending: list[Write] = []
         self._size, self._reached, self._last_commit = 0, self.position, self.last_commit
+        self._before_restore = self._head.before_restore
         self._is_fresh = True
         self._looked_at = self._tidied_at = time.monotonic()
         self._new_segments = 0
@@ -109,6 +110,8 @@ class LogWriter:
 
     def write(self, step: Step) -> None:
         """See `Target`."""
+        if step.source_holds:
+            self._before_restore = self._before_restore or int(self._reached)
         for change in step.changes:
             commit_ts, key, value = change
             if self._size >= parts.PART_BYTES:
@@ -121,6 +124,8 @@ class LogWriter:
             self._pending.append(change)
             self._size += size + _CHANGE_BYTES
         self._reached = max(self._reached, step.position)
+        if not step.source_holds:
+            self._before_restore = 0
 
     def flush(self) -> None:
         """See `Target`."""
@@ -185,7 +190,9 @@ class LogWriter:
 
     def _write_head(self, *, is_stopped: bool, ended: str = "") -> None:
         runs = [*self._earlier, (self._run, self._count)] if self._count else self._earlier
-        head = Head(self._head.backup, int(self._reached), runs, is_stopped, ended, self._last_commit)
+        head = Head(
+            self._head.backup, int(self._reached), runs, is_stopped, ended, self._last_commit, self._before_restore
+        )
         self._folder.write(logs.head_name(self._run), logs.encode_head(head))
         self._head = head
         while self._old_heads:

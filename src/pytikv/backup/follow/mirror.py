@@ -21,7 +21,7 @@ from pytikv.backup.job import Job
 from pytikv.backup.markers import Event, Unfinished
 from pytikv.backup.moments import show
 from pytikv.backup.plan.table_search import point
-from pytikv.backup.store.marking import Markers, write_options
+from pytikv.backup.store.marking import Markers, passed_on_record, write_options
 from pytikv.backup.store.stores import Store, write_all
 from pytikv.backup.store.tables import outwait_catalogs
 from pytikv.client.bulk_access import flush_portion
@@ -69,6 +69,8 @@ class Mirror:
     def write(self, step: Step) -> None:
         """See `Target`."""
         writes = {key: value for _, key, value in step.changes}
+        # A watch of the target must find the record with the first restored change.
+        writes.update(passed_on_record(span, self._store.txn.current_timestamp()) for span in step.restored)
         self._others.look()
         marker = self._after(step)
         if not step.is_whole and self._is_pipelined and self._send_portion(writes):
@@ -93,6 +95,7 @@ class Mirror:
             position=step.position,
             last_commit=max(self.last_commit, step.last_commit),
             untouched_until=self._others.untouched_until,
+            source_holds=step.source_holds,
         )
 
     def _send_portion(self, writes: Mapping[bytes, bytes | None]) -> bool:

@@ -5,13 +5,14 @@ from __future__ import annotations
 import time
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import groupby
 from operator import itemgetter
 from typing import Final, NamedTuple
 
 from pytikv.backup.format.logs import Write
 from pytikv.backup.markers import MARKER_PREFIX
+from pytikv.backup.spans import Span
 from pytikv.client.bulk_access import next_changes
 from pytikv.client.txn import step_size
 from pytikv.client.watch.blocking import Watch
@@ -38,6 +39,10 @@ class Step(NamedTuple):
     changes: list[Write]
     position: int
     is_whole: bool = True
+    restored: Sequence[Span] = ()
+    """Where a restore or copy into the source has begun or finished since the previous step."""
+    source_holds: str = ""
+    """The restores and copies into the source that are unfinished at `position`."""
 
     @property
     def last_commit(self) -> int:

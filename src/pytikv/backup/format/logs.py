@@ -43,6 +43,8 @@ class Head(msgspec.Struct, frozen=True):
     """Why no follower can continue."""
     last_commit: Count = 0
     """The timestamp of the newest change, or 0 if that is not known."""
+    before_restore: Count = 0
+    """If a restore or copy into the source was unfinished at `position`: a moment before it began. Otherwise 0."""
 
 
 class Extent(NamedTuple):

@@ -22,6 +22,11 @@ def plan_copy(
     """Return the entry at the Unix time `now`, and a warning, which may be empty. Raises BackupError."""
     if (request.replace or request.follow) and target.identity == origin.identity:
         raise InvalidArgument(f"{target.name} is the source itself, whose data must not be replaced")
+    if request.follow and target.is_promoted and not request.start_over and target.first_data(spans):
+        raise BackupError(
+            f"{target.name} was a standby until a failover, so its data may be newer than the source's. To delete that "
+            "data and make it a standby again, run this copy once with --replace --start-over"
+        )
     if request.follow is None:
         wanted = Unfinished("copy", origin.url, spans, origin.identity)
     else:

@@ -24,6 +24,7 @@ class TargetFacts(NamedTuple):
         text_tables: The tables with text keys that have the prefix of one of them.
         other_kind: Why a store with API v1 cannot take this kind of data, or empty.
         last_restore: When a run last wrote into the spans, or 0.
+        is_promoted: Whether the marker of a copy that followed into the spans was deleted by hand.
     """
 
     name: str
@@ -34,6 +35,7 @@ class TargetFacts(NamedTuple):
     text_tables: Sequence[Footprint] = ()
     other_kind: str = ""
     last_restore: int = 0
+    is_promoted: bool = False
 
     def first_data(self, spans: Iterable[Span], ignored: Sequence[Span] = ()) -> tuple[Span, bytes] | None:
         """Return the first of `spans` that has a key outside `ignored`, and that key."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import datetime
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from pytikv.backup.errors import BackupDamaged, BackupError
@@ -23,6 +23,7 @@ class LogFacts(NamedTuple):
         problem: Which file causes the first gap.
         ended: Why no follower can continue.
         doubt: What is wrong with the head, if the files' names had to stand in for it.
+        before_restore: If the log ends in a restore or copy into its source: a moment before that. Otherwise 0.
     """
 
     backup_id: str
@@ -32,6 +33,7 @@ class LogFacts(NamedTuple):
     problem: str | None = None
     ended: str = ""
     doubt: str = ""
+    before_restore: int = 0
 
 
 class Choice(NamedTuple):
@@ -83,9 +85,17 @@ def moment_in(to: LogMoment, folder: str, log: LogFacts | None, *, skip_damaged:
         raise BackupError(f"the backup in {folder} does not cover {show(ts)}, only the span from {covered}")
     if ts > log.end and not skip_damaged:
         raise BackupDamaged(f"{log.problem}: put a sound copy in its place, or go only --to {log.end}")
+    return Choice(ts, warning=". Also, ".join(_warnings(ts, to, folder, log)))
+
+
+def _warnings(ts: int, to: LogMoment, folder: str, log: LogFacts) -> Iterator[str]:
     if to == "latest" and log.ended:
-        return Choice(ts, warning=f"the log in {folder} ends at {show(ts)}, because {log.ended}")
-    return Choice(ts)
+        yield f"the log in {folder} ends at {show(ts)}, because {log.ended}"
+    if 0 < log.before_restore < ts:
+        yield (
+            f"the log in {folder} ends in the middle of a restore or copy into its source, so this moment may have "
+            f"only a part of that data; --to {log.before_restore} is before it"
+        )
 
 
 def _timestamp(to: LogMoment, log: LogFacts) -> int:

@@ -17,12 +17,13 @@ import msgspec
 from msgspec.structs import replace
 
 from pytikv.backup.errors import BackupError, TakenOver
-from pytikv.backup.markers import MARKER_PREFIX, Event, Unfinished, in_state, next_state
+from pytikv.backup.markers import MARKER_PREFIX, Event, Unfinished, hash_of, in_state, next_state
 from pytikv.backup.spans import KINDS, Kind, Span, check_kind
 from pytikv.backup.store.stores import Store, is_missing, open_store, patiently
 from pytikv.calls.current import deadline
 from pytikv.client.base import ConnectTarget
 from pytikv.client.bulk_access import last_restore
+from pytikv.client.pages import Pair
 from pytikv.client.txn.blocking import Transaction
 from pytikv.client.txn.option_types import TransactionOptions
 from pytikv.client.txn.restores import RECORD_PREFIX, encode_record
@@ -39,6 +40,16 @@ _LANES: Final = 64
 _MAX_ENTRY_BYTES: Final = 1 << 25
 _MAX_TXN_BYTES: Final = 1 << 40
 """Blocks and steps have their own limits."""
+_STANDBY: Final = "standby"
+"""The operation in the record of a copy that follows, until the copy finishes."""
+
+
+class _Record(msgspec.Struct):
+    """What `encode_record` writes."""
+
+    operation: str = ""
+    ts: int = 0
+    written: list[tuple[bytes, bytes]] = msgspec.field(default_factory=list)
 
 
 class Markers:
@@ -54,22 +65,45 @@ class Markers:
 
     def find(self, ts: int | None = None) -> list[Unfinished]:
         """Return the markers whose spans overlap ours, as of `ts` (None: now)."""
-        view = self._store.view(self._kind, ts)
-        found = [self._decode(*pair) for pair in patiently(lambda: list(view.scan_prefix(MARKER_PREFIX)))]
+        found = [self._decode(key, value, Unfinished) for key, value in self._scan(MARKER_PREFIX, ts)]
         return [each for each in found if any(span.overlaps(ours) for span in each.spans for ours in self._spans)]
 
-    def _decode(self, key: bytes, value: bytes) -> Unfinished:
+    def restored(self, ts: int) -> set[tuple[Span, int]]:
+        """Return the parts of our spans that have a record as of `ts`, each with the timestamp in that record."""
+        records = [self._decode(key, value, _Record) for key, value in self._scan(RECORD_PREFIX, ts)]
+        written = [(keys, record.ts) for record in records for keys in record.written]
+        return {(part, until) for keys, until in written for ours in self._spans if (part := ours.within(*keys))}
+
+    def was_standby(self) -> bool:
+        """Return whether a copy has followed into exactly our spans, and has not finished."""
+        if self._kind != "txn":
+            return False
+        key = _record_key(self._spans)
+        value = patiently(lambda: self._store.view("txn").get(key))
+        return self._decode(key, value or b"{}", _Record).operation == _STANDBY
+
+    def _scan(self, prefix: bytes, ts: int | None) -> list[Pair]:
+        view = self._store.view(self._kind, ts)
+        return patiently(lambda: list(view.scan_prefix(prefix)))
+
+    def _decode(self, key: bytes, value: bytes, kind: type[T]) -> T:
         try:
-            return msgspec.json.decode(value, type=Unfinished)
+            return msgspec.json.decode(value, type=kind)
         except ValueError as error:
             raise BackupError(
                 f"the reserved key {format_key(key)} in {self._store} is no marker ({error}): delete that key"
             ) from None
 
     def _require(self, present: bytes | None, *allowed: Unfinished | None) -> None:
-        run = None if present is None else self._decode(MARKER_PREFIX, present).run
-        if run not in [marker and marker.run for marker in allowed]:
-            raise TakenOver(f"another restore or copy has taken over this range of {self._store}")
+        run = None if present is None else self._decode(MARKER_PREFIX, present, Unfinished).run
+        if run in [marker and marker.run for marker in allowed]:
+            return
+        if run is None:
+            raise TakenOver(
+                f"the marker of this run in {self._store} was deleted: by hand, as in a failover, or by another "
+                "restore or copy that has taken over"
+            )
+        raise TakenOver(f"another restore or copy has taken over this range of {self._store}")
 
     def check(self, marker: Unfinished) -> None:
         """Raise TakenOver unless the marker's run has it now."""
@@ -120,12 +154,19 @@ class Markers:
 
         def swap(txn: Transaction) -> Unfinished:
             self._require(present := txn.get(old.key), old, replace(old, run=run))
-            stored = self._decode(old.key, present or b"")
+            stored = self._decode(old.key, present or b"", Unfinished)
             new = in_state(replace(stored, run=run), next_state(stored, Event.TAKE_OVER))
             txn.put(new.key, msgspec.json.encode(new))
+            self._mark_standby(txn)
             return new
 
         return patiently(lambda: self._store.txn.run(swap))
+
+    def _mark_standby(self, txn: Transaction) -> None:
+        """The record outlasts a marker that is deleted by hand, so it can tell a failover from a finished copy."""
+        key = _record_key(self._spans)
+        record = self._decode(key, txn.get(key) or b"{}", _Record)
+        txn.put(key, encode_record(_STANDBY, record.written, record.ts))
 
     def advance(self, txn: Transaction, old: Unfinished, new: Unfinished) -> None:
         """Write a follower's marker in a transaction, which then commits only while the marker is `old`."""
@@ -134,7 +175,7 @@ class Markers:
 
     def _require_position(self, present: bytes | None, marker: Unfinished) -> None:
         self._require(present, marker)
-        if self._decode(marker.key, present or b"").position != marker.position:
+        if self._decode(marker.key, present or b"", Unfinished).position != marker.position:
             # The follower's remedy for this error fits: it goes on from the position that the store has.
             raise BackupError(f"{self._store} was put back to an earlier state of the copy")
 
@@ -206,8 +247,16 @@ def _lane_key(marker: Unfinished, lane: int) -> bytes:
 
 def _put_record(txn: Transaction, marker: Unfinished) -> None:
     if ranges := [(span.start, span.end) for span in marker.spans if span.kind == "txn"]:
-        key = RECORD_PREFIX + marker.key.removeprefix(MARKER_PREFIX)
-        txn.put(key, encode_record(marker.operation, ranges, txn.start_ts))
+        txn.put(_record_key(marker.spans), encode_record(marker.operation, ranges, txn.start_ts))
+
+
+def _record_key(spans: Sequence[Span]) -> bytes:
+    return RECORD_PREFIX + hash_of(spans)
+
+
+def passed_on_record(span: Span, ts: int) -> Pair:
+    """Return the record that a follower has passed on a restore into `span` of its source, at the target's `ts`."""
+    return _record_key([span]) + b"/source", encode_record("restore", [(span.start, span.end)], ts)
 
 
 def unfinished(store: ConnectTarget, *, kind: Kind | None = None) -> list[Unfinished]:

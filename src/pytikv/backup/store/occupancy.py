@@ -91,6 +91,7 @@ def observe_target(store: Store, spans: Sequence[Span], tables: Sequence[Footpri
         text_tables=[table for prefix in prefixes for table in text_tables(store.scan, prefix)],
         other_kind=other_kind,
         last_restore=last_restore,
+        is_promoted=not found and markers.was_standby(),
     )
 
 

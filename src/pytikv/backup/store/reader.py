@@ -140,7 +140,8 @@ def copying(store: Store, spans: Sequence[Span], purpose: str, ts: int | None, j
             for marker in Markers(store, spans).find(reader.ts):
                 if ts is not None:
                     raise BackupError(f"at that moment, {store} held {marker}: choose an earlier or a later moment")
-                raise BackupError(f"{store} holds {marker}: {marker.advice}")
+                standby = "if it is a standby, read its source instead. Otherwise " if marker.follows else ""
+                raise BackupError(f"{store} holds {marker}: {standby}{marker.advice}")
             job.report.ts = reader.ts
             yield reader
     except SnapshotTooOld as error:

@@ -80,6 +80,7 @@ class Writer:
         self._saved_at = self._alone_at = 0.0
         self._has_begun = self._is_writing = False
         self._with_remains: Unfinished | None = None
+        self._last_restore = entry.last_restore
         self.marker = entry.marker
         if not entry.continues:
             self.marker = replace(entry.marker, began=time.time(), txn_digest=0, raw_digest=0)
@@ -166,6 +167,11 @@ class Writer:
 
     def _discard(self, old: Unfinished, run: str) -> None:
         marker = self._take_over(old, Event.DISCARD, replace(old, run=run))
+        is_as_planned = self._markers.last_restore() == self._last_restore
+        self._markers.record(marker)
+        if is_as_planned:
+            # Our own record must not look like that of another run.
+            self._last_restore = self._markers.last_restore()
         clear(self._store, self._markers, marker, marker.spans, self._job)
         self._markers.remove(marker, Event.WITHDRAW)
 
@@ -188,7 +194,7 @@ class Writer:
     def _confirm_facts(self, marker: Unfinished) -> None:
         """Another run may have begun, or even finished, since the plan found the range free."""
         others = [other for other in self._markers.find() if other.key != marker.key]
-        if others or self._markers.last_restore() != self._entry.last_restore:
+        if others or self._markers.last_restore() != self._last_restore:
             raise TakenOver(f"another restore or copy into this range of {self._store} has begun meanwhile")
         if (found := occupancy.first_data(self._store, marker.spans, self._entry.clears)) is not None:
             raise data_in_the_way(str(self._store), marker, *found)
