@@ -75,8 +75,8 @@ class Unfinished(msgspec.Struct, frozen=True):
         spans: What is being written: ranges with `kind`, `start` and `end`.
         ts: Timestamp of the transactional data in the source.
         position: For a copy that follows: the timestamp of the source whose state the range has. Otherwise None.
-        source_holds: The restore or copy into the source that was unfinished at `position`, or empty. The range has
-            only a part of its data.
+        source_holds: The restore or copy into the source that was unfinished at `position`, if there was one. The
+            range has only a part of its data. Otherwise a false value.
     """
 
     operation: str
@@ -104,7 +104,8 @@ class Unfinished(msgspec.Struct, frozen=True):
     untouched_until: int | UnsetType = UNSET
     # Only a restore stores this: whether its moment was named `latest`.
     is_latest: bool | UnsetType = UNSET
-    source_holds: str = ""
+    # Only a copy that has a part of a restore stores this.
+    source_holds: str | UnsetType = UNSET
 
     def __str__(self) -> str:
         what = [f"table {name!r}" for name in self.tables] or map(str, self.spans)
@@ -156,7 +157,7 @@ def in_state(marker: Unfinished, state: State) -> Unfinished:
     """Return a marker with the stored fields that stand for a state."""
     if state is State.DELETING:
         # No release continues from a marker without an identity.
-        return replace(marker, identity="", done=[], is_stopped=False, position=None, source_holds="")
+        return replace(marker, identity="", done=[], is_stopped=False, position=None, source_holds=UNSET)
     if state is State.FOLLOWING:
         return replace(marker, position=marker.position or marker.ts, is_stopped=False)
     return replace(marker, is_stopped=state is State.STOPPED)

@@ -12,6 +12,7 @@ import uuid
 from collections.abc import Mapping
 from typing import Final
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from pytikv.backup.follow import final_check
@@ -95,7 +96,7 @@ class Mirror:
             position=step.position,
             last_commit=max(self.last_commit, step.last_commit),
             untouched_until=self._others.untouched_until,
-            source_holds=step.source_holds,
+            source_holds=step.source_holds or UNSET,
         )
 
     def _send_portion(self, writes: Mapping[bytes, bytes | None]) -> bool:
