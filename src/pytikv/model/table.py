@@ -390,7 +390,7 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
         key = changes.pop("key", ...) if key is ... else key
         if key is ...:
             raise WrongType("update needs the key of a row: update(txn, key, field=value)")
-        return writing(self.schema, "update", txn, self.rows.update, key, changes)
+        return writing(self.schema, "update", txn, self.rows.update, key, self.rows.records.reusable(changes))
 
     @overload  # generated
     def delete(self, txn: Writable, key: object) -> bool: ...

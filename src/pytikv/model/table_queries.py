@@ -340,7 +340,7 @@ class TableQueries(Generic[R]):
             raise self.rows.records.error("needs at least one change for update_where")
         self.rows.check_changes(changes)
         query = self.queries.parser.parse("update_where", conditions, keywords)
-        return self._change("update_where", db, query, dict(changes), keywords)
+        return self._change("update_where", db, query, self.rows.records.reusable(changes), keywords)
 
     @overload  # generated
     def delete_where(

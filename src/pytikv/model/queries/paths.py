@@ -240,10 +240,10 @@ class _Choice(Generic[R]):
                 f"has text keys, which do not sort like {' and '.join(sorted(firsts.intersection(usable)))}: add "
                 "conditions that an index can use (equality, startswith), or pass scan=True to read the whole table"
             )
-        return error(
-            f"has no key or index that begins with {' or '.join(usable)}: add an index, or pass scan=True to read "
-            "the whole table"
-        )
+        advice = "add an index, or pass scan=True to read the whole table"
+        if not self._records.fields.keys() >= set(usable):
+            advice += ". An indexed property must depend on the record alone, and not on the clock"
+        return error(f"has no key or index that begins with {' or '.join(usable)}: {advice}")
 
     def _no_order(self, *, has_order: bool) -> RowError:
         """Return the error that names the index to declare. `has_order`: a path gives the order, but reads all rows."""

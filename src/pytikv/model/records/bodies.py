@@ -128,7 +128,7 @@ class _MapBody(Body[R]):
             self.encode_whole = storing_defaults(records.cls, plain.encode_quickly)
 
     def _decoders(self) -> _Decoders:
-        decoder, cls = self._plain.decoder, self._records.cls
+        decoder, cls = self._plain.stored_decoder, self._records.cls
         of_fields = {name: decoder(field.hint) for name, field in self._records.fields.items()}
         if is_pydantic_dataclass(cls):
             return functools.partial(self._validated, decoder(Any)), of_fields
@@ -150,10 +150,11 @@ class _MapBody(Body[R]):
         from pytikv.model.records.pydantic_values import model_form
 
         cls: Any = self._records.cls
-        form, decode, is_json = model_form(cls, False), self._plain.decoder(Any), self._plain.is_json
+        form, decode, is_json = model_form(cls, False), self._plain.stored_decoder(Any, cls), self._plain.is_json
+        of_fields = {name: self._plain.stored_decoder(Any, one.hint) for name, one in self._records.fields.items()}
 
         def field(name: str, raw: bytes) -> Any:
-            return form.read_field(name, decode(raw), is_json=is_json)
+            return form.read_field(name, of_fields[name](raw), is_json=is_json)
 
         def whole(body: bytes) -> Any:
             found = form.revived(decode(body), is_json) if is_misread else decode(body)
@@ -203,7 +204,7 @@ class _MapBody(Body[R]):
         hints = {name: Any if is_model else declared[name].hint for name in names}
         fields = [(name, hint) if name in needed else (name, hint, self._unset) for name, hint in hints.items()]
         part = self._defstruct("Part", fields, rename=self._wire_names, kw_only=True)
-        decode: Callable[[bytes], Any] = self._plain.decoder(part)
+        decode: Callable[[bytes], Any] = self._plain.stored_decoder(part, self._records.cls)
         if len(self._parts) >= _MAX_PARTS:
             self._parts.clear()
         self._parts[names, needed] = decode

@@ -12,6 +12,7 @@ written. Protobuf messages check themselves.
 
 from __future__ import annotations
 
+import collections
 import contextlib
 import copy
 import datetime
@@ -19,13 +20,13 @@ import functools
 import operator
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, Generic, TypeVar
 
 from pytikv.errors import ConfigError
 from pytikv.model.errors import RowError, shown
 from pytikv.model.records.fields import ClassView, Field, is_flat, property_of
-from pytikv.model.records.hints import aliases_of, arms, member_hints, per_class
+from pytikv.model.records.hints import aliases_of, arms, class_of, member_hints, per_class
 from pytikv.model.records.known import has_plain_defaults, runs_code
 from pytikv.model.records.values import Subject, ValueType, fits, names_of
 
@@ -254,6 +255,15 @@ class Records(ABC, Generic[R]):
         classes = names_of(kind.classes or ())
         raise self.error(f"is {classes}, so it cannot be {type(value).__name__} {shown(value)}", name)
 
+    def reusable(self, changes: Mapping[str, Any]) -> dict[str, Any]:
+        """Return changes that can serve several rows and attempts: an iterator for a container becomes a list."""
+        found = dict(changes)
+        for name, value in changes.items():
+            is_iterator = isinstance(value, Iterator) and name in self.fields
+            if is_iterator and any(class_of(arm) in _CONTAINERS for arm in arms(self.fields[name].hint)):
+                found[name] = list(value)
+        return found
+
     def typed_changes(self, changes: Mapping[str, Any]) -> Mapping[str, Any]:
         """Return the changes of an update with values that are converted as those of conditions are."""
         converted = dict(changes)
@@ -315,6 +325,7 @@ class Records(ABC, Generic[R]):
 
 
 _MISSING: Final = object()
+_CONTAINERS: Final = (list, tuple, set, frozenset, collections.deque)
 
 
 @per_class

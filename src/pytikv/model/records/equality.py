@@ -4,7 +4,7 @@ This is `==`, with these differences:
 
 * Records are compared field by field, whatever their own `__eq__` ignores. Only `__post_init__` of a dataclass may
   give another value to a field with `compare=False`.
-* NaN equals NaN, and two times are equal if they are the same instant, also in the hour that occurs twice.
+* NaN equals NaN, and two times are equal if they are the same instant, also in an hour that clocks repeat or skip.
 * A time of day differs from a naive one even if its zone gives it no offset, as a `ZoneInfo` does.
 * A value that did not have its declared type may have been converted to it, if that kept all its parts. Text and
   bytes must have the same content in UTF-8.
@@ -34,13 +34,14 @@ from pytikv.model.records.hints import (
     unstored_fields,
 )
 
-__all__ = ["Change", "Comparer", "comparer_of", "is_kept"]
+__all__ = ["Change", "Comparer", "comparer_of", "is_exact", "is_kept"]
 
 _SEQUENCES: Final = (list, tuple, deque)
 _UNORDERED: Final = (*_SEQUENCES, set, frozenset)
 """The classes that pydantic converts to a set, and a set to."""
 _BYTES: Final = (bytes, bytearray, memoryview)
 _MISSING: Final = object()
+_EPOCH: Final = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 
 
 class Change(NamedTuple):
@@ -186,6 +187,26 @@ def is_kept(given: Any, back: Any, hint: Any = Any) -> bool:
     if is_record(kind) or not _is_of_same_kind(given, back):
         return False
     return _same_parts(given, back, hint)
+
+
+def is_exact(given: Any, back: Any, hint: Any = Any) -> bool:
+    """Like `is_kept`, but Decimals must also keep their digits, and times their offsets."""
+    return is_kept(given, back, hint) and sorted(_spellings(given)) == sorted(_spellings(back))
+
+
+def _spellings(value: Any) -> list[str]:
+    """Return the texts of the Decimals and times within a value."""
+    if isinstance(value, decimal.Decimal):
+        return [str(value)]
+    if isinstance(value, (datetime.datetime, datetime.time)):
+        return [value.isoformat()]
+    if is_record(type(value)):
+        value = _field_values(value)
+    if isinstance(value, Mapping):
+        value = list(value.items())
+    if isinstance(value, _UNORDERED):
+        return [text for part in value for text in _spellings(part)]
+    return []
 
 
 def _is_of_same_kind(given: Any, back: Any) -> bool:
@@ -365,8 +386,14 @@ def _same_scalars(given: Any, back: Any) -> bool:
     # NaN is unequal to itself, but has the same text.
     if isinstance(given, (float, complex)) and isinstance(back, (float, complex)):
         return str(given) == str(back)
-    # In the hour that occurs twice, `==` is false for times of different zones, but their difference is right.
     if isinstance(given, datetime.datetime) and isinstance(back, datetime.datetime):
-        return None not in (given.utcoffset(), back.utcoffset()) and not given - back
+        return _same_instant(given, back)
     has_no_equality = type(given) is type(back) and not _has_equality(type(given))
     return has_no_equality and hasattr(given, "__dict__") and is_kept(vars(given), vars(back))
+
+
+def _same_instant(given: datetime.datetime, back: datetime.datetime) -> bool:
+    """Compare two times in UTC, which `==` does not do in the hours that clocks repeat or skip."""
+    if given.utcoffset() is None or back.utcoffset() is None:
+        return False
+    return given - _EPOCH == back - _EPOCH

@@ -6,6 +6,7 @@ import copy
 import inspect
 import types
 import typing
+import warnings
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, TypeVar
 
@@ -98,13 +99,22 @@ class _Pydantic(RemadeRecords[R]):
         self._form = model_form(cls, False)
         self._to_plain = to_plain
         self._plain = Plain(codec, cls)
-        self._decode = self._plain.decoder(Any)
+        self._decode = self._plain.stored_decoder(Any, cls)
         self._without_records = {name for name, field in self.fields.items() if not has_records(field.hint)}
         self.has_extras = typing.cast("Any", cls).model_config.get("extra") == "allow"
+        self._relationships = tuple(getattr(cls, "__sqlmodel_relationships__", ()))
 
     @property
     def is_deep(self) -> bool:
         return True
+
+    def check(self, record: R) -> bool:
+        is_ordinary = super().check(record)
+        for name in self._relationships:
+            if _lacks_foreign_key(record, name):
+                text = "is a Relationship, which is not stored: set the foreign key, and write related rows yourself"
+                warnings.warn(str(self.error(text, name)), stacklevel=1)
+        return is_ordinary
 
     def values(self, record: Any, names: Iterable[str]) -> dict[str, Any]:
         return self._form.values(record, names, self._to_plain)
@@ -153,6 +163,34 @@ class _Pydantic(RemadeRecords[R]):
             for model, key in _ignored_keys(changes[name], getattr(new, name)):
                 raise self.error(f"rejects the change: {model.__name__} has no field {shown(key)}", name)
         return new
+
+    def _hooks(self) -> list[Callable[[R, Mapping[str, Any]], R]]:
+        return [self._finished, lambda record, values: self._remade(record, values, values.keys())]
+
+    def _finished(self, record: R, values: Mapping[str, Any]) -> R:
+        """Set fields without their validation, and run the code that follows it."""
+        model: Any = self._assigned(record, values)
+        model.model_post_init(None)
+        for validator in model.__pydantic_decorators__.model_validators.values():
+            if validator.info.mode == "after":
+                validator.func(model)
+        return typing.cast("R", model)
+
+
+def _lacks_foreign_key(record: Any, name: str) -> bool:
+    """Tell whether a relationship of SQLModel is set, and no foreign key says the same."""
+    related = vars(record).get(name)  # `getattr` would let SQLAlchemy load it
+    if not related or not hasattr(record, "__mapper__"):
+        return False
+    link = record.__mapper__.relationships[name]
+    if link.secondary is not None:
+        return True
+    if link.direction.name == "MANYTOONE":
+        mapper, holders = link.parent, [record]
+    else:
+        mapper, holders = link.mapper, related if isinstance(related, (list, set)) else [related]
+    fields = [mapper.get_property_by_column(column).key for _, column in link.synchronize_pairs]
+    return any(getattr(holder, field, ...) is None for holder in holders for field in fields)
 
 
 def _ignored_keys(given: Any, made: Any) -> Iterator[tuple[type, Any]]:

@@ -31,6 +31,7 @@ from pytikv.model.records.hints import (
     per_class,
     reachable,
 )
+from pytikv.model.records.number_keys import with_sorted_keys
 from pytikv.model.records.pydantic_dataclasses import with_validated
 from pytikv.model.records.pydantic_values import model_form, pydantic_reader
 
@@ -108,6 +109,10 @@ class Plain:
         if self._has_validators and _has_pydantic_dataclass(hint):
             return lambda body: with_validated(decode(body))
         return decode
+
+    def stored_decoder(self, hint: Any, declared: Any = None) -> Callable[[Any], Any]:
+        """Like `decoder`, and sorts number keys. `declared` is the type of the value, if `hint` does not tell it."""
+        return with_sorted_keys(self.decoder(hint), declared or hint, self.library)
 
     def _from_plain(self, hint: Any, found: Any) -> Any:
         """Return the value of a type that msgspec does not know. msgspec checks its class."""

@@ -5,7 +5,8 @@ this: it is made for responses, so it leaves out fields, renames them and hides 
 
 Some fields cannot be validated from their own value: `Json`, `Base64Bytes`, or a field whose validator undoes its
 serializer. These are *encoded* fields. For each value, the first form that validates to that value is stored: the
-result of the serializer, the value itself, or the result of the serializer for JSON.
+result of the serializer, the value itself, or the result of the serializer for JSON. The value itself comes first if
+only it keeps the digits of a Decimal or the offset of a time.
 
 A model serializer that gives the model another shape is used in the same way, if a model validator undoes it.
 
@@ -24,7 +25,7 @@ from typing import Any, Final, cast
 import msgspec
 
 from pytikv._interrupts import pass_interrupt
-from pytikv.model.records.equality import is_kept
+from pytikv.model.records.equality import is_exact, is_kept
 from pytikv.model.records.hints import aliases_of, init_aliases, member_hints, per_class
 from pytikv.model.records.pydantic_revivers import Convert, reviver, with_members
 from pytikv.model.records.pydantic_schemas import Traits, field_schemas, has_strict_part, traits_of
@@ -33,6 +34,9 @@ __all__ = ["BY_NAME", "ModelForm", "model_form", "pydantic_reader"]
 
 BY_NAME: Final[Mapping[str, Any]] = {"strict": False, "by_name": True, "by_alias": False}
 """The options of pydantic's validation for stored values."""
+
+_Same = Callable[[Any, Any, Any], bool]
+"""`is_kept` or `is_exact`."""
 
 
 class ModelForm:
@@ -118,10 +122,11 @@ class ModelForm:
         # An update passes an object with only some fields, but the serializers need a model.
         if not isinstance(record, self._cls):
             model = self._cls.model_construct(**vars(record))
-        serialized = self._serialized(model, name, "python")
-        for form in serialized:
-            if self._reads_alone(form, name, value, to_plain) or self._reads_in_record(model, name, to_plain):
+        for form in self._serialized(model, name, "python"):
+            if self._reads_alone(form, name, value, to_plain, is_exact):
                 return form
+            if self._reads_alone(form, name, value, to_plain) or self._reads_in_record(form, name, model, to_plain):
+                return self._more_exact(form, name, model, to_plain)
         if self._reads_alone(value, name, value, to_plain):
             return value
         for form in self._serialized(model, name, "json"):
@@ -129,23 +134,37 @@ class ModelForm:
                 return form
         return value  # the check of the whole record decides
 
-    def _reads_alone(self, form: Any, name: str, value: Any, to_plain: Convert) -> bool:
+    def _more_exact(self, form: Any, name: str, model: Any, to_plain: Convert) -> Any:
+        """Return the result of a field's serializer, or the value itself if only that is read back exactly."""
+        value = model.__dict__[name]
+        if not self._reads_alone(value, name, value, to_plain, is_exact):
+            return form
+        if not self._traits[name].has_validator and not self._cls.__pydantic_decorators__.model_validators:
+            return value
+        # A validator may restore what the serializer drops, or accept only the serializer's result.
+        for one in (form, value):
+            if self._reads_in_record(one, name, model, to_plain, is_exact):
+                return one
+        return form
+
+    def _reads_alone(self, form: Any, name: str, value: Any, to_plain: Convert, same: _Same = is_kept) -> bool:
         try:
             found = msgspec.to_builtins(form, enc_hook=to_plain)
-            return is_kept(value, self.read_field(name, found, is_json=True), self._hints[name])
+            return same(value, self.read_field(name, found, is_json=True), self._hints[name])
         except Exception:  # validators may raise anything for a form that they do not expect
             pass_interrupt()
             return False
 
-    def _reads_in_record(self, model: Any, name: str, to_plain: Convert) -> bool:
-        """Tell whether a field's serializer is undone by a validator that needs the other fields."""
+    def _reads_in_record(self, form: Any, name: str, model: Any, to_plain: Convert, same: _Same = is_kept) -> bool:
+        """Tell whether a form of a field is read as its value, if validators can see the other fields."""
         forms = {one: model.__dict__[one] for one in self._hints if one in model.__dict__}
-        for one in self.encoded:
-            forms.update((one, form) for form in self._serialized(model, one, "python"))
+        for one in self.encoded - {name}:
+            forms.update((one, other) for other in self._serialized(model, one, "python"))
+        forms[name] = form
         try:
             found = self.revived(msgspec.to_builtins(forms, enc_hook=to_plain), True)
             back = self.validate(found, **BY_NAME)
-            return is_kept(model.__dict__[name], back.__dict__[name], self._hints[name])
+            return same(model.__dict__[name], back.__dict__[name], self._hints[name])
         except Exception:  # as above
             pass_interrupt()
             return False

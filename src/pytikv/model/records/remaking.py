@@ -8,10 +8,13 @@ which tells the two cases apart.
 from __future__ import annotations
 
 import contextlib
+import copy
+import warnings
 from abc import abstractmethod
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any, Final, TypeVar
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.model.errors import explained
 from pytikv.model.records.classes import Records
 from pytikv.model.records.equality import is_kept
@@ -38,7 +41,8 @@ class RemadeRecords(Records[R]):
                 new = self._assigned(new, self._underived(record, others, changes.keys()))
         except REJECTIONS as error:
             raise self.error(f"rejects the change: {explained(error)}", self.field_of(error)) from error
-        self._refuse_ignored(new, changes)
+        if self.runs_code:
+            self._report_ignored(record, new, changes)
         return new
 
     def _underived(self, record: R, others: list[str], named: Collection[str]) -> dict[str, Any]:
@@ -65,19 +69,40 @@ class RemadeRecords(Records[R]):
             getattr(record, "__post_init__", lambda: None)()
         return record
 
-    def _refuse_ignored(self, new: R, changes: Mapping[str, Any]) -> None:
-        """Raise RowError for a change of a field with `init=False` that `__post_init__` overwrites."""
-        late = [name for name in changes if name in self.fields and not self.fields[name].is_argument]
-        for name in late:
-            if not is_kept(changes[name], getattr(new, name)) and self._is_computed(new, name):
-                raise self.error("is computed by __post_init__: change the fields that it follows from", name)
+    def _report_ignored(self, old: R, new: R, changes: Mapping[str, Any]) -> None:
+        """Warn of a change that the class overwrites. Raise RowError if the field has `init=False`."""
+        for name in filter(self.fields.__contains__, changes):
+            field, value = self.fields[name], changes[name]
+            if not field.is_argument:
+                if not is_kept(value, getattr(new, name)) and self._is_computed(new, name):
+                    raise self.error("is computed by __post_init__: change the fields that it follows from", name)
+                continue
+            # A program may pass all fields of a form, with the former value of a computed one.
+            is_held = any(is_kept(value, getattr(one, name), field.hint) for one in (new, old))
+            if not is_held and self._is_computed(new, name):
+                text = "is computed by its class, so a change of it is ignored: change the fields that it follows from"
+                warnings.warn(str(self.error(text, name)), stacklevel=1)
 
     def _is_computed(self, record: R, name: str) -> bool:
-        """Tell whether `__post_init__` gives a field its value whatever the field holds, and does not just tidy it."""
-        try:
-            return not _differing(record, self._assigned(record, {name: object()}), [name])
-        except REJECTIONS:
-            return False
+        """Tell whether the class gives a field its value whatever the field holds, and does not just tidy it."""
+        for run in self._hooks():
+            try:
+                if not _differing(record, run(_detached(record), {name: object()}), [name]):
+                    return True
+            except Exception:  # the code of the class may raise anything for such a value
+                pass_interrupt()
+        return False
+
+    def _hooks(self) -> list[Callable[[R, Mapping[str, Any]], R]]:
+        """Return functions that each set some fields, and then run a part of the class's code on the whole record."""
+        return [self._assigned]
+
+
+def _detached(record: R) -> R:
+    """Return a copy that the code of the class may change in place, or the record if it has a member such as a lock."""
+    with contextlib.suppress(TypeError):
+        return copy.deepcopy(record)
+    return record
 
 
 def _differing(one: Any, other: Any, names: Iterable[str]) -> list[str]:

@@ -115,7 +115,7 @@ class Index:
 
 
 def verdict(where: Callable[[Any], object], record: object) -> bool:
-    """Call the `where` of an index or a query. Raises WrongType if it returns a function or an awaitable."""
+    """Call the `where` of an index or a query. Raises WrongType for a result that says nothing about the record."""
     result = where(record)
     if type(result) is bool:
         return result
@@ -125,6 +125,8 @@ def verdict(where: Callable[[Any], object], record: object) -> bool:
         raise WrongType("where must not be async: it is called for each row, and its result is not awaited")
     if inspect.isroutine(result):
         raise WrongType("where returned a method or function, which is always true: call it, as in row.is_open()")
+    if any(base.__module__ == "sqlalchemy.sql.operators" for base in type(result).__mro__):
+        raise WrongType("where returned an SQL expression: use the fields of its argument, not those of the class")
     return bool(result)
 
 
