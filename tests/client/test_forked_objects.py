@@ -240,7 +240,7 @@ def test_adaptive_does_not_wait_for_transactions_of_the_parent(db):
 
     def child():
         with adaptive._work([b"turn"]) as work:
-            assert work.come is None
+            assert not work.waits
         return adaptive.run(lambda txn: txn.get(b"turn"), keys=[b"turn"])
 
     assert adaptive.run(lambda txn: forked(child), keys=[b"turn"]) is None
