@@ -70,7 +70,7 @@ class Plan:
     due: list[Step] = dataclasses.field(default_factory=list)
     """In the order in which they must be done."""
     recoded: frozenset[str] = frozenset()
-    """The indexes whose entries other code may have computed."""
+    """The indexes whose entries other code may have computed, and that are right after the steps."""
     lacks_mark: bool = False
     """Whether no migration is due, and the catalog does not say so yet. Later samples may not be the whole table."""
 
@@ -165,10 +165,14 @@ class _Findings:
 
         before = None if self.stored is None else self.stored.description
         recoded = self.row.memory.to_repair(before, self.table.description)
-        due = [*self._describing(), *self._upkeep(recoded, migrates=migrates)]
+        # A build may write rows as this release does, and would store upgraded ones.
+        is_upgraded = migrates and self.table.upgrades is not None
+        may_write_early = not is_upgraded and not any(step.when in (STOPPED, LATER) for step in warnings)
+        due = [*self._describing(), *self._upkeep(recoded, migrates=migrates, may_write_early=may_write_early)]
+        undeclared = {step.name for step in due if step.action == "drop"}
         marks = self.table.rows.catalog.declaration.marks
         lacks_mark = not migrates and any(self.row.indexes.get(mark) != READY for mark in marks[-1:])
-        return Plan(misfits, warnings, due, recoded, lacks_mark)
+        return Plan(misfits, warnings, due, recoded - undeclared, lacks_mark)
 
     def _step(self, action: str, name: str, reason: str, when: str) -> Step:
         return Step(self.table.name, action, name, reason, when)
@@ -272,7 +276,7 @@ class _Findings:
             advice = ", so plan misses some changes: run apply with the classes that wrote the rows"
             yield self._step("describe", "", reason + advice, BEFORE)
 
-    def _upkeep(self, recoded: frozenset[str], *, migrates: bool) -> Iterator[Step]:
+    def _upkeep(self, recoded: frozenset[str], *, migrates: bool, may_write_early: bool) -> Iterator[Step]:
         for name, reason in self.trial.misplaced.found(self.trial.seen):
             yield self._step("repair", name, reason, AFTER)
         if migrates:
@@ -280,17 +284,17 @@ class _Findings:
             yield self._step("migrate", "", f"rows may be older than version {self.table.version}{how}", AFTER)
         for name, status in self.report.items():
             if status.state not in ("ready", "undeclared", "unmigrated"):
-                yield self._step("build", name, status.reason, self._time_of_build(name, migrates=migrates))
+                yield self._step("build", name, status.reason, self._time_of_build(name, may_write_early))
         suspect = sorted(recoded & self.report.keys()) if self.trial.seen else []
         wrong = dict.fromkeys(suspect, "other code may have computed some of its entries")
         for name, reason in (wrong | dict(self.trial.wrong_entries.found(self.trial.seen))).items():
-            if self.report[name].state == "ready":
+            if self.report[name].state in ("ready", "unmigrated"):
                 yield self._step("repair", name, reason, AFTER)
         for name, status in self.report.items():
             if status.state == "undeclared":
                 yield self._step("drop", name, "the store has this index, and the table does not declare it", LATER)
 
-    def _time_of_build(self, name: str, *, migrates: bool) -> str:
+    def _time_of_build(self, name: str, may_write_early: bool) -> str:
         """A new index can be built early if the release before can maintain it. Its queries then work at once."""
         if self.report[name].state == "changed":
             return STOPPED
@@ -300,6 +304,4 @@ class _Findings:
         matches = Matching(self.stored.description, self.table.description).fields
         kept = {one.name for one in matches if one.old.name == one.new.name and not one.unmatched}
         is_known = kept >= {*index.fields, *index.covering} and all(is_flat(fields[one].hint) for one in index.covering)
-        # A build would store upgraded rows.
-        is_upgraded = migrates and self.table.upgrades is not None
-        return BEFORE if is_known and not is_upgraded else AFTER
+        return BEFORE if is_known and may_write_early else AFTER

@@ -107,6 +107,14 @@ def test_a_write_of_other_code_during_a_repair_needs_another_one(db):
     assert (new.count(db, login="ann"), plan(db, [new])) == (1, [])
 
 
+def test_an_index_still_needs_its_repair_after_a_release_that_did_not_declare_it(db):
+    old, new = with_post_init(str.strip), with_post_init(str.lower)
+    write(db, filled(db, old, ROWS), 5)
+    apply(db, [release(NAME, members={"__post_init__": new.cls.__post_init__})], sample=SAMPLE)
+    apply(db, [new], sample=SAMPLE)
+    assert (new.count(db, name="ann"), plan(db, [new])) == (1, [])
+
+
 def test_a_table_that_was_empty_needs_no_repair(db):
     apply(db, [with_property(str.strip)])
     new = with_property(str.lower)

@@ -1,6 +1,7 @@
 """A table remembers the names, upgrades and migrations of all its releases."""
 
 import dataclasses
+import enum
 import itertools
 import json
 import uuid
@@ -99,6 +100,25 @@ def test_a_declared_rename_is_no_reuse_before_and_after_its_first_write(db):
     assert warnings(db, new) == warnings(db, filled(db, new)) == []
     apply(db, [new])
     assert warnings(db, old) == []
+
+
+@pytest.mark.parametrize("applied", ["", "2", "1", "21", "211"])
+@pytest.mark.parametrize("later", ["RETURNED", "LOST"])
+def test_the_value_of_an_abandoned_member_keeps_its_meaning(db, applied, later):
+    def with_members(*names):
+        status = enum.Enum("Status", ["NEW", *names])
+        return status, release(("status", status, status.NEW))
+
+    (_, first), (status, second) = with_members(), with_members("RETURNED")
+    filled(db, first)
+    second.update(db, 20, status=status.RETURNED)
+    for number in applied:
+        apply(db, [first if number == "1" else second], sample=2)
+    _, third = with_members(later)
+    reasons = [step.reason for step in plan(db, [third], sample=2) if step.action == "unsafe"]
+    assert any("2 was RETURNED and is now" in reason for reason in reasons) == (later == "LOST")
+    apply(db, [third])
+    assert plan(db, [third]) == []
 
 
 # --- renames ----------------------------------------------------------------------------------------------------------
@@ -272,6 +292,24 @@ def test_an_upgrade_that_overwrites_a_value_converts_in_place(db, first, cents):
     assert warnings(db, release(CREDIT, CENTS, version=2, upgrade=TO_CENTS)) == [("unsafe", "cents", "stopped")]
 
 
+@pytest.mark.parametrize("applied", ["", "2", "1", "21", "211"])
+def test_a_corrected_upgrade_gets_a_note_also_after_a_rollback(db, applied):
+    def has_note(table):
+        return any("code of upgrade 1 has changed" in step.reason for step in plan(db, [table]))
+
+    to_dimes = Upgrade(lambda row: row | {"cents": round(row["credit"] * 10)}, changes=["cents"])
+    first = filled(db, release(CREDIT), 2, credit=1.0)
+    wrong, right = (release(CREDIT, CENTS, version=2, upgrade=one) for one in ({1: to_dimes}, TO_CENTS))
+    wrong.update(db, 0, credit=1.0)
+    for number in applied:
+        apply(db, [first if number == "1" else wrong])
+    assert (has_note(wrong), has_note(right)) == (False, True)
+
+    again = release(CREDIT, CENTS, version=3, upgrade=dict.fromkeys((1, 2), TO_CENTS[1]))
+    apply(db, [again])
+    assert ([row.cents for row in again.query(db)], plan(db, [again])) == ([100, 100], [])
+
+
 def test_the_rows_of_the_new_release_need_no_upgrade(db):
     filled(db, release(CREDIT), 2)
     new = filled(db, release(CREDIT, CENTS, version=2, upgrade=TO_CENTS), 1)
@@ -301,7 +339,18 @@ def test_a_new_version_does_not_cover_the_records_that_the_old_release_adds(arou
 
     required = with_lines(("tax", int), version=2, upgrade={1: Upgrade(dict, changes=["lines"])})
     assert verdicts(required) == ["unsafe"] * may_be_added
-    assert verdicts(with_lines(COMPUTED, version=2)) == ["note"] * may_be_added
+    assert verdicts(with_lines(COMPUTED, version=2)) == ["note"]
+    filling = with_lines(COMPUTED, version=2, upgrade={1: Upgrade(dict, changes=["lines"])})
+    assert verdicts(filling) == ["note"] * may_be_added
+
+
+def test_a_computed_default_gets_a_note_until_apply_has_stored_it(db):
+    filled(db, release(), 1)
+    new = release(COMPUTED, version=2)
+    (note,) = [step for step in plan(db, [new]) if step.action == "note"]
+    assert "use it only from the next release on" in note.reason
+    apply(db, [new])
+    assert (new.get(db, 0), plan(db, [new])) == (new.get(db, 0), [])
 
 
 def test_with_text_keys_a_computed_default_needs_migrate(db):
@@ -440,16 +489,38 @@ def test_apply_notes_of_a_small_table_that_no_row_is_older(db):
 
 def test_a_build_is_due_early_if_the_old_release_can_maintain_the_index(db):
     filled(db, release(NAME, CREDIT, index=["credit"]))
-    indexes = ["name", "cents", Index("name", where=bool, name="some"), Index("credit", covering=["name"])]
+    indexes = ["name", "cents", Index("name", where=bool, name="some"), "credit"]
     steps = plan(db, [release(NAME, CREDIT, CENTS, index=indexes)])
     times = {step.name: step.when for step in steps if step.action == "build"}
-    assert times == {"name": "before", "cents": "after", "some": "after", "credit": "stopped"}
+    assert times == {"name": "before", "cents": "after", "some": "after"}
 
 
-def test_a_changed_condition_is_repaired_also_outside_the_sample(db):
+SOME = Index("id", where=bool, name="some")
+
+
+@pytest.mark.parametrize(
+    ("options", "others"),
+    [
+        ({"index": ["name", "credit", SOME], "groups": {"cold": ["cents"]}}, {}),
+        ({"index": ["name", "credit"]}, {}),
+        ({"index": ["name", Index("credit", covering=["name"]), SOME]}, {"credit": "stopped"}),
+    ],
+    ids=["moved field", "abandoned index", "changed index"],
+)
+def test_no_build_is_due_early_if_the_writes_of_the_new_release_harm_the_old_one(db, options, others):
+    filled(db, release(NAME, CREDIT, CENTS, index=["credit", SOME]))
+    steps = plan(db, [release(NAME, CREDIT, CENTS, **options)])
+    assert {step.name: step.when for step in steps if step.action == "build"} == {"name": "after"} | others
+
+
+UPGRADING = {"version": 2, "upgrade": {1: lambda row: row | {"name": "Ann"}}}
+
+
+@pytest.mark.parametrize("options", [{}, UPGRADING], ids=["alone", "with an upgrade"])
+def test_a_changed_condition_is_repaired_also_outside_the_sample(db, options):
     filled(db, release(NAME, index=[Index("name", where=lambda row: row.id != 20)]))
-    new = release(NAME, index=[Index("name", where=lambda row: row.id != 21)])
-    assert warnings(db, new, sample=4) == [("unsafe", "name", "stopped")]
+    new = release(NAME, index=[Index("name", where=lambda row: row.id != 21)], **options)
+    assert set(warnings(db, new, sample=4)) == {("unsafe", "name", "stopped")}
 
     def interrupt(step, progress):
         raise InterruptedError
@@ -493,6 +564,25 @@ def test_migrate_deletes_a_removed_group_in_all_rows_but_those_of_a_newer_releas
     newer.put(db, newer.cls(2, "Bo"))
     new.migrate(db)
     assert [old.get(db, key).name for key in range(3)] == ["", "", "Bo"]
+
+
+@pytest.mark.parametrize("is_nested", [False, True])
+@pytest.mark.parametrize("version", [1, 2])
+def test_migrate_with_a_raised_version_deletes_a_removed_field_whoever_wrote_the_row(db, version, is_nested):
+    def declared(*fields, version):
+        line = dataclasses.make_dataclass("Line", [CREDIT, *fields])
+        return release(("lines", list[line], dataclasses.field(default_factory=list)), *fields, version=version), line
+
+    (old, line), (new, _) = declared(NAME, version=1), declared(version=version)
+    filled(db, old, 3)
+    filled(db, new, 2)
+    for key in (1, 2):
+        old.update(db, key, **({"lines": [line(name="Ann")]} if is_nested else {"name": "Ann"}))
+    later, _ = declared(CENTS, version=version)
+    later.update(db, 0, cents=5)
+    new.migrate(db)
+    assert ["Ann" in repr(row) for row in old.get_many(db, [1, 2])] == [version == 1] * 2
+    assert later.get(db, 0).cents == 5
 
 
 def test_migrate_without_a_version_deletes_no_group(db):

@@ -3,6 +3,7 @@
 import dataclasses
 import datetime
 import decimal
+import itertools
 import uuid
 
 import msgspec
@@ -90,6 +91,26 @@ CLASSES = {
     "struct": lambda name, fields: msgspec.defstruct(name, fields, rename="upper"),
     "pydantic": lambda name, fields: pydantic.create_model(name, **dict(fields)),
 }
+
+
+@pytest.mark.parametrize("make", CLASSES.values(), ids=CLASSES)
+@pytest.mark.parametrize("changed", ["sku", "name"])
+def test_an_element_is_recognized_by_the_first_field_of_its_own_class(db, make, changed):
+    def declared(other, *names):
+        line, other = (make(name, [(one, str) for one in of]) for name, of in (("Line", names), ("Other", other)))
+        order = dataclasses.make_dataclass("Order", [("id", int), ("lines", list[line]), ("to", other | None, None)])
+        return line, Table("order", order, key="id")
+
+    for count in (1, 2, 3):
+        for other in itertools.permutations(("sku", "name", "note"), count):
+            (short, old), (line, new) = declared(other, "sku", "name"), declared(other, "name", "sku", "note")
+            new.put(db, new.cls(1, [line(sku="a", name="a", note="kept")]))
+            old.update(db, 1, lines=[short(**{"sku": "a", "name": "a", changed: "b"})])
+            # Two classes with the same names cannot be told apart, so the first fields of both must agree.
+            is_recognized = changed == "name" and other != ("name", "sku")
+            assert any(b"kept" in value for _, value in db.snapshot().scan(None, None)) == is_recognized, other
+
+
 INDEXES = {
     "property": Index("first_year", name="i"),
     "elements": Index("years", each="years", name="i"),

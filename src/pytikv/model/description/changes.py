@@ -33,7 +33,7 @@ class Change(enum.Enum):
 
     FIELD_ADDED = "add a field with a default or an upgrade", "safe"
     REQUIRED_ADDED = "add a field without either", "unsafe"
-    COMPUTED_ADDED = "add a field with a computed default, and keep the version", "note"
+    COMPUTED_ADDED = "add a field with a computed default", "note"
     NAME_REUSED = "add a field with a retired or former name", "unsafe"
     VALUES_FOUND = "add a field that rows already have", "note"
     FIELD_REMOVED = "remove a field that has a default", "safe"

@@ -47,6 +47,7 @@ def differences(stored: Description, declared: Description, evidence: Evidence =
         *field_differences(matching, evidence),
         *_of_versions(stored, declared),
         *_of_upgrades(stored, declared, evidence),
+        *_of_upgrade_code(stored, declared, evidence),
         *_of_renames(matching, evidence),
         *_of_groups(stored, declared, names),
         *_of_indexes(stored, declared, names, evidence),
@@ -108,9 +109,16 @@ def _of_upgrades(stored: Description, declared: Description, evidence: Evidence)
             yield Difference(Change.UPGRADE_NEEDED, "", reason)
         elif version in stored.upgrades:
             yield Difference(Change.UPGRADE_REMOVED)
-    for label in changed_labels(stored.code, declared.code):
-        if label.startswith("upgrade ") and label in stored.code and label in declared.code:
-            reason = f"the code of {label} has changed, and the rows that it has converted keep their values"
+
+
+def _of_upgrade_code(stored: Description, declared: Description, evidence: Evidence) -> Iterator[Difference]:
+    before = {**evidence.memory.upgrade_code, **stored.code}
+    for label in changed_labels(before, declared.code):
+        if label.startswith("upgrade ") and label in before and label in declared.code:
+            reason = (
+                f"the code of {label} has changed, and the rows that it has converted keep their values: to correct "
+                "them, raise the version and add another upgrade"
+            )
             yield Difference(Change.CODE_CHANGED, "", reason)
 
 

@@ -10,7 +10,7 @@ from pytikv.model.description.evidence import Evidence, way_to_rewrite
 from pytikv.model.description.field_types import CLASS, CODE, LIMITS, NULL, RANK, Schema, scalar_in
 from pytikv.model.description.fingerprints import changed_labels
 from pytikv.model.description.matching import TOP, FieldMatch, Matching, RecordMatch, arms_of
-from pytikv.model.description.members import member_differences
+from pytikv.model.description.members import member_differences, reused_values
 from pytikv.model.description.misreads import declared_changes, swapped_names
 from pytikv.model.description.value import Description, FieldDescription
 
@@ -110,17 +110,19 @@ class _Judge:
         elif (record.new_name, field.stored_name) in evidence.present and not is_known:
             reason = "is new, but stored rows already have values under this name, and this release reads them"
             yield Difference(Change.VALUES_FOUND, name, reason)
-        if "factory" in field.code and evidence.has_rows and (advice := self._way_to_store(record)):
+        if "factory" in field.code and evidence.has_rows and (advice := self._way_to_store(record, is_converted)):
             reason = f"has a computed default, which old rows get anew at each read: {advice}"
             yield Difference(Change.COMPUTED_ADDED, name, reason)
 
-    def _way_to_store(self, record: RecordMatch) -> str:
-        """Return advice on how to store a new field in all rows. It is empty if a later `apply` does that."""
+    def _way_to_store(self, record: RecordMatch, is_converted: bool) -> str:
+        """Return advice on how to store a new field in all rows. It is empty if an upgrade fills the field."""
         if self._declared.keys == "text":
             return "raise the version and call migrate"
         if record.may_be_added:
             return "the release before can add such records to any row, so raise the version once it has stopped"
-        return "" if self._declared.version > self._stored.version else "raise the version to store it"
+        if self._declared.version <= self._stored.version:
+            return "raise the version to store it, and use it only from the next release on"
+        return "" if is_converted else "apply stores it, so use it only from the next release on"
 
     def _rename_hint(self, record: RecordMatch, field: FieldDescription) -> str:
         """Return a hint if a new field may be a removed one under another name, or an empty string."""
@@ -165,9 +167,7 @@ class _Judge:
         if reused := self._reused(field.record, new, own):
             yield reused
 
-        of_members = [
-            one for pair in field.arms for one in member_differences(name, *pair, knows_names=self._stored.has_meanings)
-        ]
+        of_members = list(self._of_members(field))
         yield from of_members
         if any(one.change is Change.MEMBERS_MOVED for one in of_members):
             return
@@ -180,6 +180,11 @@ class _Judge:
             yield from _of_code(name, old.validators, new.validators)
             for pair in field.arms:
                 yield from _of_words(name, *pair)
+
+    def _of_members(self, field: FieldMatch) -> Iterator[Difference]:
+        for old, new in field.arms:
+            yield from member_differences(field.name, old, new, knows_names=self._stored.has_meanings)
+            yield from reused_values(field.name, self._evidence.memory.other_members(field, old), new)
 
     def _of_default(self, field: FieldMatch) -> Iterator[Difference]:
         old, new, name = field.old, field.new, field.name

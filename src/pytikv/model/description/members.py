@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
 from pytikv.model.description.changes import Change, Difference
 from pytikv.model.description.field_types import MEMBERS, Schema
 
-__all__ = ["Move", "member_differences", "moves"]
+__all__ = ["Move", "member_differences", "moves", "reused_values"]
 
 
 class Move(NamedTuple):
@@ -69,6 +69,11 @@ def member_differences(name: str, old: Schema, new: Schema, *, knows_names: bool
     if not _is_positional(new):
         yield from _of_values(name, before, after)
     yield from _of_names(name, new, before, after)
+
+
+def reused_values(name: str, others: Mapping[str, Any], new: Schema) -> Iterator[Difference]:
+    """Yield a difference if a member has the value of one of the `others`, which earlier releases have had."""
+    return _of_names(name, new, _names({MEMBERS: others}), _names(new))
 
 
 def _of_values(name: str, before: dict[str, list[str]], after: dict[str, list[str]]) -> Iterator[Difference]:

@@ -14,9 +14,9 @@ from pytikv.model.description.field_types import MEMBERS, Schema
 from pytikv.model.description.index_code import recoded_indexes
 from pytikv.model.description.matching import TOP, FieldMatch, Matching
 from pytikv.model.description.stored_form import digest_of
-from pytikv.model.description.value import Description
+from pytikv.model.description.value import Description, FieldDescription
 
-__all__ = ["Memory"]
+__all__ = ["Memory", "Names"]
 
 _MAX_WRITERS: Final = 8
 
@@ -40,6 +40,8 @@ class Memory:
         unrepaired: The indexes that may have entries of other code from before the description was stored. They are
             kept apart from `recoded`, because a repair does not cover what is written while it runs.
         members: The members that such programs have added to enumerations, with their stored values, by `_place`.
+        former_members: Like `members`, those that the description no longer has. Rows may still have their values.
+        upgrade_code: The fingerprints of the upgrades that may have converted rows, as in `Description.code`.
     """
 
     retired: Names = dataclasses.field(default_factory=dict)
@@ -51,6 +53,8 @@ class Memory:
     recoded: frozenset[str] = frozenset()
     unrepaired: frozenset[str] = frozenset()
     members: Mapping[str, Mapping[str, Any]] = dataclasses.field(default_factory=dict)
+    former_members: Mapping[str, Mapping[str, Any]] = dataclasses.field(default_factory=dict)
+    upgrade_code: Mapping[str, str] = dataclasses.field(default_factory=dict)
 
     @staticmethod
     def decode(held: Mapping[str, Any]) -> Memory:
@@ -65,6 +69,8 @@ class Memory:
             frozenset(held.get("recoded", ())),
             frozenset(held.get("unrepaired", ())),
             held.get("members", {}),
+            held.get("former_members", {}),
+            held.get("upgrade_code", {}),
         )
 
     def encode(self) -> dict[str, Any]:
@@ -78,6 +84,8 @@ class Memory:
             "recoded": sorted(self.recoded),
             "unrepaired": sorted(self.unrepaired),
             "members": self.members,
+            "former_members": self.former_members,
+            "upgrade_code": self.upgrade_code,
         }
         given: dict[str, Any] = {name: value for name, value in held.items() if value}
         if self.reshaped is not None:
@@ -111,14 +119,31 @@ class Memory:
             self.recoded | recoded_indexes(matching),
             self.unrepaired,
             self._members_after(matching),
+            self.former_members,
+            {**_upgrade_code(writer), **self.upgrade_code},
         )
 
     def with_members(self, field: FieldMatch, arm: Schema) -> Schema:
         """Return a type within a stored field, with the members that writers have added to it."""
-        added = self.members.get(_place(field, arm))
+        added = self.members.get(_place(field.record.old_name, field.old, arm))
         if not added:
             return arm
         return {**arm, MEMBERS: {**arm[MEMBERS], **added}}
+
+    def other_members(self, field: FieldMatch, arm: Schema) -> dict[str, Any]:
+        """Return the members that a type within a stored field lacks, and other releases have had."""
+        place = _place(field.record.old_name, field.old, arm)
+        return {**self.members.get(place, {}), **self.former_members.get(place, {})}
+
+    def _former_members(self, matching: Matching) -> dict[str, Mapping[str, Any]]:
+        former: dict[str, Mapping[str, Any]] = {}
+        for field in matching.fields:
+            for old, new in field.arms:
+                known = {**self.other_members(field, old), **old.get(MEMBERS, {})}
+                gone = {name: value for name, value in known.items() if value not in new.get(MEMBERS, {}).values()}
+                if gone and MEMBERS in new:
+                    former[_place(field.record.new_name, field.new, new)] = gone
+        return former
 
     def _members_after(self, matching: Matching) -> dict[str, Mapping[str, Any]]:
         members = dict(self.members)
@@ -129,31 +154,47 @@ class Memory:
                 own = new.get(MEMBERS, {}).items()
                 added = {name: value for name, value in own if name not in known and value not in known.values()}
                 if known and added:
-                    place = _place(field, old)
+                    place = _place(field.record.old_name, field.old, old)
                     members[place] = {**members.get(place, {}), **added}
         return members
 
     def after_storing(self, stored: Description | None, declared: Description) -> Memory:
         """Return the memory after a description has replaced the `stored` one, which may be the same."""
         unrepaired = self.to_repair(stored, declared)
+        code = {**self.upgrade_code, **_upgrade_code(stored or declared), **_upgrade_code(declared)}
         if stored is None:
             retired = _joined([*self.retired.items(), (TOP, declared.renamed)])
-            return Memory(retired, self.upgrades.union(declared.upgrades), unrepaired=unrepaired)
+            return Memory(retired, self.upgrades.union(declared.upgrades), unrepaired=unrepaired, upgrade_code=code)
 
         matching = Matching(stored, declared)
-        # A nested class may have another name now.
-        matched = {name for one in matching.records for name in (one.old_name, one.new_name)}
-        gone: list[tuple[str, Iterable[str]]] = [pair for pair in self.retired.items() if pair[0] not in matched]
-        for one in matching.records:
-            known = {*(field.identity for field in one.old_fields), *self.undescribed.get(one.old_name, ())}
-            gone.append((one.new_name, known - {field.identity for field in one.new_fields}))
-            gone.append((one.new_name, self.retired.get(one.old_name, ())))
-        gone.append((TOP, [*stored.renamed, *declared.renamed]))
         upgrades = self.upgrades.union(stored.upgrades, declared.upgrades)
         reshaped = self._reshaped(matching)
         if reshaped is None and declared.version != stored.version:
             reshaped = stored.version
-        return Memory(_joined(gone), upgrades, reshaped, unrepaired=unrepaired)
+        retired, former = self._retired_after(matching, self.undescribed), self._former_members(matching)
+        return Memory(retired, upgrades, reshaped, unrepaired=unrepaired, former_members=former, upgrade_code=code)
+
+    def removed_names(self, stored: Description, declared: Description) -> Names:
+        """Return the retired names that a declaration does not store, by the names of its records."""
+        matching = Matching(stored, declared)
+        # An undescribed field may be that of a later release.
+        retired = self._retired_after(matching, undescribed={})
+        removed = {}
+        for one in matching.records:
+            own = {*(field.identity for field in one.new_fields), *(() if one.path else declared.renamed)}
+            removed[one.new_name] = retired.get(one.new_name, frozenset()) - own
+        return _joined(removed.items())
+
+    def _retired_after(self, matching: Matching, undescribed: Names) -> Names:
+        # A nested class may have another name now.
+        matched = {name for one in matching.records for name in (one.old_name, one.new_name)}
+        gone: list[tuple[str, Iterable[str]]] = [pair for pair in self.retired.items() if pair[0] not in matched]
+        for one in matching.records:
+            known = {*(field.identity for field in one.old_fields), *undescribed.get(one.old_name, ())}
+            gone.append((one.new_name, known - {field.identity for field in one.new_fields}))
+            gone.append((one.new_name, self.retired.get(one.old_name, ())))
+        gone.append((TOP, [*matching.stored.renamed, *matching.declared.renamed]))
+        return _joined(gone)
 
     def _reshaped(self, matching: Matching) -> int | None:
         if matching.has_same_names:
@@ -161,10 +202,14 @@ class Memory:
         return max(self.reshaped_at(matching.stored), matching.declared.version)
 
 
-def _place(field: FieldMatch, arm: Schema) -> str:
+def _place(record: str, field: FieldDescription, arm: Schema) -> str:
     """Name a type by its record, its field and its first member, since a field may contain several enumerations."""
     first = next(iter(arm.get(MEMBERS, ())), "")
-    return f"{field.record.old_name}.{field.old.identity}.{first}"
+    return f"{record}.{field.identity}.{first}"
+
+
+def _upgrade_code(description: Description) -> dict[str, str]:
+    return {label: one for label, one in description.code.items() if label.startswith("upgrade ")}
 
 
 def _names_in(description: Description, field: str) -> list[str]:

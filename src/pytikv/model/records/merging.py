@@ -13,8 +13,8 @@ from __future__ import annotations
 
 import typing
 from collections import Counter, defaultdict, deque
-from collections.abc import Set
-from typing import Any
+from collections.abc import Collection, Set
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -27,6 +27,13 @@ Members = dict[Any, msgspec.Raw]
 """The undecoded members of a map."""
 
 
+class _Shape(NamedTuple):
+    """The stored names of a record class. `first` is that of its first field which is no tag."""
+
+    names: frozenset[str]
+    first: str
+
+
 class Merger:
     """Merges the values of one codec within the class `cls`. `library` is `msgspec.json` or `msgspec.msgpack`.
 
@@ -36,17 +43,16 @@ class Merger:
     def __init__(self, library: Any, cls: type, *, runs_code: bool) -> None:
         self._encode = library.Encoder().encode
         self._decode = library.Decoder(dict[Any, msgspec.Raw] | list[msgspec.Raw]).decode
-        self._shapes: list[set[str]] = []
-        """The stored names of each record class."""
-        self._first_names: set[str] = set()
+        self._shapes: list[_Shape] = []
         self._tags: set[tuple[str, bytes]] = set()
         """The members that tell the classes of a union apart, with their encoded values."""
         self._keeps_order = not runs_code and not any(map(_is_set_of_containers, reachable(cls)))
         """Whether each record within a list is read at its stored position."""
         for arm in reachable(cls):
             names, tags = _names_and_tags(arm)
-            self._shapes.append({*names, *tags})
-            self._first_names.update([name for name in names if name not in tags][:1])
+            if names or tags:
+                first = next((name for name in names if name not in tags), "")
+                self._shapes.append(_Shape(frozenset([*names, *tags]), first))
             self._tags.update((name, self._encode(tag)) for name, tag in tags.items())
 
     def members(self, stored: Members, before: Members, after: Members) -> Members:
@@ -77,7 +83,7 @@ class Merger:
         if type(held) is dict and type(seen) is dict:
             filled = {name: self._filled(raw, seen[name]) if name in seen else raw for name, raw in held.items()}
             # The keys of a plain map are no fields.
-            if any(seen.keys() <= shape for shape in self._shapes):
+            if any(seen.keys() <= shape.names for shape in self._shapes):
                 filled = seen | filled
         elif type(held) is list and type(seen) is list and len(held) == len(seen):
             filled = list(held)
@@ -93,7 +99,7 @@ class Merger:
             if (self._keeps_order and self._parts(held) is not None) or self._agree(held, seen):
                 found[at] = seen
         if len(found) < len(stored):
-            held_at, seen_at = self._positions(stored), self._positions(read)
+            held_at, seen_at = self._positions(stored, read)
             for identity in held_at.keys() & seen_at.keys():
                 found.setdefault(held_at[identity], read[seen_at[identity]])
         return found
@@ -112,7 +118,7 @@ class Merger:
         merged = self.members(stored, before, after)
         # If no class has the names of both sides, a record was replaced by a record of another class.
         names = before.keys() | after.keys()
-        if len(names) == max(len(before), len(after)) or any(names <= shape for shape in self._shapes):
+        if len(names) == max(len(before), len(after)) or any(names <= shape.names for shape in self._shapes):
             merged.update((name, raw) for name, raw in stored.items() if name not in before and name not in after)
         return merged
 
@@ -126,23 +132,22 @@ class Merger:
         for at, seen in self._read_as(stored, before).items():
             known[bytes(seen)].append(self._filled(stored[at], seen))
         merged = [same.popleft() if (same := known.get(bytes(raw))) else raw for raw in after]
-        held_at, seen_at, new_at = map(self._positions, (stored, before, after))
+        held_at, seen_at, new_at = self._positions(stored, before, after)
         for identity in held_at.keys() & seen_at.keys() & new_at.keys():
             at = new_at[identity]
             merged[at] = self._value(stored[held_at[identity]], before[seen_at[identity]], after[at])
         return merged
 
-    def _positions(self, elements: list[msgspec.Raw]) -> dict[frozenset[Any], int]:
-        """Return the positions of the records that their first field identifies within a list."""
-        identities = list(map(self._identity, elements))
-        counts = Counter(identities)
-        return {identity: at for at, identity in enumerate(identities) if identity and counts[identity] == 1}
+    def _positions(self, stored: list[msgspec.Raw], *own: list[msgspec.Raw]) -> list[dict[frozenset[Any], int]]:
+        """Return the `_identified` records of a stored list, and of the lists that this class has encoded."""
+        held, *encoded = (self._maps(elements) for elements in (stored, *own))
+        forms = {frozenset(members) for maps in encoded for members in maps.values()}
+        # The unknown members of a stored record must not make it look like a class that the list does not have.
+        shapes = {shape for names in forms for shape in _closest(self._shapes, names)}
+        return [_identified(maps, shapes) for maps in (held, *encoded)]
 
-    def _identity(self, raw: msgspec.Raw) -> frozenset[Any]:
-        members = self._parts(raw)
-        if type(members) is not dict:
-            return frozenset()
-        return frozenset((name, bytes(members[name])) for name in self._first_names & members.keys())
+    def _maps(self, elements: list[msgspec.Raw]) -> dict[int, Members]:
+        return {at: parts for at, parts in enumerate(map(self._parts, elements)) if type(parts) is dict}
 
     def _agree(self, one: msgspec.Raw, other: msgspec.Raw) -> bool:
         """Tell whether two values differ at most in members that only one of them has."""
@@ -154,6 +159,24 @@ class Merger:
         if type(first) is list and type(second) is list:
             return len(first) == len(second) and all(map(self._agree, first, second))
         return False
+
+
+def _identified(maps: dict[int, Members], shapes: Collection[_Shape]) -> dict[frozenset[Any], int]:
+    """Return the positions of the records that the first field of their class identifies within a list."""
+    firsts = {names: {shape.first for shape in _closest(shapes, names)} for names in set(map(frozenset, maps.values()))}
+    identities = {
+        at: frozenset((name, bytes(members[name])) for name in firsts[frozenset(members)] & members.keys())
+        for at, members in maps.items()
+    }
+    counts = Counter(identities.values())
+    return {identity: at for at, identity in identities.items() if identity and counts[identity] == 1}
+
+
+def _closest(shapes: Collection[_Shape], names: frozenset[Any]) -> list[_Shape]:
+    """Return the classes that a record with these members may have: the smallest of those that have most of them."""
+    likeness = {shape: (len(shape.names & names), -len(shape.names)) for shape in shapes}
+    best = max(likeness.values(), default=None)
+    return [shape for shape in shapes if likeness[shape] == best]
 
 
 def _is_set_of_containers(arm: Any) -> bool:

@@ -27,6 +27,9 @@ from pytikv.errors import InvalidArgument
 from pytikv.model.catalog.row import BUILDING, CatalogRow, version_mark
 from pytikv.model.catalog.shared_indexes import sharers
 from pytikv.model.catalog.transitions import Transitions
+from pytikv.model.description.evidence import records_within
+from pytikv.model.description.matching import TOP
+from pytikv.model.description.memory import Names
 from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.records.renames import resolved
 from pytikv.model.rows.by_key import Rows
@@ -117,6 +120,7 @@ class Maintenance(Generic[R]):
         transitions, marks = Transitions(self._declaration, backend_of(db)), self._declaration.marks
         view = await self._catalog.load(backend_of(db))
         removed_groups = () if keeps_unknown or not version else self._declaration.duty(view.row).other_groups
+        removed_names = {} if keeps_unknown else await self._removed_names(db, view.row)
         began = await transitions.begin(marks) if marks else {}
         mark = version_mark(upgrades_to)
         work = f"build {mark}" if mark in began else f"migrate {version}"
@@ -124,6 +128,7 @@ class Maintenance(Generic[R]):
         async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
             old = self._stored.all_at({key: value for key, value in found if self._is_older(key, value)})
             changed = await self._rewrite(txn, old, convert, keeps_unknown)
+            await self._delete_fields(txn, found, removed_names)
             await self._delete_groups(txn, found, removed_groups)
             await self._rename_in_rows(txn, found)
             await self._rename_in_entries(txn, [row_key for row_key, _ in found])
@@ -198,12 +203,37 @@ class Maintenance(Generic[R]):
             await self._rows.replace(txn, records, are_changed=convert is not None)
         return changed
 
+    async def _of_own_version(self, txn: AsyncTransaction, found: Sequence[Found]) -> Sequence[StoredRow]:
+        own = {key: value for key, value in found if self._rows.codec.version_of(value) == self._declaration.version}
+        return await self._stored.whole(txn.batch_get, self._stored.all_at(own))
+
+    async def _removed_names(self, db: AsyncTransactionClient, row: CatalogRow) -> Names:
+        """Return the names of the removed fields, if this release has raised the version."""
+        stored = await self._catalog.comparisons.stored(backend_of(db), row)
+        if stored is None or stored.version >= self._declaration.version or self._rows.schema.is_text:
+            return {}
+        return row.memory.removed_names(stored, self._catalog.comparisons.declared)
+
+    async def _delete_fields(self, txn: AsyncTransaction, found: Sequence[Found], names: Names) -> None:
+        """Delete removed fields in rows of the present version, since an older release's update keeps the version."""
+        rows = await self._of_own_version(txn, found) if names else ()
+        await self._rewrite(txn, [row for row in rows if self._has_any(row, names)], None, keeps_unknown=False)
+
+    def _has_any(self, row: StoredRow, names: Names) -> bool:
+        try:
+            fields = plain_fields(self._rows.codec, self._rows.records, row.values)
+        except RowError:
+            return False  # `check` reports such a row
+        declared, records = self._catalog.comparisons.declared, [(TOP, fields)]
+        for field in declared.fields.values():
+            records += records_within(declared, field.schema, fields.get(field.stored_name))
+        return any(not members.keys().isdisjoint(names.get(record, ())) for record, members in records)
+
     async def _rename_in_rows(self, txn: AsyncTransaction, found: Sequence[Found]) -> None:
         """Store the present names again in migrated rows, since a release from before a rename leaves them stale."""
         if not self._declaration.renamed or self._rows.schema.is_text:
             return
-        own = {key: value for key, value in found if self._rows.codec.version_of(value) == self._declaration.version}
-        rows = await self._stored.whole(txn.batch_get, self._stored.all_at(own))
+        rows = await self._of_own_version(txn, found)
         await self._rewrite(txn, [row for row in rows if self._has_stale_name(row)], None, keeps_unknown=True)
 
     def _has_stale_name(self, row: StoredRow) -> bool:
