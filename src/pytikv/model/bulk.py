@@ -6,8 +6,8 @@
 
 Rows are written in *waves* of `max_bytes`, index entries included. The rows of a wave are sorted and divided among
 `concurrency` transactions. The next wave begins when all of them have a response. This limits memory to one wave, and
-if several rows have the same key, the last one wins. New rows are inserted without reading (see `batch`). The table can
-be used during the load, since every row is written in a transaction.
+if several rows have the same key, the last good one wins. New rows are inserted without reading (see `batch`). The
+table can be used during the load, since every row is written in a transaction.
 
 *Acknowledged* is the number of rows, from the start of the source, that were written or reported. `checkpoint` names a
 file that stores this number after each wave, so that the same call continues there after a crash. Rows that are written
@@ -44,6 +44,7 @@ from pytikv.client.arguments import check_count
 from pytikv.client.txn.access import backend_of, core_of, runtime_of
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.record_batches import Operation
 from pytikv.errors import InvalidArgument, KeyExists, Outcome, TikvError, TransactionTooLarge, WrongType
 from pytikv.model.batch import AsyncBatchWriter
 from pytikv.model.dispatch import recorded_in_client
@@ -239,7 +240,7 @@ def load(
         raise WrongType(f"the first argument must be a transaction client, not {type(db).__name__}")
     core = core_of(db)
     # The loader cuts the waves, not the writer, because it must know the line of each refused row.
-    writer = AsyncBatchWriter(core, max_items=None, max_bytes=1 << 62, concurrency=concurrency, expect_new=True)
+    writer = _Writer(core, max_items=None, max_bytes=1 << 62, concurrency=concurrency, expect_new=True)
     state = None if checkpoint is None else source.checkpoint(Path(checkpoint), table.name, report.tell)
     wave_bytes = check_count("max_bytes", max_bytes)
     loader = _Loader(core, table, source, writer, wave_bytes, max_errors, state, split, on_progress, report)
@@ -248,10 +249,19 @@ def load(
 
 def _release_of(table: Table[Any], note: Callable[[str], None]) -> Release:
     rows = table.rows
-    return Release(rows.records, note, rows.codec.renamed, (rows.stored.upgrades or rows.codec).version)
+    oldest = (rows.stored.upgrades or rows.codec).version
+    revision = rows.revisions.field if rows.revisions else None
+    return Release(rows.records, note, rows.codec.renamed, oldest, table.schema.key_fields, revision)
 
 
 # --- the load ---------------------------------------------------------------------------------------------------------
+
+
+class _Writer(AsyncBatchWriter):
+    """Takes rows that are already encoded, so that a load can keep them while the source changes its records."""
+
+    def add_encoded(self, operation: Operation) -> Any:
+        return self._add(operation)
 
 
 @dataclasses.dataclass(eq=False)
@@ -261,18 +271,19 @@ class _Loader:
     _db: AsyncTransactionClient
     _table: Table[Any]
     _source: RowStream
-    _writer: AsyncBatchWriter
+    _writer: _Writer
     _wave_bytes: int
     _max_errors: int
     _state: Checkpoint | None
     _split: int
     _on_progress: OnLoad | None
     report: LoadReport
-    _lines: dict[Any, int] = dataclasses.field(default_factory=dict)
+    _latest: dict[Any, int] = dataclasses.field(default_factory=dict)
+    """For each item of the wave, the position in `_added` of the row that the writer has."""
     _duplicates: Duplicates = dataclasses.field(default_factory=Duplicates)
     _passed: int = 0
-    _added: int = 0
-    """The number of rows in the wave."""
+    _added: list[tuple[int, Operation]] = dataclasses.field(default_factory=list)
+    """The rows of the wave with their lines, also those that a later row with the same key has displaced."""
     _has_failed: bool = False
     _sampled: bool = False
     """Whether the source had rows when it was read for the split."""
@@ -350,7 +361,7 @@ class _Loader:
 
     def _fill(self) -> object:
         """Add rows until the wave is full. Return _MORE, or _ALL at the end of the source, or _STOP to end the load."""
-        add, table, lines, writer = self._writer.add, self._table, self._lines, self._writer
+        encode, latest, writer = self._table.rows.put_operation, self._latest, self._writer
         keys, held, self._held = self._keys, self._held, []
         try:
             for row in itertools.chain(held, self._rows):
@@ -363,8 +374,9 @@ class _Loader:
                                 self._held.append(row)
                                 return _MORE
                             id = keys.next_id(row[1])
-                        lines[add(table, row[1], id)] = row[0]
-                        self._added += 1
+                        operation = encode(row[1], id, True)
+                        latest[writer.add_encoded(operation)] = len(self._added)
+                        self._added.append((row[0], operation))
                     except InvalidArgument as error:
                         row = BadRow(row[0], str(error))
                 if isinstance(row, BadRow) and not self._note(row.line, row.reason):
@@ -393,29 +405,26 @@ class _Loader:
         """Write the wave. Return False if the load must stop."""
         report = self.report
         try:
-            await self._keys.before_wave(backend_of(self._db), map(_key_of_item, self._lines))
+            await self._keys.before_wave(backend_of(self._db), map(_key_of_item, self._latest))
         except TikvError as failure:
             settle(failure, report.rows)
             report.error, self._has_failed = failure, True
             return False
-        result = await self._writer.flush()
-        report.rows, report.seconds = result.written, backend_of(self._db).rt.now() - self._began_s
+        errors = await self._flush()
+        report.rows, report.seconds = self._writer.result.written, backend_of(self._db).rt.now() - self._began_s
         report.done_bytes = opened.position()
         goes_on = True
-        for item, error in sorted(result.errors.items(), key=lambda pair: self._lines[pair[0]]):
-            # A failure of the store ends the load. A refusal is the fault of one row.
-            if error.retryable or not isinstance(error, _REFUSALS):
-                report.error = report.error or error
+        for at, error in sorted(errors.items()):
+            if _is_refusal(error):
+                goes_on = self._note(self._added[at][0], str(error)) and goes_on
             else:
-                goes_on = self._note(self._lines[item], str(error)) and goes_on
+                report.error = report.error or error
         report.errors.sort()
-        is_in_doubt = any(error.outcome is not Outcome.NOT_APPLIED for error in result.errors.values())
-        result.errors.clear()
-        result.unprocessed.clear()
+        is_in_doubt = any(error.outcome is not Outcome.NOT_APPLIED for error in errors.values())
         # The hashes of numbers collide, as those of -1 and -2 do.
-        self._duplicates.add(map(repr, map(_key_of_item, self._lines)), self._added)
-        report.duplicates, self._added = self._duplicates.count, 0
-        self._lines.clear()
+        self._duplicates.add(map(repr, map(_key_of_item, self._latest)), len(self._added))
+        report.duplicates, self._added = self._duplicates.count, []
+        self._latest.clear()
         # The error must say that the load as a whole has written rows, even if its own transaction has not.
         if report.error is not None:
             settle(report.error, report.rows + is_in_doubt)
@@ -428,6 +437,26 @@ class _Loader:
         if self._on_progress is not None:
             self._on_progress(report)
         return True
+
+    async def _flush(self) -> dict[int, TikvError]:
+        """Write the wave, and return the errors by position. For a refused row, try the one that it displaced."""
+        errors: dict[int, TikvError] = {}
+        while True:
+            result = await self._writer.flush()
+            failed = dict(result.errors)
+            result.errors.clear()
+            result.unprocessed.clear()
+            errors |= {self._latest[item]: error for item, error in failed.items()}
+            if not failed or not all(map(_is_refusal, failed.values())):
+                return errors
+            for at, (_, operation) in enumerate(self._added):
+                if operation.item in failed and at not in errors:
+                    self._latest[self._writer.add_encoded(operation)] = at
+
+
+def _is_refusal(error: TikvError) -> bool:
+    """Tell whether an error is the fault of one row. Any other error ends the load."""
+    return not error.retryable and isinstance(error, _REFUSALS)
 
 
 def _shortfall(report: LoadReport) -> str:

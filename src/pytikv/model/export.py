@@ -9,7 +9,7 @@ part becomes a file in it (`00000.jsonl`, ...). Rows are ordered by key within a
 
 An interrupted export leaves the working directory. The same call then reads only the missing parts, at the same
 timestamp. A GC barrier keeps that timestamp readable during the export, and for ten minutes after an interruption. If
-garbage collection has passed it nevertheless (SnapshotTooOld), delete the directory and start again.
+garbage collection has passed it nevertheless, the call starts again.
 
 A row that `load` would not read back equal stops the export with a RowError. Only types that JSON cannot tell apart
 cause this, such as bytes in a field of type Any, which the codec msgpack can store. So does a value that does not fit
@@ -38,7 +38,7 @@ from pytikv.client.txn.access import backend_of
 from pytikv.client.txn.barrier import AsyncHeldBarrier
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.errors import InvalidArgument
+from pytikv.errors import InvalidArgument, SnapshotTooOld
 from pytikv.model.dispatch import on_whole_table
 from pytikv.model.errors import RowError
 from pytikv.model.files.arrow_input import require_pyarrow
@@ -49,7 +49,7 @@ from pytikv.model.regions import TablePart, part_pages, part_plan, table_parts
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.table import Table
 from pytikv.transfer.csv_writer import BY_NAME, CsvWriter, delimiter_for
-from pytikv.transfer.dumper import check_target, exported_file, replace_atomically
+from pytikv.transfer.dumper import check_target, exported_file, names_folder, replace_atomically
 from pytikv.transfer.formats import output_format
 
 __all__ = ["ExportReport", "export"]
@@ -133,8 +133,8 @@ def export(
     Args:
         db: The client.
         table: The table.
-        target: A file, or a directory for several files. CSV and JSON are compressed if the name ends in `.gz` or
-            `.zip`, and `-` writes them to standard output.
+        target: A file, or a directory for several files, which is created if the name ends in `/`. CSV and JSON are
+            compressed if the name ends in `.gz` or `.zip`, and `-` writes them to standard output.
         format: "csv", "jsonl" or "parquet". None: by the name of the file.
         delimiter: Separator in CSV. By default a tab in a `.tsv` file, otherwise a comma.
         null: Text for None in CSV.
@@ -179,7 +179,7 @@ def export(
         table,
         form,
         Path(target),
-        Path(target).is_dir(),
+        names_folder(name) or Path(target).is_dir(),
         ts,
         concurrency,
         on_progress,
@@ -229,6 +229,8 @@ class _TextFiles:
 async def _to_stdout(
     db: AsyncTransactionClient, table: Table[Any], lines: Lines, ts: int | None, on_progress: OnExport | None
 ) -> ExportReport:
+    if ts is not None:
+        await _check_timestamp(db, ts)
     async with AsyncHeldBarrier(db, "export", ts) as held:
         parts = await table_parts(db, table, held)
         report = ExportReport(parts[0].ts, len(parts))
@@ -273,8 +275,9 @@ async def _to_files(
     concurrency: int,
     on_progress: OnExport | None,
 ) -> ExportReport:
-    if not is_directory:
-        check_target(target)
+    if ts is not None:
+        await _check_timestamp(db, ts)
+    _prepare_target(target, is_directory=is_directory)
     work = await _open_work(db, table, form, target, ts)
     report = ExportReport(work.parts[0].ts, len(work.parts))
     manifest = _read_manifest(work.path)
@@ -309,6 +312,22 @@ async def _to_files(
     return report
 
 
+async def _check_timestamp(db: AsyncTransactionClient, ts: int) -> None:
+    """Raise InvalidArgument or SnapshotTooOld if the store cannot be read at `ts`."""
+    await db.snapshot(ts)
+    async with AsyncHeldBarrier(db, "export-check", ts):
+        pass
+
+
+def _prepare_target(target: Path, *, is_directory: bool) -> None:
+    # An error about a missing folder should name it, and not the working directory.
+    target.parent.stat()
+    if is_directory:
+        target.mkdir(exist_ok=True)
+    else:
+        check_target(target)
+
+
 def _tell(report: ExportReport, count: int, on_progress: OnExport | None) -> None:
     report.rows += count
     if on_progress is not None:
@@ -319,6 +338,8 @@ async def _open_work(db: AsyncTransactionClient, table: Table[Any], form: Files,
     """Open the working directory of an earlier run, or create one."""
     path = target.parent / f".{target.name}.export"
     store = f"{db.cluster_id}/{db.config.keyspace or ''}"
+    if (path / _MANIFEST).is_file() and await _is_spoiled(db, _read_manifest(path), store):
+        shutil.rmtree(path)
     if (path / _MANIFEST).is_file():
         held = _read_manifest(path)
         work = _Work(path, held["parts"], form, store)
@@ -332,6 +353,17 @@ async def _open_work(db: AsyncTransactionClient, table: Table[Any], form: Files,
     path.mkdir(exist_ok=True)
     _write_manifest(work, {})
     return work
+
+
+async def _is_spoiled(db: AsyncTransactionClient, held: dict[str, Any], store: str) -> bool:
+    """Tell whether an earlier export from this store can never be finished, because its timestamp cannot be read."""
+    if held.get("store", store) != store:
+        return False
+    try:
+        await _check_timestamp(db, held["ts"])
+    except (InvalidArgument, SnapshotTooOld):
+        return True
+    return False
 
 
 def _refuse_surplus_parts(work: _Work, target: Path) -> None:

@@ -22,7 +22,7 @@ from pytikv.errors import InvalidArgument
 from pytikv.transfer.csv_writer import CsvWriter
 from pytikv.transfer.template import encode_bytes
 
-__all__ = ["check_target", "dump", "exported_file", "replace_atomically"]
+__all__ = ["check_target", "dump", "exported_file", "names_folder", "replace_atomically"]
 
 Pair = tuple[bytes, bytes]
 
@@ -97,14 +97,30 @@ def _target(name: str) -> Iterator[BinaryIO]:
         yield sys.stdout.buffer
         sys.stdout.buffer.flush()
         return
+    if names_folder(name):
+        raise InvalidArgument(f"{name} names a folder: name a file, or - for standard output")
     with exported_file(Path(name)) as out:
         yield out
 
 
+def names_folder(name: str) -> bool:
+    """Tell whether a name ends in a slash, which `Path` would drop."""
+    return name.endswith(("/", os.sep))
+
+
 def check_target(path: Path) -> None:
-    """Raise InvalidArgument if an export would replace something that is no file, such as a pipe or a device."""
+    """Raise InvalidArgument if an export would replace a pipe, a device, or the file that the program prints to."""
     if path.exists() and not path.is_file():
         raise InvalidArgument(f"{path} is not a regular file: name a file, or - for standard output")
+    if any(_is_open_as(descriptor, path) for descriptor in (1, 2)):
+        raise InvalidArgument(f"{path} is where this program prints to: name another file, or - for standard output")
+
+
+def _is_open_as(descriptor: int, path: Path) -> bool:
+    try:
+        return os.path.samestat(os.fstat(descriptor), path.stat())
+    except OSError:
+        return False
 
 
 @contextlib.contextmanager

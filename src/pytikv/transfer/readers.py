@@ -13,6 +13,7 @@ from __future__ import annotations
 import csv
 import dataclasses
 import itertools
+import operator
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple, TextIO
 
@@ -29,10 +30,12 @@ from pytikv.transfer.workbooks import Sheet
 __all__ = [
     "BadRow",
     "CsvFile",
+    "EmptyCells",
     "Row",
     "RowSource",
     "Source",
     "guess_format",
+    "noting_headers",
     "open_source",
     "read_csv",
     "read_objects",
@@ -41,6 +44,8 @@ __all__ = [
 ]
 
 _SAMPLE_LINES: Final = 200
+_BOM: Final = "\ufeff"
+_first: Final = operator.itemgetter(0)
 Note = Callable[[str], None]
 
 
@@ -90,18 +95,19 @@ def read_rows(opened: Source, source: RowSource, note: Note = lambda text: None)
     if opened.note:
         note(opened.note)
     if source.format != "csv":
-        return _json_rows(opened.text, source, _EmptyCells(source.key, note))
+        return _json_rows(opened.text, source, _empty_cells(source, note))
     null = opened.null
     nulls = frozenset[str]() if null is None else frozenset((null,))
     file = read_csv(opened, source.wanted(), delimiter=source.delimiter, columns=source.columns, nulls=nulls)
     for line in file.head.notes:
         note(line)
-    return _csv_rows(file.head, file.records.pieces(), source, null, _EmptyCells(source.key, note))
+    pieces = noting_headers(file.head, file.records.pieces(), note)
+    return _csv_rows(file.head, pieces, source, null, _empty_cells(source, note))
 
 
 def sheet_rows(sheet: Sheet, source: RowSource, note: Note) -> Iterator[Row | BadRow]:
     """Like `read_rows`, for a sheet. Its cells become texts; see `cell_text`."""
-    return _csv_rows(sheet.head, _sheet_texts(sheet, source), source, None, _EmptyCells(source.key, note))
+    return _csv_rows(sheet.head, _sheet_texts(sheet, source), source, None, _empty_cells(source, note))
 
 
 def _sheet_texts(sheet: Sheet, source: RowSource) -> Iterator[Piece | BadRow]:
@@ -124,24 +130,41 @@ def _sheet_texts(sheet: Sheet, source: RowSource) -> Iterator[Piece | BadRow]:
                 yield BadRow(line, str(error))
 
 
-class _EmptyCells:
+class EmptyCells:
     """Reports columns that are empty in some rows and a part of the key. Such rows are written all the same."""
 
-    def __init__(self, spec: str, note: Note) -> None:
-        columns = spec_columns(spec)
-        self.columns = [] if columns == [spec] else list(dict.fromkeys(columns))  # the store refuses an empty key
+    def __init__(self, columns: Iterable[str], note: Note) -> None:
+        self.columns = list(dict.fromkeys(columns))
         self._note = note
         self._counts = dict.fromkeys(self.columns, 0)
 
     def found(self, column: str, line: int) -> None:
+        """Count an empty cell, and report the first one of its column."""
         if not self._counts[column]:
             self._note(f"line {line}: column {column!r} is empty, but is a part of the key")
         self._counts[column] += 1
 
     def finish(self) -> None:
+        """Report the columns that had several empty cells."""
         for column, count in self._counts.items():
             if count > 1:
                 self._note(f"column {column!r} of the key is empty in {count:,} rows")
+
+    def watched(self, head: Head, pieces: Iterable[Piece | BadRow]) -> Iterator[Piece | BadRow]:
+        """Yield the records of a file, and report their empty cells."""
+        columns = [(at, name) for at, name in enumerate(head.columns) if name in self.columns]
+        for piece in pieces:
+            if not isinstance(piece, BadRow):
+                for at, name in columns:
+                    for line in [line for line, cells in zip(*piece, strict=True) if cells[at] == ""]:
+                        self.found(name, line)
+            yield piece
+        self.finish()
+
+
+def _empty_cells(source: RowSource, note: Note) -> EmptyCells:
+    columns = spec_columns(source.key)
+    return EmptyCells([] if columns == [source.key] else columns, note)  # the store refuses an empty key
 
 
 # --- CSV --------------------------------------------------------------------------------------------------------------
@@ -214,23 +237,28 @@ def _escapes_by_backslash(opened: Source, sample: list[str], head: Head) -> bool
 
 
 def _csv_rows(
-    head: Head, pieces: Iterable[Piece | BadRow], source: RowSource, null: str | None, empty: _EmptyCells
+    head: Head, pieces: Iterable[Piece | BadRow], source: RowSource, null: str | None, empty: EmptyCells
 ) -> Iterator[Row | BadRow]:
     key_of = compile_spec(source.key, head.columns, null)
     value_of = json_object(head.names, null) if source.whole_row else compile_spec(source.value, head.columns, null)
-    return _decoded(_watched(head, pieces, empty), key_of, value_of, source)
+    return _decoded(empty.watched(head, pieces), key_of, value_of, source)
 
 
-def _watched(head: Head, pieces: Iterable[Piece | BadRow], empty: _EmptyCells) -> Iterator[Piece | BadRow]:
-    """Yield the records of a file, and report the empty cells of keys."""
-    columns = [(head.columns.index(name), name) for name in empty.columns]
+def noting_headers(head: Head, pieces: Iterable[Piece | BadRow], note: Note) -> Iterator[Piece | BadRow]:
+    """Yield the records of a file, and report the first one that has the names of the columns, in any order.
+
+    Joined files have such a record. It is not dropped, because an exported row can look the same.
+    """
+    starts = {start for name in head.names for start in (name, _BOM + name, f'{_BOM}"{name}"')}
+    names = sorted(head.names)
     for piece in pieces:
-        if not isinstance(piece, BadRow):
-            for at, name in columns:
-                for line in [line for line, cells in zip(*piece, strict=True) if not cells[at]]:
-                    empty.found(name, line)
+        if not isinstance(piece, BadRow) and not starts.isdisjoint(map(_first, piece[1])):
+            for line, cells in zip(*piece, strict=True):
+                if sorted(cell.strip(_BOM + '" ') for cell in cells) == names:
+                    note(f"line {line} repeats the header, but is read as a row: load joined files one by one")
+                    starts.clear()
+                    break
         yield piece
-    empty.finish()
 
 
 def _decoded(
@@ -266,7 +294,7 @@ def _decoded(
 # --- JSON -------------------------------------------------------------------------------------------------------------
 
 
-def _json_rows(text: TextIO, source: RowSource, empty: _EmptyCells) -> Iterator[Row | BadRow]:
+def _json_rows(text: TextIO, source: RowSource, empty: EmptyCells) -> Iterator[Row | BadRow]:
     decode = decode_text(source.text_encoding)
     key_of = _member_spec(source.key, nested=False)
     value_of = _member_spec(source.value, nested=True)

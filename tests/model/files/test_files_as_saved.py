@@ -24,6 +24,7 @@ from pytikv.errors import InvalidArgument
 from pytikv.model import Table
 from pytikv.model.bulk import load
 from pytikv.model.export import export
+from tests.model.files.notes import notes_of
 
 
 class Status(enum.Enum):
@@ -158,12 +159,12 @@ def test_json_of_other_programs(db: Any, tmp_path: Path, kind: str, text: str) -
 def test_ignored_columns_are_named(db: Any, tmp_path: Path) -> None:
     orders = TABLES["Order"]
     _, report = loaded(db, orders, tmp_path / "x.csv", "id,name,Town,\n1,Ann,Rome,x\n")
-    assert report.notes == [
+    assert notes_of(report) == [
         "column 'Town' is not a field of table 'order' and is ignored",
         "column 4 has no name and is ignored",
     ]
     _, report = loaded(db, orders, tmp_path / "x.jsonl", '{"id":1,"town":"Rome"}\n{"id":2,"town":"Oslo"}\n')
-    assert report.notes == ["'town' is not a field of table 'order' and is ignored"]
+    assert notes_of(report) == ["'town' is not a field of table 'order' and is ignored"]
 
 
 @pytest.mark.parametrize(
@@ -234,7 +235,7 @@ def test_a_text_dump_of_a_database(db: Any, tmp_path: Path) -> None:
 def test_a_dump_can_be_named(db: Any, tmp_path: Path) -> None:
     text = 'id\tname\n1\ta\\nb\n2\t"Heroes"\n3\t\n\\.\n\n\n'
     rows, report = loaded(db, TABLES["Order"], tmp_path / "3337.dat", text, format="dump")
-    assert ([row.name for row in rows], report.errors, report.notes) == (["a\nb", '"Heroes"', ""], [], [])
+    assert ([row.name for row in rows], report.errors, notes_of(report)) == (["a\nb", '"Heroes"', ""], [], [])
 
 
 def test_a_null_within_a_quoted_cell_makes_no_dump(db: Any, tmp_path: Path) -> None:
@@ -256,13 +257,13 @@ def test_a_missing_header_names_the_option(db: Any, tmp_path: Path) -> None:
 
 def test_an_explicit_empty_null_is_only_the_empty_cell(db: Any, tmp_path: Path) -> None:
     rows, report = loaded(db, TABLES["Order"], tmp_path / "x.tsv", "id\tname\n1\tNULL\n2\t\n3\t\\N\n", null="")
-    assert ([row.name for row in rows], report.notes) == (["NULL", None, "\\N"], [])
+    assert ([row.name for row in rows], notes_of(report)) == (["NULL", None, "\\N"], [])
 
 
 def test_null_in_a_text_column_is_reported_once(db: Any, tmp_path: Path) -> None:
     rows, report = loaded(db, TABLES["Order"], tmp_path / "x.csv", "id,name,share\n1,NULL,NULL\n2,NULL,\n3,,\n")
     assert [row.name for row in rows] == [None] * 3
-    assert report.notes == ["NULL in column 'name' is read as None: to keep it as text, pass null=''"]
+    assert notes_of(report) == ["NULL in column 'name' is read as None: to keep it as text, pass null=''"]
 
 
 @pytest.mark.parametrize("kind", TABLES)
@@ -291,7 +292,7 @@ def test_json_may_use_aliases_also_beside_values_in_other_forms(db: Any, tmp_pat
     text = '{"id": 1, "isPaid": true}\n{"id": 2, "is_paid": true}\n{"id": "3.0", "isPaid": "y"}\n'
     for cls in (struct, model):
         rows, report = loaded(db, Table(cls.__name__, cls, key="id"), tmp_path / "x.jsonl", text)
-        assert ([row.is_paid for row in rows], report.notes) == ([True] * 3, [])
+        assert ([row.is_paid for row in rows], notes_of(report)) == ([True] * 3, [])
 
 
 @pytest.mark.parametrize("name", ["x.csv", "x.jsonl"])
@@ -314,7 +315,7 @@ def test_duplicate_keys_are_counted(db: Any, tmp_path: Path, max_bytes: int) -> 
     text = "id,name\n-1,a\n-2,b\n-1,c\n-1,d\n"
     rows, report = loaded(db, TABLES["Order"], tmp_path / "x.csv", text, max_bytes=max_bytes)
     assert ([row.name for row in rows], report.duplicates) == (["b", "d"], 2)
-    assert report.notes == ["2 rows have a duplicate key: of the rows with one key, the last one is kept"]
+    assert notes_of(report) == ["2 rows have a duplicate key: of the rows with one key, the last one is kept"]
 
 
 def test_a_column_of_times_with_points_is_not_read_as_fractions_of_seconds(db, tmp_path):
@@ -329,7 +330,7 @@ def test_a_column_of_times_with_points_is_not_read_as_fractions_of_seconds(db, t
 )
 def test_a_point_that_may_separate_thousands_is_reported_unless_the_file_settles_it(db, tmp_path, amount, share, notes):
     _, report = loaded(db, TABLES["Order"], tmp_path / "x.csv", f"id;amount;share\n1;{amount};{share}\n")
-    assert ["decimal='comma'" in note for note in report.notes] == [True] * notes
+    assert ["decimal='comma'" in note for note in notes_of(report)] == [True] * notes
 
 
 @pytest.mark.parametrize("row", ["1", "1,", "1,,", "1,,,"])
@@ -413,6 +414,6 @@ def test_a_column_has_one_decimal_mark_in_every_source(
 def test_times_that_the_time_zone_does_not_reach_are_reported(db, tmp_path, hint):
     cls = dataclasses.make_dataclass("Row", [("id", int), ("at", datetime.datetime | None), ("seen", hint | None)])
     table, text = Table("row", cls, key="id"), '{"id": 1, "at": null, "seen": null}'
-    assert loaded(db, table, tmp_path / "x.jsonl", text)[1].notes == []
-    (note,) = loaded(db, table, tmp_path / "x.jsonl", text, time_zone="UTC")[1].notes
+    assert notes_of(loaded(db, table, tmp_path / "x.jsonl", text)[1]) == []
+    (note,) = notes_of(loaded(db, table, tmp_path / "x.jsonl", text, time_zone="UTC")[1])
     assert "field 'seen'" in note

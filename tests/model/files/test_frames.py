@@ -21,6 +21,7 @@ from pytikv.errors import ConfigError, InvalidArgument
 from pytikv.model import Table
 from pytikv.model.bulk import load
 from pytikv.model.files.arrow_input import _of_batches
+from tests.model.files.notes import notes_of
 
 NOON = datetime.datetime(2026, 3, 4, 12, tzinfo=datetime.UTC)
 
@@ -225,7 +226,7 @@ def test_columns_are_checked_before_anything_is_written(db, table):
         load(db, table, pa.table({"name": ["a"]}))
     with pytest.raises(InvalidArgument, match="the column 'id' twice"):
         load(db, table, pa.table([[1], [2]], names=["id", "id"]))
-    assert load(db, table, pa.table({"id": [1], "x": [1]})).notes == [
+    assert notes_of(load(db, table, pa.table({"id": [1], "x": [1]}))) == [
         "column 'x' is not a field of table 'row' and is ignored"
     ]
 

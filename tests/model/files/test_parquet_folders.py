@@ -14,6 +14,7 @@ from pytikv.errors import InvalidArgument
 from pytikv.model import Table
 from pytikv.model.bulk import load
 from pytikv.model.export import export
+from tests.model.files.notes import notes_of
 
 
 @dataclasses.dataclass
@@ -78,7 +79,7 @@ def test_values_of_every_type_come_back_from_nested_folders(db, tmp_path, writer
     data, table = pa.Table.from_pylist(list(map(dataclasses.asdict, events))), Table("event", Event, key="id")
     writer(data, tmp_path / "events", data.column_names[1:])
     report = load(db, table, tmp_path / "events")
-    assert (report.errors, report.notes, report.is_complete) == ([], [], True)
+    assert (report.errors, notes_of(report), report.is_complete) == ([], [], True)
     assert rows_of(db, table) == events
     assert report.done_bytes == report.size_bytes > 0
 
@@ -89,7 +90,7 @@ def test_a_part_gets_the_columns_of_its_path(db, sales, tmp_path, monkeypatch, p
     monkeypatch.chdir(tmp_path / "run=7/Country=NO")
     report = load(db, sales, part)
     assert rows_of(db, sales) == [Sale(1, "NO", 2026)]
-    assert report.notes == [
+    assert notes_of(report) == [
         "column 'Country' is 'NO' in all rows, from the name of their folder",
         "column 'year' is '2026' in all rows, from the name of their folder",
     ]
@@ -97,7 +98,7 @@ def test_a_part_gets_the_columns_of_its_path(db, sales, tmp_path, monkeypatch, p
 
 def test_the_key_may_be_in_the_names_alone(db, sales, tmp_path):
     write(tmp_path / "id=5/run=1/a", other=[0])
-    notes = load(db, sales, tmp_path).notes
+    notes = notes_of(load(db, sales, tmp_path))
     assert rows_of(db, sales) == [Sale(5)]
     assert [note.split()[1] for note in notes] == ["'other'", "'run'"]
 
@@ -105,7 +106,7 @@ def test_the_key_may_be_in_the_names_alone(db, sales, tmp_path):
 def test_a_column_of_the_file_wins_and_a_difference_is_reported(db, sales, tmp_path):
     write(tmp_path / "year=01/a.parquet", id=[1], year=[1])
     write(tmp_path / "year=2/a.parquet", id=[2, 3, 4], year=[2, 3, 4])
-    notes = load(db, sales, tmp_path).notes
+    notes = notes_of(load(db, sales, tmp_path))
     assert [row.year for row in rows_of(db, sales)] == [1, 2, 3, 4]
     assert notes == ["column 'year' of year=2/a.parquet differs from the name of its folder, which is ignored"]
 
@@ -113,7 +114,7 @@ def test_a_column_of_the_file_wins_and_a_difference_is_reported(db, sales, tmp_p
 def test_a_column_that_some_files_lack_is_reported(db, sales, tmp_path):
     write(tmp_path / "country=NO/a.parquet", year=[1], id=[1])
     write(tmp_path / "old.parquet", id=[2], year=[2])
-    notes = load(db, sales, tmp_path).notes
+    notes = notes_of(load(db, sales, tmp_path))
     assert rows_of(db, sales) == [Sale(1, "NO", 1), Sale(2, "US", 2)]
     assert notes == ["column 'country' gets its default in files that lack it, such as old.parquet"]
 
@@ -123,7 +124,7 @@ def test_markers_and_unfinished_files_are_skipped(db, sales, tmp_path):
     write(tmp_path / "_temporary/0/a.parquet", id=[2])
     for name in ("_SUCCESS", "_metadata", ".a.crc", "country=_$folder$"):
         (tmp_path / name).touch()
-    assert load(db, sales, tmp_path).notes == []
+    assert notes_of(load(db, sales, tmp_path)) == []
     assert rows_of(db, sales) == [Sale(1, "")]
 
 
@@ -183,4 +184,4 @@ def test_an_export_in_parts_loads_back(db, sales, tmp_path):
 def test_other_formats_say_that_they_ignore_the_folder(db, sales, tmp_path):
     (tmp_path / "country=NO").mkdir()
     (path := tmp_path / "country=NO/a.csv").write_text("id\n1\n")
-    assert [note.split(":")[0] for note in load(db, sales, path).notes] == ["the folder country=... is ignored"]
+    assert [note.split(":")[0] for note in notes_of(load(db, sales, path))] == ["the folder country=... is ignored"]

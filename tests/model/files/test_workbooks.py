@@ -15,6 +15,7 @@ from pytikv.errors import ConfigError, InvalidArgument
 from pytikv.model import Table
 from pytikv.model.bulk import load
 from pytikv.transfer.misread import xlsx
+from tests.model.files.notes import notes_of
 from tests.support.workbooks import ERROR, FORMATS, write_workbook
 
 D = decimal.Decimal
@@ -57,7 +58,7 @@ def test_cells_keep_their_values(db, items, path):
         [3],
     ]
     report = load(db, items, write_workbook(path, rows))
-    assert (report.is_complete, report.errors, report.notes) == (True, [], [])
+    assert (report.is_complete, report.errors, notes_of(report)) == (True, [], [])
     midnight, hours = datetime.datetime(2026, 3, 4), datetime.timedelta(hours=2)
     assert rows_of(db, items) == [
         first,
@@ -93,7 +94,7 @@ def test_a_workbook_of_libreoffice(db, format):
     table, day, hour = Table("article", Article, key="id"), datetime.date(2026, 3, 25), datetime.timedelta(hours=1)
     at, midnight = datetime.datetime(2026, 3, 25, 9, 30, 15), datetime.datetime(2026, 3, 25)
     report = load(db, table, SAMPLES / f"libreoffice.{format}", max_errors=9)
-    assert report.notes == [
+    assert notes_of(report) == [
         "only the sheet 'Café & 東京' is read, not 'Notes'",
         "line 2 is above the header and is ignored",
     ]
@@ -136,7 +137,7 @@ def test_a_duration_of_any_length_is_no_text(db, items, path):
 def test_a_number_that_excel_may_have_cut_to_15_digits_is_reported_once(db, items, path):
     report = load(db, items, write_workbook(path, [["id"], [10**15 - 10], [4111111111111110], [4111111111111120]]))
     assert report.rows == 3
-    assert [note.split(",")[0] for note in report.notes] == ["4111111111111110 may have lost its last digit"]
+    assert [note.split(",")[0] for note in notes_of(report)] == ["4111111111111110 may have lost its last digit"]
 
 
 def test_the_header_is_found_as_in_csv(db, items, path):
@@ -145,7 +146,7 @@ def test_the_header_is_found_as_in_csv(db, items, path):
     report = load(db, items, write_workbook(path, rows), max_errors=1)
     assert rows_of(db, items) == [Item(1, "a")]
     assert [line for line, _ in report.errors] == [31]
-    assert report.notes == [
+    assert notes_of(report) == [
         "line 26 is above the header and is ignored",
         "column 3 has no name and is ignored",
         "column 'remark' is not a field of table 'item' and is ignored",
@@ -223,7 +224,7 @@ def test_a_sheet_is_chosen_only_if_the_choice_is_clear(db, items, path):
     assert load(db, items, path, sheet="new").is_complete
     assert rows_of(db, items) == [Item(2)]
     write_workbook(path, Notes=[["read me"]], Old=[["id"], [1]])
-    assert load(db, items, path).notes == ["only the sheet 'Old' is read, not 'Notes'"]
+    assert notes_of(load(db, items, path)) == ["only the sheet 'Old' is read, not 'Notes'"]
 
 
 def test_a_sheet_without_a_header(db, items, tmp_path):
@@ -253,7 +254,7 @@ def test_the_content_decides_and_not_the_suffix(db, items, tmp_path, format, nam
 def test_other_files_with_the_name_of_a_workbook(db, items, tmp_path):
     path = tmp_path / "a.xls"
     path.write_text("id\tcode\n1\ta\n")
-    assert load(db, items, path).notes == ["a.xls is not a workbook but a text file, and is read as CSV"]
+    assert notes_of(load(db, items, path)) == ["a.xls is not a workbook but a text file, and is read as CSV"]
     with pytest.raises(InvalidArgument, match="not a workbook, so it has no sheet"):
         load(db, items, path, sheet="1")
     path.write_text("<html><table><tr><td>id")

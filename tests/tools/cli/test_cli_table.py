@@ -264,7 +264,8 @@ def test_load_reports_bad_rows(loaded: Run, tmp_path: Path) -> None:
     path.write_text("\n".join(lines))
     done = loaded("table", "load", "user", str(path), "--null", "NA", "--resume", str(tmp_path / "state"))
     assert done.code == 1
-    assert done.err.splitlines()[0].startswith("line 3: field 'id' of table 'user' cannot be 'x'")
+    assert done.err.splitlines()[0].startswith("the source lacks 'level', 'tags'")
+    assert done.err.splitlines()[1].startswith("line 3: field 'id' of table 'user' cannot be 'x'")
     assert done.err.splitlines()[-1] == (
         "stopped: rows up to 1 are safely written; run the same command again to resume"
     )

@@ -105,7 +105,10 @@ class ParquetRows:
             for name, text in constants.items():
                 if name not in file.partitions:
                     self._frames.note(f"column {name!r} is {text!r} in all rows, from the name of their folder")
-        for column in filter(frozenset[str]().union(*first_with).__contains__, self._wanted.known):
+        given = frozenset[str]().union(*first_with)
+        if given:
+            self._frames.texts.note_missing(given)
+        for column in filter(given.__contains__, self._wanted.known):
             if lacking := [name for columns, name in first_with.items() if column not in columns]:
                 self._frames.note(f"column {column!r} gets its default in files that lack it, such as {lacking[0]}")
 

@@ -75,6 +75,7 @@ class ObjectReader(Generic[R]):
         self._misread_dates = dated if is_model else set()
         self._takes_any_member = records.has_extras or (is_model and model_form(records.cls, False).may_reshape)
         self._unread: set[str] = set()
+        self._given: set[str] = set()
         self._plain: dict[tuple[str, ...], tuple[str, ...] | None] = {}
         """Combinations of names that match the class, each with the names that its decoder needs instead."""
 
@@ -101,6 +102,11 @@ class ObjectReader(Generic[R]):
             return self._texts.from_json(self._join(dict(zip(wires, members.values(), strict=True))) if wires else text)
         except RowError as error:
             return self._by_members(text, error)
+
+    def note_missing(self) -> None:
+        """Report the fields that no object had. Protobuf leaves defaults out, and a validator may fill any field."""
+        if self._given and self._records.kind != "protobuf" and not self._takes_any_member:
+            self._texts.note_missing(self._given)
 
     def _needs_names(self, members: Mapping[str, Any]) -> bool:
         """Tell whether a nested struct has the names of its fields, where the decoder needs the stored ones."""
@@ -131,6 +137,7 @@ class ObjectReader(Generic[R]):
         """Tell whether the names match the class exactly, except for unknown ones."""
         records = self._records
         columns = match_names(names, tuple(records.fields))
+        self._given.update(self.fields_of(names))
         for name, column in zip(names, columns, strict=True):
             if column not in self._known and name not in self._unread and not self._takes_any_member:
                 self._unread.add(name)

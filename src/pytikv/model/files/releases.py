@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any
 
 from pytikv.model.records.classes import Records
@@ -12,15 +12,27 @@ __all__ = ["Release"]
 
 
 class Release:
-    """The release that loads rows. `oldest` is the lowest version that needs no upgrade."""
+    """The release that loads rows.
+
+    `oldest` is the lowest version that needs no upgrade. `key` has the fields of the key, and `revision` names the
+    field that the table sets itself.
+    """
 
     def __init__(
-        self, records: Records[Any], note: Callable[[str], None], renamed: Mapping[str, str], oldest: int
+        self,
+        records: Records[Any],
+        note: Callable[[str], None],
+        renamed: Mapping[str, str],
+        oldest: int,
+        key: Sequence[str],
+        revision: str | None,
     ) -> None:
         self.records = records
         self.note = note
         self._ignored: set[str] = set()
         self._oldest = oldest
+        self._key = key
+        self._revision = revision
         self.renamed = renamed
         self.names = frozenset((VERSION, BODY, *self.renamed))
         """The members that `members` acts on."""
@@ -45,6 +57,19 @@ class Release:
                 f"cannot load a row of version {text}, because a load runs no upgrade: export the table with "
                 "--tables, or load the row with the release of that version"
             )
+
+    @property
+    def text_keys(self) -> list[str]:
+        """The fields of the key that take an empty cell for a text."""
+        return [name for name in self._key if str in (self.records.fields[name].classes or ())]
+
+    def note_missing(self, given: Collection[str]) -> None:
+        """Report the fields that a source does not give, because a load resets them in stored rows."""
+        known = {*given, *self._key, self._revision}
+        fields = self.records.fields.items()
+        missing = [repr(name) for name, one in fields if name not in known and one.is_argument and not one.is_required]
+        if missing:
+            self.note(f"the source lacks {', '.join(missing)}: defaults are written, also over stored values")
 
     def ignore(self, name: str) -> None:
         """Report a member that is no field, once."""

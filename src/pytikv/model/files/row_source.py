@@ -27,7 +27,16 @@ from pytikv.model.records.hints import reachable
 from pytikv.transfer.checkpoint import Checkpoint
 from pytikv.transfer.dump_text import read_dump
 from pytikv.transfer.formats import WORKBOOKS, input_format
-from pytikv.transfer.readers import BadRow, CsvFile, Source, open_source, read_csv, read_objects
+from pytikv.transfer.readers import (
+    BadRow,
+    CsvFile,
+    EmptyCells,
+    Source,
+    noting_headers,
+    open_source,
+    read_csv,
+    read_objects,
+)
 from pytikv.transfer.workbooks import read_sheet
 
 __all__ = ["Numbered", "OpenedRows", "Reading", "RowStream", "row_source"]
@@ -126,7 +135,9 @@ def _opened_file(texts: TextRows[Any], name: str, format: str, reading: Reading,
 @contextlib.contextmanager
 def _opened_frame(texts: TextRows[Any], rows: Any, reading: Reading, note: Note) -> Iterator[OpenedRows]:
     with open_frame(rows) as frame:
-        yield OpenedRows(_frame_rows(texts, reading, note).rows(frame, {}), None, lambda: 0)
+        read = _frame_rows(texts, reading, note).rows(frame, {})
+        texts.note_missing(texts.wanted.columns_of(frame.names))
+        yield OpenedRows(read, None, lambda: 0)
 
 
 @contextlib.contextmanager
@@ -168,23 +179,29 @@ def _csv_rows(texts: TextRows[Any], source: Source, reading: Reading, note: Note
     for line in head.notes:
         note(line)
     texts.note_ignored(head.columns, note)
+    texts.note_missing(head.columns)
+    records = _empty_keys(texts, note).watched(head, noting_headers(head, file.records.pieces(), note))
     detector = ColumnForms(texts.records, head.columns, _given_form(reading))
     if source.again is None:
-        forms, pieces = detector.given, detector.checked(file.records.pieces())
-    else:
-        with contextlib.closing(source.again()) as again:
-            forms = detector.of_file(opened(again).records.pieces(), note)
-        pieces = file.records.pieces()
-    return read_by_pieces(pieces, texts.columns(head.columns, forms, note))
+        return read_by_pieces(detector.checked(records), texts.columns(head.columns, detector.given, note))
+    with contextlib.closing(source.again()) as again:
+        forms = detector.of_file(opened(again).records.pieces(), note)
+    return read_by_pieces(records, texts.columns(head.columns, forms, note))
+
+
+def _empty_keys(texts: TextRows[Any], note: Note) -> EmptyCells:
+    return EmptyCells(texts.release.text_keys if texts.release else (), note)
 
 
 def _sheet_rows(texts: TextRows[Any], name: str, format: str, reading: Reading, note: Note) -> OpenedRows:
     sheet = read_sheet(name, format, texts.wanted, note, sheet=reading.sheet, columns=reading.columns)
     columns, given = sheet.head.columns, _given_form(reading)
     texts.note_ignored(columns, note)
+    texts.note_missing(columns)
     forms = ColumnForms(texts.records, columns, given).of_file(sheet.pieces(), note)
     reader = typed_reader(texts, columns, forms, note, has_null_texts=True)
-    return OpenedRows(read_by_pieces(sheet.pieces(), reader), sheet.size_bytes, sheet.position)
+    pieces = _empty_keys(texts, note).watched(sheet.head, sheet.pieces())
+    return OpenedRows(read_by_pieces(pieces, reader), sheet.size_bytes, sheet.position)
 
 
 def _json_rows(texts: TextRows[Any], source: Source, given: Form, note: Note) -> Iterator[Numbered | BadRow]:
@@ -204,7 +221,8 @@ def _json_rows(texts: TextRows[Any], source: Source, given: Form, note: Note) ->
         return detector.given
 
     reader = ObjectReader(texts, texts.records, note, forms)
-    return read_each(read_objects(source.text), reader)
+    yield from read_each(read_objects(source.text), reader)
+    reader.note_missing()
 
 
 def _iterated(rows: Iterable[Any], release: Release) -> OpenedRows:

@@ -22,7 +22,7 @@ import functools
 import json
 import re
 import typing
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final, Generic, TypeVar
 
 from pytikv.errors import InvalidArgument
@@ -185,6 +185,11 @@ class TextRows(Generic[R]):
             if name not in known:
                 what = f"column {name!r} is not a field of table {table!r}" if name else f"column {at} has no name"
                 note(f"{what} and is ignored")
+
+    def note_missing(self, columns: Collection[str]) -> None:
+        """Tell the load of the fields that have no column, unless the column `model_extra:json` may fill them."""
+        if self.release and EXTRAS + AS_JSON not in columns:
+            self.release.note_missing([name.removesuffix(AS_JSON) for name in columns])
 
     def value(self, name: str, text: str) -> Any:
         """Convert the text of a field, as in CSV. Raises RowError."""

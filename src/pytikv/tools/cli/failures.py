@@ -52,6 +52,7 @@ _ADVICE: tuple[tuple[type[BaseException], str], ...] = (
 
 _IN_PYTHON: tuple[tuple[str, str], ...] = (
     (r"pass scan=True", "add --scan"),
+    (r"use sorted\(table\.query\(\.\.\.\), key=\.\.\.\) instead", "sort the output of --json instead"),
     (r"pass (columns|delimiter|sheet)=\.\.\.", r"add --\1"),
     (r"pass delimiter='tab'", "add --delimiter tab"),
     (r"pass format='dump'", "add --format dump"),

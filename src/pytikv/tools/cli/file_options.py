@@ -88,6 +88,11 @@ def warn_of_formulas(count: int) -> None:
         output.warn(f"a spreadsheet would run {output.amount(count, 'cell')} as a formula; --spreadsheet prevents that")
 
 
+def columns_of(given: str | None) -> tuple[str, ...] | None:
+    """Return the names in the value of --columns."""
+    return tuple(name.strip() for name in given.split(",")) if given else None
+
+
 def delimiter_of(text: str) -> str:
     """Convert the user's name of a separator."""
     found = _NAMED.get(text.lower(), text)

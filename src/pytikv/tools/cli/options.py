@@ -6,6 +6,7 @@ import copy
 import enum
 import inspect
 import os
+import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal, get_args, get_origin, get_type_hints
@@ -14,12 +15,15 @@ import typer
 from typer.core import TyperCommand
 from typer.models import ArgumentInfo, ParameterInfo
 
+from pytikv.client.arguments import refuse_unix_time
 from pytikv.tools.cli.durations import SECONDS, accept_durations
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.help_pages import epilog_of, escaped
+from pytikv.types import Timestamp
 
 DEFAULT_URL = "tikv://127.0.0.1:2379"
 
+_BEFORE_TIKV_MS: Final = 1_420_070_400_000  # 2015
 _VALUES: Final = {bool: "", int: "N", float: SECONDS, str: "TEXT", Path: "FILE"}
 """What the help shows for the value of an option without a `metavar`. Flags have none."""
 
@@ -57,6 +61,16 @@ RawOption = Annotated[bool, typer.Option("--raw", help="Print values unchanged, 
 EncodingOption = Annotated[
     Encoding, typer.Option(help="Format of keys and values: text (UTF-8), escaped, hex or base64.")
 ]
+
+
+def check_at(ts: int | None) -> None:
+    """Refuse a value of --at that is no timestamp, such as a date in digits. A read there would find nothing."""
+    if ts is None:
+        return
+    refuse_unix_time(ts, time.time())
+    if ts < Timestamp.compose(_BEFORE_TIKV_MS):
+        advice = "a timestamp is the Unix time in milliseconds, multiplied by 262144"
+        raise Failure(f"--at {ts} is a timestamp from before any store existed", advice=advice, code=USAGE)
 
 
 def add_command(

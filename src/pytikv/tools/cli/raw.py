@@ -94,7 +94,7 @@ def put(
     raw: Annotated[bool, typer.Option("--raw", help="Take the value unchanged, not escaped.")] = False,
     ttl: Annotated[
         int | None,
-        typer.Option(metavar="SECONDS", help="Seconds until the key expires. Default: never.", show_default=False),
+        typer.Option(metavar="SECONDS", help="Seconds until the key expires. Default or 0: never.", show_default=False),
     ] = None,
     if_absent: Annotated[
         bool, typer.Option("--if-absent", help="Write only if the key does not exist. Otherwise exit with code 1.")

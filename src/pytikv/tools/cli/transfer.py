@@ -24,6 +24,7 @@ from pytikv.tools.cli.file_options import (
     ResumeOption,
     SheetOption,
     SpreadsheetOption,
+    columns_of,
     delimiter_of,
     warn_of_formulas,
 )
@@ -101,7 +102,7 @@ def import_(
         whole_row=value_json,
         encoding=written,
         delimiter=delimiter_of(delimiter) if delimiter else None,
-        columns=tuple(columns.split(",")) if columns else None,
+        columns=columns_of(columns),
     )
     place = os.path.abspath(file) if sheet is None else f"sheet {sheet!r} of {os.path.abspath(file)}"
     checkpoint = Checkpoint(resume, place, file=file, note=output.note) if resume else None

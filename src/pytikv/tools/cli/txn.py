@@ -31,6 +31,7 @@ from pytikv.tools.cli.options import (
     RawOption,
     UrlOption,
     add_command,
+    check_at,
 )
 from pytikv.tools.cli.session import transaction_client
 from pytikv.transfer.escape import escape, unescape
@@ -134,6 +135,7 @@ def txn(
     end: dict[str, Any]
     if at is not None and (deletes_range or any(verb.writes for verb, _ in program)):
         raise Failure("--at only works with get and scan", code=USAGE)
+    check_at(at)
     if deletes_range:
         deleted = _delete_range(url, *_range(operations, url, yes=yes), attempts=attempts, pessimistic=pessimistic)
         output.print_json({"deleted": deleted}) if as_json else output.line(f"deleted {output.amount(deleted, 'key')}")

@@ -67,6 +67,8 @@ class _Words(Generic[R]):
         if not self._left:
             raise Failure("a condition must follow `or` and `not`", code=USAGE)
         word = self._left.pop()
+        if word.lower() == "and":
+            raise Failure("a row must meet all conditions anyway", advice="leave out `and`", code=USAGE)
         found = _WORD.fullmatch(word)
         if found is None:
             advice = "quote a condition that has < or >, or the shell takes it for a file name"

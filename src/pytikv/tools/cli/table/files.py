@@ -21,10 +21,11 @@ from pytikv.tools.cli.file_options import (
     SpreadsheetOption,
     TableExportFormatOption,
     TimeZoneOption,
+    columns_of,
     delimiter_of,
     warn_of_formulas,
 )
-from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
+from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, check_at
 from pytikv.tools.cli.session import transaction_client
 from pytikv.tools.cli.table.modules import NameArgument, PrefixOption, TablesOption, find_table, readable_table
 
@@ -76,6 +77,8 @@ def load(
     """Write the rows of a CSV, JSON or Parquet file or a workbook into a table, with all indexes.
 
     Cells are converted to the types of the table's class. Columns that match no field are reported and ignored.
+
+    A row replaces the whole stored row with its key. Fields without a column get their defaults.
     """
     from pytikv.model.bulk import load as load_rows
     from pytikv.transfer.collector import fewer_collections
@@ -100,7 +103,7 @@ def load(
                 file,
                 format=format_.value if format_ else None,
                 delimiter=delimiter_of(delimiter) if delimiter else None,
-                columns=tuple(columns.split(",")) if columns else None,
+                columns=columns_of(columns),
                 null=null,
                 encoding=encoding,
                 decimal=decimal,
@@ -159,7 +162,7 @@ def _finish(report: LoadReport, *, resumable: bool, as_json: bool) -> None:
 def export(
     name: NameArgument,
     file: Annotated[
-        str, typer.Argument(help="File (.parquet; .csv, .jsonl, also .gz or .zip), directory for parts, or -.")
+        str, typer.Argument(help="File (.parquet; .csv, .jsonl, also .gz or .zip), directory for parts (DIR/), or -.")
     ],
     format_: TableExportFormatOption = None,
     delimiter: DelimiterOption = None,
@@ -187,6 +190,7 @@ def export(
     from pytikv.model.export import export as export_rows
     from pytikv.transfer.csv_writer import BY_NAME
 
+    check_at(at)
     table = readable_table(tables, name, url, prefix)
     with transaction_client(url, reads=True) as db, output.progress(known=True) as bar:
         task = bar.add_task(f"export {name}", total=None, detail="")
