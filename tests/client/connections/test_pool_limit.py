@@ -12,9 +12,11 @@ import pytest
 import pytikv
 from pytikv import AsyncRawClient
 from pytikv.client.connections.pool import ConnectionPool, PoolSettings
+from pytikv.client.txn.writes.pessimistic import PessimisticLocks
 from pytikv.rt.aio import AioRuntime
 from pytikv.rt.caller import CallerRuntime
 from pytikv.rt.shared import SharedFuture
+from pytikv.testing import ServerProcess
 from pytikv.testing.sim import Link, World
 from pytikv.tools.simulation.fleet import URL, Fleet, store_name
 
@@ -214,3 +216,36 @@ def test_a_short_request_keeps_its_turn_behind_a_long_request_to_the_same_store(
     with World(1) as world:
         Fleet(world, borders=(b"j", b"q")).start()
         world.run(main(world))
+
+
+def test_threads_that_wait_for_a_lock_leave_connections_for_its_owner(monkeypatch) -> None:
+    send, queued, counts, has_asked = PessimisticLocks._send, set(), [], threading.Semaphore(0)
+
+    async def counted(locks, region, request, call):
+        if request.wait_timeout > 1:
+            queued.add(locks)
+        counts.append(len(queued))
+        if not hasattr(own, "has_asked"):
+            own.has_asked = has_asked.release()
+        try:
+            return await send(locks, region, request, call)
+        finally:
+            queued.discard(locks)
+
+    def add(txn) -> None:
+        txn.put(b"key", b"%d" % (int(txn.get_for_update(b"key") or 0) + 1))
+
+    own = threading.local()
+    monkeypatch.setattr(PessimisticLocks, "_send", counted)
+    with (
+        ServerProcess() as server,
+        pytikv.TransactionClient.connect(server.url, max_connections=8, timeout=100) as db,
+        ThreadPoolExecutor(16) as threads,
+    ):
+        with db.begin(pessimistic=True) as txn:
+            add(txn)
+            calls = [threads.submit(db.run, add, pessimistic=True) for _ in range(16)]
+            assert all(has_asked.acquire(timeout=100) for _ in range(17))
+        assert [call.result() for call in calls] == [None] * 16
+        assert db.snapshot().get(b"key") == b"17"
+    assert max(counts) <= 4

@@ -65,6 +65,7 @@ from pytikv.client.txn.plan import MANAGED_TTL_MS
 from pytikv.client.txn.reads.snapshot_reader import CACHE_BYTES, SnapshotReader
 from pytikv.client.txn.writes.cleanup import release_locks
 from pytikv.client.txn.writes.heartbeat import Beat, Heartbeats
+from pytikv.client.txn.writes.lock_places import places_of, wait_for_place
 from pytikv.errors import (
     ClientClosed,
     InvalidArgument,
@@ -352,18 +353,29 @@ class PessimisticLocks:
                     record.step("lock_wait", "pessimistic", began, ended, status)
 
     async def _send_batch(self, region: Any, batch: Sequence[bytes], taking: _Taking, call: Call) -> None:
-        while True:
-            request = self._request(batch, taking)
-            sent_at = self._backend.rt.now()
-            self._queued_until = max(self._queued_until, sent_at + request.wait_timeout / 1000 + _MARGIN_S)
-            try:
+        rt, places, holder = self._backend.rt, places_of(self._backend), object()
+        try:
+            may_queue = places is None or places.try_enter(holder)
+            while True:
+                request = self._request(batch, taking, may_queue)
+                sent_at = rt.now()
+                self._queued_until = max(self._queued_until, sent_at + request.wait_timeout / 1000 + _MARGIN_S)
                 response = await self._send(region, request, call)
                 if not response.errors:
                     self._read(request, response, taking)
                     return
-                await self._on_errors(response.errors, taking, call, sent_at)
-            except InvalidArgument as error:
-                raise refused_entry(error, [(key, len(key)) for key in batch], self._backend.codec) from error
+                wait_s = await self._on_errors(response.errors, taking, call)
+                if wait_s and places is not None and not may_queue:
+                    may_queue = await wait_for_place(places, holder, rt.now(), taking.wait_until)
+                elif wait_s and rt.now() - sent_at < _QUICK_S:
+                    # A quick response means that the store did not queue the request, so the client waits instead.
+                    reason = f"locked by {locks_met(response.errors)[0].lock_version}"
+                    await call.backoffer.backoff(backoff.TXN_LOCK, reason, at_most_s=wait_s)
+        except InvalidArgument as error:
+            raise refused_entry(error, [(key, len(key)) for key in batch], self._backend.codec) from error
+        finally:
+            if places is not None:
+                places.leave(holder)
 
     async def _send(self, region: Any, request: kvrpcpb.PessimisticLockRequest, call: Call) -> Any:
         """Send a request. One in force-lock mode gets its own task, unless only Ctrl-C can cancel the call."""
@@ -384,7 +396,7 @@ class PessimisticLocks:
             raise call.backoffer.exhausted()
         return response.result()
 
-    def _request(self, batch: Sequence[bytes], taking: _Taking) -> kvrpcpb.PessimisticLockRequest:
+    def _request(self, batch: Sequence[bytes], taking: _Taking, may_queue: bool) -> kvrpcpb.PessimisticLockRequest:
         wish, now = taking.wish, self._backend.rt.now()
         is_fair = len(batch) == 1 and batch[0] in self._fair_keys and not wish.is_shared
         elapsed_ms = int((now - self._begun_s) * 1000)
@@ -394,7 +406,7 @@ class PessimisticLocks:
             lock_ttl=(self._options.lock_ttl_ms or MANAGED_TTL_MS) + elapsed_ms,
             for_update_ts=self.for_update_ts,
             is_first_lock=len(taking.keys) == 1 and self.beat is None,
-            wait_timeout=_NO_WAIT if wish.wait_s == 0 else self._store_wait_ms(taking, now),
+            wait_timeout=_NO_WAIT if wish.wait_s == 0 else self._store_wait_ms(taking, now, may_queue),
             return_values=wish.returns_values or wish.only_if_exists,
             min_commit_ts=self.for_update_ts + 1,
             check_existence=wish.checks_existence,
@@ -407,9 +419,10 @@ class PessimisticLocks:
             request.mutations.add(op=op, key=key, assertion=assertion)
         return request
 
-    def _store_wait_ms(self, taking: _Taking, now: float) -> int:
+    def _store_wait_ms(self, taking: _Taking, now: float, may_queue: bool) -> int:
         """Return how long the store may queue the request. Its response must arrive before `rpc_timeout`."""
-        most_s = min(taking.store_wait_s, rpc_timeout_s(self._backend.config) / 2)
+        # The shortest wait still lets the store look for a deadlock.
+        most_s = min(taking.store_wait_s if may_queue else 0, rpc_timeout_s(self._backend.config) / 2)
         return max(1, int(min(taking.wait_until - now, most_s) * 1000))
 
     def _read(
@@ -442,9 +455,11 @@ class PessimisticLocks:
         if taking.wish.returns_values or taking.wish.checks_existence or conflict_ts:
             taking.found[key] = Found(result.existence, result.value)
 
-    async def _on_errors(self, errors: Sequence[kvrpcpb.KeyError], taking: _Taking, call: Call, sent_at: float) -> None:
-        """Resolve the locks that were met. Raises _NewerVersion, KeyLocked, LockTimeout, and the store's other
-        errors."""
+    async def _on_errors(self, errors: Sequence[kvrpcpb.KeyError], taking: _Taking, call: Call) -> float:
+        """Resolve the locks that were met. Return how long to wait for the others at most, or 0 if none is left.
+
+        Raises _NewerVersion, KeyLocked, LockTimeout, and the store's other errors.
+        """
         for error in errors:
             if error.HasField("conflict") and error.conflict.reason in _NEWER_VERSION:
                 raise _NewerVersion(error.conflict.key)
@@ -458,15 +473,12 @@ class PessimisticLocks:
             resolver = LockResolver.of(self._backend)
             wait_ms = max(wait_ms, await resolver.resolve_for_write(silent, 0, call, resolve_pessimistic_region=True))
         if wait_ms == 0:
-            return
+            return 0
         taking.store_wait_s = math.inf
         now = self._backend.rt.now()
         if now >= taking.wait_until:
             self._raise_locked(locks[0], taking.wish)
-        # A quick response means that the store did not queue the request, so the client waits instead.
-        if now - sent_at < _QUICK_S:
-            left_s = min(wait_ms / 1000, taking.wait_until - now)
-            await call.backoffer.backoff(backoff.TXN_LOCK, f"locked by {locks[0].lock_version}", at_most_s=left_s)
+        return min(wait_ms / 1000, taking.wait_until - now)
 
     def _raise_locked(self, lock: kvrpcpb.LockInfo, wish: LockWish) -> NoReturn:
         key = self._backend.codec.decode_key(lock.key)
