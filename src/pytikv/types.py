@@ -77,10 +77,16 @@ EVERYTHING: Final = KeyRange(b"", b"")
 
 
 class CompareAndSwap(NamedTuple):
-    """Result of a compare-and-swap: whether the swap was done, and the value found (None: no such key)."""
+    """Result of a compare-and-swap: whether the swap was done, and the value found (None: no such key).
+
+    It is true if the swap was done.
+    """
 
     swapped: bool
     previous: bytes | None
+
+    def __bool__(self) -> bool:
+        return self.swapped
 
 
 class Versioned(NamedTuple):

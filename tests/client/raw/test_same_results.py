@@ -240,3 +240,8 @@ def test_expire(kv) -> None:
         with pytest.raises(UnsupportedByServer):
             kv.expire(b"k", 100)
     assert kv.get(b"k") == b""
+
+
+def test_a_swap_is_true_only_if_it_was_done(kv) -> None:
+    kv.put(b"seat", b"free")
+    assert [bool(kv.compare_and_swap(b"seat", b"free", name)) for name in (b"ada", b"bob")] == [True, False]

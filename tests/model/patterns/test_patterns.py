@@ -277,6 +277,23 @@ def test_a_guard_refuses_a_snapshot_from_before_the_acquisition(db: pytikv.Trans
             lease.guard(txn)
 
 
+def test_run_repeats_a_transaction_during_which_the_holder_acquired_again(db: pytikv.TransactionClient) -> None:
+    lease, tokens = Lease("l", ttl_s=600), []
+
+    def work(txn):
+        if not tokens:
+            assert lease.acquire(db)
+        tokens.append(lease.token)
+        lease.guard(txn)
+
+    assert lease.acquire(db)
+    db.run(work)
+    assert tokens == [lease.token] * 2
+    lease.release(db)
+    with pytest.raises(LeaseLost, match=r"is not held\."):
+        db.run(lease.guard)
+
+
 def test_a_lease_is_one_row_that_other_releases_read_and_write(db: pytikv.TransactionClient) -> None:
     lease, key = Lease("l", ttl_s=600, owner="me"), encode(("~lease", "l"))
     assert lease.acquire(db)

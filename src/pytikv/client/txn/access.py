@@ -283,7 +283,7 @@ def record_call(
 ) -> Coroutine[Any, Any, T]:
     """Return `work(*args)` as a recorded call of an observed transaction or snapshot."""
     telemetry = txn._backend.shared[Telemetry]
-    start_ts = txn._start_ts if isinstance(txn, AsyncTransaction) else txn.ts
+    start_ts = txn._start_ts if isinstance(txn, AsyncTransaction) else txn._known_ts()
     return telemetry.call(method, {**facts, "start_ts": start_ts}, work, *args)
 
 

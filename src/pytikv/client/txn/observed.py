@@ -117,7 +117,7 @@ class ObservedSnapshot(AsyncSnapshot):
     _is_observed = True
 
     def _facts(self) -> dict[str, Any]:
-        return {"start_ts": self.ts}
+        return {"start_ts": self._known_ts()}
 
     def _record(
         self, method: str, operation: Callable[..., Coroutine[Any, Any, T]], *args: Any, **facts: Any

@@ -7,8 +7,9 @@ that request. With isolation `RC` and no given timestamp, each read fetches its 
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Coroutine, Generator, Iterable
-from typing import Any
+from typing import Any, Final
 
 from pytikv.calls.current import end_of_call
 from pytikv.client.arguments import check_key, check_keys, refuse_unix_time
@@ -21,6 +22,11 @@ from pytikv.client.txn.reads.read_only import ReadOnly
 from pytikv.client.txn.reads.scans import AsyncScans
 from pytikv.errors import UnsupportedByServer
 from pytikv.types import Timestamp, Versioned
+
+_NO_TIMESTAMP: Final = (
+    "the snapshot has no timestamp yet, so `ts` is None, which watches and other snapshots take for the present: "
+    "use `snapshot = await db.snapshot()`"
+)
 
 
 class AsyncSnapshot(AsyncScans, ReadOnly):
@@ -44,11 +50,19 @@ class AsyncSnapshot(AsyncScans, ReadOnly):
         self._loads: SharedLoads | None = None
 
     def __repr__(self) -> str:
-        return f"<AsyncSnapshot ts={self.ts}>"
+        return f"<AsyncSnapshot ts={self._known_ts()}>"
 
     @property
     def ts(self) -> Timestamp | None:
-        """The timestamp. None before the first read, if none was given. With isolation `RC`, that of the last read."""
+        """The timestamp. With isolation `RC`, that of the last read.
+
+        If none was given, await the snapshot or a read first. Before that it is None, with a warning.
+        """
+        if self._last_ts is None:
+            warnings.warn(_NO_TIMESTAMP, RuntimeWarning, stacklevel=2)
+        return self._known_ts()
+
+    def _known_ts(self) -> Timestamp | None:
         return None if self._last_ts is None else Timestamp(self._last_ts)
 
     def __await__(self) -> Generator[Any, Any, AsyncSnapshot]:

@@ -243,12 +243,16 @@ class Lease:
         # Its snapshot could miss the last writes of the previous holder.
         if not txn.is_pessimistic and (await _read(txn, self._key)).token != token:
             text = f"lease {self.name!r} was acquired after this transaction began. Begin a new one"
-            raise LeaseLost(text, token=token, key=self._key)
+            error = LeaseLost(text, token=token, key=self._key)
+            error.retryable = True
+            raise error
 
     async def _check(self, reader: Reader, now: Timestamp) -> int:
         """Return the token. Raises LeaseLost unless this object holds the lease at `now`."""
         token, end_ms, owner = await _read(reader, self._key)
         if self.token and token == self.token and now.physical_ms < end_ms:
             return token
-        who = f"held by {owner or 'another program'} (token {token})" if token != self.token else "not held: it expired"
+        is_held = now.physical_ms < end_ms
+        who = f"held by {owner or 'another program'} (token {token})" if is_held else "not held"
+        who += ": it expired" if end_ms and not is_held else ""
         raise LeaseLost(f"lease {self.name!r} is {who}. Acquire it again", token=token, key=self._key)
