@@ -151,3 +151,16 @@ def test_without_pyrage_the_extra_is_named_and_hashes_still_verify(data, folder,
     for use in (lambda: backup(data.new(), tmp_path / "x", encrypt_to=PUBLIC), lambda: verify(folder, identity=SECRET)):
         with pytest.raises(pytikv.ConfigError, match=r'pip install "pytikv\[age\]"'):
             use()
+
+
+def ssh_recipient():
+    key = Ed25519PrivateKey.generate().public_key()
+    return key.public_bytes(serialization.Encoding.OpenSSH, serialization.PublicFormat.OpenSSH).decode()
+
+
+@pytest.mark.parametrize("between", ["\n", " ada@laptop\r\n", " ", " ada@laptop", " ada\n# the new key\n"])
+@pytest.mark.parametrize("second", [ssh_recipient, lambda: PUBLIC], ids=["ssh", "age"])
+def test_a_recipient_with_several_keys_is_refused(folder, between, second):
+    with pytest.raises(pytikv.InvalidArgument, match="recipient 2 has several public keys"):
+        backup("embedded://:memory:", folder, encrypt_to=[PUBLIC, ssh_recipient() + between + second()])
+    assert not folder.exists()

@@ -6,6 +6,7 @@ No message shows the text of a key, because a user may have given a secret in th
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, Final
@@ -14,6 +15,7 @@ from pytikv.backup.plan.requests import Location
 from pytikv.errors import ConfigError, InvalidArgument, WrongType
 
 _SECRET: Final = "AGE-SECRET-KEY-"
+_PUBLIC: Final = re.compile(r"\sAAAA[0-9A-Za-z+/]{40,}|age1[0-9a-z]{58}")
 _MAX_IDENTITY_BYTES: Final = 1 << 20
 
 
@@ -46,6 +48,9 @@ def _recipient(text: str, number: int) -> Any:
     age = _pyrage()
     if _SECRET in text.upper():
         raise InvalidArgument(f"recipient {number} is a secret identity: give its public key, which begins with age1")
+    # The parser of SSH keys takes all that follows the first key for its comment.
+    if len(_PUBLIC.findall(text)) > 1:
+        raise InvalidArgument(f"recipient {number} has several public keys: give each one as a recipient of its own")
     try:
         return (age.ssh if text.startswith("ssh-") else age.x25519).Recipient.from_str(text)
     except age.RecipientError as error:
