@@ -55,11 +55,58 @@ def test_reading_the_target_with_another_index_does_not_make_that_ready(
             follower.catch_up()
             assert not list(indexed.query(new.snapshot(), city="Oslo"))
             table.put(old, Refund(2, "Oslo"))
+            follower.catch_up()
+            with pytest.raises(SchemaError, match="build"):
+                list(indexed.query(new.snapshot(), city="Oslo"))
+            with pytest.raises(SchemaError, match="a copy that follows"):
+                indexed.build_index(new, "city")
         copy(source, target, follow=at_once())
         verify(source, target)
-        assert "They are the source's again" in caplog.text
+        assert "another program" not in caplog.text
         with pytest.raises(SchemaError, match="build"):
             list(indexed.query(new.snapshot(), city="Oslo"))
+
+
+def test_a_reader_of_the_target_does_not_rely_on_notes_of_the_writers(data, monkeypatch):
+    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.05)
+    monkeypatch.setattr("pytikv.model.catalog.upgrade_proofs._PAGE", 2)
+    source, target = data.new(), data.new()
+    table = Table("refund", Refund, key="id", index=["city"], version=1)
+    upgrade = {1: lambda row: row | {"city": row["city"].title()}}
+    later = Table("refund", Refund, key="id", index=["city"], version=2, upgrade=upgrade)
+    with pytikv.TransactionClient.connect(source) as old, pytikv.TransactionClient.connect(target) as new:
+        table.put_many(old, [Refund(n, "Oslo") for n in range(5)])
+        with running(copy, source, target) as follower:
+            for _ in range(2):
+                assert len(list(later.query(new.snapshot(), city="Oslo"))) == 5
+                follower.catch_up()
+            table.put(old, Refund(5, "oslo"))
+            follower.catch_up()
+            with pytest.raises(SchemaError, match="an upgrade changes"):
+                list(later.query(new.snapshot(), city="Oslo"))
+            verify(source, target)
+
+
+def test_only_the_tables_in_the_followed_range_stay_as_they_are(data):
+    source, target = data.new(), data.new()
+    unused, own = (Table("refund", Refund, key="id", index=["city"], prefix=prefix) for prefix in (b"a/", b"b/"))
+    with pytikv.TransactionClient.connect(target) as new, running(copy, source, target, prefix=b"a/"):
+        assert not list(unused.query(new.snapshot(), city="Oslo"))
+        assert not list(new.snapshot().scan_prefix(b"a/"))
+        own.put(new, Refund(1, "Oslo"))
+        assert list(own.query(new.snapshot(), city="Oslo")) == [Refund(1, "Oslo")]
+
+
+def test_a_catalog_row_that_an_earlier_release_has_changed_is_repaired(data, caplog):
+    source, target, table = data.new(), data.new(), Table("refund", Refund, key="id", index=["city"])
+    with pytikv.TransactionClient.connect(source) as old:
+        table.put(old, Refund(1, "Oslo"))
+    with running(copy, source, target):
+        key = table.rows.layout.catalog_key
+        data.put(target, {key: data.txn(source)[key].replace(b"city", b"town")})
+    copy(source, target, follow=at_once())
+    verify(source, target)
+    assert "They are the source's again" in caplog.text
 
 
 @pytest.mark.parametrize("write", [{b"stray": b"1"}, {b"key_0199": b"other"}, {b"key_0199": None}])

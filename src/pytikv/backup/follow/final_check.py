@@ -1,7 +1,7 @@
 """Compares the target of a copy with its source, before the copy is finished.
 
-A program that only reads a table may still write its catalog row and its description, and so mark an index as ready
-that the copied rows have no entries for. Such keys are repaired. Any other difference is an error.
+With earlier releases, a program that only reads a table may still write its catalog row, and so mark an index as ready
+that the copied rows have no entries for. Such rows and descriptions are repaired. Any other difference is an error.
 """
 
 from __future__ import annotations

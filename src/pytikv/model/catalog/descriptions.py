@@ -15,6 +15,7 @@ from pytikv.client.txn.access import Reader, run_alone
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined
+from pytikv.model.catalog.followed import refuse_followed
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.row import CatalogRow, catalog_key
 from pytikv.model.description.memory import Memory
@@ -115,8 +116,10 @@ async def save_description(backend: TxnBackend, description: Description) -> boo
             stored = await read_stored(txn, *place)
         except SchemaError:
             stored = None
+        if is_new := stored is None or not stored.is_of(description):
+            await refuse_followed(txn, description.name, catalog_key(*place))
         await write_description(txn, description, stored)
-        return stored is None or not stored.is_of(description)
+        return is_new
 
     try:
         return await run_repeatable(backend, save)

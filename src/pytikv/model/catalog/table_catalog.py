@@ -6,7 +6,8 @@ An index is right, or a query that needs it raises SchemaError. Three parts ensu
   A reader that upgrades rows also needs a proof that this changes no entry (`upgrade_proofs`).
 * A writer takes its `Duty` from a view at its first write. It first takes the indexes out of use that it cannot
   maintain. Its commit checks the catalog again if the view has run out (`_Guard`).
-* Whoever changes the row waits for the views of others to run out (`transitions`).
+* Whoever changes the row waits for the views of others to run out (`transitions`). Nobody changes it in a copy that
+  follows, whose writers would not see that (`followed`).
 
 No read or write passes if the declaration would misread the rows, and no row is read that needs an upgrade which the
 declaration has lost. The catalog row is read outside the caller's transaction, at most about once in a lease for each
@@ -36,6 +37,7 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TransactionAborted
 from pytikv.model.catalog.comparisons import Comparisons
 from pytikv.model.catalog.duties import Declaration, Duty, IndexStatus
+from pytikv.model.catalog.followed import is_followed
 from pytikv.model.catalog.leases import Leases, View
 from pytikv.model.catalog.row import BUILDING, MISSING, READY, CatalogRow, marked_version
 from pytikv.model.catalog.transitions import Transitions, is_empty
@@ -246,6 +248,8 @@ class Catalog:
 
     async def _refusal(self, backend: TxnBackend, view: View, index: str, moment: int) -> SchemaError | None:
         since = self.duty_of(view).usable.get(index)
+        if since is None and await self._is_new_in_copy(backend, view, moment):
+            since = 0
         if since is None:
             return self._not_ready(view.row, index, self.declaration.status(view.row, index))
         if since > moment and not await is_empty(snapshot_at(backend, moment), self.declaration.layout.everything()):
@@ -256,6 +260,14 @@ class Catalog:
         if self._proofs.at_risk and await self._proofs.is_changed(backend, view.row, index, moment):
             return self._not_ready(view.row, index, _UNMIGRATED)
         return None
+
+    async def _is_new_in_copy(self, backend: TxnBackend, view: View, moment: int) -> bool:
+        """Tell whether the first use would have made all indexes ready, if the table were not in a followed range."""
+        if not await is_followed(backend, self.key, moment):
+            return False
+        if view.value is None and self._schema.is_text:
+            return True
+        return await is_empty(snapshot_at(backend, moment), self.declaration.layout.everything())
 
     def _not_ready(self, row: CatalogRow, index: str, status: IndexStatus) -> SchemaError:
         state = "out of date" if status.state in ("outdated", "unmigrated") else self.declaration.state(row, index)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -15,6 +16,7 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, TransactionAborted, WriteConflict
 from pytikv.model.catalog import groups
 from pytikv.model.catalog.duties import Declaration
+from pytikv.model.catalog.followed import Followed, refuse_followed
 from pytikv.model.catalog.leases import Leases, is_alone, lease
 from pytikv.model.catalog.row import BUILDING, LEAVING, MISSING, READY, CatalogRow, marked_version
 from pytikv.model.catalog.shared_indexes import claim
@@ -47,7 +49,10 @@ class Transitions:
         self._leases = Leases.of(backend, self._key)
 
     async def _change(self, edit: Callable[[AsyncTransaction, CatalogRow], Awaitable[T]]) -> T:
-        """Read the row, let `edit` change it, and write it if it differs. `edit` must be safe to repeat."""
+        """Read the row, let `edit` change it, and write it if it differs. `edit` must be safe to repeat.
+
+        Raises SchemaError instead of writing into a copy that follows.
+        """
         attempt = 0
         while True:
             attempt += 1
@@ -62,7 +67,7 @@ class Transitions:
                         row = await self._first_row(txn)
                     result = await edit(txn, row)
                     if is_written := row.encode() != before:
-                        await txn.put(self._key, row.encode())
+                        await self._write(txn, row)
                 return result
             except (WriteConflict, TransactionAborted, CommitUndetermined):
                 if attempt == _ATTEMPTS:
@@ -70,6 +75,10 @@ class Transitions:
             finally:
                 if is_written or attempt > 1:
                     self._leases.revoke()
+
+    async def _write(self, txn: AsyncTransaction, row: CatalogRow) -> None:
+        await refuse_followed(txn, self._declaration.schema.name, self._key)
+        await txn.put(self._key, row.encode())
 
     async def _first_row(self, txn: AsyncTransaction) -> CatalogRow:
         """Return the row for a table that has none. Nothing needs to wait, because every writer creates it first."""
@@ -87,7 +96,10 @@ class Transitions:
         return row
 
     async def introduce(self) -> None:
-        """Create the row, or note the declaration in it. An empty table takes any declaration."""
+        """Create the row, or note the declaration in it. An empty table takes any declaration.
+
+        In a copy that follows, the row stays as it is.
+        """
         declaration = self._declaration
 
         async def note(txn: AsyncTransaction, row: CatalogRow) -> list[str]:
@@ -100,8 +112,9 @@ class Transitions:
             await claim(txn, declaration.schema, row.indexes.keys() - known)
             return unready if is_new else []
 
-        if unready := await self._change(note):
-            await self.finish(await self.begin(unready), if_empty=True)
+        with contextlib.suppress(Followed):
+            if unready := await self._change(note):
+                await self.finish(await self.begin(unready), if_empty=True)
 
     async def begin(self, names: Sequence[str]) -> dict[str, int]:
         """Let indexes or marks begin building, and wait until all writers maintain them.
@@ -175,7 +188,10 @@ class Transitions:
             await self._change(end)
 
     async def ask_for_notes(self) -> int:
-        """Make older releases leave a note of each row that they write. Return the timestamp from which on all do."""
+        """Make older releases leave a note of each row that they write. Return the timestamp from which on all do.
+
+        Returns 0 in a copy that follows, because its writers cannot be asked.
+        """
         version, wait = str(self._declaration.upgrades_to), 0 if is_alone(self._backend) else lease()
 
         async def ask(txn: AsyncTransaction, row: CatalogRow) -> None:
@@ -187,10 +203,12 @@ class Transitions:
                 row.noted[version] = int(txn.start_ts) + wait
             return row.noted.get(version, 0)
 
-        await self._change(ask)
-        if not wait:
-            await self._leases.outwait(self._backend)
-        return await self._change(date)
+        with contextlib.suppress(Followed):
+            await self._change(ask)
+            if not wait:
+                await self._leases.outwait(self._backend)
+            return await self._change(date)
+        return 0
 
     async def end_notes(self) -> None:
         """Withdraw the requests for notes that a finished migration has made needless."""

@@ -112,7 +112,8 @@ class UpgradeProofs:
         while not current.is_done and index not in findings.changed:
             await share(backend, current, lambda: self._continue(backend, findings, current))
             if may_write and not noted_since and not current.is_done and index not in findings.changed:
-                noted_since = await Transitions(self._declaration, backend).ask_for_notes()
+                may_write = False
+                await Transitions(self._declaration, backend).ask_for_notes()
                 logger.warning(
                     "a query of table %r first tries the upgrades on all older rows, because they may change index %r: "
                     "declare them as Upgrade(function, changes=[...]), or run pytikv table apply",
