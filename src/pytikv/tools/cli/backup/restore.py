@@ -24,6 +24,7 @@ from pytikv.tools.cli.backup.runs import (
     JobsOption,
     KindOption,
     PrefixOption,
+    RangeCommand,
     RateOption,
     SourceArgument,
     StartOption,
@@ -98,7 +99,7 @@ def restore(
         to=log_moment(to),
     )
     if replace and not yes:
-        names = [f"table {name}" for name in request.names.values()]
+        names = [_table_text(name, request.scope.prefix) for name in request.names.values()]
         confirm_deletion(" and ".join(names) or f"{keys_text(prefix, start, end)} in the backup's range", url)
     try:
         with running("restore", as_json=as_json) as on_progress:
@@ -107,6 +108,10 @@ def restore(
         _show_losses(error, as_json=as_json)
         raise typer.Exit(FAILED) from None
     summarize("restored", report, as_json=as_json)
+
+
+def _table_text(name: str, prefix: bytes | None) -> str:
+    return f"table {name} with the prefix {escape(prefix)}" if prefix else f"table {name}"
 
 
 def _renaming(tables: list[str] | None, new_name: str | None) -> dict[str, str] | None:
@@ -198,4 +203,4 @@ def register(app: typer.Typer) -> None:
         ],
     }
     for command, lines in examples.items():
-        add_command(app, command, *lines, panel="Backup")
+        add_command(app, command, *lines, panel="Backup", cls=RangeCommand)

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
 import typer
+from typer.core import TyperCommand
 
 from pytikv.errors import Outcome, TikvError
 from pytikv.settings.units import parse_duration, size_text
@@ -30,6 +31,10 @@ if TYPE_CHECKING:
 _LOG_EVERY_S: Final = 10.0
 _LISTED_TIME: Final = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2} [0-9]{2}:[0-9]{2}:[0-9]{2}")
 _RATE: Final = re.compile(r"(\d+(?:\.\d+)?) ?(?:([kmg])(i?))?b?(?:/s)?", re.IGNORECASE)
+_ONCE: Final = {
+    **dict.fromkeys(("prefix", "start", "end"), "run the command for each range"),
+    "identity": "one file may hold several age identities",
+}
 
 SourceArgument = Annotated[str, typer.Argument(help="Folder of the backup: a path or a URL.", show_default=False)]
 PrefixOption = Annotated[str | None, typer.Option(metavar="PREFIX", help="Only the keys with this prefix (escaped).")]
@@ -53,6 +58,18 @@ JobsOption = Annotated[int, typer.Option(min=1, max=64, help="Number of regions 
 StartOverOption = Annotated[
     bool, typer.Option("--start-over", help="Delete what an interrupted run wrote, instead of continuing it.")
 ]
+
+
+class RangeCommand(TyperCommand):
+    """Refuses a second range or identity. Otherwise only the last one would count."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        _, _, given = self.make_parser(ctx).parse_args(args=list(args))
+        names = [parameter.name for parameter in given]
+        for name, advice in _ONCE.items():
+            if names.count(name) > 1:
+                ctx.fail(f"--{name} may be given only once: {advice}")
+        return super().parse_args(ctx, args)
 
 
 def scope_of(

@@ -25,6 +25,7 @@ from pytikv.tools.cli.backup.runs import (
     JobsOption,
     KindOption,
     PrefixOption,
+    RangeCommand,
     RateOption,
     StartOption,
     StartOverOption,
@@ -161,4 +162,4 @@ def register(app: typer.Typer) -> None:
         ],
     }
     for command, lines in examples.items():
-        add_command(app, command, *lines, panel="Backup")
+        add_command(app, command, *lines, panel="Backup", cls=RangeCommand)
