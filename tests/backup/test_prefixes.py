@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import dataclasses
+import re
+import shlex
 
 import pytest
 
 import pytikv
-from pytikv.backup import backup, copy, restore
-from pytikv.model import Table
+from pytikv.backup import BackupError, backup, copy, restore, unfinished
+from pytikv.model import Sequence, Table
+from tests.backup.following import at_once, running
 from tests.backup.running import command
 
 
@@ -39,3 +42,76 @@ def test_a_second_range_is_refused(data, folder, name, option):
 
 def test_a_second_identity_is_refused(folder):
     assert "only once" in command("verify", folder, "--identity", "a", "--identity", "b", code=2).stderr
+
+
+@pytest.mark.parametrize("keys", ["tuple", "text"])
+@pytest.mark.parametrize("of_sequence", [b"", b"firm/7/"])
+@pytest.mark.parametrize("saved", [None, b"firm/7/"])
+@pytest.mark.parametrize("how", ["range", "table", "copy"])
+def test_ids_come_again_only_after_a_warning(data, folder, caplog, keys, of_sequence, saved, how):
+    def invoices():
+        ids = Sequence("invoice", prefix=of_sequence)
+        return Table("invoice", Invoice, key="id", ids=ids, prefix=b"firm/7/", keys=keys)
+
+    source, target, warning = data.new(), data.new(), "without the sequence 'invoice'"
+    with pytikv.TransactionClient.connect(source) as db:
+        old = invoices().insert(db, Invoice()).id
+    backup(source, folder, prefix=saved)
+    assert (warning in caplog.text) is bool(saved and not of_sequence)
+    caplog.clear()
+    if how == "copy":
+        copy(source, target, prefix=saved)
+    else:
+        restore(folder, target, prefix=b"firm/7/", tables=["invoice"] if how == "table" else None)
+    with pytikv.TransactionClient.connect(target) as db:
+        assert (Sequence("invoice", prefix=of_sequence).next(db) == old) is (warning in caplog.text)
+
+
+def test_the_store_that_was_saved_still_has_the_sequence(data, folder, caplog):
+    with pytikv.TransactionClient.connect(data.new()) as db:
+        Table("invoice", Invoice, key="id", ids=Sequence("invoice"), prefix=b"firm/7/").insert(db, Invoice())
+        backup(db, folder)
+        restore(folder, db, prefix=b"firm/7/", replace=True)
+    assert "sequence" not in caplog.text
+
+
+@pytest.mark.usefixtures("small_parts", "no_waits")
+@pytest.mark.parametrize("tables", [None, ["invoice"]])
+def test_an_unfinished_restore_of_one_firm_is_not_in_the_way_of_another(data, folder, tables):
+    source, target = data.new(), data.new()
+    with pytikv.TransactionClient.connect(source) as db:
+        for prefix in (b"firm/1/", b"firm/2/"):
+            Table("invoice", Invoice, key="id", prefix=prefix).put_many(db, map(Invoice, range(100)))
+    backup(source, folder, follow=at_once())
+    with pytest.raises(KeyboardInterrupt):
+        restore(folder, target, to="latest", prefix=b"firm/1/", tables=tables, on_progress=data.stop_after(1))
+    backup(source, folder, follow=at_once())
+    assert not restore(folder, target, to="latest", prefix=b"firm/2/", tables=tables).continued
+    assert restore(folder, target, to="latest", prefix=b"firm/1/", tables=tables).continued
+    assert (data.txn(target), unfinished(target)) == (data.txn(source), [])
+
+
+def test_the_advice_after_a_lost_part_names_each_firm(data, folder):
+    source, target, older = data.new(unsplit=True), data.new(), folder.with_name("older")
+    with pytikv.TransactionClient.connect(source) as db:
+        for prefix in (b"", b"firm/1/", b"firm 2\xff"):
+            Table("invoice", Invoice, key="id", prefix=prefix).put(db, Invoice(1))
+    for each in (older, folder):
+        backup(source, each, kind="txn")
+    for part in folder.glob("*.zst"):
+        part.unlink()
+    done = command("restore", folder, "--url", target, "--skip-damaged", code=1)
+    for options in re.findall(r"another backup with (.* --replace)", done.stdout):
+        command("restore", older, "--url", target, "--yes", *shlex.split(options))
+    assert data.txn(target) == data.txn(source)
+
+
+@pytest.mark.usefixtures("no_waits")
+@pytest.mark.parametrize("start_over", [False, True])
+def test_a_table_is_not_restored_at_the_cost_of_a_copy_that_follows(data, folder, start_over):
+    source, target = data.new(), data.new()
+    with pytikv.TransactionClient.connect(source) as db:
+        Table("invoice", Invoice, key="id").put(db, Invoice(1))
+    backup(source, folder)
+    with running(copy, source, target), pytest.raises(BackupError, match=r"into another store$"):
+        restore(folder, target, tables=["invoice"], rename={"invoice": "before"}, start_over=start_over)

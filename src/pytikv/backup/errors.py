@@ -22,6 +22,7 @@ class PartsLost(BackupDamaged):
     Attributes:
         lost: The ranges of damaged parts, each with `kind`, `start` and `end`. They got only the keys of the log.
         tables: The names of the tables that have lost keys.
+        prefixes: For each of these names, the prefixes of the tables.
         problems: What is wrong with each file.
         pairs: The number of pairs that were restored.
         unknown: What else the result may lack, because a manifest or a file of the log is damaged.
@@ -42,6 +43,7 @@ class PartsLost(BackupDamaged):
         super().__init__(message)
         self.lost = list(lost)
         self.tables = list(tables)
+        self.prefixes: dict[str, list[bytes]] = {}
         self.problems = list(problems)
         self.pairs = pairs
         self.unknown = list(unknown)

@@ -18,7 +18,8 @@ from pytikv.backup.moments import show
 from pytikv.backup.plan.copy_plan import plan_copy
 from pytikv.backup.plan.entry import Entry
 from pytikv.backup.plan.requests import JOBS, CopyRequest, Scope
-from pytikv.backup.plan.table_search import refuse_cut_tables
+from pytikv.backup.plan.sequences import lost_sequences
+from pytikv.backup.plan.table_search import all_tables, refuse_cut_tables
 from pytikv.backup.spans import Kind, Span
 from pytikv.backup.store.clocks import wait_for_clock
 from pytikv.backup.store.marking import Markers
@@ -29,6 +30,9 @@ from pytikv.backup.store.writer import Writer
 from pytikv.client.base import ConnectTarget
 from pytikv.errors import Outcome, TikvError
 from pytikv.types import Timestamp
+
+_SEARCHED_KEYS: Final = 1000
+"""A copy has no list of its tables. It looks for them until it has passed so many other keys."""
 
 logger: Final = logging.getLogger("pytikv.backup")
 
@@ -89,10 +93,17 @@ def run_copy(request: CopyRequest, on_progress: OnProgress | None) -> Report:
         if state_of(marker) is State.FOLLOWING:
             job.report.continued = True
         else:
+            _warn_of_sequences(origin, spans)
             marker = _copy_snapshot(origin, store, entry, follower, job)
         if follower is not None:
             _follow(origin, store, marker, follower, job)
     return job.finish()
+
+
+def _warn_of_sequences(origin: Store, spans: list[Span]) -> None:
+    tables = (table for span in spans if span.kind == "txn" for table in all_tables(origin.scan, span, _SEARCHED_KEYS))
+    for warning in lost_sequences(origin.scan, (table.place.catalog_key for table in tables), spans):
+        logger.warning("%s", warning)
 
 
 def _copy_snapshot(origin: Store, store: Store, entry: Entry, follower: Follower | None, job: Job) -> Unfinished:

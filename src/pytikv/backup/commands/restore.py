@@ -18,8 +18,9 @@ from pytikv.backup.plan.moment_plan import Choice, LogFacts, choose_moment, look
 from pytikv.backup.plan.requests import JOBS, Location, RestoreRequest, Scope
 from pytikv.backup.plan.restore_plan import BackupFacts, RestorePlan, Selection
 from pytikv.backup.plan.routes import Route, Task
-from pytikv.backup.plan.table_search import refuse_cut_tables, tables_in
-from pytikv.backup.plan.tables import find_table, names_in
+from pytikv.backup.plan.sequences import lost_sequences
+from pytikv.backup.plan.table_search import label, refuse_cut_tables, tables_in
+from pytikv.backup.plan.tables import find_table, places_in
 from pytikv.backup.spans import Kind, joined
 from pytikv.backup.store.marking import unfinished
 from pytikv.backup.store.occupancy import observe_target
@@ -126,6 +127,8 @@ def run_restore(request: RestoreRequest, on_progress: OnProgress | None) -> Repo
             writer = Writer(store, plan.entry, job)
             with _advising_on_damage(request):
                 _check(plan, source, writer, job)
+            if target.identity != backup.manifest.plan.origin.identity:
+                _warn_of_sequences(selection, source)
             with writer:
                 _write(plan, source, writer, job)
         return _result(plan, source, job)
@@ -208,6 +211,15 @@ def _check(plan: RestorePlan, source: Source, writer: Writer, job: Job) -> None:
     step.run(check, plan.checks)
 
 
+def _warn_of_sequences(selection: Selection, source: Source) -> None:
+    held = source.archive.manifest.plan.spans
+    # A table brings the sequences that the backup has.
+    taken = held if selection.moves else selection.spans
+    catalogs = [move.saved.place.catalog_key for move in selection.moves] or source.archive.catalogs
+    for warning in lost_sequences(source.scan, catalogs, taken, held):
+        logger.warning("%s", warning)
+
+
 # --- carrying the plan out --------------------------------------------------------------------------------------------
 
 
@@ -238,16 +250,20 @@ def _result(plan: RestorePlan, source: Source, job: Job) -> Report:
         return report
     lost = joined({task.span for task in source.lost})
     if plan.moves:
-        tables = names_in(plan.moves, [task.source for task in source.lost])
+        places = places_in(plan.moves, [task.source for task in source.lost])
     else:
-        tables = tables_in(source.scan, lost, archive.catalogs)
+        places = tables_in(source.scan, lost, archive.catalogs)
     problems = [*sorted(set(source.lost.values())), *dict.fromkeys(archive.problems)]
     if lost:
         more = f" and {len(lost) - 1:,} more ranges" if len(lost) > 1 else ""
-        among = f", with keys of table {' and '.join(map(repr, tables))}" if tables else ""
+        among = f", with keys of table {' and '.join(map(label, places))}" if places else ""
         which = "" if archive.overlay is None else "all of "
         lack = f"not {which}{lost[0]}{more}{among}"
     else:
         lack = archive.unknown[0]
     message = f"restored {report.pairs:,} pairs, but {lack}: {problems[0]}"
-    raise PartsLost(message, lost=lost, tables=tables, problems=problems, pairs=report.pairs, unknown=archive.unknown)
+    tables = list(dict.fromkeys(place.name for place in places))
+    error = PartsLost(message, lost=lost, tables=tables, problems=problems, pairs=report.pairs, unknown=archive.unknown)
+    for place in places:
+        error.prefixes.setdefault(place.name, []).append(place.prefix)
+    raise error

@@ -34,6 +34,7 @@ from pytikv.backup.job import Job, OnProgress, Report
 from pytikv.backup.moments import Moment, to_timestamp
 from pytikv.backup.plan.backup_plan import log_start, plan_to_continue
 from pytikv.backup.plan.requests import JOBS, BackupRequest, Location, Scope
+from pytikv.backup.plan.sequences import lost_sequences
 from pytikv.backup.plan.table_search import refuse_cut_tables
 from pytikv.backup.spans import Kind, Span
 from pytikv.backup.store import clocks
@@ -128,6 +129,7 @@ def run_backup(request: BackupRequest, on_progress: OnProgress | None) -> Report
             parts = _Run(folder, source, spans, recipients, job, follower).save(ts, start_over=request.start_over)
             job.report.parts, job.report.stored_bytes = len(parts), sum(part.size for part in parts)
             _warn_if_empty(folder, source, spans, job)
+            _warn_of_sequences(source, spans, parts)
             sizes = sizes if follower is None else folder.files()
         if follower is not None:
             _follow(folder, sizes, source, follower, recipients, job)
@@ -195,6 +197,12 @@ def _warn_of_cut_tables(source: Store, spans: list[Span]) -> None:
     except BackupError as error:
         # A backup of the rows alone is better than none.
         logger.warning("%s", error)
+
+
+def _warn_of_sequences(source: Store, spans: list[Span], parts: list[Part]) -> None:
+    catalogs = [key for part in parts for key in part.catalogs]
+    for warning in lost_sequences(source.scan, catalogs, spans):
+        logger.warning("%s", warning)
 
 
 def _now(precision: str) -> str:

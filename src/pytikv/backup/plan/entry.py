@@ -73,6 +73,10 @@ class Entry(NamedTuple):
 
 def plan_entry(wanted: Unfinished, clears: Sequence[Span], target: TargetFacts, *, start_over: bool) -> Entry:
     """Plan the run that `wanted` describes, and that may delete `clears`. Raises BackupError."""
+    for marker in target.markers:
+        # Starting over would end the follower and delete all its tables, for the sake of one.
+        if wanted.tables and state_of(marker) is State.FOLLOWING:
+            raise BackupError(f"{target.name} holds {marker}, which follows: restore the table into another store")
     earlier = None if start_over else _own_marker(wanted, clears, target)
     discarded = [marker for marker in target.markers if marker is not earlier]
     if earlier is not None:

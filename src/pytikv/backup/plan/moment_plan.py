@@ -10,7 +10,9 @@ from pytikv.backup.errors import BackupDamaged, BackupError
 from pytikv.backup.markers import Unfinished
 from pytikv.backup.moments import LogMoment, show, to_timestamp
 from pytikv.backup.plan.requests import RestoreRequest
-from pytikv.types import Timestamp
+from pytikv.client.arguments import prefix_end
+from pytikv.model.schema.footprint import Place
+from pytikv.types import KeyRange, Timestamp
 
 
 class LogFacts(NamedTuple):
@@ -66,9 +68,18 @@ def choose_moment(request: RestoreRequest, folder: str, log: LogFacts | None, ma
 
 def _is_begun(marker: Unfinished, request: RestoreRequest, log: LogFacts) -> bool:
     # Earlier releases did not store `is_latest`, and their restores must still continue.
-    if marker.is_latest is False:
+    if marker.is_latest is False or not _is_in_range(marker, request):
         return False
     return marker.identity.startswith(f"{log.backup_id}@") and set(marker.tables) == set(request.names.values())
+
+
+def _is_in_range(marker: Unfinished, request: RestoreRequest) -> bool:
+    """Return whether a marker may have keys that the request writes. Tables of one name differ in their prefixes."""
+    prefix, wanted = request.scope.prefix, [request.scope.keys]
+    if request.names and prefix is not None:
+        places = [Place(name, prefix, is_text) for name in request.names.values() for is_text in (False, True)]
+        wanted = [KeyRange(place.head, prefix_end(place.head)) for place in places]
+    return any(span.within(*keys) for span in marker.spans for keys in wanted)
 
 
 def moment_in(to: LogMoment, folder: str, log: LogFacts | None, *, skip_damaged: bool = False) -> Choice:

@@ -68,9 +68,9 @@ def text_tables(scan: Scan, prefix: bytes) -> Iterator[Footprint]:
             yield footprint(place, value)
 
 
-def all_tables(scan: Scan) -> Iterator[Footprint]:
-    """Walk over the keys and jump over each table. The search ends after many keys that belong to no table."""
-    rest: list[Span] = [Span("txn", b"", b"")]
+def all_tables(scan: Scan, within: Span | None = None, limit: int | None = None) -> Iterator[Footprint]:
+    """Walk over the keys and jump over each table. The search ends after `limit` keys that belong to no table."""
+    rest: list[Span] = [within or Span("txn", b"", b"")]
     others, refuted = 0, None
     while rest:
         span = rest.pop()
@@ -82,7 +82,7 @@ def all_tables(scan: Scan) -> Iterator[Footprint]:
                     rest = [part for each in [*rest, span] for part in reversed(each.without(known))]
                     break
                 refuted = place
-            if (others := others + 1) > MAX_OTHER_KEYS:
+            if (others := others + 1) > (limit or MAX_OTHER_KEYS):
                 return
 
 
@@ -136,7 +136,7 @@ def _may_have_pairs(scan: Scan, span: Span) -> bool:
         return True
 
 
-def tables_in(scan: Scan, spans: Sequence[Span], catalogs: Iterable[bytes]) -> list[str]:
-    """Return the names of the tables that have keys in `spans`, as far as `catalogs` and the keys outside show."""
+def tables_in(scan: Scan, spans: Sequence[Span], catalogs: Iterable[bytes]) -> list[Place]:
+    """Return the tables that have keys in `spans`, as far as `catalogs` and the keys outside show."""
     tables = _tables_around(scan, spans, catalogs)
-    return sorted({one.place.name for one in tables for own in essentials(one) if any(map(own.overlaps, spans))})
+    return sorted({one.place for one in tables for own in essentials(one) if any(map(own.overlaps, spans))})

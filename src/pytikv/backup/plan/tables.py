@@ -99,10 +99,10 @@ def extras_of(moves: Sequence[Move]) -> list[Route]:
     return [Route(span) for span in (*sequences_of(moves), *catalogs)]
 
 
-def names_in(moves: Iterable[Move], spans: Sequence[Span]) -> list[str]:
-    """Return the new names of the tables that have keys in some spans of the backup."""
+def places_in(moves: Iterable[Move], spans: Sequence[Span]) -> list[Place]:
+    """Return the new places of the tables that have keys in some spans of the backup."""
     return [
-        restored.place.name
+        restored.place
         for saved, restored in moves
         if any(own.overlaps(span) for own in essentials(saved) for span in spans)
     ]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Annotated
 
@@ -122,21 +123,28 @@ def _renaming(tables: list[str] | None, new_name: str | None) -> dict[str, str] 
     return {tables[0]: new_name}
 
 
+def _advice_for(name: str, prefix: bytes) -> str:
+    options = f"--table {name} --prefix {shlex.quote(escape(prefix))}" if prefix else f"--table {name}"
+    return (
+        f"{_table_text(name, prefix)} has lost keys: restore it from another backup with {options} --replace, or keep "
+        "what is left with `pytikv table check --tables MODULE --repair`"
+    )
+
+
 def _show_losses(error: PartsLost, *, as_json: bool) -> None:
     if as_json:
         lost = [{"kind": span.kind, "start": escape(span.start), "end": escape(span.end)} for span in error.lost]
         record = {"pairs": error.pairs, "lost": lost, "tables": error.tables, "problems": error.problems}
-        output.print_json(record | {"unknown": error.unknown})
+        prefixes = {name: list(map(escape, of_name)) for name, of_name in error.prefixes.items()}
+        output.print_json(record | {"unknown": error.unknown, "prefixes": prefixes})
         return
     output.line(f"restored {output.amount(error.pairs, 'pair')}")
     output.line("\n".join([*error.problems, *(f"lost: {span}" for span in error.lost)]))
     for doubt in error.unknown:
         output.line(f"unknown: {doubt}")
-    for name in error.tables:
-        output.line(
-            f"table {name} has lost keys: restore it from another backup with --table {name} --replace, or keep what "
-            "is left with `pytikv table check --tables MODULE --repair`"
-        )
+    for name, of_name in error.prefixes.items():
+        for prefix in of_name:
+            output.line(_advice_for(name, prefix))
     what = "damaged file" if error.unknown else "damaged part"
     output.note(f"error: the restore has finished without {output.amount(len(error.problems), what)}")
 
