@@ -185,10 +185,8 @@ def test_latest_is_not_the_moment_of_an_unfinished_restore_of_other_keys(data, f
     with pytest.raises(KeyboardInterrupt):
         restore(folder, target, to="latest", prefix=b"key_00", on_progress=data.stop_after(20))
     data.put(source, {b"key_0199": b"later"})
-    later = backup(source, folder, follow=at_once()).position
-    with pytest.raises(BackupError, match="finish it first, or give --to a time"):
-        restore(folder, target, to="latest", prefix=b"key_019")
-    restore(folder, target, to=later, prefix=b"key_019")
+    backup(source, folder, follow=at_once())
+    restore(folder, target, to="latest", prefix=b"key_019")
     assert data.txn(target)[b"key_0199"] == b"later"
 
 

@@ -9,10 +9,7 @@ from typing import Final
 from pytikv.backup.errors import BackupDamaged
 from pytikv.backup.plan.table_search import Scan, label, point, spans_of
 from pytikv.backup.spans import Span
-from pytikv.model.description.stored_form import decode
-from pytikv.model.errors import SchemaError
-from pytikv.model.patterns.names import name_key
-from pytikv.model.schema.footprint import Place, footprint, place_of
+from pytikv.model.schema.footprint import Place, footprint, place_of, sequence_key, sequence_name
 
 _EVERYTHING: Final = (Span("txn", b"", b""),)
 _UNPREFIXED: Final = spans_of(footprint(Place("any", b"", is_text=False), None).sequences)[0]
@@ -29,7 +26,7 @@ def lost_sequences(
         return []
     users: dict[str, list[Place]] = {}
     for place in filter(None, map(place_of, catalogs)):
-        with contextlib.suppress(BackupDamaged, SchemaError):
+        with contextlib.suppress(BackupDamaged):
             if _has(taken, place.catalog_key) and (name := _outside_sequence(scan, place, taken)):
                 users.setdefault(name, []).append(place)
     return list(_warnings(scan, users, held))
@@ -46,16 +43,16 @@ def _get(scan: Scan, key: bytes) -> bytes | None:
 def _outside_sequence(scan: Scan, place: Place, taken: Sequence[Span]) -> str | None:
     """Return the name of a table's sequence, unless `taken` has it. The description does not tell its prefix."""
     value = _get(scan, place.description_key)
-    name = None if value is None else decode(value, place.name, place.prefix, place.keys).description.ids
-    if name is None or _has(taken, name_key("sequence", name, b"")):
+    name = None if value is None else sequence_name(place, value)
+    if name is None or _has(taken, sequence_key(name, b"")):
         return None
-    own = name_key("sequence", name, place.prefix)
+    own = sequence_key(name, place.prefix)
     return None if _has(taken, own) and _get(scan, own) is not None else name
 
 
 def _warnings(scan: Scan, users: dict[str, list[Place]], held: Sequence[Span]) -> Iterator[str]:
     for name, places in users.items():
-        key = name_key("sequence", name, b"")
+        key = sequence_key(name, b"")
         with contextlib.suppress(BackupDamaged):
             if _has(held, key) and _get(scan, key) is None:
                 continue

@@ -10,7 +10,8 @@ from typing import Final, NamedTuple
 
 from pytikv.errors import InvalidArgument
 from pytikv.model.catalog.row import CatalogRow, catalog_key, is_catalog, marked_version
-from pytikv.model.description.stored_form import description_key
+from pytikv.model.description import stored_form
+from pytikv.model.errors import SchemaError
 from pytikv.model.schema.discovery import TEXT_CATALOG, TUPLE_KEY
 from pytikv.model.storage.layout import Range
 from pytikv.model.storage.tuples import decode, encode, prefix_range
@@ -25,6 +26,8 @@ __all__ = [
     "later_sequence",
     "place_of",
     "renamed",
+    "sequence_key",
+    "sequence_name",
 ]
 
 ROWS: Final = encode((0,))
@@ -60,7 +63,7 @@ class Place(NamedTuple):
     @property
     def description_key(self) -> bytes:
         """The key of the description."""
-        return description_key(self.name, self.prefix, self.keys)
+        return stored_form.description_key(self.name, self.prefix, self.keys)
 
 
 class Footprint(NamedTuple):
@@ -123,6 +126,19 @@ def place_of(key: bytes) -> Place | None:
     """Return the table that a key seems to belong to. Of text keys, only those of catalog rows show that."""
     match = TUPLE_KEY.search(key) or TEXT_CATALOG.search(key)
     return match and Place(match[1].decode(), key[: match.start()], match.re is TEXT_CATALOG)
+
+
+def sequence_name(place: Place, description: bytes) -> str | None:
+    """Return the name of the sequence of a table's ids, if its stored description is readable and has one."""
+    try:
+        return stored_form.decode(description, place.name, place.prefix, place.keys).description.ids
+    except SchemaError:
+        return None
+
+
+def sequence_key(name: str, prefix: bytes) -> bytes:
+    """Return the key of a sequence."""
+    return prefix + encode(("~sequence", name))
 
 
 def later_sequence(one: bytes | None, other: bytes) -> bytes:
