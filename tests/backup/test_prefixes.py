@@ -20,17 +20,19 @@ class Invoice:
     id: int | None = None
 
 
-def test_an_empty_prefix_replaces_only_a_table(data, folder):
+def test_commands_do_not_replace_everything_for_an_empty_prefix(data, folder):
     source, target = data.new(), data.filled(txn=3, raw=0)
     with pytikv.TransactionClient.connect(source) as db:
         Table("invoice", Invoice, key="id").put(db, Invoice(1))
     backup(source, folder, prefix=b"")
     before = data.txn(target)
-    for function, origin in ((restore, folder), (copy, source)):
-        with pytest.raises(pytikv.InvalidArgument, match="the prefix is empty"):
-            function(origin, target, prefix=b"", replace=True)
-    restore(folder, target, prefix=b"", tables=["invoice"], replace=True)
+    options = ["--prefix", "", "--replace", "--yes"]
+    for words in (["restore", folder, "--url", target], ["copy", source, target]):
+        assert "the prefix is empty" in command(*words, *options, code=2).stderr
+    command("restore", folder, "--url", target, "--table", "invoice", *options)
     assert data.txn(target) == before | data.txn(source)
+    restore(folder, target, prefix=b"", replace=True)
+    assert data.txn(target) == data.txn(source)
 
 
 @pytest.mark.parametrize("option", ["--prefix", "--start", "--end"])

@@ -85,8 +85,6 @@ class RestoreRequest:
         if self.names and (scope.start is not None or scope.end is not None or scope.kind == "raw"):
             raise InvalidArgument("a table is restored as a whole, so give no start, end or kind with it")
         check_flag("replace", self.replace)
-        if self.replace and not self.names:
-            _refuse_empty_prefix(scope)
         check_flag("skip_damaged", self.skip_damaged)
         check_flag("allow_partial", self.allow_partial)
         check_log_moment(self.to)
@@ -112,8 +110,6 @@ class CopyRequest:
     def __post_init__(self) -> None:
         check_flag("replace", self.replace)
         check_flag("allow_old", self.allow_old)
-        if self.replace:
-            _refuse_empty_prefix(self.scope)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -132,12 +128,6 @@ class VerifyRequest:
         if self.same_ts and self.against is None:
             raise InvalidArgument("a comparison at the same timestamp needs a store to compare against")
         check_log_moment(self.to)
-
-
-def _refuse_empty_prefix(scope: Scope) -> None:
-    """An empty prefix usually comes from a variable that is not set."""
-    if scope.prefix == b"":
-        raise InvalidArgument("the prefix is empty, so ALL keys would be replaced: leave it out if you mean that")
 
 
 def _new_names(tables: Sequence[str] | None, rename: Mapping[str, str] | None) -> dict[str, str]:

@@ -99,6 +99,8 @@ def restore(
         allow_partial=allow_partial,
         to=log_moment(to),
     )
+    if replace and not request.names:
+        _refuse_empty(prefix)
     if replace and not yes:
         names = [_table_text(name, request.scope.prefix) for name in request.names.values()]
         confirm_deletion(" and ".join(names) or f"{keys_text(prefix, start, end)} in the backup's range", url)
@@ -109,6 +111,13 @@ def restore(
         _show_losses(error, as_json=as_json)
         raise typer.Exit(FAILED) from None
     summarize("restored", report, as_json=as_json)
+
+
+def _refuse_empty(prefix: str | None) -> None:
+    """An empty prefix usually comes from a variable that is not set."""
+    if prefix == "":
+        advice = "leave --prefix out if you mean that"
+        raise Failure("the prefix is empty, so all keys would be replaced", advice=advice, code=USAGE)
 
 
 def _table_text(name: str, prefix: bytes | None) -> str:
@@ -180,6 +189,8 @@ def copy(
     from pytikv.backup.commands.copy import run_copy
     from pytikv.backup.plan.requests import CopyRequest
 
+    if replace:
+        _refuse_empty(prefix)
     if replace and not yes:
         confirm_deletion(keys_text(prefix, start, end), to_url)
     with following(FollowFlags(follow, hold_gc, buffer_bytes, api_v1, any_version, metrics)) as how:
