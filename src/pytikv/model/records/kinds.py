@@ -188,7 +188,7 @@ def _lacks_foreign_key(record: Any, name: str) -> bool:
     if link.direction.name == "MANYTOONE":
         mapper, holders = link.parent, [record]
     else:
-        mapper, holders = link.mapper, related if isinstance(related, (list, set)) else [related]
+        mapper, holders = link.mapper, list(related) if isinstance(related, (list, set)) else [related]
     fields = [mapper.get_property_by_column(column).key for _, column in link.synchronize_pairs]
     return any(getattr(holder, field, ...) is None for holder in holders for field in fields)
 

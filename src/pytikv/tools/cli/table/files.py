@@ -48,6 +48,10 @@ _NullOption = Annotated[
     str | None, typer.Option(help="The only text that means None. Default: an empty cell, NULL or \\N.")
 ]
 
+_EncodingOption = Annotated[
+    str | None, typer.Option(metavar="NAME", help="Character encoding of the file, such as cp1252. Default: detected.")
+]
+
 
 def load(
     name: NameArgument,
@@ -57,10 +61,7 @@ def load(
     delimiter: ReadDelimiterOption = None,
     columns: ColumnsOption = None,
     null: _NullOption = None,
-    encoding: Annotated[
-        str | None,
-        typer.Option(metavar="NAME", help="Character encoding of the file, such as cp1252. Default: detected."),
-    ] = None,
+    encoding: _EncodingOption = None,
     decimal: DecimalOption = None,
     date_format: DateFormatOption = None,
     time_zone: TimeZoneOption = None,
