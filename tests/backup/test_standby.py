@@ -14,7 +14,9 @@ pytestmark = pytest.mark.usefixtures("small_parts", "no_waits")
 
 def fail_over(data, standby):
     [marker] = unfinished(standby)
-    data.put(standby, {marker.key: None})
+    # A running follower writes the marker too, so the deletion may conflict.
+    with pytikv.TransactionClient.connect(standby) as db:
+        db.run(lambda txn: txn.delete(marker.key))
 
 
 def interrupt_restore(data, folder, store, **options):
