@@ -196,7 +196,7 @@ def test_the_docs_list_each_feature_with_its_first_version():
 
 
 def test_the_docs_name_the_oldest_tested_version():
-    assert table_after("# TiKV and PD versions")[1][0].startswith(f"{features.OLDEST_TESTED} to ")
+    assert table_after("# TiKV and PD versions")[0][0].startswith(f"{features.OLDEST_TESTED} to ")
 
 
 def test_the_docs_list_the_versions_that_a_watch_can_crash():
