@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 
+import msgspec
 import pytest
 from hypothesis import HealthCheck, event, given, settings
 from hypothesis import strategies as st
@@ -62,6 +63,9 @@ def test_a_record_comes_back_equal_or_is_refused(db, tmp_path_factory, codec, da
         report = load(db, copy, file)
         # A CSV file does not say who wrote it, so a lone `1.125` gets a note even in an export.
         notes = [note for note in report.notes if suffix != "csv" or "is read as a decimal mark" not in note]
+        # JSON leaves out a field that is UNSET, and the load says so.
+        if suffix == "jsonl" and any(getattr(record, name) is msgspec.UNSET for name in table.rows.records.fields):
+            notes = [note for note in notes if not note.startswith("the source lacks ")]
         assert (report.errors, notes) == ([], []), file.read_text()
         assert exposed(copy.get(db.snapshot(), 1)) == wanted, file.read_text()
 
