@@ -151,3 +151,19 @@ def test_a_backup_of_a_standby_is_sent_to_the_source(data, folder):
     source, standby = data.filled(txn=5, raw=0), data.new()
     with running(copy, source, standby), pytest.raises(BackupError, match="read its source instead"):
         backup(standby, folder)
+
+
+def test_a_copy_finishes_if_the_response_to_the_deletion_of_its_marker_is_lost(data, monkeypatch):
+    source, target, lost = data.filled(txn=5, raw=0), data.new(), []
+    run = pytikv.TransactionClient.run
+
+    def losing(db, function, *arguments, **options):
+        result = run(db, function, *arguments, **options)
+        if function.__qualname__.startswith("Markers.remove") and not lost:
+            lost.append(function)
+            raise pytikv.CommitUndetermined("the response was lost")
+        return result
+
+    monkeypatch.setattr(pytikv.TransactionClient, "run", losing)
+    copy(source, target)
+    assert (len(lost), unfinished(target), data.txn(target)) == (1, [], data.txn(source))

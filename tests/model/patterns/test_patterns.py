@@ -558,3 +558,8 @@ def test_a_held_lease_that_another_task_acquires_gives_a_warning():
                 await asyncio.create_task(lease.acquire(db))
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("ttl_s", [0.1, 86_400])
+def test_a_lease_takes_the_limits_that_its_error_names(db: pytikv.TransactionClient, ttl_s: float) -> None:
+    assert Lease("l", ttl_s=ttl_s).acquire(db)

@@ -17,6 +17,7 @@ from sqlmodel import Field, Relationship, SQLModel
 
 from pytikv.errors import WrongType
 from pytikv.model import Index, RowError, Sequence, Table
+from pytikv.proto import metapb_pb2 as metapb
 
 every_codec = pytest.mark.parametrize("codec", ["json", "msgpack"])
 MIDNIGHT = datetime(2026, 3, 1, tzinfo=ZoneInfo("Europe/Berlin"))
@@ -232,3 +233,23 @@ def test_the_advice_to_index_a_property_names_the_limit(db):
     cls = dataclasses.make_dataclass("Due", [("id", int)], namespace={"overdue": property(lambda self: True)})
     with pytest.raises(RowError, match="not on the clock"):
         list(Table("due", cls, key="id").query(db, overdue=True))
+
+
+def test_equal_sets_have_equal_bytes_beside_number_keys(db):
+    cls = dataclasses.make_dataclass("Row", [("id", int), ("tiers", dict[int, int]), ("tags", set[int])])
+    table, stored = Table("row", cls, key="id"), []
+    # These numbers collide in a small set, so its order is that of their insertion.
+    for tags in ([0, 8], [8, 0]):
+        table.put(db, cls(1, {5: 1}, set(tags)))
+        stored.append(list(db.snapshot().scan()))
+    assert stored[0] == stored[1]
+
+
+def test_an_update_does_not_patch_a_damaged_protobuf_row(db):
+    table = Table("store", metapb.Store, key="id", codec="protobuf")
+    table.put(db, metapb.Store(id=1, address="somewhere"))
+    [(key, value)] = [pair for pair in db.snapshot().scan() if b"somewhere" in pair[1]]
+    db.run(lambda txn: txn.put(key, value[:-1]))
+    with pytest.raises(RowError, match="cannot be read"):
+        table.update(db, 1, address="elsewhere")
+    assert db.snapshot().get(key) == value[:-1]

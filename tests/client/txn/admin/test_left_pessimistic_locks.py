@@ -63,3 +63,14 @@ def test_a_request_that_came_late(db: pytikv.TransactionClient) -> None:
     db.resolve_locks()
     assert db.list_locks() == []
     assert db.snapshot().get(b"a") == b"1"
+
+
+def test_the_details_of_a_lock_that_ends_during_mvcc_are_zero(db, leave_locks, monkeypatch) -> None:
+    async def none_left(*arguments):
+        return []
+
+    start_ts = leave_locks(db, [b"a"])
+    monkeypatch.setattr("pytikv.client.txn.admin.mvcc.list_locks", none_left)
+    found = db.mvcc(b"a").lock
+    assert found.start_ts == start_ts
+    assert (found.ttl_ms, found.for_update_ts, found.min_commit_ts, found.txn_size) == (0, 0, 0, 0)
