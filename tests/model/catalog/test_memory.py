@@ -9,7 +9,7 @@ import uuid
 import pydantic
 import pytest
 
-from pytikv.model import Index, RowError, Table, Upgrade, apply, plan
+from pytikv.model import Index, RowError, SchemaError, Table, Upgrade, apply, plan
 from pytikv.model.description.changes import Change
 from pytikv.model.description.differences import differences
 from pytikv.model.storage import registry
@@ -589,3 +589,9 @@ def test_migrate_without_a_version_deletes_no_group(db):
     old = filled(db, release(NAME, groups={"cold": ["name"]}, version=0), 1, name="Ann")
     release(version=0).migrate(db)
     assert old.get(db, 0).name == "Ann"
+
+
+def test_an_upgrade_takes_a_text_as_the_name_of_one_field():
+    assert Upgrade(dict, changes="cents").changes == {"cents"}
+    with pytest.raises(SchemaError, match="names of fields"):
+        Upgrade(dict, changes=None)
