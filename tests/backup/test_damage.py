@@ -231,3 +231,13 @@ def test_a_continued_restore_does_not_take_the_range_of_a_damaged_part_for_done(
     else:
         with pytest.raises(PartsLost, match=part.name):
             restore(folder, target, to="latest", skip_damaged=True)
+
+
+def test_the_error_names_the_first_lost_range_and_counts_the_others(data, folder):
+    backup(data.filled(raw=0), folder, kind="txn")
+    parts = sorted(folder.glob("txn-*"))
+    flip(parts[0])
+    flip(parts[2])
+    with pytest.raises(PartsLost) as caught:
+        restore(folder, data.new(), skip_damaged=True)
+    assert f"but not {caught.value.lost[0]} and 1 more" in str(caught.value)

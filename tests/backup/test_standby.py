@@ -167,3 +167,10 @@ def test_a_copy_finishes_if_the_response_to_the_deletion_of_its_marker_is_lost(d
     monkeypatch.setattr(pytikv.TransactionClient, "run", losing)
     copy(source, target)
     assert (len(lost), unfinished(target), data.txn(target)) == (1, [], data.txn(source))
+
+
+def test_the_lag_of_a_follower_is_the_age_of_its_position(data):
+    source, lags = data.filled(txn=5, raw=0), []
+    began = now(source)
+    copy(source, data.new(), follow=at_once(), on_progress=lambda report: lags.append(report.lag or 0))
+    assert 0 < max(lags) <= (now(source).physical_ms - began.physical_ms) / 1000 + 1

@@ -261,3 +261,10 @@ def test_without_the_extra_the_error_names_the_format_and_the_extra(db, table, t
     monkeypatch.setitem(sys.modules, "pyarrow", None)
     with pytest.raises(ConfigError, match=r"Parquet files need .*pytikv\[arrow\]"):
         load(db, table, tmp_path / "a.parquet")
+
+
+def test_a_duration_within_a_day_loads_as_a_time_of_day(db):
+    cls = dataclasses.make_dataclass("Shop", [("id", int), ("opens", datetime.time)])
+    table = Table("shop", cls, key="id")
+    load(db, table, pa.table({"id": [1], "opens": [datetime.timedelta(hours=9, minutes=30)]}))
+    assert table.get(db, 1).opens == datetime.time(9, 30)
