@@ -11,7 +11,7 @@ import pyrage
 import pytest
 
 import pytikv
-from pytikv.backup import backup, copy, restore, unfinished, verify
+from pytikv.backup import BackupError, backup, copy, restore, unfinished, verify
 from pytikv.backup.markers import MARKER_PREFIX
 from pytikv.transfer.escape import escape
 from tests.backup.test_commands import run
@@ -193,6 +193,8 @@ def test_an_old_copy_needs_a_flag(data, source, target, ahead, flag):
     data.put(source, {b"later": b""})
     ahead[0] = 3 * 86_400 + 60
     fails(words, f"began 3 days ago.*{flag}")
+    with pytest.raises(BackupError, match="began 3 days ago"):
+        copy(source, target)
     done = succeeds(*words, flag)
     assert ("warning: continuing a copy that began 3 days ago" in done.stderr) == (flag == "--allow-old")
     assert data.txn(target) == (before if flag == "--allow-old" else data.txn(source))

@@ -306,3 +306,12 @@ def test_a_failed_transaction_is_released_at_once(recorder: RecordingSink) -> No
             assert core() is None
         finally:
             gc.enable()
+
+
+def test_calls_within_run_say_that_conflicts_are_retried(recorder: RecordingSink) -> None:
+    with pytikv.TransactionClient.connect("embedded://:memory:") as db:
+        db.run(lambda txn: txn.get(b"key"))
+        with db.begin() as txn:
+            txn.get(b"key")
+    reads = [record for record in recorder.ended if record.method == "txn_get"]
+    assert [record.attributes.get("retries_conflicts") for record in reads] == [True, None]

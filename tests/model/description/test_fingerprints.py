@@ -1,6 +1,8 @@
 """A fingerprint changes with what a function does, and not with its looks or the version of Python."""
 
+import dataclasses
 import itertools
+import uuid
 
 import pytest
 
@@ -187,3 +189,14 @@ def test_what_functions_change_does_not_count(tmp_path, monkeypatch, state, chan
     before = fingerprint(module.where, Row)
     module.where(1)
     assert fingerprint(module.where, Row) == before
+
+
+def test_the_code_of_a_library_class_does_not_count(monkeypatch):
+    owner = dataclasses.make_dataclass("Row", [("token", uuid.UUID)])
+
+    def short(row):
+        return row.token.hex[:4]
+
+    before = fingerprint(short, owner)
+    monkeypatch.setattr(uuid.UUID, "hex", property(lambda token: "another release of Python"))
+    assert fingerprint(short, owner) == before
