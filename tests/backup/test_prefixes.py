@@ -1,4 +1,4 @@
-"""One store with a prefix for each firm. What is done for one firm is complete, and leaves the others alone."""
+"""One store with a prefix for each firm. A backup or restore of one firm leaves the others unchanged."""
 
 from __future__ import annotations
 

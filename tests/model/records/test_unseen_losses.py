@@ -36,6 +36,7 @@ def class_with(kind, hint):
 def nestings(hint):
     """Yield types around a dict, each with a function that wraps the dict and one that finds it."""
     inner, root = class_with("dataclass", hint), pydantic.RootModel[hint]
+    # The call takes `hint` as a value. In a class, it would be an annotation that names a local variable.
     pair = NamedTuple("Pair", [("name", str), ("value", hint)])  # noqa: UP014
     yield hint | None, lambda one: one, lambda one: one
     yield list[hint], lambda one: [one], lambda one: one[0]

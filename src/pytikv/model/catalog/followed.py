@@ -19,11 +19,11 @@ __all__ = ["Followed", "is_followed", "refuse_followed"]
 
 
 class Followed(SchemaError):
-    """A table was not changed, because it is in a copy that follows."""
+    """A table was not changed, because a follower copies it from another store."""
 
 
 async def is_followed(backend: TxnBackend, key: bytes, moment: int) -> bool:
-    """Tell whether a copy follows into a range with this key at a timestamp."""
+    """Tell whether a follower writes to the range of this key, as of a timestamp."""
     markers = snapshot_at(backend, moment).scan(RESERVED_PREFIX, RECORD_PREFIX)
     return any([_follows_into(value, key) async for _, value in markers])
 

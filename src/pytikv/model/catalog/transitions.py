@@ -51,7 +51,7 @@ class Transitions:
     async def _change(self, edit: Callable[[AsyncTransaction, CatalogRow], Awaitable[T]]) -> T:
         """Read the row, let `edit` change it, and write it if it differs. `edit` must be safe to repeat.
 
-        Raises SchemaError instead of writing into a copy that follows.
+        Raises SchemaError if the row would change in a store that a follower writes to.
         """
         attempt = 0
         while True:
@@ -98,7 +98,7 @@ class Transitions:
     async def introduce(self) -> None:
         """Create the row, or note the declaration in it. An empty table takes any declaration.
 
-        In a copy that follows, the row stays as it is.
+        In a store that a follower writes to, the row stays as it is.
         """
         declaration = self._declaration
 
@@ -190,7 +190,7 @@ class Transitions:
     async def ask_for_notes(self) -> int:
         """Make older releases leave a note of each row that they write. Return the timestamp from which on all do.
 
-        Returns 0 in a copy that follows, because its writers cannot be asked.
+        Returns 0 in a store that a follower writes to, because the releases write to its source.
         """
         version, wait = str(self._declaration.upgrades_to), 0 if is_alone(self._backend) else lease()
 

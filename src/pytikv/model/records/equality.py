@@ -393,7 +393,7 @@ def _same_scalars(given: Any, back: Any) -> bool:
 
 
 def _same_instant(given: datetime.datetime, back: datetime.datetime) -> bool:
-    """Compare two times in UTC, which `==` does not do in the hours that clocks repeat or skip."""
+    """Tell whether two times are the same instant. `==` can be wrong around a daylight saving change."""
     if given.utcoffset() is None or back.utcoffset() is None:
         return False
     return given - _EPOCH == back - _EPOCH

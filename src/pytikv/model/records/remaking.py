@@ -70,7 +70,7 @@ class RemadeRecords(Records[R]):
         return record
 
     def _report_ignored(self, old: R, new: R, changes: Mapping[str, Any]) -> None:
-        """Warn of a change that the class overwrites. Raise RowError if the field has `init=False`."""
+        """Warn if the class overwrites a changed field. For a field with `init=False`, raise RowError instead."""
         for name in filter(self.fields.__contains__, changes):
             field, value = self.fields[name], changes[name]
             if not field.is_argument:

@@ -456,7 +456,7 @@ class PessimisticLocks:
             taking.found[key] = Found(result.existence, result.value)
 
     async def _on_errors(self, errors: Sequence[kvrpcpb.KeyError], taking: _Taking, call: Call) -> float:
-        """Resolve the locks that were met. Return how long to wait for the others at most, or 0 if none is left.
+        """Resolve the locks that were met. Return the longest time to wait for those that remain, or 0 if none does.
 
         Raises _NewerVersion, KeyLocked, LockTimeout, and the store's other errors.
         """
