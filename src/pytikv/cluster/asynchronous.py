@@ -22,8 +22,6 @@ if TYPE_CHECKING:
     from pytikv import AsyncRawClient
     from pytikv.client.connecting import Connecting
 
-__all__ = ["AsyncLocalCluster", "AsyncLocalServer", "AsyncLocalStore"]
-
 
 class AsyncLocalServer:
     """The asyncio twin of `LocalServer`, which is in `server`."""

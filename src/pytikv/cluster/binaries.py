@@ -12,8 +12,6 @@ from pathlib import Path
 from pytikv.cluster.errors import ClusterError
 from pytikv.cluster.members import Programs
 
-__all__ = ["find_binaries", "version_of"]
-
 _VERSION_S = 60.0
 
 _HOW_TO = (

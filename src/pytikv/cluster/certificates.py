@@ -14,8 +14,6 @@ from typing import Final
 
 from pytikv.cluster.errors import ClusterError
 
-__all__ = ["certificate_files", "write_certificates"]
-
 _YEARS: Final = 10
 
 

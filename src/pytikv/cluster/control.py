@@ -21,8 +21,6 @@ from typing import Any, Final
 from pytikv.cluster.errors import ClusterError
 from pytikv.errors import TikvError
 
-__all__ = ["Control", "command"]
-
 _MAX_PATH: Final = 100  # the address of a Unix socket is limited to 108 bytes on Linux and 104 on macOS
 _MAX_LINE: Final = 1 << 16
 _LINE_S: Final = 5.0

@@ -13,8 +13,6 @@ from pytikv.cluster.errors import ClusterError
 from pytikv.cluster.home import Description
 from pytikv.codec.address import split_address
 
-__all__ = ["Pages", "pages_of"]
-
 _TIMEOUT_S = 3.0
 _NO_LEADER = "ErrRedirect"
 """In the errors of a real PD that cannot pass a request on to its leader. Source: PD pkg/errs/errno.go."""

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from pytikv.errors import TikvError
 
-__all__ = ["ClusterError"]
-
 
 class ClusterError(TikvError):
     """A local cluster did not start, or could not execute a command. The message says what to do."""

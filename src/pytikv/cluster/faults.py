@@ -10,8 +10,6 @@ import itertools
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-__all__ = ["Faults"]
-
 
 @dataclasses.dataclass(slots=True)
 class Faults:

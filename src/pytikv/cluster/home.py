@@ -35,8 +35,6 @@ from pytikv.cluster.members import Member
 from pytikv.codec.address import split_address
 from pytikv.rt.descriptors import close_own, own
 
-__all__ = ["Description", "Home", "choosing_ports", "clusters", "running_cluster"]
-
 _FORMAT: Final = 1
 _TRIES: Final = 5
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}")

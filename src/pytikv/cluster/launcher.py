@@ -44,8 +44,6 @@ from pytikv.codec.address import split_address
 from pytikv.rt.locks import mutex
 from pytikv.settings.toml_text import to_toml
 
-__all__ = ["Launcher"]
-
 _PAUSE_S: Final = 0.05
 _REPORT_S: Final = 3.0
 _LOG_TAIL: Final = 2000

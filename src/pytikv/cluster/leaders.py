@@ -19,8 +19,6 @@ from pytikv.types import Peer, Region
 from pytikv.wire.channel import ClientChannel
 from pytikv.wire.errors import RpcError
 
-__all__ = ["add_leaders"]
-
 _PROBE_S: Final = 2.0
 
 

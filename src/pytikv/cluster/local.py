@@ -31,7 +31,6 @@ from pytikv.settings.toml_text import to_toml
 if TYPE_CHECKING:
     from pytikv import RawClient
 
-__all__ = ["LocalCluster", "LocalServer", "LocalStore"]
 
 _PD_PORT: Final = 2379
 _STORE_PORT: Final = 20160

@@ -13,18 +13,6 @@ from typing import Any, Final
 from pytikv.cluster.errors import ClusterError
 from pytikv.errors import ConfigError
 
-__all__ = [
-    "API_VERSIONS",
-    "Member",
-    "Programs",
-    "find_name",
-    "merged",
-    "pd_command",
-    "pd_settings",
-    "store_command",
-    "store_settings",
-]
-
 API_VERSIONS: Final = {"1": (1, False), "1ttl": (1, True), "2": (2, True)}
 """`storage.api-version` and `storage.enable-ttl` for each name."""
 

@@ -14,8 +14,6 @@ from pytikv.cluster.errors import ClusterError
 from pytikv.cluster.home import Home, clusters
 from pytikv.cluster.members import Member
 
-__all__ = ["choose_ports", "is_free", "place", "reserved_ports"]
-
 _FREE = range(20_000, 32_000)
 
 

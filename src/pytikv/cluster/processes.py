@@ -12,8 +12,6 @@ from pathlib import Path
 from pytikv.cluster.errors import ClusterError
 from pytikv.rt.guard import Guard
 
-__all__ = ["Processes"]
-
 _STOP_S = 10.0
 
 

@@ -16,8 +16,6 @@ from pytikv.cluster.members import Member
 from pytikv.codec.address import split_address
 from pytikv.rt.fault_proxy import FaultProxy
 
-__all__ = ["Proxies", "need_psutil"]
-
 
 def need_psutil() -> None:
     """Raise ClusterError if proxies cannot tell the servers' connections from those of clients."""

@@ -7,8 +7,6 @@ from typing import Any, TypeAlias
 
 from pytikv.cluster.members import Member
 
-__all__ = ["can_catch_up", "has_gap", "leader_of", "missing_replicas", "missing_stores", "serving_voters", "store_of"]
-
 Cut: TypeAlias = Collection[frozenset[int]]
 
 

@@ -12,8 +12,6 @@ from pytikv.cluster.home import Description
 from pytikv.cluster.leaders import add_leaders
 from pytikv.cluster.readiness import missing_replicas, store_of
 
-__all__ = ["Report", "ServerReport", "report"]
-
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class ServerReport:

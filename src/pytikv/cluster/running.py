@@ -13,8 +13,6 @@ from pytikv.cluster.errors import ClusterError
 from pytikv.cluster.local import LocalCluster
 from pytikv.cluster.servers import LocalStore
 
-__all__ = ["perform", "run_cluster"]
-
 _LOOK_S: Final = 0.5
 _OF_SERVERS: Final = frozenset(
     {"kill", "stop", "restart", "pause", "resume", "cut_off", "delay", "isolate", "slow", "fill_disk"}

@@ -12,8 +12,6 @@ from pytikv.cluster.launcher import Launcher
 from pytikv.cluster.members import Member
 from pytikv.cluster.proxies import need_psutil
 
-__all__ = ["LocalServer", "LocalStore"]
-
 _MAX_LATENCY_S: Final = 60
 
 

@@ -10,8 +10,6 @@ if TYPE_CHECKING:
     from pytikv import RawClient
     from pytikv.cluster import LocalCluster, LocalServer
 
-__all__ = ["RealServer"]
-
 
 class RealServer:
     """A running cluster of real PD and one store, with the methods of `ServerProcess`. Faults hit both processes."""

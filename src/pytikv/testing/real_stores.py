@@ -22,8 +22,6 @@ from pytikv.cluster.binaries import find_binaries, version_of
 from pytikv.codec import memcomparable
 from pytikv.testing.wiping import wipe
 
-__all__ = ["RealStores", "real_cluster", "wait_for_first_splits"]
-
 _MAX_KEYSPACES: Final = 150
 """Each keyspace adds regions, and PD needs longer for the next one."""
 _MAX_IDLE_S: Final = 90.0

@@ -7,8 +7,6 @@ import contextlib
 import pytikv
 from pytikv.codec.api import ABOVE_ALL
 
-__all__ = ["wipe"]
-
 
 def wipe(url: str, api_version: str) -> None:
     """Delete all data, raw and transactional, and all locks. `api_version` is "1", "1ttl" or "2"."""

@@ -21,8 +21,6 @@ from pytikv.server.ports import check_exposure
 from pytikv.server.toml_file import duration_s, read_toml
 from pytikv.settings.kinds import fail
 
-__all__ = ["PdProcessConfig", "gather_config", "schedule_fields"]
-
 _log = logging.getLogger("pytikv.server")
 
 

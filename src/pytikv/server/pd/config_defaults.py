@@ -9,8 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-__all__ = ["DEFAULTS", "KNOWN", "flat"]
-
 DEFAULTS: Final[dict[str, Any]] = {
     "client-urls": "http://127.0.0.1:2379",
     "peer-urls": "http://127.0.0.1:2380",

@@ -31,8 +31,6 @@ from pytikv.server.pd.settings import Settings, Tuning
 from pytikv.server.pd.state.regions import RegionInfo
 from pytikv.wire.server import ServerStream, StreamHandler
 
-__all__ = ["Coordinator"]
-
 ROUND_S: Final = 0.5
 _SOON_S: Final = 0.01
 _BUSY: Final = 0.1

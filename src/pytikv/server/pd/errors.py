@@ -6,8 +6,6 @@ None), depending on what a real PD does.
 
 from __future__ import annotations
 
-__all__ = ["PdError"]
-
 
 class PdError(Exception):
     """An error of PD. `type` is a value of pdpb.ErrorType. None: the call fails with gRPC status UNKNOWN."""

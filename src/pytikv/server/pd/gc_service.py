@@ -24,8 +24,6 @@ from pytikv.server.pd.state.gc import FOREVER_S, Barrier
 from pytikv.server.pd.state.keyspaces import has_own_gc
 from pytikv.wire.server import Route
 
-__all__ = ["gc_routes"]
-
 T = TypeVar("T")
 _Scoped = (
     pdpb.GetGCStateRequest

@@ -18,8 +18,6 @@ from pytikv.server.pd.value_watch import ValueWatch
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import CallInfo, Route, Streaming, Unary
 
-__all__ = ["global_config_routes"]
-
 _PATH: Final = b"/global/config/"
 _END: Final = b"/global/config0"  # "0" comes after "/"
 

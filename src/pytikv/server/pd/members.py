@@ -17,8 +17,6 @@ from pytikv.server.pd.server import PdServer
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import CallInfo, Route, Unary
 
-__all__ = ["VERSION", "etcd_routes", "member", "members"]
-
 VERSION = "9.0.0-beta.2"
 """The version of PD and TiKV that this server reports. Clients choose protocol features by this version."""
 _TXN_SAFE_POINT = b"/tidb/store/gcworker/saved_safe_point"

@@ -19,8 +19,6 @@ from pytikv.server.pd.state.meta_values import MAX_VALUE, Change, MetaValues
 from pytikv.server.pd.value_watch import ValueWatch
 from pytikv.wire.server import CallInfo, Route, ServerStream, Streaming, Unary
 
-__all__ = ["meta_routes"]
-
 _SERVICE: Final = b"/meta_storagepb.MetaStorage/"
 _NO_KEY: Final = "etcdserver: key is not provided"
 

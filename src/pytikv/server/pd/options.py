@@ -14,8 +14,6 @@ from pytikv.errors import ConfigError
 from pytikv.server.pd.config import schedule_fields
 from pytikv.server.pd.config_defaults import DEFAULTS, flat
 
-__all__ = ["OPTIONS", "TEMPORARY", "check_option", "full_name"]
-
 OPTIONS: Final[dict[str, Any]] = dict(flat(DEFAULTS))
 """All options by their complete names, with their defaults."""
 _TEMPORARY: Final = """

@@ -14,8 +14,6 @@ from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.state.regions import RegionInfo
 from pytikv.wire.server import Route, ServerStream, StreamHandler, Streaming
 
-__all__ = ["region_routes"]
-
 
 def region_routes(maker: RouteMaker, pd: PdServer) -> dict[bytes, Route]:
     """Return the routes of pdpb.PD that look regions up."""

@@ -22,8 +22,6 @@ from pytikv.server.pd.state.resource_groups import ResourceGroups, keyspace_of
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import CallInfo, Route, ServerStream, StreamHandler, Streaming, Unary
 
-__all__ = ["resource_routes"]
-
 M = TypeVar("M", bound=Message)
 _SERVICE = b"/resource_manager.ResourceManager/"
 _DONE = "Success!"

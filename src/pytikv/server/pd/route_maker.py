@@ -18,8 +18,6 @@ from pytikv.server.pd.server import PdServer
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import CallInfo, Unary
 
-__all__ = ["RouteMaker", "check_cluster", "decode"]
-
 M = TypeVar("M", bound=Message)
 R = TypeVar("R", bound=Message)
 

@@ -19,8 +19,6 @@ from pytikv.server.pd.splitting import split_regions
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import Route
 
-__all__ = ["scatter_routes"]
-
 
 def scatter_routes(rt: Runtime, maker: RouteMaker, pd: PdServer, coordinator: Coordinator | None) -> dict[bytes, Route]:
     """Return the routes by path. Without a coordinator, all regions stay where they are."""

@@ -42,8 +42,6 @@ from pytikv.server.pd.state.stores import StoreInfo, StoreTable
 from pytikv.server.pd.state.tso import STEP_MS
 from pytikv.types import Timestamp
 
-__all__ = ["PdConfig", "PdServer"]
-
 _FORMAT: Final = 1
 _T = TypeVar("_T")
 

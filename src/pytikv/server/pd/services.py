@@ -30,8 +30,6 @@ from pytikv.server.pd.store_service import store_routes
 from pytikv.server.pd.tso_service import TsoService
 from pytikv.wire.server import Route, Streaming
 
-__all__ = ["pd_routes"]
-
 _MAX_IDS = 1_000_000
 """The maximum number of ids in one AllocID."""
 

@@ -21,8 +21,6 @@ from pytikv.server.pd.scheduling.cluster_view import SCHEDULERS, SHUFFLE_LEADERS
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.state.storage import SETTINGS_KEY, MetaStorage
 
-__all__ = ["DEFAULT_LIMIT", "EVICT_LEADER", "GRANT_LEADER", "Saved", "Settings", "Tuning"]
-
 EVICT_LEADER: Final = "evict-leader-scheduler"
 GRANT_LEADER: Final = "grant-leader-scheduler"
 DEFAULT_LIMIT: Final[Mapping[str, float]] = {"add-peer": 15, "remove-peer": 15}

@@ -16,8 +16,6 @@ from pytikv.server.pd.errors import PdError
 from pytikv.server.pd.scheduling.orders import Order, Step
 from pytikv.server.pd.server import PdServer
 
-__all__ = ["split_regions"]
-
 _MAX_KEYS: Final = 10_000
 _LOOK_S: Final = 0.05
 _TRY_S: Final = 10.0

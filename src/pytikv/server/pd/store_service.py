@@ -17,8 +17,6 @@ from pytikv.server.pd.route_maker import RouteMaker
 from pytikv.server.pd.server import PdServer
 from pytikv.wire.server import Route, Streaming
 
-__all__ = ["store_routes"]
-
 _MAX_SPLITS: Final = 10_000
 
 

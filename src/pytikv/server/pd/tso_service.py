@@ -22,8 +22,6 @@ from pytikv.server.pd.state.tso import BoundReached
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import ServerStream, StreamHandler
 
-__all__ = ["MAX_WAITING", "TsoService"]
-
 MAX_WAITING: Final = 100_000
 
 

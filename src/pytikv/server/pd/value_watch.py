@@ -11,8 +11,6 @@ from pytikv.server.pd.state.meta_values import Change, Compacted, MetaValues
 from pytikv.wire.errors import Status
 from pytikv.wire.server import ServerStream, StreamHandler
 
-__all__ = ["ValueWatch"]
-
 _MAX_UNREAD: Final = 16 << 20
 
 

@@ -34,8 +34,6 @@ from pytikv.server.pd.http.stores import STORE_PAGES
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.settings import Settings
 
-__all__ = ["PdApi"]
-
 Page = Callable[[Call], Any]
 _Path = tuple[bytes | None, ...]
 

@@ -21,8 +21,6 @@ from pytikv.server.pd.coordinator import Coordinator
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.settings import Settings
 
-__all__ = ["Call", "PageError", "go_number", "input_error", "is_number", "unhex"]
-
 _T = TypeVar("_T")
 _MAX_U64: Final = (1 << 64) - 1
 _MAX_I64: Final = (1 << 63) - 1

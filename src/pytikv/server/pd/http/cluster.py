@@ -12,8 +12,6 @@ from pytikv.server.pd.members import VERSION, member
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.state.gc import FOREVER_S, GC_WORKER
 
-__all__ = ["CLUSTER_CHANGES", "CLUSTER_PAGES", "go_time", "health", "without_empty"]
-
 
 def go_time(seconds: float) -> str:
     """Format a Unix time like Go."""

@@ -22,8 +22,6 @@ from pytikv.server.pd.scheduling.cluster_view import SCHEDULERS
 from pytikv.server.pd.settings import DEFAULT_LIMIT
 from pytikv.server.pd.state.tso import WINDOW_MS
 
-__all__ = ["CONFIG_CHANGES", "CONFIG_PAGES", "go_duration"]
-
 _log = logging.getLogger("pytikv.server")
 _LEVELS: Final = {"debug": 10, "info": 20, "warn": 30, "error": 40, "fatal": 50}
 

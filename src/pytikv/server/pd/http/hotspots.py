@@ -15,8 +15,6 @@ from typing import Any, Final, NamedTuple
 from pytikv.server.pd.http.call import Call, PageError, go_number
 from pytikv.server.pd.state.regions import RegionInfo
 
-__all__ = ["HOTSPOT_PAGES"]
-
 _HOT_FROM: Final = {"read": (8192, 128), "write": (1024, 32)}
 """The bytes or keys per second from which a region is hot."""
 _HOT_DEGREE: Final = 3

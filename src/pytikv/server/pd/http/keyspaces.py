@@ -22,8 +22,6 @@ from pytikv.server.pd.errors import PdError
 from pytikv.server.pd.http.call import Call, PageError, go_number
 from pytikv.server.pd.state.keyspaces import with_config, with_state
 
-__all__ = ["KEYSPACE_CHANGES", "KEYSPACE_PAGES", "v2_json"]
-
 _MAX_PAGE: Final = 100
 _CODES: Final[Mapping[int | None, str]] = {
     pdpb.DUPLICATED_ENTRY: "[PD:keyspace:ErrKeyspaceExists]",

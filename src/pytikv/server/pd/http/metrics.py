@@ -20,8 +20,6 @@ from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.state.regions import RegionInfo
 from pytikv.server.pd.state.stores import StoreInfo
 
-__all__ = ["pd_families"]
-
 _GROUP = {"group": "0"}
 _STATES = {
     "Up": "store_up_count",

@@ -27,8 +27,6 @@ from pytikv.server.pd.scheduling.replicas import Wish
 from pytikv.server.pd.splitting import split_regions
 from pytikv.server.pd.state.regions import RegionInfo
 
-__all__ = ["OPERATOR_COMMANDS", "OPERATOR_PAGES"]
-
 _NOT_FOUND: Final = "[PD:operator:ErrOperatorNotFound]operator not found"
 
 

@@ -21,8 +21,6 @@ from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.state.keyspaces import keyspace_ranges
 from pytikv.server.pd.state.regions import RegionInfo
 
-__all__ = ["REGION_PAGES", "find_region"]
-
 _MIN_HISTOGRAM_KEYS: Final = 1000
 # Defaults of TiKV's region-max-size and region-max-keys, and of PD's max-merge-region-size and max-merge-region-keys.
 _MAX_SIZE_MIB, _MAX_KEYS = 384, 3_840_000

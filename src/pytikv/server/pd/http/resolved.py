@@ -8,8 +8,6 @@ from typing import Any, Final
 from pytikv.server.pd.http.call import Call, PageError, go_number
 from pytikv.types import MAX_TIMESTAMP
 
-__all__ = ["RESOLVED_PAGES"]
-
 
 def _shown(resolved_ts: int, by_store: dict[int, int] | None = None) -> dict[str, Any]:
     return {

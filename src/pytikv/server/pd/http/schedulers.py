@@ -21,8 +21,6 @@ from pytikv.server.pd.http.stores import known_store
 from pytikv.server.pd.scheduling.cluster_view import SCHEDULERS, SHUFFLE_LEADERS
 from pytikv.server.pd.settings import EVICT_LEADER, GRANT_LEADER
 
-__all__ = ["SCHEDULER_CHANGES", "SCHEDULER_PAGES"]
-
 _FOR_STORES: Final = (EVICT_LEADER, GRANT_LEADER)
 _NOT_FOUND: Final = "[PD:scheduler:ErrSchedulerNotFound]scheduler not found"
 

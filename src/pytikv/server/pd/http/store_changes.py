@@ -17,8 +17,6 @@ from pytikv.server.pd.http.stores import known_store
 from pytikv.server.pd.settings import DEFAULT_LIMIT, Saved
 from pytikv.server.pd.state.stores import merge_labels
 
-__all__ = ["STORE_CHANGES"]
-
 _NAME: Final = "^[$]?[A-Za-z0-9]([-A-Za-z0-9_./]*[A-Za-z0-9])?$"
 _VALUE: Final = "^[-A-Za-z0-9_./]*$"
 

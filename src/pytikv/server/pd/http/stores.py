@@ -21,8 +21,6 @@ from pytikv.server.pd.settings import EVICT_LEADER
 from pytikv.server.pd.state.regions import RegionInfo
 from pytikv.server.pd.state.stores import StoreInfo
 
-__all__ = ["STORE_PAGES", "known_store"]
-
 _PATTERN: Final = re.compile(r"\^?(?:[-\w/ .]|\.\*)*\$?")
 
 

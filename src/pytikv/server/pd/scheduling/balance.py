@@ -16,8 +16,6 @@ from pytikv.server.pd.scheduling.orders import Order, Step
 from pytikv.server.pd.scheduling.replicas import next_leader
 from pytikv.server.pd.state.regions import RegionInfo
 
-__all__ = ["balance_leaders", "balance_replicas", "evict_leaders", "shuffle_leader"]
-
 
 def evict_leaders(regions: Sequence[RegionInfo], view: ClusterView) -> Iterator[Order]:
     """Yield orders that move leaders away from stores that are being removed, or that must not lead."""

@@ -13,8 +13,6 @@ from typing import Final
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.server.pd.state.regions import RegionInfo
 
-__all__ = ["DEFAULT_SCHEDULE", "ONE_STORE", "ClusterView", "Schedule", "StoreView", "view_stores", "weight_mib"]
-
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Schedule:

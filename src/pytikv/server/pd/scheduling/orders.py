@@ -14,8 +14,6 @@ from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.server.pd.state.regions import RegionInfo
 
-__all__ = ["Order", "Step"]
-
 
 class Step(enum.Enum):
     """What a leader must do."""

@@ -24,8 +24,6 @@ from pytikv.server.pd.scheduling.cluster_view import ClusterView
 from pytikv.server.pd.scheduling.orders import Order, Step
 from pytikv.server.pd.state.regions import RegionInfo
 
-__all__ = ["Wish", "next_leader", "replica_step", "wish_step"]
-
 _LOST_LEARNER: Final = "remove-lost-learner"
 
 

@@ -20,8 +20,6 @@ from pytikv.server.pd.scheduling.orders import Order, Step
 from pytikv.server.pd.scheduling.replicas import Wish, replica_step, wish_step
 from pytikv.server.pd.state.regions import RegionInfo
 
-__all__ = ["Scheduler"]
-
 RETRY_S: Final = 10.0
 REQUESTED_S: Final = 60.0
 _WISH_S: Final = 600.0

@@ -24,8 +24,6 @@ from typing import Final
 
 from pytikv.server.pd.errors import PdError
 
-__all__ = ["FOREVER_S", "GC_WORKER", "MAX_BARRIERS", "Advance", "Barrier", "GcStates", "ServiceSafePoint"]
-
 GC_WORKER: Final = "gc_worker"
 MAX_BARRIERS: Final = 10_000
 FOREVER_S: Final = (1 << 63) - 1

@@ -16,8 +16,6 @@ from pytikv.proto import keyspacepb_pb2 as keyspacepb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.server.pd.errors import PdError
 
-__all__ = ["DEFAULT_KEYSPACE", "Keyspaces", "has_own_gc", "keyspace_ranges", "with_config", "with_state"]
-
 DEFAULT_KEYSPACE: Final = "DEFAULT"
 _NAME: Final = re.compile(r"[-A-Za-z0-9_]{1,64}")
 _NEXT_STATES: Final = {

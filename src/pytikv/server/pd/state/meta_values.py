@@ -20,8 +20,6 @@ from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
 from pytikv.server.pd.state.storage import MetaStorage, load_number
 
-__all__ = ["HISTORY", "MAX_VALUE", "Change", "Compacted", "MetaValues"]
-
 HISTORY: Final = 1000
 """The number of changes that a new watch can catch up on."""
 MAX_VALUE: Final = 3 << 19

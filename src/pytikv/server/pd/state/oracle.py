@@ -15,8 +15,6 @@ from pytikv.server.pd.state.storage import TSO_KEY, MetaStorage, load_number
 from pytikv.server.pd.state.tso import MAX_STALL_MS, BoundReached, TsoAllocator
 from pytikv.types import Timestamp
 
-__all__ = ["TimestampOracle"]
-
 _log = logging.getLogger("pytikv.server")
 
 

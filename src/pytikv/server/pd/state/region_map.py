@@ -17,8 +17,6 @@ from pytikv.server.pd.state.regions import MAX_SCAN, RegionInfo, RegionTree, Sta
 from pytikv.server.pd.state.storage import REGION_PREFIX, MetaStorage, u64_key
 from pytikv.server.traffic import REPORT_S, Traffic
 
-__all__ = ["RegionMap"]
-
 
 class RegionMap:
     """Regions by key and by id. Keys are in the form of region borders. Loads the regions in `storage`."""

@@ -18,8 +18,6 @@ from typing import Final
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
 
-__all__ = ["MAX_SCAN", "RegionInfo", "RegionTree", "StaleRegion"]
-
 MAX_SCAN: Final = 100_000
 """The maximum number of regions in a response, about 10 MB."""
 

@@ -15,8 +15,6 @@ from pytikv.rt.locks import mutex
 from pytikv.server.pd.state.region_map import RegionMap
 from pytikv.server.pd.state.stores import StoreTable
 
-__all__ = ["ResolvedTimestamps"]
-
 
 class ResolvedTimestamps:
     """The reports of the stores. Thread-safe."""

@@ -24,8 +24,6 @@ from pytikv.server.pd.state.meta_values import MetaValues
 from pytikv.server.pd.state.storage import RESOURCE_GROUP_PREFIX, MetaStorage
 from pytikv.server.pd.state.token_bucket import Grant, GroupBucket, Limits
 
-__all__ = ["DEFAULT_GROUP", "ResourceGroups"]
-
 DEFAULT_GROUP: Final = "default"
 _MAX_NAME: Final = 32
 _MAX_PRIORITY: Final = 16

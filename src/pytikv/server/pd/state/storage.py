@@ -9,8 +9,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, Protocol
 
-__all__ = ["MetaStorage", "load_number", "u64_key"]
-
 CLUSTER_KEY: Final = b"pd/cluster"
 TSO_KEY: Final = b"pd/tso"
 ID_KEY: Final = b"pd/alloc_id"

@@ -19,8 +19,6 @@ from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.server.pd.errors import PdError
 from pytikv.server.pd.state.storage import STORE_PREFIX, MetaStorage, u64_key
 
-__all__ = ["StoreInfo", "StoreTable", "merge_labels"]
-
 _DISCONNECTED_S: Final = 20
 
 

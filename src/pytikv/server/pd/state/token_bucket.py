@@ -25,8 +25,6 @@ import enum
 import math
 from typing import Final
 
-__all__ = ["Grant", "GroupBucket", "Limits"]
-
 _FILL_RATE: Final = 10_000
 _FIRST_TOKENS: Final = 100_000.0
 _OVER_RATE: Final = 10_000

@@ -29,8 +29,6 @@ from typing import Final
 
 from pytikv.types import LOGICAL_BITS
 
-__all__ = ["MAX_COUNT", "MAX_STALL_MS", "STEP_MS", "WINDOW_MS", "BoundReached", "TsoAllocator"]
-
 STEP_MS: Final = 50
 """The default of PD's `tso-update-physical-interval`."""
 WINDOW_MS: Final = 3_000
