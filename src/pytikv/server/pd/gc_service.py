@@ -22,7 +22,6 @@ from pytikv.server.pd.route_maker import RouteMaker
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.state.gc import FOREVER_S, Barrier
 from pytikv.server.pd.state.keyspaces import has_own_gc
-from pytikv.wire.server import Route
 
 T = TypeVar("T")
 _Scoped = (
@@ -34,18 +33,22 @@ _Scoped = (
 )
 
 
-def gc_routes(maker: RouteMaker, pd: PdServer) -> dict[bytes, Route]:
-    """Return the routes by path."""
-    return {**_old_routes(maker, pd), **_new_routes(maker, pd)}
+def add_gc_routes(maker: RouteMaker, pd: PdServer) -> None:
+    """Add the calls of both interfaces."""
+    _add_old_routes(maker, pd)
+    _add_new_routes(maker, pd)
 
 
-def _old_routes(maker: RouteMaker, pd: PdServer) -> dict[bytes, Route]:
+def _add_old_routes(maker: RouteMaker, pd: PdServer) -> None:
+    @maker.unary("pdpb.PD/GetGCSafePoint")
     def get_gc_safe_point(request: pdpb.GetGCSafePointRequest) -> pdpb.GetGCSafePointResponse:
         return pdpb.GetGCSafePointResponse(safe_point=pd.gc_states.gc_safe_point)
 
+    @maker.unary("pdpb.PD/UpdateGCSafePoint", writes=True)
     def update_gc_safe_point(request: pdpb.UpdateGCSafePointRequest) -> pdpb.UpdateGCSafePointResponse:
         return pdpb.UpdateGCSafePointResponse(new_safe_point=pd.update_gc_safe_point(request.safe_point))
 
+    @maker.unary("pdpb.PD/UpdateServiceGCSafePoint", writes=True)
     def update_service(request: pdpb.UpdateServiceGCSafePointRequest) -> pdpb.UpdateServiceGCSafePointResponse:
         service_id = request.service_id.decode("utf-8", "surrogateescape")
         lowest = pd.update_service_gc_safe_point(service_id, request.TTL, request.safe_point)
@@ -55,28 +58,20 @@ def _old_routes(maker: RouteMaker, pd: PdServer) -> dict[bytes, Route]:
             min_safe_point=lowest.safe_point,
         )
 
-    unary = maker.unary
-    return {
-        b"/pdpb.PD/GetGCSafePoint": unary(pdpb.GetGCSafePointRequest, pdpb.GetGCSafePointResponse, get_gc_safe_point),
-        b"/pdpb.PD/UpdateGCSafePoint": unary(
-            pdpb.UpdateGCSafePointRequest, pdpb.UpdateGCSafePointResponse, update_gc_safe_point, writes=True
-        ),
-        b"/pdpb.PD/UpdateServiceGCSafePoint": unary(
-            pdpb.UpdateServiceGCSafePointRequest, pdpb.UpdateServiceGCSafePointResponse, update_service, writes=True
-        ),
-    }
 
-
-def _new_routes(maker: RouteMaker, pd: PdServer) -> dict[bytes, Route]:
+def _add_new_routes(maker: RouteMaker, pd: PdServer) -> None:
+    @maker.unary("pdpb.PD/GetGCState")
     def get_gc_state(request: pdpb.GetGCStateRequest) -> pdpb.GetGCStateResponse:
         response = pdpb.GetGCStateResponse(gc_state=_gc_state(pd, _scope(pd, request), request.exclude_gc_barriers))
         if request.include_global_gc_barriers:
             response.global_gc_barriers.SetInParent()
         return response
 
+    @maker.unary("pdpb.PD/GetAllKeyspacesGCStates")
     def get_all(request: pdpb.GetAllKeyspacesGCStatesRequest) -> pdpb.GetAllKeyspacesGCStatesResponse:
         return pdpb.GetAllKeyspacesGCStatesResponse(gc_states=_all_gc_states(pd, request.exclude_gc_barriers))
 
+    @maker.unary("pdpb.PD/AdvanceTxnSafePoint", writes=True)
     def advance_txn(request: pdpb.AdvanceTxnSafePointRequest) -> pdpb.AdvanceTxnSafePointResponse:
         moved = _in_header(lambda: pd.advance_txn_safe_point(request.target, _scope(pd, request, advances=True)))
         return pdpb.AdvanceTxnSafePointResponse(
@@ -85,38 +80,23 @@ def _new_routes(maker: RouteMaker, pd: PdServer) -> dict[bytes, Route]:
             blocker_description="" if moved.blocker is None else _describe(moved.blocker),
         )
 
+    @maker.unary("pdpb.PD/AdvanceGCSafePoint", writes=True)
     def advance_gc(request: pdpb.AdvanceGCSafePointRequest) -> pdpb.AdvanceGCSafePointResponse:
         moved = _in_header(lambda: pd.advance_gc_safe_point(request.target, _scope(pd, request, advances=True)))
         return pdpb.AdvanceGCSafePointResponse(old_gc_safe_point=moved.old, new_gc_safe_point=moved.new)
 
+    @maker.unary("pdpb.PD/SetGCBarrier", writes=True)
     def set_barrier(request: pdpb.SetGCBarrierRequest) -> pdpb.SetGCBarrierResponse:
         fields = request.barrier_id, request.barrier_ts, request.ttl_seconds
         barrier = _in_header(lambda: pd.set_gc_barrier(*fields, _scope(pd, request)))
         return pdpb.SetGCBarrierResponse(new_barrier_info=_info(barrier, int(pd.now_s())))
 
+    @maker.unary("pdpb.PD/DeleteGCBarrier", writes=True)
     def delete_barrier(request: pdpb.DeleteGCBarrierRequest) -> pdpb.DeleteGCBarrierResponse:
         barrier = _in_header(lambda: pd.delete_gc_barrier(request.barrier_id, _scope(pd, request)))
         return pdpb.DeleteGCBarrierResponse(
             deleted_barrier_info=None if barrier is None else _info(barrier, int(pd.now_s()))
         )
-
-    unary = maker.unary
-    return {
-        b"/pdpb.PD/GetGCState": unary(pdpb.GetGCStateRequest, pdpb.GetGCStateResponse, get_gc_state),
-        b"/pdpb.PD/GetAllKeyspacesGCStates": unary(
-            pdpb.GetAllKeyspacesGCStatesRequest, pdpb.GetAllKeyspacesGCStatesResponse, get_all
-        ),
-        b"/pdpb.PD/AdvanceTxnSafePoint": unary(
-            pdpb.AdvanceTxnSafePointRequest, pdpb.AdvanceTxnSafePointResponse, advance_txn, writes=True
-        ),
-        b"/pdpb.PD/AdvanceGCSafePoint": unary(
-            pdpb.AdvanceGCSafePointRequest, pdpb.AdvanceGCSafePointResponse, advance_gc, writes=True
-        ),
-        b"/pdpb.PD/SetGCBarrier": unary(pdpb.SetGCBarrierRequest, pdpb.SetGCBarrierResponse, set_barrier, writes=True),
-        b"/pdpb.PD/DeleteGCBarrier": unary(
-            pdpb.DeleteGCBarrierRequest, pdpb.DeleteGCBarrierResponse, delete_barrier, writes=True
-        ),
-    }
 
 
 def _in_header(change: Callable[[], T]) -> T:

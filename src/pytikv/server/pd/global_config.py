@@ -6,41 +6,38 @@ id, and an item is named by its whole path unless it was asked for by name. Sour
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.interface import Runtime
-from pytikv.server.pd.route_maker import decode
+from pytikv.server.pd.route_maker import RouteMaker, decode
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.state.meta_values import MAX_VALUE, Change
 from pytikv.server.pd.value_watch import ValueWatch
 from pytikv.wire.errors import RpcError, Status
-from pytikv.wire.server import CallInfo, Route, Streaming, Unary
 
 _PATH: Final = b"/global/config/"
 _END: Final = b"/global/config0"  # "0" comes after "/"
 
 
-def global_config_routes(rt: Runtime, pd: PdServer) -> dict[bytes, Route]:
-    """Return the routes by path."""
+def add_global_config_routes(maker: RouteMaker, rt: Runtime, pd: PdServer) -> None:
+    """Add the calls that store, load and watch items."""
     values = pd.values
+    maker.stream("pdpb.PD/WatchGlobalConfig", lambda stream: _Watch(rt, values, stream))
 
-    def store(request: pdpb.StoreGlobalConfigRequest) -> bytes:
+    @maker.plain("pdpb.PD/StoreGlobalConfig", writes=True)
+    def store(request: pdpb.StoreGlobalConfigRequest) -> pdpb.StoreGlobalConfigResponse:
+        _check_path(request.config_path)
+        if request.ByteSize() > MAX_VALUE:
+            raise RpcError(Status.INVALID_ARGUMENT, "etcdserver: request is too large")
         for item in request.changes:
             key = _PATH + item.name.encode()
             if item.kind == pdpb.DELETE:
                 values.delete(key)
             else:
                 values.put(key, item.value.encode() or item.payload)
-        return b""
-
-    def on_store(data: bytes, info: CallInfo) -> Awaitable[bytes]:
-        request = decode(pdpb.StoreGlobalConfigRequest, data)
-        _check_path(request.config_path)
-        if len(data) > MAX_VALUE:
-            raise RpcError(Status.INVALID_ARGUMENT, "etcdserver: request is too large")
-        return rt.run_blocking(store, request)
+        return pdpb.StoreGlobalConfigResponse()
 
     def one(name: str) -> pdpb.GlobalConfigItem:
         for pair in values.get(_PATH + name.encode()):
@@ -48,23 +45,17 @@ def global_config_routes(rt: Runtime, pd: PdServer) -> dict[bytes, Route]:
         error = pdpb.Error(type=pdpb.GLOBAL_CONFIG_NOT_FOUND, message=f"key {name} not found")
         return pdpb.GlobalConfigItem(name=name, error=error)
 
-    def on_load(data: bytes, info: CallInfo) -> bytes:
-        request = decode(pdpb.LoadGlobalConfigRequest, data)
+    @maker.plain("pdpb.PD/LoadGlobalConfig")
+    def load(request: pdpb.LoadGlobalConfigRequest) -> pdpb.LoadGlobalConfigResponse:
         _check_path(request.config_path)
         if request.names:
-            return pdpb.LoadGlobalConfigResponse(items=map(one, request.names)).SerializeToString()
+            return pdpb.LoadGlobalConfigResponse(items=map(one, request.names))
         revision = values.revision
         items = [
             pdpb.GlobalConfigItem(name=pair.key.decode(errors="replace"), payload=pair.value)
             for pair in values.get(_PATH, _END)
         ]
-        return pdpb.LoadGlobalConfigResponse(items=items, revision=revision).SerializeToString()
-
-    return {
-        b"/pdpb.PD/StoreGlobalConfig": Unary(on_store),
-        b"/pdpb.PD/LoadGlobalConfig": Unary(on_load),
-        b"/pdpb.PD/WatchGlobalConfig": Streaming(lambda stream: _Watch(rt, values, stream)),
-    }
+        return pdpb.LoadGlobalConfigResponse(items=items, revision=revision)
 
 
 def _check_path(path: str) -> None:

@@ -7,20 +7,16 @@ Sources: client-go tikv/safepoint.go, PD pkg/utils/keypath.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
-
 from pytikv.proto import etcdserverpb_pb2 as etcdserverpb
 from pytikv.proto import pdpb_pb2 as pdpb
-from pytikv.rt.interface import Runtime
-from pytikv.server.pd.route_maker import decode
+from pytikv.server.pd.route_maker import RouteMaker
 from pytikv.server.pd.server import PdServer
+from pytikv.server.pd.state.meta_values import is_in_range
 from pytikv.wire.errors import RpcError, Status
-from pytikv.wire.server import CallInfo, Route, Unary
 
 VERSION = "9.0.0-beta.2"
 """The version of PD and TiKV that this server reports. Clients choose protocol features by this version."""
 _TXN_SAFE_POINT = b"/tidb/store/gcworker/saved_safe_point"
-_UNBOUNDED = b"\0"
 
 
 def member(pd: PdServer) -> pdpb.Member:
@@ -30,54 +26,43 @@ def member(pd: PdServer) -> pdpb.Member:
         member_id=pd.member_id,
         peer_urls=pd.config.peer_urls,
         client_urls=pd.config.client_urls,
-        deploy_path="",
         binary_version=f"v{VERSION}",
         git_hash="None",
     )
 
 
-def members(pd: PdServer) -> pdpb.GetMembersResponse:
-    """Return the response to GetMembers.
+def add_member_routes(maker: RouteMaker, pd: PdServer) -> None:
+    """Add GetMembers, and the calls of etcd that Go clients use."""
 
-    The request needs no cluster id, because clients learn the id from this response.
-    """
-    one = member(pd)
-    header = pdpb.ResponseHeader(cluster_id=pd.cluster_id)
-    return pdpb.GetMembersResponse(header=header, members=[one], leader=one, etcd_leader=one)
-
-
-def etcd_routes(rt: Runtime, pd: PdServer) -> dict[bytes, Route]:
-    """Return the etcd routes that Go clients use."""
+    # The request needs no cluster id, because clients learn the id from the response.
+    @maker.unary("pdpb.PD/GetMembers", is_checked=False, needs_bootstrap=False)
+    def get_members(request: pdpb.GetMembersRequest) -> pdpb.GetMembersResponse:
+        one = member(pd)
+        return pdpb.GetMembersResponse(members=[one], leader=one, etcd_leader=one)
 
     def header() -> etcdserverpb.ResponseHeader:
         return etcdserverpb.ResponseHeader(cluster_id=pd.cluster_id, member_id=pd.member_id, revision=1, raft_term=1)
 
-    def range_(request: bytes, info: CallInfo) -> bytes:
-        wanted, safe_point = etcdserverpb.RangeRequest.FromString(request), pd.gc_states.txn_safe_point
+    @maker.plain("etcdserverpb.KV/Range")
+    def range_(request: etcdserverpb.RangeRequest) -> etcdserverpb.RangeResponse:
+        safe_point = pd.gc_states.txn_safe_point
         response = etcdserverpb.RangeResponse(header=header())
-        if safe_point and _is_in_range(_TXN_SAFE_POINT, wanted):
+        if safe_point and is_in_range(_TXN_SAFE_POINT, request.key, request.range_end):
             response.kvs.add(key=_TXN_SAFE_POINT, value=str(safe_point).encode(), mod_revision=1)
             response.count = 1
-        return response.SerializeToString()
+        return response
 
-    def save(safe_point: int) -> bytes:
-        pd.overwrite_txn_safe_point(safe_point)
-        return etcdserverpb.PutResponse(header=header()).SerializeToString()
+    @maker.plain("etcdserverpb.KV/Put", writes=True)
+    def put(request: etcdserverpb.PutRequest) -> etcdserverpb.PutResponse:
+        pd.overwrite_txn_safe_point(_safe_point_of(request))
+        return etcdserverpb.PutResponse(header=header())
 
-    def put(request: bytes, info: CallInfo) -> Awaitable[bytes]:
-        return rt.run_blocking(save, _safe_point_of(decode(etcdserverpb.PutRequest, request)))
-
-    def member_list(request: bytes, info: CallInfo) -> bytes:
+    @maker.plain("etcdserverpb.Cluster/MemberList")
+    def member_list(request: etcdserverpb.MemberListRequest) -> etcdserverpb.MemberListResponse:
         one = etcdserverpb.Member(
             ID=pd.member_id, name=pd.config.name, peerURLs=pd.config.peer_urls, clientURLs=pd.config.client_urls
         )
-        return etcdserverpb.MemberListResponse(header=header(), members=[one]).SerializeToString()
-
-    return {
-        b"/etcdserverpb.KV/Range": Unary(range_),
-        b"/etcdserverpb.KV/Put": Unary(put),
-        b"/etcdserverpb.Cluster/MemberList": Unary(member_list),
-    }
+        return etcdserverpb.MemberListResponse(header=header(), members=[one])
 
 
 def _safe_point_of(put: etcdserverpb.PutRequest) -> int:
@@ -87,9 +72,3 @@ def _safe_point_of(put: etcdserverpb.PutRequest) -> int:
     if not (put.value.isdigit() and len(put.value) <= 20 and int(put.value) < 1 << 64):
         raise RpcError(Status.INVALID_ARGUMENT, "the safe point must be a decimal number of at most 64 bits")
     return int(put.value)
-
-
-def _is_in_range(key: bytes, wanted: etcdserverpb.RangeRequest) -> bool:
-    if not wanted.range_end:
-        return key == wanted.key
-    return wanted.key <= key and (wanted.range_end == _UNBOUNDED or key < wanted.range_end)

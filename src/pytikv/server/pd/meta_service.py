@@ -8,80 +8,62 @@ be read, and keys cannot have a lease. Source: PD pkg/mcs/metastorage/server/grp
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final
+from collections.abc import Sequence
 
 from pytikv.proto import meta_storagepb_pb2 as metastorage
 from pytikv.rt.interface import Runtime
-from pytikv.server.pd.route_maker import M, decode
+from pytikv.server.pd.errors import PdError
+from pytikv.server.pd.route_maker import RouteMaker, decode
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.state.meta_values import MAX_VALUE, Change, MetaValues
 from pytikv.server.pd.value_watch import ValueWatch
-from pytikv.wire.server import CallInfo, Route, ServerStream, Streaming, Unary
-
-_SERVICE: Final = b"/meta_storagepb.MetaStorage/"
-_NO_KEY: Final = "etcdserver: key is not provided"
+from pytikv.wire.server import ServerStream
 
 
-class _Refused(Exception):
-    """The error for the header."""
-
-
-def meta_routes(rt: Runtime, pd: PdServer) -> dict[bytes, Route]:
-    """Return the routes by path."""
+def add_meta_routes(maker: RouteMaker, rt: Runtime, pd: PdServer) -> None:
+    """Add the calls of the service."""
     values = pd.values
+    maker.stream("meta_storagepb.MetaStorage/Watch", lambda stream: _Watch(rt, pd.cluster_id, values, stream))
 
+    def header() -> metastorage.ResponseHeader:
+        return metastorage.ResponseHeader(revision=values.revision)
+
+    @maker.unary("meta_storagepb.MetaStorage/Get", is_checked=False, needs_bootstrap=False)
     def get(request: metastorage.GetRequest) -> metastorage.GetResponse:
+        _check_key(request.key)
         if request.revision > values.revision:
-            raise _Refused("etcdserver: mvcc: required revision is a future revision")
+            raise _refused("mvcc: required revision is a future revision")
         if 0 < request.revision < values.revision:
-            raise _Refused("etcdserver: mvcc: required revision has been compacted")
+            raise _refused("mvcc: required revision has been compacted")
         found = values.get(request.key, request.range_end)
         shown = found[: request.limit] if request.limit > 0 else found
-        return metastorage.GetResponse(kvs=map(_plain, shown), count=len(found), more=len(shown) < len(found))
+        has_more = len(shown) < len(found)
+        return metastorage.GetResponse(header=header(), kvs=map(_plain, shown), count=len(found), more=has_more)
 
+    @maker.unary("meta_storagepb.MetaStorage/Put", is_checked=False, needs_bootstrap=False, writes=True)
     def put(request: metastorage.PutRequest) -> metastorage.PutResponse:
+        _check_key(request.key)
         if request.lease:
-            raise _Refused("etcdserver: requested lease not found")
+            raise _refused("requested lease not found")
         if len(request.key) + len(request.value) > MAX_VALUE:
-            raise _Refused("etcdserver: request is too large")
-        previous = values.put(request.key, request.value)
-        return metastorage.PutResponse(prev_kv=_plain(previous) if previous and request.prev_kv else None)
+            raise _refused("request is too large")
+        old = values.put(request.key, request.value)
+        return metastorage.PutResponse(header=header(), prev_kv=_plain(old) if old and request.prev_kv else None)
 
+    @maker.unary("meta_storagepb.MetaStorage/Delete", is_checked=False, needs_bootstrap=False, writes=True)
     def delete(request: metastorage.DeleteRequest) -> metastorage.DeleteResponse:
-        previous = values.delete(request.key)
-        return metastorage.DeleteResponse(prev_kvs=[_plain(previous)] if previous and request.prev_kv else [])
+        _check_key(request.key)
+        old = values.delete(request.key)
+        return metastorage.DeleteResponse(header=header(), prev_kvs=[_plain(old)] if old and request.prev_kv else [])
 
-    def unary(
-        request_type: type[M], response_type: Callable[[], Any], serve: Callable[[M], Any], *, writes: bool
-    ) -> Unary:
-        def answer(request: Any) -> bytes:
-            try:
-                if not request.key:
-                    raise _Refused(_NO_KEY)
-                response = serve(request)
-            except _Refused as error:
-                response = response_type()
-                response.header.error.type = metastorage.UNKNOWN
-                response.header.error.message = str(error)
-            else:
-                response.header.revision = values.revision
-            response.header.cluster_id = pd.cluster_id
-            data: bytes = response.SerializeToString()
-            return data
 
-        def handle(data: bytes, info: CallInfo) -> bytes | Awaitable[bytes]:
-            request = decode(request_type, data)
-            return rt.run_blocking(answer, request) if writes else answer(request)
+def _refused(text: str) -> PdError:
+    return PdError(f"etcdserver: {text}", type=metastorage.UNKNOWN)
 
-        return Unary(handle)
 
-    return {
-        _SERVICE + b"Get": unary(metastorage.GetRequest, metastorage.GetResponse, get, writes=False),
-        _SERVICE + b"Put": unary(metastorage.PutRequest, metastorage.PutResponse, put, writes=True),
-        _SERVICE + b"Delete": unary(metastorage.DeleteRequest, metastorage.DeleteResponse, delete, writes=True),
-        _SERVICE + b"Watch": Streaming(lambda stream: _Watch(rt, pd.cluster_id, values, stream)),
-    }
+def _check_key(key: bytes) -> None:
+    if not key:
+        raise _refused("key is not provided")
 
 
 def _plain(pair: metastorage.KeyValue) -> metastorage.KeyValue:

@@ -12,21 +12,26 @@ from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.server.pd.route_maker import RouteMaker, check_cluster, decode
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.state.regions import RegionInfo
-from pytikv.wire.server import Route, ServerStream, StreamHandler, Streaming
+from pytikv.wire.server import ServerStream, StreamHandler
 
 
-def region_routes(maker: RouteMaker, pd: PdServer) -> dict[bytes, Route]:
-    """Return the routes of pdpb.PD that look regions up."""
+def add_region_routes(maker: RouteMaker, pd: PdServer) -> None:
+    """Add the calls of pdpb.PD that look regions up."""
+    maker.stream("pdpb.PD/QueryRegion", lambda stream: _QueryRegionStream(pd, stream))
 
+    @maker.unary("pdpb.PD/GetRegion")
     def get_region(request: pdpb.GetRegionRequest) -> pdpb.GetRegionResponse:
         return _region_response(pd.regions.search(request.region_key))
 
+    @maker.unary("pdpb.PD/GetPrevRegion")
     def get_prev_region(request: pdpb.GetRegionRequest) -> pdpb.GetRegionResponse:
         return _region_response(pd.regions.search_prev(request.region_key))
 
+    @maker.unary("pdpb.PD/GetRegionByID")
     def get_region_by_id(request: pdpb.GetRegionByIDRequest) -> pdpb.GetRegionResponse:
         return _region_response(pd.regions.get(request.region_id))
 
+    @maker.unary("pdpb.PD/ScanRegions")
     def scan_regions(request: pdpb.ScanRegionsRequest) -> pdpb.ScanRegionsResponse:
         found = pd.regions.scan(request.start_key, request.end_key, request.limit)
         return pdpb.ScanRegionsResponse(
@@ -35,22 +40,11 @@ def region_routes(maker: RouteMaker, pd: PdServer) -> dict[bytes, Route]:
             regions=[_region(region) for region in found],
         )
 
+    @maker.unary("pdpb.PD/BatchScanRegions")
     def batch_scan_regions(request: pdpb.BatchScanRegionsRequest) -> pdpb.BatchScanRegionsResponse:
         ranges = [(r.start_key, r.end_key) for r in request.ranges]
         found = pd.regions.batch_scan(ranges, request.limit, contain_all=request.contain_all_key_range)
         return pdpb.BatchScanRegionsResponse(regions=[_region(region) for region in found])
-
-    unary = maker.unary
-    return {
-        b"/pdpb.PD/GetRegion": unary(pdpb.GetRegionRequest, pdpb.GetRegionResponse, get_region),
-        b"/pdpb.PD/GetPrevRegion": unary(pdpb.GetRegionRequest, pdpb.GetRegionResponse, get_prev_region),
-        b"/pdpb.PD/GetRegionByID": unary(pdpb.GetRegionByIDRequest, pdpb.GetRegionResponse, get_region_by_id),
-        b"/pdpb.PD/ScanRegions": unary(pdpb.ScanRegionsRequest, pdpb.ScanRegionsResponse, scan_regions),
-        b"/pdpb.PD/BatchScanRegions": unary(
-            pdpb.BatchScanRegionsRequest, pdpb.BatchScanRegionsResponse, batch_scan_regions
-        ),
-        b"/pdpb.PD/QueryRegion": Streaming(lambda stream: _QueryRegionStream(pd, stream)),
-    }
 
 
 def _region_response(region: RegionInfo | None) -> pdpb.GetRegionResponse:

@@ -8,75 +8,44 @@ Source: PD pkg/mcs/resourcemanager/server/grpc_service.go.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
-
-from google.protobuf.message import Message
-
-from pytikv.codec.api import NULL_KEYSPACE_ID
 from pytikv.proto import resource_manager_pb2 as rmpb
-from pytikv.rt.interface import Runtime
 from pytikv.server.pd.errors import PdError
-from pytikv.server.pd.route_maker import decode
+from pytikv.server.pd.route_maker import RouteMaker, decode
 from pytikv.server.pd.state.resource_groups import ResourceGroups, keyspace_of
 from pytikv.wire.errors import RpcError, Status
-from pytikv.wire.server import CallInfo, Route, ServerStream, StreamHandler, Streaming, Unary
+from pytikv.wire.server import ServerStream, StreamHandler
 
-M = TypeVar("M", bound=Message)
-_SERVICE = b"/resource_manager.ResourceManager/"
 _DONE = "Success!"
 
 
-def resource_routes(rt: Runtime, groups: ResourceGroups) -> dict[bytes, Route]:
-    """Return the routes by path."""
+def add_resource_routes(maker: RouteMaker, groups: ResourceGroups) -> None:
+    """Add the calls of the service."""
+    maker.stream("resource_manager.ResourceManager/AcquireTokenBuckets", lambda stream: _TokenStream(groups, stream))
 
-    def list_(request: rmpb.ListResourceGroupsRequest) -> Message:
-        found = groups.in_keyspace(_keyspace(request), with_stats=request.with_ru_stats)
+    @maker.plain("resource_manager.ResourceManager/ListResourceGroups")
+    def list_(request: rmpb.ListResourceGroupsRequest) -> rmpb.ListResourceGroupsResponse:
+        found = groups.in_keyspace(keyspace_of(request), with_stats=request.with_ru_stats)
         return rmpb.ListResourceGroupsResponse(groups=found)
 
-    def get(request: rmpb.GetResourceGroupRequest) -> Message:
-        found = groups.get(_keyspace(request), request.resource_group_name, with_stats=request.with_ru_stats)
+    @maker.plain("resource_manager.ResourceManager/GetResourceGroup")
+    def get(request: rmpb.GetResourceGroupRequest) -> rmpb.GetResourceGroupResponse:
+        found = groups.get(keyspace_of(request), request.resource_group_name, with_stats=request.with_ru_stats)
         return rmpb.GetResourceGroupResponse(group=found)
 
-    def add(request: rmpb.PutResourceGroupRequest) -> Message:
+    @maker.plain("resource_manager.ResourceManager/AddResourceGroup", writes=True)
+    def add(request: rmpb.PutResourceGroupRequest) -> rmpb.PutResourceGroupResponse:
         groups.add(request.group)
         return rmpb.PutResourceGroupResponse(body=_DONE)
 
-    def modify(request: rmpb.PutResourceGroupRequest) -> Message:
+    @maker.plain("resource_manager.ResourceManager/ModifyResourceGroup", writes=True)
+    def modify(request: rmpb.PutResourceGroupRequest) -> rmpb.PutResourceGroupResponse:
         groups.modify(request.group)
         return rmpb.PutResourceGroupResponse(body=_DONE)
 
-    def delete(request: rmpb.DeleteResourceGroupRequest) -> Message:
-        groups.delete(_keyspace(request), request.resource_group_name)
+    @maker.plain("resource_manager.ResourceManager/DeleteResourceGroup", writes=True)
+    def delete(request: rmpb.DeleteResourceGroupRequest) -> rmpb.DeleteResourceGroupResponse:
+        groups.delete(keyspace_of(request), request.resource_group_name)
         return rmpb.DeleteResourceGroupResponse(body=_DONE)
-
-    return {
-        _SERVICE + b"ListResourceGroups": _unary(rt, rmpb.ListResourceGroupsRequest, list_),
-        _SERVICE + b"GetResourceGroup": _unary(rt, rmpb.GetResourceGroupRequest, get),
-        _SERVICE + b"AddResourceGroup": _unary(rt, rmpb.PutResourceGroupRequest, add, writes=True),
-        _SERVICE + b"ModifyResourceGroup": _unary(rt, rmpb.PutResourceGroupRequest, modify, writes=True),
-        _SERVICE + b"DeleteResourceGroup": _unary(rt, rmpb.DeleteResourceGroupRequest, delete, writes=True),
-        _SERVICE + b"AcquireTokenBuckets": Streaming(lambda stream: _TokenStream(groups, stream)),
-    }
-
-
-def _keyspace(request: Any) -> int:
-    return int(request.keyspace_id.value) if request.HasField("keyspace_id") else NULL_KEYSPACE_ID
-
-
-def _unary(rt: Runtime, request_type: type[M], serve: Callable[[M], Message], *, writes: bool = False) -> Unary:
-    def answer(request: M) -> bytes:
-        try:
-            data: bytes = serve(request).SerializeToString()
-        except PdError as error:
-            raise RpcError(Status.UNKNOWN, error.message) from None
-        return data
-
-    def handle(data: bytes, info: CallInfo) -> bytes | Awaitable[bytes]:
-        request = decode(request_type, data)
-        return rt.run_blocking(answer, request) if writes else answer(request)
-
-    return Unary(handle)
 
 
 class _TokenStream(StreamHandler):

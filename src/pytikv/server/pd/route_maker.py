@@ -6,8 +6,9 @@ GetMembers and GetClusterInfo check the cluster id first. Source: PD server/grpc
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, TypeVar
+import inspect
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar, get_type_hints
 
 from google.protobuf.message import DecodeError, Message
 
@@ -16,10 +17,10 @@ from pytikv.rt.interface import Runtime
 from pytikv.server.pd.errors import PdError
 from pytikv.server.pd.server import PdServer
 from pytikv.wire.errors import RpcError, Status
-from pytikv.wire.server import CallInfo, Unary
+from pytikv.wire.server import CallInfo, Route, ServerStream, StreamHandler, Streaming, Unary
 
 M = TypeVar("M", bound=Message)
-R = TypeVar("R", bound=Message)
+_Serve = Callable[[Any], Any]
 
 
 def decode(message_type: type[M], data: bytes) -> M:
@@ -38,57 +39,71 @@ def check_cluster(pd: PdServer, header: pdpb.RequestHeader) -> None:
 
 
 class RouteMaker:
-    """Creates unary routes from functions that turn a request message into a response message."""
+    """Collects the routes of PD's port in `routes`. Methods are named ``package.Service/Method``.
+
+    `unary` and `plain` decorate a function that turns a request into a response. The annotations of its parameter
+    `request` and of its result are the types of the messages. `writes`: the function writes to disk, so it runs in
+    another thread.
+    """
 
     def __init__(self, rt: Runtime, pd: PdServer) -> None:
         self._rt = rt
         self._pd = pd
+        self.routes: dict[bytes, Route] = {}
 
     def unary(
-        self,
-        request_type: type[M],
-        response_type: type[R],
-        serve: Callable[[M], R],
-        *,
-        is_checked: bool = True,
-        needs_bootstrap: bool = True,
-        writes: bool = False,
-    ) -> Unary:
-        """Return a route. `writes`: `serve` writes to disk, so it runs in another thread."""
+        self, method: str, *, is_checked: bool = True, needs_bootstrap: bool = True, writes: bool = False
+    ) -> Callable[[_Serve], None]:
+        """Add a call whose response has a header. Its function may be a coroutine function."""
 
-        def answer(request: M) -> bytes:
-            try:
-                self._check_bootstrap(needs_bootstrap)
-                return self._pack(serve(request))
-            except PdError as error:
-                return self._refuse(response_type, error)
+        def add(serve: _Serve) -> None:
+            types = get_type_hints(serve)
 
+            def answer(request: Message) -> bytes:
+                try:
+                    self._check_bootstrap(needs_bootstrap)
+                    return self._pack(serve(request))
+                except PdError as error:
+                    return self._refuse(types["return"], error)
+
+            async def answer_later(request: Message) -> bytes:
+                try:
+                    self._check_bootstrap(needs_bootstrap)
+                    return self._pack(await serve(request))
+                except PdError as error:
+                    return self._refuse(types["return"], error)
+
+            waits = inspect.iscoroutinefunction(serve)
+            self._add(method, types["request"], answer_later if waits else answer, is_checked=is_checked, writes=writes)
+
+        return add
+
+    def plain(self, method: str, *, writes: bool = False) -> Callable[[_Serve], None]:
+        """Add a call that does not use PD's headers: it needs no cluster id, and fails at every PdError."""
+
+        def add(serve: Callable[[Any], Message]) -> None:
+            def answer(request: Message) -> bytes:
+                try:
+                    return serve(request).SerializeToString()
+                except PdError as error:
+                    raise RpcError(Status.UNKNOWN, error.message) from None
+
+            self._add(method, get_type_hints(serve)["request"], answer, is_checked=False, writes=writes)
+
+        return add
+
+    def stream(self, method: str, factory: Callable[[ServerStream], StreamHandler]) -> None:
+        """Add a streaming call."""
+        self.routes[f"/{method}".encode()] = Streaming(factory)
+
+    def _add(self, method: str, request_type: type[Message], answer: _Serve, *, is_checked: bool, writes: bool) -> None:
         def handle(data: bytes, info: CallInfo) -> bytes | Awaitable[bytes]:
             request: Any = decode(request_type, data)
             if is_checked:
                 check_cluster(self._pd, request.header)
             return self._rt.run_blocking(answer, request) if writes else answer(request)
 
-        return Unary(handle)
-
-    def waiting(
-        self, request_type: type[M], response_type: type[R], serve: Callable[[M], Coroutine[Any, Any, R]]
-    ) -> Unary:
-        """Return a route whose function waits for other events."""
-
-        async def answer(request: M) -> bytes:
-            try:
-                self._check_bootstrap(True)
-                return self._pack(await serve(request))
-            except PdError as error:
-                return self._refuse(response_type, error)
-
-        def handle(data: bytes, info: CallInfo) -> Awaitable[bytes]:
-            request: Any = decode(request_type, data)
-            check_cluster(self._pd, request.header)
-            return answer(request)
-
-        return Unary(handle)
+        self.routes[f"/{method}".encode()] = Unary(handle)
 
     def _check_bootstrap(self, is_needed: bool) -> None:
         if is_needed and not self._pd.is_bootstrapped:

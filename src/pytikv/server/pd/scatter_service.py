@@ -17,12 +17,12 @@ from pytikv.server.pd.route_maker import RouteMaker
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.splitting import split_regions
 from pytikv.wire.errors import RpcError, Status
-from pytikv.wire.server import Route
 
 
-def scatter_routes(rt: Runtime, maker: RouteMaker, pd: PdServer, coordinator: Coordinator | None) -> dict[bytes, Route]:
-    """Return the routes by path. Without a coordinator, all regions stay where they are."""
+def add_scatter_routes(maker: RouteMaker, pd: PdServer, coordinator: Coordinator | None) -> None:
+    """Add the calls that scatter regions. Without a coordinator, all regions stay where they are."""
 
+    @maker.unary("pdpb.PD/ScatterRegion")
     def scatter_region(request: pdpb.ScatterRegionRequest) -> pdpb.ScatterRegionResponse:
         if request.regions_id:
             share, unknown = _scatter(pd, coordinator, request.regions_id, request.group)
@@ -37,6 +37,7 @@ def scatter_routes(rt: Runtime, maker: RouteMaker, pd: PdServer, coordinator: Co
             _scatter(pd, coordinator, [region_id], request.group)
         return pdpb.ScatterRegionResponse(finished_percentage=100)
 
+    @maker.unary("pdpb.PD/GetOperator")
     def get_operator(request: pdpb.GetOperatorRequest) -> pdpb.GetOperatorResponse:
         if pd.regions.get(request.region_id) is None:
             raise PdError("Not Found", type=pdpb.REGION_NOT_FOUND)
@@ -46,18 +47,16 @@ def scatter_routes(rt: Runtime, maker: RouteMaker, pd: PdServer, coordinator: Co
             return pdpb.GetOperatorResponse(region_id=request.region_id, desc=desc, kind=kind, status=pdpb.RUNNING)
         return pdpb.GetOperatorResponse(region_id=request.region_id, desc=b"scatter-region", status=pdpb.SUCCESS)
 
-    return {
-        b"/pdpb.PD/ScatterRegion": maker.unary(pdpb.ScatterRegionRequest, pdpb.ScatterRegionResponse, scatter_region),
-        b"/pdpb.PD/GetOperator": maker.unary(pdpb.GetOperatorRequest, pdpb.GetOperatorResponse, get_operator),
-        **({} if coordinator is None else _split_routes(rt, maker, coordinator)),
-    }
 
+def add_split_routes(maker: RouteMaker, rt: Runtime, coordinator: Coordinator) -> None:
+    """Add the calls that split regions."""
 
-def _split_routes(rt: Runtime, maker: RouteMaker, coordinator: Coordinator) -> dict[bytes, Route]:
+    @maker.unary("pdpb.PD/SplitRegions")
     async def split(request: pdpb.SplitRegionsRequest) -> pdpb.SplitRegionsResponse:
         share, region_ids = await split_regions(rt, coordinator, request.split_keys, request.retry_limit)
         return pdpb.SplitRegionsResponse(finished_percentage=share, regions_id=region_ids)
 
+    @maker.unary("pdpb.PD/SplitAndScatterRegions")
     async def split_and_scatter(request: pdpb.SplitAndScatterRegionsRequest) -> pdpb.SplitAndScatterRegionsResponse:
         share, region_ids = await split_regions(rt, coordinator, request.split_keys, request.retry_limit)
         if not region_ids:
@@ -66,13 +65,6 @@ def _split_routes(rt: Runtime, maker: RouteMaker, coordinator: Coordinator) -> d
         return pdpb.SplitAndScatterRegionsResponse(
             split_finished_percentage=share, scatter_finished_percentage=scattered, regions_id=region_ids
         )
-
-    return {
-        b"/pdpb.PD/SplitRegions": maker.waiting(pdpb.SplitRegionsRequest, pdpb.SplitRegionsResponse, split),
-        b"/pdpb.PD/SplitAndScatterRegions": maker.waiting(
-            pdpb.SplitAndScatterRegionsRequest, pdpb.SplitAndScatterRegionsResponse, split_and_scatter
-        ),
-    }
 
 
 def _scatter(

@@ -17,18 +17,18 @@ from pytikv.server.health import health_routes
 from pytikv.server.metrics.pd import PdMetrics
 from pytikv.server.pd.coordinator import Coordinator
 from pytikv.server.pd.errors import PdError
-from pytikv.server.pd.gc_service import gc_routes
-from pytikv.server.pd.global_config import global_config_routes
-from pytikv.server.pd.members import etcd_routes, members
-from pytikv.server.pd.meta_service import meta_routes
-from pytikv.server.pd.region_service import region_routes
-from pytikv.server.pd.resource_service import resource_routes
+from pytikv.server.pd.gc_service import add_gc_routes
+from pytikv.server.pd.global_config import add_global_config_routes
+from pytikv.server.pd.members import add_member_routes
+from pytikv.server.pd.meta_service import add_meta_routes
+from pytikv.server.pd.region_service import add_region_routes
+from pytikv.server.pd.resource_service import add_resource_routes
 from pytikv.server.pd.route_maker import RouteMaker
-from pytikv.server.pd.scatter_service import scatter_routes
+from pytikv.server.pd.scatter_service import add_scatter_routes, add_split_routes
 from pytikv.server.pd.server import PdServer
-from pytikv.server.pd.store_service import store_routes
+from pytikv.server.pd.store_service import add_store_routes
 from pytikv.server.pd.tso_service import TsoService
-from pytikv.wire.server import Route, Streaming
+from pytikv.wire.server import Route
 
 _MAX_IDS = 1_000_000
 """The maximum number of ids in one AllocID."""
@@ -40,95 +40,72 @@ def pd_routes(
     """Return all routes of PD's port by path. `metrics` counts the calls; `coordinator` lets stores join."""
     maker = RouteMaker(rt, pd)
     metrics = metrics or PdMetrics(rt.now)
-    routes = {
-        b"/pdpb.PD/Tso": Streaming(TsoService(rt, pd, metrics).open),
-        **_cluster_routes(maker, pd),
-        **_external_timestamp_routes(maker, pd),
-        **scatter_routes(rt, maker, pd, coordinator),
-        **({} if coordinator is None else store_routes(maker, pd, coordinator)),
-        **region_routes(maker, pd),
-        **gc_routes(maker, pd),
-        **_keyspace_routes(maker, pd),
-        **resource_routes(rt, pd.resource_groups),
-        **meta_routes(rt, pd),
-        **global_config_routes(rt, pd),
-        **etcd_routes(rt, pd),
-        **health_routes(),
-    }
-    return metrics.counted(routes)
+    maker.stream("pdpb.PD/Tso", TsoService(rt, pd, metrics).open)
+    _add_cluster_routes(maker, pd)
+    _add_external_timestamp_routes(maker, pd)
+    _add_keyspace_routes(maker, pd)
+    add_member_routes(maker, pd)
+    add_region_routes(maker, pd)
+    add_gc_routes(maker, pd)
+    add_scatter_routes(maker, pd, coordinator)
+    add_resource_routes(maker, pd.resource_groups)
+    add_meta_routes(maker, rt, pd)
+    add_global_config_routes(maker, rt, pd)
+    if coordinator is not None:
+        add_store_routes(maker, pd, coordinator)
+        add_split_routes(maker, rt, coordinator)
+    return metrics.counted(maker.routes | health_routes())
 
 
-def _cluster_routes(maker: RouteMaker, pd: PdServer) -> dict[bytes, Route]:
-    def get_members(request: pdpb.GetMembersRequest) -> pdpb.GetMembersResponse:
-        return members(pd)
-
+def _add_cluster_routes(maker: RouteMaker, pd: PdServer) -> None:
+    @maker.unary("pdpb.PD/GetMinTS", needs_bootstrap=False, writes=True)
     def get_min_ts(request: pdpb.GetMinTSRequest) -> pdpb.GetMinTSResponse:
         ts = pd.get_ts()
         return pdpb.GetMinTSResponse(timestamp=pdpb.Timestamp(physical=ts.physical_ms, logical=ts.logical))
 
+    @maker.unary("pdpb.PD/GetClusterInfo", is_checked=False, needs_bootstrap=False)
     def get_cluster_info(request: pdpb.GetClusterInfoRequest) -> pdpb.GetClusterInfoResponse:
         return pdpb.GetClusterInfoResponse(serviceModes=[pdpb.PD_SVC_MODE])
 
+    @maker.unary("pdpb.PD/IsBootstrapped", needs_bootstrap=False)
     def is_bootstrapped(request: pdpb.IsBootstrappedRequest) -> pdpb.IsBootstrappedResponse:
         return pdpb.IsBootstrappedResponse(bootstrapped=pd.is_bootstrapped)
 
+    @maker.unary("pdpb.PD/GetClusterConfig")
     def get_cluster_config(request: pdpb.GetClusterConfigRequest) -> pdpb.GetClusterConfigResponse:
         cluster = metapb.Cluster(id=pd.cluster_id, max_peer_count=pd.config.schedule.max_replicas)
         return pdpb.GetClusterConfigResponse(cluster=cluster)
 
+    @maker.unary("pdpb.PD/GetStore")
     def get_store(request: pdpb.GetStoreRequest) -> pdpb.GetStoreResponse:
         store = pd.stores.get(request.store_id)
         return pdpb.GetStoreResponse(store=store.meta, stats=store.stats)
 
+    @maker.unary("pdpb.PD/GetAllStores")
     def get_all_stores(request: pdpb.GetAllStoresRequest) -> pdpb.GetAllStoresResponse:
         stores = pd.stores.all(exclude_tombstones=request.exclude_tombstone_stores)
         return pdpb.GetAllStoresResponse(stores=[store.meta for store in stores])
 
+    @maker.unary("pdpb.PD/AllocID", needs_bootstrap=False, writes=True)
     def alloc_id(request: pdpb.AllocIDRequest) -> pdpb.AllocIDResponse:
         count = request.count or 1
         if count > _MAX_IDS:
             raise PdError(f"the request wants more than {_MAX_IDS} ids", type=pdpb.INVALID_VALUE)
         return pdpb.AllocIDResponse(id=pd.alloc_id(count), count=count if count > 1 else 0)
 
-    unary = maker.unary
-    return {
-        b"/pdpb.PD/GetMembers": unary(
-            pdpb.GetMembersRequest, pdpb.GetMembersResponse, get_members, is_checked=False, needs_bootstrap=False
-        ),
-        b"/pdpb.PD/GetClusterInfo": unary(
-            pdpb.GetClusterInfoRequest,
-            pdpb.GetClusterInfoResponse,
-            get_cluster_info,
-            is_checked=False,
-            needs_bootstrap=False,
-        ),
-        b"/pdpb.PD/IsBootstrapped": unary(
-            pdpb.IsBootstrappedRequest, pdpb.IsBootstrappedResponse, is_bootstrapped, needs_bootstrap=False
-        ),
-        b"/pdpb.PD/GetMinTS": unary(
-            pdpb.GetMinTSRequest, pdpb.GetMinTSResponse, get_min_ts, needs_bootstrap=False, writes=True
-        ),
-        b"/pdpb.PD/AllocID": unary(
-            pdpb.AllocIDRequest, pdpb.AllocIDResponse, alloc_id, needs_bootstrap=False, writes=True
-        ),
-        b"/pdpb.PD/GetClusterConfig": unary(
-            pdpb.GetClusterConfigRequest, pdpb.GetClusterConfigResponse, get_cluster_config
-        ),
-        b"/pdpb.PD/GetStore": unary(pdpb.GetStoreRequest, pdpb.GetStoreResponse, get_store),
-        b"/pdpb.PD/GetAllStores": unary(pdpb.GetAllStoresRequest, pdpb.GetAllStoresResponse, get_all_stores),
-    }
 
-
-def _external_timestamp_routes(maker: RouteMaker, pd: PdServer) -> dict[bytes, Route]:
+def _add_external_timestamp_routes(maker: RouteMaker, pd: PdServer) -> None:
     """A timestamp that TiDB can read at (`tidb_enable_external_ts_read`). PD only keeps it."""
     key = b"/pd/%d/raft/external_timestamp" % pd.cluster_id
 
     def current() -> int:
         return next((int(pair.value) for pair in pd.values.get(key)), 0)
 
+    @maker.unary("pdpb.PD/GetExternalTimestamp")
     def get(request: pdpb.GetExternalTimestampRequest) -> pdpb.GetExternalTimestampResponse:
         return pdpb.GetExternalTimestampResponse(timestamp=current())
 
+    @maker.unary("pdpb.PD/SetExternalTimestamp", writes=True)
     def set_(request: pdpb.SetExternalTimestampRequest) -> pdpb.SetExternalTimestampResponse:
         if request.timestamp > pd.get_ts():
             raise PdError("the external timestamp should not be larger than global ts", type=pdpb.INVALID_VALUE)
@@ -138,31 +115,17 @@ def _external_timestamp_routes(maker: RouteMaker, pd: PdServer) -> dict[bytes, R
         pd.values.put(key, b"%d" % request.timestamp)
         return pdpb.SetExternalTimestampResponse()
 
-    request, response = pdpb.SetExternalTimestampRequest, pdpb.SetExternalTimestampResponse
-    return {
-        b"/pdpb.PD/GetExternalTimestamp": maker.unary(
-            pdpb.GetExternalTimestampRequest, pdpb.GetExternalTimestampResponse, get
-        ),
-        b"/pdpb.PD/SetExternalTimestamp": maker.unary(request, response, set_, writes=True),
-    }
 
-
-def _keyspace_routes(maker: RouteMaker, pd: PdServer) -> dict[bytes, Route]:
+def _add_keyspace_routes(maker: RouteMaker, pd: PdServer) -> None:
+    @maker.unary("keyspacepb.Keyspace/LoadKeyspace")
     def load(request: keyspacepb.LoadKeyspaceRequest) -> keyspacepb.LoadKeyspaceResponse:
         return keyspacepb.LoadKeyspaceResponse(keyspace=pd.keyspaces.by_name(request.name))
 
+    @maker.unary("keyspacepb.Keyspace/LoadKeyspaceByID")
     def load_by_id(request: keyspacepb.LoadKeyspaceByIDRequest) -> keyspacepb.LoadKeyspaceResponse:
         return keyspacepb.LoadKeyspaceResponse(keyspace=pd.keyspaces.by_id(request.id))
 
+    @maker.unary("keyspacepb.Keyspace/GetAllKeyspaces")
     def get_all(request: keyspacepb.GetAllKeyspacesRequest) -> keyspacepb.GetAllKeyspacesResponse:
         found = [meta for meta in pd.keyspaces.all() if meta.id >= request.start_id]
         return keyspacepb.GetAllKeyspacesResponse(keyspaces=found[: request.limit] if request.limit else found)
-
-    response = keyspacepb.LoadKeyspaceResponse
-    return {
-        b"/keyspacepb.Keyspace/GetAllKeyspaces": maker.unary(
-            keyspacepb.GetAllKeyspacesRequest, keyspacepb.GetAllKeyspacesResponse, get_all
-        ),
-        b"/keyspacepb.Keyspace/LoadKeyspace": maker.unary(keyspacepb.LoadKeyspaceRequest, response, load),
-        b"/keyspacepb.Keyspace/LoadKeyspaceByID": maker.unary(keyspacepb.LoadKeyspaceByIDRequest, response, load_by_id),
-    }

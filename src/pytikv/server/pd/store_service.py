@@ -15,19 +15,21 @@ from pytikv.server.pd.errors import PdError
 from pytikv.server.pd.members import VERSION
 from pytikv.server.pd.route_maker import RouteMaker
 from pytikv.server.pd.server import PdServer
-from pytikv.wire.server import Route, Streaming
 
 _MAX_SPLITS: Final = 10_000
 
 
-def store_routes(maker: RouteMaker, pd: PdServer, coordinator: Coordinator) -> dict[bytes, Route]:
-    """Return the routes for stores by path."""
+def add_store_routes(maker: RouteMaker, pd: PdServer, coordinator: Coordinator) -> None:
+    """Add the calls for stores."""
+    maker.stream("pdpb.PD/RegionHeartbeat", coordinator.open)
 
+    @maker.unary("pdpb.PD/Bootstrap", needs_bootstrap=False, writes=True)
     def bootstrap(request: pdpb.BootstrapRequest) -> pdpb.BootstrapResponse:
         _check_first(request.store, request.region)
         pd.bootstrap(request.store, request.region)
         return pdpb.BootstrapResponse()
 
+    @maker.unary("pdpb.PD/PutStore", writes=True)
     def put_store(request: pdpb.PutStoreRequest) -> pdpb.PutStoreResponse:
         _check_store(request.store)
         try:
@@ -36,11 +38,13 @@ def store_routes(maker: RouteMaker, pd: PdServer, coordinator: Coordinator) -> d
             raise PdError(error.message, type=error.type or pdpb.UNKNOWN) from None
         return pdpb.PutStoreResponse()
 
+    @maker.unary("pdpb.PD/StoreHeartbeat", writes=True)
     def store_heartbeat(request: pdpb.StoreHeartbeatRequest) -> pdpb.StoreHeartbeatResponse:
         pd.store_heartbeat(request.stats)
         state = pd.stores.get(request.stats.store_id).meta.node_state
         return pdpb.StoreHeartbeatResponse(cluster_version=VERSION, state=state)
 
+    @maker.unary("pdpb.PD/AskBatchSplit", writes=True)
     def ask_batch_split(request: pdpb.AskBatchSplitRequest) -> pdpb.AskBatchSplitResponse:
         if not 0 < request.split_count <= _MAX_SPLITS:
             raise PdError(f"split_count must be from 1 to {_MAX_SPLITS}", type=pdpb.INVALID_VALUE)
@@ -50,33 +54,14 @@ def store_routes(maker: RouteMaker, pd: PdServer, coordinator: Coordinator) -> d
             ids=[pdpb.SplitID(new_region_id=region_id, new_peer_ids=peer_ids) for region_id, peer_ids in found]
         )
 
+    @maker.unary("pdpb.PD/ReportBatchSplit")
     def report_batch_split(request: pdpb.ReportBatchSplitRequest) -> pdpb.ReportBatchSplitResponse:
         return pdpb.ReportBatchSplitResponse()
 
+    @maker.unary("pdpb.PD/ReportMinResolvedTS")
     def report_min_resolved_ts(request: pdpb.ReportMinResolvedTsRequest) -> pdpb.ReportMinResolvedTsResponse:
         pd.resolved.report(request.store_id, request.min_resolved_ts)
         return pdpb.ReportMinResolvedTsResponse()
-
-    unary = maker.unary
-    return {
-        b"/pdpb.PD/Bootstrap": unary(
-            pdpb.BootstrapRequest, pdpb.BootstrapResponse, bootstrap, needs_bootstrap=False, writes=True
-        ),
-        b"/pdpb.PD/PutStore": unary(pdpb.PutStoreRequest, pdpb.PutStoreResponse, put_store, writes=True),
-        b"/pdpb.PD/StoreHeartbeat": unary(
-            pdpb.StoreHeartbeatRequest, pdpb.StoreHeartbeatResponse, store_heartbeat, writes=True
-        ),
-        b"/pdpb.PD/AskBatchSplit": unary(
-            pdpb.AskBatchSplitRequest, pdpb.AskBatchSplitResponse, ask_batch_split, writes=True
-        ),
-        b"/pdpb.PD/ReportBatchSplit": unary(
-            pdpb.ReportBatchSplitRequest, pdpb.ReportBatchSplitResponse, report_batch_split
-        ),
-        b"/pdpb.PD/ReportMinResolvedTS": unary(
-            pdpb.ReportMinResolvedTsRequest, pdpb.ReportMinResolvedTsResponse, report_min_resolved_ts
-        ),
-        b"/pdpb.PD/RegionHeartbeat": Streaming(coordinator.open),
-    }
 
 
 def _check_store(store: metapb.Store) -> None:

@@ -28,10 +28,10 @@ MAX_WAITING: Final = 100_000
 class TsoService:
     """All Tso streams of a PD. `open` is the factory for the route."""
 
-    def __init__(self, rt: Runtime, pd: PdServer, metrics: PdMetrics | None = None) -> None:
+    def __init__(self, rt: Runtime, pd: PdServer, metrics: PdMetrics) -> None:
         self._rt = rt
         self.pd = pd
-        self._metrics = metrics or PdMetrics(rt.now)
+        self._metrics = metrics
         self._waiting: list[tuple[_TsoStream, int, float]] = []
         self._is_scheduled = False
         self._is_saving = False

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from pytikv.rt.interface import Runtime, Task
-from pytikv.server.pd.state.meta_values import Change, Compacted, MetaValues
+from pytikv.server.pd.state.meta_values import Change, Compacted, MetaValues, is_in_range
 from pytikv.wire.errors import Status
 from pytikv.wire.server import ServerStream, StreamHandler
 
@@ -66,12 +66,8 @@ class ValueWatch(StreamHandler):
                 return
             if changes:
                 following = changes[-1].pair.mod_revision + 1
-            watched = [change for change in changes if _is_watched(change.pair.key, key, end)]
+            watched = [change for change in changes if is_in_range(change.pair.key, key, end)]
             if watched:
                 stream.send(self.answer(watched, following - 1))
             await self._rt.wait(changed, None)
         stream.finish(Status.RESOURCE_EXHAUSTED, "the client reads too slowly")
-
-
-def _is_watched(key: bytes, start: bytes, end: bytes) -> bool:
-    return key == start if not end else start <= key and (end == b"\0" or key < end)

@@ -135,7 +135,7 @@ def test_commits_of_other_keyspaces_stay_in_an_embedded_store(leave_locks: Any) 
 @pytest.mark.parametrize("pd", ["new", "old", "away"])
 def test_an_old_snapshot_reads_its_data_or_fails(play: Any, monkeypatch: pytest.MonkeyPatch, pd: str) -> None:
     if pd == "old":
-        monkeypatch.setattr(gc_service, "_new_routes", lambda edge, pd: {})
+        monkeypatch.setattr(gc_service, "_add_new_routes", lambda maker, pd: None)
 
     async def no_answer(deadline: float) -> GcState:
         raise ConnectionFailed("PD is away")

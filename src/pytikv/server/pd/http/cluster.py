@@ -35,7 +35,6 @@ def _member(pd: PdServer, *, with_version: bool = True) -> dict[str, Any]:
         "client_urls": list(one.client_urls),
     }
     if with_version:
-        shown |= without_empty({"deploy_path": one.deploy_path})
         shown |= {"binary_version": one.binary_version, "git_hash": one.git_hash}
     return shown
 

@@ -136,3 +136,8 @@ class MetaValues:
         elif previous is not None:
             del self._pairs[pair.key]
             del self._keys[bisect.bisect_left(self._keys, pair.key)]
+
+
+def is_in_range(key: bytes, start: bytes, end: bytes) -> bool:
+    """Return whether a key is in a range of etcd. Without an `end`, the range is the key `start`."""
+    return key == start if not end else start <= key and (end == _UNBOUNDED or key < end)

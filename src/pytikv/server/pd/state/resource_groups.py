@@ -14,7 +14,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
-from typing import Final
+from typing import Any, Final
 
 from pytikv.codec.api import NULL_KEYSPACE_ID
 from pytikv.proto import resource_manager_pb2 as rmpb
@@ -201,9 +201,9 @@ class ResourceGroups:
                 self._values.show(_SETTINGS_PATH + key[1].encode(), data)
 
 
-def keyspace_of(message: rmpb.ResourceGroup | rmpb.TokenBucketRequest) -> int:
+def keyspace_of(message: Any) -> int:
     """Return the keyspace of a message, or the null keyspace if it names none."""
-    return message.keyspace_id.value if message.HasField("keyspace_id") else NULL_KEYSPACE_ID
+    return int(message.keyspace_id.value) if message.HasField("keyspace_id") else NULL_KEYSPACE_ID
 
 
 def _copy(group: rmpb.ResourceGroup, keyspace_id: int) -> rmpb.ResourceGroup:
