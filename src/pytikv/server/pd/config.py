@@ -6,6 +6,7 @@ Sources: PD server/config/config.go, cmd/pd-server.
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import logging
 from collections.abc import Callable, Mapping
@@ -69,13 +70,11 @@ def url_address(name: str, url: str, *, tls: bool) -> str:
     """Return the ``host:port`` of a URL. Raises ConfigError if it is malformed or has the wrong scheme."""
     scheme = "https" if tls else "http"
     parts = urlsplit(url)
-    if parts.scheme != scheme or parts.path not in ("", "/"):
-        raise fail(name, f"a list of {scheme}://HOST:PORT", url)
-    try:
-        split_address(parts.netloc)
-    except ValueError:
-        raise fail(name, f"a list of {scheme}://HOST:PORT", url) from None
-    return parts.netloc
+    if parts.scheme == scheme and parts.path in ("", "/"):
+        with contextlib.suppress(ValueError):
+            split_address(parts.netloc)
+            return parts.netloc
+    raise fail(name, f"a list of {scheme}://HOST:PORT", url)
 
 
 def _urls(name: str, value: object) -> tuple[str, ...]:

@@ -7,7 +7,6 @@ the default. Errors have PD's texts. Source: PD server/api/config.go `SetConfig`
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
 from typing import Any, Final
 
 from pytikv.errors import ConfigError
@@ -64,8 +63,7 @@ def check_option(name: str, value: Any) -> None:
         raise ValueError("invalid syntax")
     elif _DURATION.fullmatch(default) and not _DURATION.fullmatch(value):
         raise ValueError(f'time: invalid duration "{value}"')
-    if name in _RULES:
-        _RULES[name](value)
+    _check_rule(name, value)
     try:
         schedule_fields({name: value})
     except ConfigError as why:
@@ -89,29 +87,13 @@ def _shown(value: Any) -> str:
     return kinds.get(type(value), f"number {value}")
 
 
-def _check_replicas(value: int) -> None:
-    if value == 0:
+def _check_rule(name: str, value: Any) -> None:
+    """Check what only single options demand."""
+    if name == "replication.max-replicas" and value == 0:
         raise ValueError("[PD:placement:ErrRuleContent]invalid rule content, invalid count 0")
-
-
-def _check_rules(value: str) -> None:
-    if value == "true":
+    if name == "replication.enable-placement-rules" and value == "true":
         raise ValueError("this PD has no placement rules: max-replicas and location-labels determine the replicas")
-
-
-def _check_key_type(value: str) -> None:
-    if value not in _KEY_TYPES:
+    if name == "pd-server.key-type" and value not in _KEY_TYPES:
         raise ValueError(f"key-type {value} is invalid")
-
-
-def _check_version(value: str) -> None:
-    if not _VERSION.fullmatch(value):
+    if name == "cluster-version" and not _VERSION.fullmatch(value):
         raise ValueError(f"[PD:semver:ErrSemverNewVersion]{value} is not in dotted-tri format")
-
-
-_RULES: Final[dict[str, Callable[[Any], None]]] = {
-    "replication.max-replicas": _check_replicas,
-    "replication.enable-placement-rules": _check_rules,
-    "pd-server.key-type": _check_key_type,
-    "cluster-version": _check_version,
-}

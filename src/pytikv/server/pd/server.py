@@ -80,12 +80,17 @@ class PdServer:
         self._writer = mutex()
         self.started_at_s = time()
         self._cluster = self._load_cluster(getrandbits)
+        self.cluster_id: int = self._cluster["cluster_id"]
+        """The cluster's id, never 0."""
+        self.member_id: int = self._cluster["member_id"]
+        """This PD's id, never 0."""
         self.oracle = TimestampOracle(storage, self._writer, time, self.config.tso_step_ms)
         self.stores = StoreTable(storage, self._writer, time)
         self.regions = RegionMap(storage, self._writer)
         self.resolved = ResolvedTimestamps(self.stores, self.regions)
         self._ids = IdAllocator(load_number(storage.get(keys.ID_KEY)))
-        self._gc = GcStates.load(storage.get(keys.GC_KEY))
+        self.gc_states = GcStates.load(storage.get(keys.GC_KEY))
+        """The cluster's GC states. Do not change them."""
         self._keyspace_gc = {key: GcStates.load(data) for key, data in storage.scan(keys.KEYSPACE_GC_PREFIX)}
         self.region_heartbeats: Counter[int] = Counter()
         """The number of region reports by store."""
@@ -124,16 +129,6 @@ class PdServer:
                 known.add(name)
 
     # --- identity -----------------------------------------------------------------------------------------------------
-
-    @property
-    def cluster_id(self) -> int:
-        """The cluster's id, never 0."""
-        return int(self._cluster["cluster_id"])
-
-    @property
-    def member_id(self) -> int:
-        """This PD's id, never 0."""
-        return int(self._cluster["member_id"])
 
     @property
     def bootstrap_s(self) -> float:
@@ -229,11 +224,8 @@ class PdServer:
         region: metapb.Region,
         leader: metapb.Peer | None,
         *,
-        down_peers: Iterable[pdpb.PeerStats] = (),
-        pending_peers: Iterable[metapb.Peer] = (),
         approximate_size_mib: int = 0,
         approximate_keys: int = 0,
-        term: int = 0,
     ) -> None:
         """Apply a leader's report. Like PD, ignore a report that is older than the last report.
 
@@ -241,8 +233,8 @@ class PdServer:
         """
         if leader is not None:
             self.region_heartbeats[leader.store_id] += 1
-        peers = tuple(down_peers), tuple(pending_peers)
-        self.regions.report(RegionInfo(region, leader, *peers, approximate_size_mib, approximate_keys, term))
+        info = RegionInfo(region, leader, approximate_size_mib=approximate_size_mib, approximate_keys=approximate_keys)
+        self.regions.report(info)
 
     def ask_batch_split(self, region: metapb.Region, count: int) -> list[tuple[int, list[int]]]:
         """Return ids for `count` new regions split from `region`: a region id, and a peer id for each of its peers."""
@@ -310,21 +302,16 @@ class PdServer:
         self.keyspaces.add(meta)
         return meta
 
-    @property
-    def gc_states(self) -> GcStates:
-        """The cluster's GC states. Do not change them."""
-        return self._gc
-
     def gc_states_of(self, scope: int) -> GcStates:
         """Return the GC states of a scope: a keyspace that has its own, or NULL_KEYSPACE_ID for the cluster."""
         if scope == NULL_KEYSPACE_ID:
-            return self._gc
+            return self.gc_states
         return self._keyspace_gc.get(u64_key(keys.KEYSPACE_GC_PREFIX, scope)) or GcStates()
 
     @property
     def gc_safe_point(self) -> int:
         """The cluster's GC safe point, which is the only safe point that stores obey."""
-        return self._gc.gc_safe_point
+        return self.gc_states.gc_safe_point
 
     def update_gc_safe_point(self, safe_point: int) -> int:
         """Raise, store and return the GC safe point. Raises PdError above the txn safe point."""
@@ -376,7 +363,7 @@ class PdServer:
             if after != before:
                 self._storage.write({key: after}, sync=True)
                 if scope == NULL_KEYSPACE_ID:
-                    self._gc = states
+                    self.gc_states = states
                 else:
                     self._keyspace_gc[key] = states
             return result

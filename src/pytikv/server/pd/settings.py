@@ -13,7 +13,7 @@ import dataclasses
 import json
 import logging
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from pytikv.rt.locks import mutex
 from pytikv.server.pd.config import schedule_fields
@@ -24,6 +24,7 @@ from pytikv.server.pd.state.storage import SETTINGS_KEY, MetaStorage
 EVICT_LEADER: Final = "evict-leader-scheduler"
 GRANT_LEADER: Final = "grant-leader-scheduler"
 DEFAULT_LIMIT: Final[Mapping[str, float]] = {"add-peer": 15, "remove-peer": 15}
+_Table = Literal["options", "weights", "limits", "switches", "stores"]
 _log = logging.getLogger("pytikv.server")
 
 
@@ -87,11 +88,15 @@ class Settings:
             self.saved = saved
             self._apply()
 
+    def update(self, table: _Table, new: Mapping[str, Any]) -> None:
+        """Add or replace entries in one table of `Saved`, durably."""
+        self.change(lambda saved: dataclasses.replace(saved, **{table: {**getattr(saved, table), **new}}))
+
     def set_options(self, values: Mapping[str, Any]) -> None:
         """Change options, which must be valid."""
         if unused := sorted(name for name in values if not schedule_fields({name: values[name]})):
             _log.warning("these options have no effect here: %s", ", ".join(unused))
-        self.change(lambda saved: dataclasses.replace(saved, options={**saved.options, **values}))
+        self.update("options", values)
 
     def set_temporarily(self, values: Mapping[str, Any], seconds: float) -> None:
         """Change options for a while, only in memory. `seconds` 0 ends an earlier change."""
@@ -129,8 +134,7 @@ class Settings:
 
     def weights(self, store_id: int) -> tuple[float, float]:
         """Return a store's weights for leaders and for replicas."""
-        leader, region = self.saved.weights.get(str(store_id), (1, 1))
-        return leader, region
+        return self.saved.weights.get(str(store_id), (1, 1))
 
     def tuning(self) -> Tuning:
         """Return what the scheduler must know now."""

@@ -4,7 +4,7 @@ Paths, fields, formats, texts and statuses are those of a real PD with a fresh c
 scheduling have their neutral defaults. Unknown paths return 404, and known paths with another method 405. The same port
 also serves ``/metrics``, and at ``/`` a list of the endpoints, which a real PD does not have. HEAD works like GET.
 
-Each `http_*` module has a table with its GET endpoints and a table with its changes, by path; ``{}`` stands for any
+Each module here has a table with its GET endpoints and a table with its changes, by path; ``{}`` stands for any
 segment. Changes write to disk, so they run in another thread, and so do reads of regions and stores. Commands to the
 coordinator run in the event loop. Source: PD server/api/router.go.
 """
@@ -12,7 +12,7 @@ coordinator run in the event loop. Source: PD server/api/router.go.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from typing import Any, Final
 
 from pytikv.rt.interface import Runtime
@@ -20,7 +20,7 @@ from pytikv.server.http import HttpRequest, HttpResponse, json_response, text_re
 from pytikv.server.metrics.exposition import MetricsPage
 from pytikv.server.pd.coordinator import Coordinator
 from pytikv.server.pd.errors import PdError
-from pytikv.server.pd.http.call import Call, PageError
+from pytikv.server.pd.http.call import Call, Page, PageError
 from pytikv.server.pd.http.cluster import CLUSTER_CHANGES, CLUSTER_PAGES, health
 from pytikv.server.pd.http.config import CONFIG_CHANGES, CONFIG_PAGES
 from pytikv.server.pd.http.hotspots import HOTSPOT_PAGES
@@ -34,7 +34,6 @@ from pytikv.server.pd.http.stores import STORE_PAGES
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.settings import Settings
 
-Page = Callable[[Call], Any]
 _Path = tuple[bytes | None, ...]
 
 
@@ -130,7 +129,7 @@ class PdApi:
             return self._metrics.answer(request.accept)
         methods, parts = _find(request.segments)
         if "GET" not in methods:
-            return text_response("404 page not found", 404) if not methods else _other_method(methods)
+            return _no_route(methods)
         return _answer(methods["GET"], self._call(request, parts))
 
     def handle(self, request: HttpRequest) -> HttpResponse | Awaitable[HttpResponse]:
@@ -142,7 +141,7 @@ class PdApi:
             return self._rt.run_blocking(self.read, request) if is_large else self.read(request)
         route = methods.get(request.method)
         if route is None:
-            return text_response("404 page not found", 404) if not methods else _other_method(methods)
+            return _no_route(methods)
         call = self._call(request, parts)
         if route.writes:
             return self._rt.run_blocking(_answer, route, call)
@@ -152,7 +151,9 @@ class PdApi:
         return Call(self._rt, self._pd, self._settings, request, parts, self._coordinator)
 
 
-def _other_method(methods: Iterable[str]) -> HttpResponse:
+def _no_route(methods: Mapping[str, _Route]) -> HttpResponse:
+    if not methods:
+        return text_response("404 page not found", 404)
     return text_response(f"this path only accepts {', '.join(sorted(methods))}", 405)
 
 

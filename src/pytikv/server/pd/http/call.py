@@ -41,6 +41,11 @@ class PageError(Exception):
         self.text = text
 
 
+def bad_request(text: str) -> PageError:
+    """Return an error about invalid input in the form of a string."""
+    return PageError(400, text)
+
+
 def input_error(text: str) -> PageError:
     """Return an error about invalid input in the form of an object."""
     return PageError(400, {"code": "input", "msg": text, "data": {}})
@@ -65,20 +70,18 @@ class Call:
         """Return the first value of a parameter, or an empty string."""
         return next(iter(self.values(name)), "")
 
+    @property
+    def path_name(self) -> str:
+        """The name in the path."""
+        return self.parts[0].decode("utf-8", "replace")
+
     def path_id(self, error: Callable[[str], PageError] = input_error) -> int:
         """Return the id in the path. Raises PageError, created by `error`."""
-        try:
-            return go_number(self.parts[0].decode("latin-1"))
-        except ValueError as why:
-            raise error(str(why)) from None
+        return go_number(self.parts[0].decode("latin-1"), error=error)
 
-    def limit(self, default: int = 16, most: int = 10_240) -> int:
-        """Return the parameter ``limit``. Raises PageError."""
-        text = self.value("limit")
-        try:
-            return min(go_number(text, "Atoi"), most) if text else default
-        except ValueError as why:
-            raise PageError(400, str(why)) from None
+    def limit(self) -> int:
+        """Return the parameter ``limit``, with PD's default and maximum. Raises PageError."""
+        return min(go_number(self.value("limit") or "16", "Atoi"), 10_240)
 
     def key(self, name: str) -> bytes:
         """Return a parameter that is a key: its bytes, or with ``format=hex`` in hex. Raises PageError."""
@@ -105,14 +108,21 @@ class Call:
         return value
 
 
-def go_number(text: str, function: str = "ParseUint") -> int:
-    """Parse a number like Go's `strconv`. Only ``ParseUint`` refuses a sign. Raises ValueError with Go's text."""
+Page = Callable[[Call], Any]
+"""An endpoint. It returns a response, or a value for a response in JSON."""
+
+
+def go_number(text: str, function: str = "ParseUint", error: Callable[[str], PageError] = bad_request) -> int:
+    """Parse a number like Go's `strconv`. Only ``ParseUint`` refuses a sign.
+
+    Raises PageError, which `error` creates from Go's text.
+    """
     signed = function != "ParseUint"
     problem = f'strconv.{function}: parsing "{text}": '
     if re.fullmatch(r"[-+]?[0-9]+" if signed else r"[0-9]+", text, re.ASCII) is None:
-        raise ValueError(f"{problem}invalid syntax")
+        raise error(f"{problem}invalid syntax")
     if len(text) > 24 or not -_MAX_I64 - 1 <= int(text) <= (_MAX_I64 if signed else _MAX_U64):
-        raise ValueError(f"{problem}value out of range")
+        raise error(f"{problem}value out of range")
     return int(text)
 
 

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import datetime
-from collections.abc import Callable
 from typing import Any, Final
 
 from pytikv.server.http import HttpResponse
-from pytikv.server.pd.http.call import Call, PageError
+from pytikv.server.pd.http.call import Call, Page, PageError
 from pytikv.server.pd.members import VERSION, member
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.state.gc import FOREVER_S, GC_WORKER
@@ -91,14 +90,14 @@ def _now(call: Call) -> int:
 
 
 def _delete_safe_point(call: Call) -> Any:
-    service = call.parts[0].decode("utf-8", "replace")
+    service = call.path_name
     if service != GC_WORKER:
         call.pd.update_service_gc_safe_point(service, 0, 0)
     return "Delete service GC safepoint successfully."
 
 
 def _delete_member(call: Call) -> Any:
-    name = call.parts[0].decode("utf-8", "replace")
+    name = call.path_name
     if name not in (call.pd.config.name, str(call.pd.member_id)):
         raise PageError(404, f"not found, pd: {name}")
     raise PageError(500, f"{name} is the only PD and cannot be removed")
@@ -108,12 +107,12 @@ def _transfer_leader(call: Call) -> Any:
     raise PageError(500, "no valid pd to transfer etcd leader")
 
 
-def _fixed(value: Any) -> Callable[[Call], Any]:
+def _fixed(value: Any) -> Page:
     """Return an endpoint with a constant response, because this PD has only one state there."""
     return lambda call: value
 
 
-CLUSTER_PAGES: Final[dict[str, Callable[[Call], Any]]] = {
+CLUSTER_PAGES: Final[dict[str, Page]] = {
     "members": _members,
     "leader": lambda call: _member(call.pd, with_version=False),
     "health": health,
@@ -129,7 +128,7 @@ CLUSTER_PAGES: Final[dict[str, Callable[[Call], Any]]] = {
     "admin/cluster/markers/snapshot-recovering": _fixed({"marked": False}),
     "admin/unsafe/remove-failed-stores/show": _fixed([{"info": "No on-going recovery."}]),
 }
-CLUSTER_CHANGES: Final[dict[tuple[str, str], Callable[[Call], Any]]] = {
+CLUSTER_CHANGES: Final[dict[tuple[str, str], Page]] = {
     ("DELETE", "gc/safepoint/{}"): _delete_safe_point,
     ("DELETE", "members/name/{}"): _delete_member,
     ("DELETE", "members/id/{}"): _delete_member,

@@ -9,13 +9,13 @@ server/api/config.go, and responses of a real PD.
 from __future__ import annotations
 
 import copy
-import dataclasses
 import logging
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, Final
 
 from pytikv.server.pd.config_defaults import DEFAULTS
-from pytikv.server.pd.http.call import Call, PageError, go_number, input_error, is_number
+from pytikv.server.pd.http.call import Call, Page, PageError, bad_request, go_number, input_error, is_number
 from pytikv.server.pd.members import VERSION
 from pytikv.server.pd.options import TEMPORARY, check_option, full_name
 from pytikv.server.pd.scheduling.cluster_view import SCHEDULERS
@@ -96,23 +96,12 @@ def go_duration(seconds: float) -> str:
     return f"{int(hours)}h{text}" if hours else text
 
 
-def _part(*names: str) -> Callable[[Call], Any]:
+def _part(name: str) -> Page:
     """Return an endpoint that shows one part of the configuration."""
-
-    def page(call: Call) -> Any:
-        value: Any = _config(call)
-        for name in names:
-            value = value[name]
-        return value
-
-    return page
+    return lambda call: _config(call)[name]
 
 
 # --- changes ----------------------------------------------------------------------------------------------------------
-
-
-def _text_error(text: str) -> PageError:
-    return PageError(400, text)
 
 
 def _valid(values: Mapping[str, Any], error: Callable[[str], PageError]) -> dict[str, Any]:
@@ -129,11 +118,11 @@ def _valid(values: Mapping[str, Any], error: Callable[[str], PageError]) -> dict
 
 
 def _change(call: Call) -> str:
-    values = dict(call.json(dict, _text_error))
+    values = dict(call.json(dict, bad_request))
     if call.value("ttlSecond"):
         return _change_temporarily(call, values)
     level = values.pop("log.level", None)
-    options = _valid(values, _text_error)
+    options = _valid(values, bad_request)
     _check_not_temporary(call, options)
     if level is not None:
         _set_level(level)
@@ -150,7 +139,7 @@ def _set_level(level: object) -> None:
 
 
 def _change_level(call: Call) -> str:
-    _set_level(call.json(str, _text_error))
+    _set_level(call.json(str, bad_request))
     return "The log level is updated."
 
 
@@ -162,34 +151,27 @@ def _check_not_temporary(call: Call, options: Mapping[str, Any]) -> None:
 
 def _change_temporarily(call: Call, values: Mapping[str, Any]) -> str:
     """Change options for some seconds, as backups do. 0 ends an earlier change."""
-    try:
-        seconds = go_number(call.value("ttlSecond"), "Atoi")
-    except ValueError as why:
-        raise PageError(400, str(why)) from None
+    seconds = go_number(call.value("ttlSecond"), "Atoi")
     for name in values:
         if name not in TEMPORARY:
             raise PageError(400, f"unsupported ttl config {name}")
-    call.settings.set_temporarily(_valid(values, _text_error), max(0, seconds))
+    call.settings.set_temporarily(_valid(values, bad_request), max(0, seconds))
     return "The ttl config is deleted." if seconds == 0 else "The ttl config is updated."
 
 
-def _change_section(section: str) -> Callable[[Call], str]:
-    """Return a request that changes options of one section. Like PD, the request ignores unknown options.
+def _change_section(section: str, call: Call) -> str:
+    """Change options of one section. Like PD, ignore unknown options.
 
     Programs read the whole section, change something, and send everything back.
     """
-
-    def change(call: Call) -> str:
-        old = _config(call)[section]
-        new = {name: value for name, value in call.json(dict).items() if name in old and value != old[name]}
-        if "store-limit" in new:
-            _change_limits(call, new.pop("store-limit"))
-        values = {f"{section}.{name}": value for name, value in new.items()}
-        _check_not_temporary(call, values)
-        call.settings.set_options(_valid(values, input_error))
-        return "The config is updated."
-
-    return change
+    old = _config(call)[section]
+    new = {name: value for name, value in call.json(dict).items() if name in old and value != old[name]}
+    if "store-limit" in new:
+        _change_limits(call, new.pop("store-limit"))
+    values = {f"{section}.{name}": value for name, value in new.items()}
+    _check_not_temporary(call, values)
+    call.settings.set_options(_valid(values, input_error))
+    return "The config is updated."
 
 
 def _change_limits(call: Call, limits: Any) -> None:
@@ -197,7 +179,7 @@ def _change_limits(call: Call, limits: Any) -> None:
         raise input_error("store-limit must have add-peer and remove-peer for each store")
     known = {str(store.meta.id) for store in call.pd.stores.all()}
     new = {store_id: limit for store_id, limit in limits.items() if store_id in known}
-    call.settings.change(lambda saved: dataclasses.replace(saved, limits={**saved.limits, **new}))
+    call.settings.update("limits", new)
 
 
 def _is_limit(value: object) -> bool:
@@ -210,7 +192,7 @@ def _change_version(call: Call) -> str:
     version = call.json(dict).get("cluster-version")
     if not isinstance(version, str):
         raise PageError(400, "not set cluster-version")
-    call.settings.set_options(_valid({"cluster-version": version}, _text_error))
+    call.settings.set_options(_valid({"cluster-version": version}, bad_request))
     return "The cluster version is updated."
 
 
@@ -229,7 +211,7 @@ _RULE_PATHS: Final = """
 """
 _RULE_PAGES: Final = {f"config/{path}": _no_rules for path in _RULE_PATHS.split()}
 
-CONFIG_PAGES: Final[dict[str, Callable[[Call], Any]]] = {
+CONFIG_PAGES: Final[dict[str, Page]] = {
     "config": _config,
     "config/default": lambda call: DEFAULTS,
     "config/schedule": _part("schedule"),
@@ -242,10 +224,10 @@ CONFIG_PAGES: Final[dict[str, Callable[[Call], Any]]] = {
     "config/region-label/rules/ids": lambda call: [],
     **_RULE_PAGES,
 }
-CONFIG_CHANGES: Final[dict[tuple[str, str], Callable[[Call], Any]]] = {
+CONFIG_CHANGES: Final[dict[tuple[str, str], Page]] = {
     ("POST", "config"): _change,
-    ("POST", "config/schedule"): _change_section("schedule"),
-    ("POST", "config/replicate"): _change_section("replication"),
+    ("POST", "config/schedule"): partial(_change_section, "schedule"),
+    ("POST", "config/replicate"): partial(_change_section, "replication"),
     ("POST", "config/cluster-version"): _change_version,
     ("POST", "admin/log"): _change_level,
     ("POST", "config/region-label/rule"): _no_labels,

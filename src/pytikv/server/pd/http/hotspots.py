@@ -9,10 +9,10 @@ Sources: PD server/api/hot_status.go, pkg/statistics/hot_regions_stat.go, pkg/st
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
-from pytikv.server.pd.http.call import Call, PageError, go_number
+from pytikv.server.pd.http.call import Call, Page, PageError, go_number
 from pytikv.server.pd.state.regions import RegionInfo
 
 _HOT_FROM: Final = {"read": (8192, 128), "write": (1024, 32)}
@@ -62,7 +62,7 @@ def _wanted(call: Call, known: set[str]) -> list[str]:
     for text in call.values("store_id"):
         try:
             store_id = go_number(text)
-        except ValueError:
+        except PageError:
             raise PageError(400, f"invalid store id: {text}") from None
         if str(store_id) not in known:
             raise PageError(500, f"[PD:core:ErrStoreNotFound]store {store_id} not found")
@@ -110,7 +110,7 @@ def _hot_stores(call: Call) -> Any:
     return {**rates, "cpu-read-rate": dict.fromkeys(loads["read"], 0)}
 
 
-HOTSPOT_PAGES: Final[dict[str, Callable[[Call], Any]]] = {
+HOTSPOT_PAGES: Final[dict[str, Page]] = {
     "hotspot/regions/read": functools.partial(_hot_regions, "read"),
     "hotspot/regions/write": functools.partial(_hot_regions, "write"),
     "hotspot/stores": _hot_stores,

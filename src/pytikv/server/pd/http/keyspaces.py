@@ -12,21 +12,17 @@ Source: PD server/apiv2/handlers/keyspace.go, and responses of a real PD.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Any, Final
 
 from pytikv.proto import keyspacepb_pb2 as keyspacepb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.server.http import HttpResponse
 from pytikv.server.pd.errors import PdError
-from pytikv.server.pd.http.call import Call, PageError, go_number
+from pytikv.server.pd.http.call import Call, Page, PageError, go_number
 from pytikv.server.pd.state.keyspaces import with_config, with_state
 
 _MAX_PAGE: Final = 100
-_CODES: Final[Mapping[int | None, str]] = {
-    pdpb.DUPLICATED_ENTRY: "[PD:keyspace:ErrKeyspaceExists]",
-    pdpb.ENTRY_NOT_FOUND: "[PD:keyspace:ErrKeyspaceNotFound]",
-}
 
 
 def v2_json(value: Any, status: int = 200) -> HttpResponse:
@@ -46,37 +42,21 @@ def _shown(meta: keyspacepb.KeyspaceMeta) -> dict[str, Any]:
     return {**shown, "config": dict(meta.config)} if meta.config else shown
 
 
-def _number(call: Call, name: str, function: str) -> int:
-    try:
-        return go_number(call.value(name) or "0", function)
-    except ValueError as why:
-        raise PageError(400, str(why)) from None
-
-
 def _list(call: Call) -> Any:
-    limit, first = _number(call, "limit", "ParseInt") or _MAX_PAGE, _number(call, "page_token", "ParseUint")
+    limit = go_number(call.value("limit") or "0", "ParseInt") or _MAX_PAGE
+    first = go_number(call.value("page_token") or "0")
     found = [meta for meta in call.pd.keyspaces.all() if meta.id >= first]
     next_token = str(found[limit].id) if 0 < limit < len(found) else ""
     return {"keyspaces": [_shown(meta) for meta in found[: max(0, limit)]], "next_page_token": next_token}
 
 
-def _found(find: Callable[[], keyspacepb.KeyspaceMeta]) -> Any:
-    try:
-        return _shown(find())
-    except PdError:
-        raise PageError(500, "[PD:keyspace:ErrKeyspaceNotFound]keyspace does not exist") from None
-
-
 def _by_name(call: Call) -> Any:
-    return _found(lambda: call.pd.keyspaces.by_name(call.parts[0].decode("utf-8", "replace")))
+    return _shown(call.pd.keyspaces.by_name(call.path_name))
 
 
 def _by_id(call: Call) -> Any:
-    try:
-        keyspace_id = go_number(call.parts[0].decode("latin-1"))
-    except ValueError:
-        raise PageError(500, "invalid keyspace id") from None
-    return _found(lambda: call.pd.keyspaces.by_id(keyspace_id))
+    keyspace_id = call.path_id(lambda text: PageError(500, "invalid keyspace id"))
+    return _shown(call.pd.keyspaces.by_id(keyspace_id))
 
 
 def _bind_error(text: str) -> PageError:
@@ -88,7 +68,11 @@ def _create(call: Call) -> Any:
     name = body.get("name", "")
     if not isinstance(name, str):
         raise _bind_error("json: the name of a keyspace must be a string")
-    return _changed(lambda: call.pd.create_keyspace(name, _config(body, (str,))))
+    try:
+        return _shown(call.pd.create_keyspace(name, _config(body, (str,))))
+    except PdError as error:
+        code = "[PD:keyspace:ErrKeyspaceExists]" if error.type == pdpb.DUPLICATED_ENTRY else ""
+        raise PageError(500, code + error.message) from None
 
 
 def _config(body: Mapping[str, Any], kinds: tuple[type, ...]) -> dict[str, Any]:
@@ -98,36 +82,28 @@ def _config(body: Mapping[str, Any], kinds: tuple[type, ...]) -> dict[str, Any]:
     return config
 
 
-def _changed(change: Callable[[], keyspacepb.KeyspaceMeta]) -> Any:
-    try:
-        return _shown(change())
-    except PdError as error:
-        code = "" if error.message.startswith("[") else _CODES.get(error.type, "")
-        raise PageError(500, code + error.message) from None
-
-
 def _set_state(call: Call) -> Any:
-    name, text = call.parts[0].decode("utf-8", "replace"), call.json(dict, _bind_error).get("state")
+    name, text = call.path_name, call.json(dict, _bind_error).get("state")
     state = text.upper() if isinstance(text, str) else ""
     if state not in keyspacepb.KeyspaceState.keys():  # noqa: SIM118  # no dict
         raise PageError(400, {})
     number, now_s = keyspacepb.KeyspaceState.Value(state), int(call.pd.now_s())
-    return _changed(lambda: call.pd.change_keyspace(name, lambda meta: with_state(meta, number, now_s)))
+    return _shown(call.pd.change_keyspace(name, lambda meta: with_state(meta, number, now_s)))
 
 
 def _set_config(call: Call) -> Any:
-    name = call.parts[0].decode("utf-8", "replace")
+    name = call.path_name
     changes = _config(call.json(dict, _bind_error), (str, type(None)))
-    return _changed(lambda: call.pd.change_keyspace(name, lambda meta: with_config(meta, changes)))
+    return _shown(call.pd.change_keyspace(name, lambda meta: with_config(meta, changes)))
 
 
-KEYSPACE_PAGES: Final[dict[str, Callable[[Call], Any]]] = {
+KEYSPACE_PAGES: Final[dict[str, Page]] = {
     "keyspaces": _list,
     "keyspaces/id/{}": _by_id,
     "keyspaces/{}": _by_name,
     "ready": lambda call: HttpResponse(200, b""),
 }
-KEYSPACE_CHANGES: Final[dict[tuple[str, str], Callable[[Call], Any]]] = {
+KEYSPACE_CHANGES: Final[dict[tuple[str, str], Page]] = {
     ("POST", "keyspaces"): _create,
     ("PUT", "keyspaces/{}/state"): _set_state,
     ("PATCH", "keyspaces/{}/config"): _set_config,

@@ -172,36 +172,19 @@ def _keyspace_name(pd: PdServer, keyspace_id: int) -> str:
 
 
 def _calls(metrics: PdMetrics) -> Iterator[Family]:
-    unary = {"grpc_type": "unary"}
     stream = {"grpc_type": "bidi_stream", "grpc_service": "pdpb.PD", "grpc_method": "Tso"}
-    started = [
-        ({**unary, "grpc_service": service, "grpc_method": method}, count)
-        for (service, method), count in sorted(metrics.started.items())
-    ]
-    handled = [
-        ({**unary, "grpc_service": service, "grpc_method": method, "grpc_code": code}, count)
-        for (service, method, code), count in sorted(metrics.handled.items())
-    ]
+    ends = sorted(metrics.handled.items())
+    started = [(_unary(*call), count) for call, count in sorted(metrics.started.items())]
+    handled = [({**_unary(service, method), "grpc_code": code}, count) for (service, method, code), count in ends]
+    sent = [(_unary(service, method), count) for (service, method, code), count in ends if code == "OK"]
+    durations = [(_unary(*call), each) for call, each in sorted(metrics.durations.items())]
     timestamps = (stream, metrics.tso_batches.count)
     yield counter("grpc_server_started_total", "Started calls.", [*started, (stream, metrics.tso_streams)])
     yield counter("grpc_server_handled_total", "Completed calls.", handled)
     yield counter("grpc_server_msg_received_total", "Messages received.", [*started, timestamps])
-    yield counter(
-        "grpc_server_msg_sent_total", "Messages sent.", [*_sent(metrics), (stream, metrics.tso_durations.count)]
-    )
-    yield histogram(
-        "grpc_server_handling_seconds",
-        "Time to answer a call.",
-        [
-            ({**unary, "grpc_service": service, "grpc_method": method}, each)
-            for (service, method), each in sorted(metrics.durations.items())
-        ],
-    )
+    yield counter("grpc_server_msg_sent_total", "Messages sent.", [*sent, (stream, metrics.tso_durations.count)])
+    yield histogram("grpc_server_handling_seconds", "Time to answer a call.", durations)
 
 
-def _sent(metrics: PdMetrics) -> list[tuple[Labels, float]]:
-    return [
-        ({"grpc_type": "unary", "grpc_service": service, "grpc_method": method}, count)
-        for (service, method, code), count in sorted(metrics.handled.items())
-        if code == "OK"
-    ]
+def _unary(service: str, method: str) -> Labels:
+    return {"grpc_type": "unary", "grpc_service": service, "grpc_method": method}

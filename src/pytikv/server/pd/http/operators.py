@@ -19,12 +19,12 @@ from typing import Any, Final
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.server.http import HttpResponse, json_response
 from pytikv.server.pd.coordinator import Coordinator
-from pytikv.server.pd.http.call import Call, PageError, go_number, unhex
+from pytikv.server.pd.http.call import Call, Page, PageError, bad_request, go_number, unhex
 from pytikv.server.pd.http.regions import find_region
 from pytikv.server.pd.http.stores import known_store
+from pytikv.server.pd.scatter_service import split_regions
 from pytikv.server.pd.scheduling.orders import Order, Step
 from pytikv.server.pd.scheduling.replicas import Wish
-from pytikv.server.pd.splitting import split_regions
 from pytikv.server.pd.state.regions import RegionInfo
 
 _NOT_FOUND: Final = "[PD:operator:ErrOperatorNotFound]operator not found"
@@ -53,10 +53,7 @@ def _operators(call: Call) -> Any:
 
 def _records(call: Call) -> Any:
     """Return executed orders, with `from` only those since a Unix time."""
-    try:
-        since_s = go_number(call.value("from") or "0", "ParseInt")
-    except ValueError as why:
-        raise PageError(400, str(why)) from None
+    since_s = go_number(call.value("from") or "0", "ParseInt")
     orders = [] if call.coordinator is None else call.coordinator.done_orders(call.pd.now_s() - since_s)
     if not orders:
         raise PageError(500, _NOT_FOUND)
@@ -64,7 +61,7 @@ def _records(call: Call) -> Any:
 
 
 def _operator_of_region(call: Call) -> Any:
-    region_id = call.path_id(lambda text: PageError(400, text))
+    region_id = call.path_id(bad_request)
     if call.coordinator is not None:
         if (order := call.coordinator.order_of(region_id)) is not None:
             return f"status: RUNNING, operator: {order}"
@@ -74,7 +71,7 @@ def _operator_of_region(call: Call) -> Any:
 
 
 def _cancel(call: Call) -> str:
-    region_id = call.path_id(lambda text: PageError(400, text))
+    region_id = call.path_id(bad_request)
     if not _coordinator(call).cancel(region_id):
         raise PageError(500, _NOT_FOUND)
     return "The pending operator is canceled."
@@ -273,12 +270,12 @@ def _range(value: Any) -> str:
     return f"[{keys[0]},{keys[1]})"
 
 
-OPERATOR_PAGES: Final[dict[str, Callable[[Call], Any]]] = {
+OPERATOR_PAGES: Final[dict[str, Page]] = {
     "operators": _operators,
     "operators/records": _records,
     "operators/{}": _operator_of_region,
 }
-OPERATOR_COMMANDS: Final[dict[tuple[str, str], Callable[[Call], Any]]] = {
+OPERATOR_COMMANDS: Final[dict[tuple[str, str], Page]] = {
     ("POST", "operators"): _create,
     ("DELETE", "operators"): _cancel_all,
     ("DELETE", "operators/{}"): _cancel,

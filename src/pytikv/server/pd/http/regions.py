@@ -16,7 +16,7 @@ from urllib.parse import unquote_to_bytes
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.server.http import HttpResponse
 from pytikv.server.pd.errors import PdError
-from pytikv.server.pd.http.call import Call, PageError, go_number, unhex
+from pytikv.server.pd.http.call import Call, Page, PageError, bad_request, go_number, unhex
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.state.keyspaces import keyspace_ranges
 from pytikv.server.pd.state.regions import RegionInfo
@@ -92,7 +92,7 @@ def find_region(pd: PdServer, region_id: int, status: int = 404) -> RegionInfo:
 
 
 def _by_id(call: Call) -> HttpResponse:
-    region_id = call.path_id(lambda text: PageError(400, text))
+    region_id = call.path_id(bad_request)
     if region_id == 0:
         raise PageError(400, "[PD:region:ErrRegionInvalidID]invalid region id")
     return _compact(_encode(_region(find_region(call.pd, region_id))))
@@ -119,10 +119,7 @@ def _siblings(call: Call) -> HttpResponse:
 
 
 def _signed_id(call: Call) -> int:
-    try:
-        return go_number(call.parts[0].decode("latin-1"), "Atoi")
-    except ValueError as why:
-        raise PageError(400, str(why)) from None
+    return go_number(call.parts[0].decode("latin-1"), "Atoi")
 
 
 # --- lists ------------------------------------------------------------------------------------------------------------
@@ -156,28 +153,24 @@ def _of_store(call: Call) -> HttpResponse:
 
 
 def _of_keyspace(call: Call) -> HttpResponse:
-    keyspace_id, limit = call.path_id(lambda text: PageError(400, text)), call.limit()
+    keyspace_id, limit = call.path_id(bad_request), call.limit()
     try:
         call.pd.keyspaces.by_id(keyspace_id)
-    except PdError:
-        raise PageError(400, "[PD:keyspace:ErrKeyspaceNotFound]keyspace does not exist") from None
+    except PdError as error:
+        raise PageError(400, error.message) from None
     found = [region for part in keyspace_ranges(keyspace_id) for region in call.pd.regions.scan(*part, limit)]
     return _regions(found[:limit] if limit > 0 else found)
 
 
-def _top(number: Callable[[RegionInfo], int]) -> Callable[[Call], HttpResponse]:
+def _top(number: Callable[[RegionInfo], int]) -> Page:
     """Return an endpoint that lists the regions that have the highest numbers."""
-
-    def page(call: Call) -> HttpResponse:
-        return _regions(heapq.nlargest(call.limit(), call.pd.regions, key=number))
-
-    return page
+    return lambda call: _regions(heapq.nlargest(call.limit(), call.pd.regions, key=number))
 
 
 # --- checks -----------------------------------------------------------------------------------------------------------
 
 
-def _check(test: Callable[[RegionInfo, PdServer], bool]) -> Callable[[Call], HttpResponse]:
+def _check(test: Callable[[RegionInfo, PdServer], bool]) -> Page:
     """Return an endpoint that lists the regions that fail a check."""
     return lambda call: _regions(region for region in call.pd.regions if test(region, call.pd))
 
@@ -195,12 +188,9 @@ def _on_leaving_stores(call: Call) -> HttpResponse:
     return _regions(r for r in call.pd.regions if any(peer.store_id in leaving for peer in r.meta.peers))
 
 
-def _histogram(number: Callable[[RegionInfo], int], least: int) -> Callable[[Call], Any]:
+def _histogram(number: Callable[[RegionInfo], int], least: int) -> Page:
     def page(call: Call) -> Any:
-        try:
-            width = max(least, go_number(call.value("bound") or "0", "Atoi"))
-        except ValueError as why:
-            raise PageError(400, str(why)) from None
+        width = max(least, go_number(call.value("bound") or "0", "Atoi"))
         counts = Counter(number(region) // width for region in call.pd.regions)
         return [{"start": n * width, "end": (n + 1) * width - 1, "count": counts[n]} for n in sorted(counts)]
 
@@ -252,7 +242,7 @@ def _stats(call: Call) -> Any:
     return shown
 
 
-REGION_PAGES: Final[dict[str, Callable[[Call], Any]]] = {
+REGION_PAGES: Final[dict[str, Page]] = {
     "region/id/{}": _by_id,
     "region/key/{}": _by_key,
     "regions": _all,

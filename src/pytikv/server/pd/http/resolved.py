@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any, Final
 
-from pytikv.server.pd.http.call import Call, PageError, go_number
+from pytikv.server.pd.http.call import Call, Page, bad_request, go_number
 from pytikv.types import MAX_TIMESTAMP
 
 
@@ -18,13 +17,6 @@ def _shown(resolved_ts: int, by_store: dict[int, int] | None = None) -> dict[str
     }
 
 
-def _store_id(text: str) -> int:
-    try:
-        return go_number(text)
-    except ValueError as why:
-        raise PageError(400, str(why)) from None
-
-
 def _of_scope(call: Call) -> Any:
     """Show the cluster's value. The parameter ``scope`` adds all stores (``cluster``), or selects stores by id."""
     scope = call.value("scope")
@@ -33,17 +25,17 @@ def _of_scope(call: Call) -> Any:
         return _shown(lowest)
     if scope == "cluster":
         return _shown(lowest, {one.meta.id: counting.get(one.meta.id, MAX_TIMESTAMP) for one in call.pd.stores.all()})
-    by_store = {store_id: counting.get(store_id, MAX_TIMESTAMP) for store_id in map(_store_id, scope.split(","))}
+    by_store = {store_id: counting.get(store_id, MAX_TIMESTAMP) for store_id in map(go_number, scope.split(","))}
     return _shown(min(by_store.values()), by_store)
 
 
 def _of_store(call: Call) -> Any:
     """Show one store's value. As in PD, a store that does not count has the largest timestamp."""
-    store_id = _store_id(call.parts[0].decode("latin-1"))
+    store_id = call.path_id(bad_request)
     return _shown(call.pd.resolved.read()[1].get(store_id, MAX_TIMESTAMP))
 
 
-RESOLVED_PAGES: Final[dict[str, Callable[[Call], Any]]] = {
+RESOLVED_PAGES: Final[dict[str, Page]] = {
     "min-resolved-ts": _of_scope,
     "min-resolved-ts/{}": _of_store,
 }

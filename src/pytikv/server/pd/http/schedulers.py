@@ -11,12 +11,11 @@ server/api/scheduler.go, pkg/schedule/schedulers/evict_leader.go, and responses 
 
 from __future__ import annotations
 
-import dataclasses
-from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from typing import Any, Final
 
 from pytikv.server.http import HttpResponse
-from pytikv.server.pd.http.call import Call, PageError, go_number
+from pytikv.server.pd.http.call import Call, Page, PageError, go_number
 from pytikv.server.pd.http.stores import known_store
 from pytikv.server.pd.scheduling.cluster_view import SCHEDULERS, SHUFFLE_LEADERS
 from pytikv.server.pd.settings import EVICT_LEADER, GRANT_LEADER
@@ -32,39 +31,18 @@ def _schedulers(call: Call) -> Any:
     return [] if status == "disabled" else names
 
 
-def _switch(call: Call, name: str, is_on: bool) -> None:
-    call.settings.change(lambda old: dataclasses.replace(old, switches={**old.switches, name: is_on}))
-
-
-def _set_stores(call: Call, name: str, stores: Iterable[int]) -> None:
-    call.settings.change(lambda old: dataclasses.replace(old, stores={**old.stores, name: sorted(stores)}))
-
-
 def _create(call: Call) -> str:
-    body = call.json(dict)
-    name = body.get("name")
+    name = call.json(dict).get("name")
     if not isinstance(name, str):
         raise PageError(400, "missing scheduler name")
     if name in _FOR_STORES:
-        return _add_store(call, name, body)
+        return _add_store(name, call)
     if name not in (*SCHEDULERS, SHUFFLE_LEADERS):
         raise PageError(400, "unknown scheduler")
     if name in call.settings.schedulers():
         raise PageError(400, "[PD:scheduler:ErrSchedulerExisted]scheduler existed")
-    _switch(call, name, True)
+    call.settings.update("switches", {name: True})
     return "The scheduler is created."
-
-
-def _add_store(call: Call, name: str, body: Mapping[str, Any]) -> str:
-    if "store_id" not in body:
-        raise PageError(400, "missing store id")
-    store_id = body["store_id"]
-    if not isinstance(store_id, int) or isinstance(store_id, bool):
-        raise PageError(400, "please input a right store id")
-    known_store(call, store_id, 400)
-    old = call.settings.saved.stores.get(name, ())
-    _set_stores(call, name, {*old, store_id})
-    return "The scheduler has been applied to the store." if old else "The scheduler is created."
 
 
 def _remove_store(call: Call, name: str, text: str) -> bool | None:
@@ -72,19 +50,16 @@ def _remove_store(call: Call, name: str, text: str) -> bool | None:
 
     Return whether that was the scheduler's last store, or None if the store was not in the list.
     """
-    try:
-        store_id = go_number(text)
-    except ValueError as why:
-        raise PageError(400, str(why)) from None
+    store_id = go_number(text)
     old = call.settings.saved.stores.get(name, ())
     if store_id not in old:
         return None
-    _set_stores(call, name, {*old} - {store_id})
+    call.settings.update("stores", {name: sorted({*old} - {store_id})})
     return len(old) == 1
 
 
 def _delete(call: Call) -> Any:
-    name = call.parts[0].decode("utf-8", "replace")
+    name = call.path_name
     for one in _FOR_STORES:
         if name.startswith(f"{one}-"):
             if _remove_store(call, one, name.removeprefix(f"{one}-")) is None:
@@ -93,15 +68,15 @@ def _delete(call: Call) -> Any:
     if name not in call.settings.schedulers():
         raise PageError(404, _NOT_FOUND)
     if name in _FOR_STORES:
-        _set_stores(call, name, ())
+        call.settings.update("stores", {name: []})
     else:
-        _switch(call, name, False)
+        call.settings.update("switches", {name: False})
     return "The scheduler is removed."
 
 
 def _pause(call: Call) -> str:
     """Pause a scheduler, or all, for `delay` seconds. 0 continues."""
-    name, delay = call.parts[0].decode("utf-8", "replace"), call.json(dict).get("delay")
+    name, delay = call.path_name, call.json(dict).get("delay")
     if delay is None:
         raise PageError(400, "missing pause time")
     if not isinstance(delay, int) or isinstance(delay, bool):
@@ -117,39 +92,42 @@ def _pause(call: Call) -> str:
 # --- the configuration of schedulers for stores -----------------------------------------------------------------------
 
 
-def _list_stores(name: str) -> Callable[[Call], Any]:
-    def page(call: Call) -> Any:
-        stores = call.settings.saved.stores.get(name)
-        if not stores:
-            return HttpResponse(404, b"404 page not found\n")
-        everything = [{"end-key": "", "start-key": ""}]
-        return {"store-id-ranges": {str(store_id): everything for store_id in stores}, "batch": 3}
-
-    return page
+def _list_stores(name: str, call: Call) -> Any:
+    stores = call.settings.saved.stores.get(name)
+    if not stores:
+        return HttpResponse(404, b"404 page not found\n")
+    everything = [{"end-key": "", "start-key": ""}]
+    return {"store-id-ranges": {str(store_id): everything for store_id in stores}, "batch": 3}
 
 
-def _delete_store(name: str) -> Callable[[Call], Any]:
-    def change(call: Call) -> Any:
-        is_last = _remove_store(call, name, call.parts[0].decode("utf-8", "replace"))
-        if is_last is None:
-            raise PageError(404, "[PD:scheduler:ErrScheduleConfigNotExist]the config does not exist")
-        return "The last store has been deleted" if is_last else None
-
-    return change
+def _delete_store(name: str, call: Call) -> Any:
+    is_last = _remove_store(call, name, call.path_name)
+    if is_last is None:
+        raise PageError(404, "[PD:scheduler:ErrScheduleConfigNotExist]the config does not exist")
+    return "The last store has been deleted" if is_last else None
 
 
-def _more_stores(name: str) -> Callable[[Call], Any]:
-    return lambda call: _add_store(call, name, call.json(dict))
+def _add_store(name: str, call: Call) -> str:
+    body = call.json(dict)
+    if "store_id" not in body:
+        raise PageError(400, "missing store id")
+    store_id = body["store_id"]
+    if not isinstance(store_id, int) or isinstance(store_id, bool):
+        raise PageError(400, "please input a right store id")
+    known_store(call, store_id, 400)
+    old = call.settings.saved.stores.get(name, ())
+    call.settings.update("stores", {name: sorted({*old, store_id})})
+    return "The scheduler has been applied to the store." if old else "The scheduler is created."
 
 
-SCHEDULER_PAGES: Final[dict[str, Callable[[Call], Any]]] = {
+SCHEDULER_PAGES: Final[dict[str, Page]] = {
     "schedulers": _schedulers,
-    **{f"scheduler-config/{name}/list": _list_stores(name) for name in _FOR_STORES},
+    **{f"scheduler-config/{name}/list": partial(_list_stores, name) for name in _FOR_STORES},
 }
-SCHEDULER_CHANGES: Final[dict[tuple[str, str], Callable[[Call], Any]]] = {
+SCHEDULER_CHANGES: Final[dict[tuple[str, str], Page]] = {
     ("POST", "schedulers"): _create,
     ("DELETE", "schedulers/{}"): _delete,
     ("POST", "schedulers/{}"): _pause,
-    **{("POST", f"scheduler-config/{name}/config"): _more_stores(name) for name in _FOR_STORES},
-    **{("DELETE", f"scheduler-config/{name}/delete/{{}}"): _delete_store(name) for name in _FOR_STORES},
+    **{("POST", f"scheduler-config/{name}/config"): partial(_add_store, name) for name in _FOR_STORES},
+    **{("DELETE", f"scheduler-config/{name}/delete/{{}}"): partial(_delete_store, name) for name in _FOR_STORES},
 }

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.server.pd.errors import PdError
-from pytikv.server.pd.http.call import Call, PageError, input_error, is_number
+from pytikv.server.pd.http.call import Call, Page, PageError, input_error, is_number
 from pytikv.server.pd.http.stores import known_store
 from pytikv.server.pd.settings import DEFAULT_LIMIT, Saved
 from pytikv.server.pd.state.stores import merge_labels
@@ -21,10 +21,14 @@ _NAME: Final = "^[$]?[A-Za-z0-9]([-A-Za-z0-9_./]*[A-Za-z0-9])?$"
 _VALUE: Final = "^[-A-Za-z0-9_./]*$"
 
 
-def _remove(call: Call) -> str:
-    store_id = call.path_id()
+def _check_present(call: Call, store_id: int) -> None:
     if known_store(call, store_id).meta.state == metapb.Tombstone:
         raise PageError(410, f"[PD:core:ErrStoreRemoved]store {store_id} has been removed")
+
+
+def _remove(call: Call) -> str:
+    store_id = call.path_id()
+    _check_present(call, store_id)
     try:
         call.pd.remove_store(store_id)
     except PdError as error:
@@ -37,8 +41,7 @@ def _set_state(call: Call) -> str:
     if state.lower() == "offline":
         _remove(call)
     elif state.lower() == "up":
-        if known_store(call, store_id).meta.state == metapb.Tombstone:
-            raise PageError(410, f"[PD:core:ErrStoreRemoved]store {store_id} has been removed")
+        _check_present(call, store_id)
         call.pd.stores.set_states([store_id], metapb.Up, metapb.Serving)
     else:
         raise PageError(400, f"invalid state {state}")
@@ -96,8 +99,7 @@ def _set_weight(call: Call) -> str:
         if not is_number(body[name]) or body[name] < 0:
             raise PageError(400, f"bad format {name} weight")
     known_store(call, store_id, 500)
-    weights = body["leader"], body["region"]
-    call.settings.change(lambda old: dataclasses.replace(old, weights={**old.weights, str(store_id): weights}))
+    call.settings.update("weights", {str(store_id): (body["leader"], body["region"])})
     return "The store's weight is updated."
 
 
@@ -151,7 +153,7 @@ def _forget_tombstones(call: Call) -> str:
     return "Remove tombstone successfully."
 
 
-STORE_CHANGES: Final[dict[tuple[str, str], Callable[[Call], Any]]] = {
+STORE_CHANGES: Final[dict[tuple[str, str], Page]] = {
     ("DELETE", "store/{}"): _remove,
     ("POST", "store/{}/state"): _set_state,
     ("POST", "store/{}/label"): _set_labels,

@@ -8,13 +8,13 @@ from __future__ import annotations
 import dataclasses
 import re
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.server.pd.errors import PdError
-from pytikv.server.pd.http.call import Call, PageError, go_number
+from pytikv.server.pd.http.call import Call, Page, PageError, go_number
 from pytikv.server.pd.http.cluster import go_time, without_empty
 from pytikv.server.pd.http.config import go_duration
 from pytikv.server.pd.settings import EVICT_LEADER
@@ -141,10 +141,7 @@ def _stores(call: Call) -> Any:
 
 
 def _state(text: str) -> int:
-    try:
-        number = go_number(text, "Atoi")
-    except ValueError as why:
-        raise PageError(500, str(why)) from None
+    number = go_number(text, "Atoi", lambda why: PageError(500, why))
     if number not in metapb.StoreState.values():
         raise PageError(500, f"unknown StoreState: {number}")
     return number
@@ -198,7 +195,7 @@ def _pattern(text: str) -> re.Pattern[str]:
     return re.compile(text, re.IGNORECASE)
 
 
-STORE_PAGES: Final[dict[str, Callable[[Call], Any]]] = {
+STORE_PAGES: Final[dict[str, Page]] = {
     "stores": _stores,
     "stores/limit": _limits,
     "stores/progress": _progress,

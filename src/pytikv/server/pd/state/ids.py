@@ -15,20 +15,16 @@ STEP: Final = 1000
 class IdAllocator:
     """Allocates consecutive ids. `saved_end` is the last persisted end of a reservation."""
 
-    __slots__ = ("_end", "_last")
+    __slots__ = ("_end", "last")
 
     def __init__(self, saved_end: int = 0) -> None:
-        self._last = saved_end
-        self._end = saved_end
-
-    @property
-    def last(self) -> int:
+        self.last = saved_end
         """The last allocated id; after a restart, the end of the last reservation."""
-        return self._last
+        self._end = saved_end
 
     def needs_end(self, count: int) -> int | None:
         """Return the end to persist before `count` ids can be allocated, or None if enough are reserved."""
-        missing = self._last + count - self._end
+        missing = self.last + count - self._end
         return None if missing <= 0 else self._end + -(-missing // STEP) * STEP
 
     def end_saved(self, end: int) -> None:
@@ -37,7 +33,7 @@ class IdAllocator:
 
     def allocate(self, count: int = 1) -> int:
         """Allocate `count` ids and return the last. Raises ValueError if too few are reserved."""
-        if count < 1 or self._last + count > self._end:
+        if count < 1 or self.last + count > self._end:
             raise ValueError(f"fewer than {count} ids are reserved")
-        self._last += count
-        return self._last
+        self.last += count
+        return self.last

@@ -6,6 +6,7 @@ Source: PD pkg/keyspace (names, ids, states), kvproto keyspacepb.
 
 from __future__ import annotations
 
+import copy
 import re
 from collections.abc import Mapping
 from typing import Final
@@ -94,8 +95,7 @@ def with_state(meta: keyspacepb.KeyspaceMeta, state: int, now_s: int) -> keyspac
     """Return a keyspace with another state. Raises PdError if the new state cannot follow the current state."""
     if meta.id == DEFAULT_KEYSPACE_ID:
         raise PdError("[PD:keyspace:ErrModifyDefaultKeyspace]cannot modify default keyspace's state")
-    changed = keyspacepb.KeyspaceMeta()
-    changed.CopyFrom(meta)
+    changed = copy.deepcopy(meta)
     if state != meta.state:
         if state not in _NEXT_STATES[meta.state]:
             names = keyspacepb.KeyspaceState.Name(meta.state), keyspacepb.KeyspaceState.Name(state)
@@ -113,8 +113,7 @@ def with_config(meta: keyspacepb.KeyspaceMeta, changes: Mapping[str, str | None]
         raise PdError("[PD:keyspace:ErrUnsupportedOperationInKeyspace]keyspace level GC")
     if meta.state not in (keyspacepb.ENABLED, keyspacepb.DISABLED):
         raise PdError(f"cannot change config for keyspace with state {keyspacepb.KeyspaceState.Name(meta.state)}")
-    changed = keyspacepb.KeyspaceMeta()
-    changed.CopyFrom(meta)
+    changed = copy.deepcopy(meta)
     for key, value in changes.items():
         if value is None:
             changed.config.pop(key, None)

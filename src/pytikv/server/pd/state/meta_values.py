@@ -48,23 +48,15 @@ class MetaValues:
         self._writer = writer
         self._mutex = mutex()
         # A start has its own revision, so that a client that has missed changes before it cannot continue a watch.
-        self._revision = self._oldest = load_number(storage.get(_REVISION_KEY)) + 1
+        self.revision = self._oldest = load_number(storage.get(_REVISION_KEY)) + 1
+        """The revision of the last change."""
         self._pairs = {
             key[len(_PREFIX) :]: metastorage.KeyValue.FromString(data) for key, data in storage.scan(_PREFIX)
         }
         self._keys = sorted(self._pairs)
         self._changes: deque[Change] = deque(maxlen=HISTORY)
-        self._next: SharedFuture[None] = SharedFuture()
-
-    @property
-    def revision(self) -> int:
-        """The revision of the last change."""
-        return self._revision
-
-    @property
-    def next_change(self) -> SharedFuture[None]:
+        self.next_change: SharedFuture[None] = SharedFuture()
         """Done after the next change."""
-        return self._next
 
     def get(self, key: bytes, end: bytes = b"") -> list[metastorage.KeyValue]:
         """Return the pair of `key`, or all pairs from `key` to `end` (b"\\0": to the last)."""
@@ -80,7 +72,7 @@ class MetaValues:
         with self._mutex:
             if revision < self._oldest:
                 raise Compacted
-            count = self._revision - revision + 1
+            count = self.revision - revision + 1
             return list(itertools.islice(self._changes, max(0, len(self._changes) - count), None))
 
     def put(self, key: bytes, value: bytes) -> metastorage.KeyValue | None:
@@ -98,7 +90,7 @@ class MetaValues:
             for key, value in pairs:
                 if key not in self._pairs:
                     bisect.insort(self._keys, key)
-                revision = self._revision
+                revision = self.revision
                 self._pairs[key] = metastorage.KeyValue(
                     key=key, value=value, create_revision=revision, mod_revision=revision, version=1
                 )
@@ -109,7 +101,7 @@ class MetaValues:
 
     def _change(self, key: bytes, value: bytes | None, *, stored: bool) -> metastorage.KeyValue | None:
         with self._writer:
-            revision, previous = self._revision + 1, self._pairs.get(key)
+            revision, previous = self.revision + 1, self._pairs.get(key)
             pair = metastorage.KeyValue(key=key, mod_revision=revision)
             if value is not None:
                 pair.value = value
@@ -121,13 +113,13 @@ class MetaValues:
             self._storage.write(records, sync=stored)
             with self._mutex:
                 self._apply(pair, previous)
-                woken, self._next = self._next, SharedFuture()
+                woken, self.next_change = self.next_change, SharedFuture()
         woken.set_result(None)
         return previous
 
     def _apply(self, pair: metastorage.KeyValue, previous: metastorage.KeyValue | None) -> None:
-        self._revision = pair.mod_revision
-        self._oldest = max(self._oldest, self._revision - HISTORY + 1)
+        self.revision = pair.mod_revision
+        self._oldest = max(self._oldest, self.revision - HISTORY + 1)
         self._changes.append(Change(pair, previous))
         if pair.version:
             if previous is None:

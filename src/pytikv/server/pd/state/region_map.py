@@ -40,8 +40,8 @@ class RegionMap:
         with self._mutex:
             return iter(list(self._tree))
 
-    def report(self, info: RegionInfo) -> bool:
-        """Apply a leader's report. Return False if it is older than the known region. Writes to disk, unsynced."""
+    def report(self, info: RegionInfo) -> None:
+        """Apply a leader's report, unless it is older than the known region. Writes to disk, unsynced."""
         region = info.meta
         with self._writer:
             known = self._tree.get(region.id)
@@ -49,12 +49,11 @@ class RegionMap:
                 with self._mutex:
                     displaced = self._tree.put(info)
             except StaleRegion:
-                return False
+                return
             if known is None or displaced or known.meta != region:
                 changes: dict[bytes, bytes | None] = {u64_key(REGION_PREFIX, r.meta.id): None for r in displaced}
                 changes[u64_key(REGION_PREFIX, region.id)] = region.SerializeToString()
                 self._storage.write(changes, sync=False)
-            return True
 
     def report_traffic(self, region_id: int, traffic: Traffic) -> None:
         """Apply the traffic that a store in this process reports. Does not wait for the disk."""

@@ -97,14 +97,12 @@ class RegionTree:
 
     def scan(self, start_key: bytes, end_key: bytes, limit: int) -> list[RegionInfo]:
         """Return the regions that overlap `[start_key, end_key)`, in order, up to `limit` (0 or less: MAX_SCAN)."""
-        first = self._first_at(start_key)
-        last = bisect.bisect_left(self._starts, end_key) if end_key else len(self._starts)
         most = min(limit, MAX_SCAN) if limit > 0 else MAX_SCAN
-        return self._regions[first : min(last, first + most)]
+        return self._overlapping(start_key, end_key, most)
 
     def put(self, region: RegionInfo) -> list[RegionInfo]:
         """Apply a report. Return the other regions that were replaced. Raises StaleRegion."""
-        overlapping = self._overlapping(region.meta)
+        overlapping = self._overlapping(region.meta.start_key, region.meta.end_key, len(self))
         origin = self._by_id.get(region.meta.id)
         _check(region, origin, overlapping)
         if origin is not None:
@@ -122,18 +120,12 @@ class RegionTree:
         index = bisect.bisect_left(self._starts, region.meta.start_key)
         del self._starts[index], self._regions[index], self._by_id[region.meta.id]
 
-    def _overlapping(self, meta: metapb.Region) -> list[RegionInfo]:
-        first = self._first_at(meta.start_key)
-        last = bisect.bisect_left(self._starts, meta.end_key) if meta.end_key else len(self._starts)
-        return self._regions[first:last]
-
-    def _first_at(self, key: bytes) -> int:
-        """Return the index of the first region that ends after `key`."""
-        index = bisect.bisect_right(self._starts, key) - 1
-        return index if self._holds(index, key) else index + 1
-
-    def _holds(self, index: int, key: bytes) -> bool:
-        return 0 <= index < len(self._regions) and self._regions[index].contains(key)
+    def _overlapping(self, start_key: bytes, end_key: bytes, most: int) -> list[RegionInfo]:
+        first = bisect.bisect_right(self._starts, start_key)
+        if first and self._regions[first - 1].contains(start_key):
+            first -= 1
+        last = bisect.bisect_left(self._starts, end_key) if end_key else len(self._starts)
+        return self._regions[first : min(last, first + most)]
 
 
 def _check(region: RegionInfo, origin: RegionInfo | None, overlapping: list[RegionInfo]) -> None:

@@ -11,6 +11,7 @@ texts. Thread-safe. Sources: PD pkg/mcs/resourcemanager/server {manager,keyspace
 
 from __future__ import annotations
 
+import copy
 import json
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
@@ -19,6 +20,7 @@ from typing import Any, Final
 from pytikv.codec.api import NULL_KEYSPACE_ID
 from pytikv.proto import resource_manager_pb2 as rmpb
 from pytikv.rt.locks import mutex
+from pytikv.server.pd.config_defaults import DEFAULTS
 from pytikv.server.pd.errors import PdError
 from pytikv.server.pd.state.meta_values import MetaValues
 from pytikv.server.pd.state.storage import RESOURCE_GROUP_PREFIX, MetaStorage
@@ -31,21 +33,7 @@ _MIDDLE_PRIORITY: Final = 8
 _MAX_RATE: Final = 2**31 - 1
 _SETTINGS_PATH: Final = b"resource_group/settings/"
 _CONTROLLER_PATH: Final = b"resource_group/controller"
-_CONTROLLER: Final = {
-    "degraded-mode-wait-duration": "0s",
-    "ltb-max-wait-duration": "30s",
-    "ltb-token-rpc-max-delay": "1s",
-    "request-unit": {
-        "read-base-cost": 0.125,
-        "read-per-batch-base-cost": 0.5,
-        "read-cost-per-byte": 1 / 65536,
-        "write-base-cost": 1,
-        "write-per-batch-base-cost": 1,
-        "write-cost-per-byte": 1 / 1024,
-        "read-cpu-ms-cost": 1 / 3,
-    },
-    "enable-controller-trace-log": "false",
-}
+_CONTROLLER: Final = {name: value for name, value in DEFAULTS["controller"].items() if not name.startswith("push-")}
 """The configuration of clients' resource control: PD's defaults, which anybody may change in `MetaValues`."""
 _Key = tuple[int, str]
 
@@ -63,8 +51,7 @@ class _Group:
         self.consumed = rmpb.Consumption()
 
     def to_proto(self, *, with_stats: bool) -> rmpb.ResourceGroup:
-        shown = rmpb.ResourceGroup()
-        shown.CopyFrom(self.settings)
+        shown = copy.deepcopy(self.settings)
         shown.r_u_settings.r_u.tokens = self.bucket.tokens
         if with_stats:
             shown.RUStats.CopyFrom(self.consumed)
@@ -208,8 +195,7 @@ def keyspace_of(message: Any) -> int:
 
 def _copy(group: rmpb.ResourceGroup, keyspace_id: int) -> rmpb.ResourceGroup:
     """Return the settings to store: with the keyspace, without statistics."""
-    kept = rmpb.ResourceGroup()
-    kept.CopyFrom(group)
+    kept = copy.deepcopy(group)
     kept.keyspace_id.value = keyspace_id
     kept.ClearField("RUStats")
     return kept

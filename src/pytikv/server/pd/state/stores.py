@@ -9,6 +9,7 @@ are only in memory. Source: PD server/cluster/cluster.go `PutMetaStore`.
 
 from __future__ import annotations
 
+import copy
 import dataclasses
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager
@@ -65,22 +66,18 @@ class StoreTable:
                 living = other.meta.id != store.id and other.meta.state != metapb.Tombstone
                 if living and other.meta.address == store.address:
                     raise PdError(f"duplicated store address: {store.address} belongs to store {other.meta.id}")
-            merged = metapb.Store()
-            merged.CopyFrom(store)
-            if known is not None:
+            merged = copy.deepcopy(store)
+            if known is None:
+                merged.state, merged.node_state = metapb.Up, metapb.Serving
+            else:
+                merged.state, merged.node_state = known.meta.state, known.meta.node_state
                 _set_labels(merged, merge_labels(_labels(known.meta), _labels(store)))
-            merged.state = known.meta.state if known is not None else metapb.Up
-            merged.node_state = known.meta.node_state if known is not None else metapb.Serving
-            self._storage.write({u64_key(STORE_PREFIX, store.id): merged.SerializeToString()}, sync=True)
-            last = known or StoreInfo(merged)
-            self._stores = {**self._stores, store.id: dataclasses.replace(last, meta=merged)}
+            self._save(merged)
 
     def heartbeat(self, stats: pdpb.StoreStats) -> None:
         """Record a store's statistics. Raises PdError if the store is unknown or a tombstone."""
         with self._writer:
-            known = self._stores.get(stats.store_id)
-            if known is None:
-                raise PdError(f"invalid store ID {stats.store_id}, not found", type=pdpb.UNKNOWN)
+            known = self.get(stats.store_id)
             if known.meta.state == metapb.Tombstone:
                 raise PdError("store is tombstone", type=pdpb.STORE_TOMBSTONE)
             if 0 < stats.start_time < known.meta.start_timestamp:
@@ -92,26 +89,26 @@ class StoreTable:
     def set_states(self, store_ids: Iterable[int], state: int, node_state: int) -> None:
         """Change the state of stores. Writes to disk."""
         with self._writer:
-            changed = {}
-            for store_id in store_ids:
-                meta = metapb.Store()
-                meta.CopyFrom(self.get(store_id).meta)
+            changed = [copy.deepcopy(self.get(store_id).meta) for store_id in store_ids]
+            for meta in changed:
                 meta.state, meta.node_state = state, node_state  # type: ignore[assignment]  # enums are numbers here
-                changed[store_id] = dataclasses.replace(self._stores[store_id], meta=meta)
             if changed:
-                records = {u64_key(STORE_PREFIX, one.meta.id): one.meta.SerializeToString() for one in changed.values()}
-                self._storage.write(records, sync=True)
-                self._stores = {**self._stores, **changed}
+                self._save(*changed)
 
     def set_labels(self, store_id: int, change: Callable[[dict[str, str]], dict[str, str]]) -> None:
         """Replace a store's labels by the result of `change`. Writes to disk. Raises PdError."""
         with self._writer:
-            known = self.get(store_id)
-            meta = metapb.Store()
-            meta.CopyFrom(known.meta)
+            meta = copy.deepcopy(self.get(store_id).meta)
             _set_labels(meta, change(_labels(meta)))
-            self._storage.write({u64_key(STORE_PREFIX, store_id): meta.SerializeToString()}, sync=True)
-            self._stores = {**self._stores, store_id: dataclasses.replace(known, meta=meta)}
+            self._save(meta)
+
+    def _save(self, *metas: metapb.Store) -> None:
+        """Write new metadata to disk, and then show it. The statistics stay."""
+        self._storage.write({u64_key(STORE_PREFIX, meta.id): meta.SerializeToString() for meta in metas}, sync=True)
+        stores = dict(self._stores)
+        for meta in metas:
+            stores[meta.id] = dataclasses.replace(stores.get(meta.id, StoreInfo(meta)), meta=meta)
+        self._stores = stores
 
     def forget_tombstones(self) -> None:
         """Forget the stores that were removed. Writes to disk."""

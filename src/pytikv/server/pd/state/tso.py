@@ -53,30 +53,22 @@ class TsoAllocator:
     `saved_ms` is the last persisted bound, or 0. `physical` follows the clock once it is `step_ms` behind.
     """
 
-    __slots__ = ("_anchor", "_bound_ms", "_logical", "_physical_ms", "_step_ms")
+    __slots__ = ("_anchor", "_logical", "_step_ms", "bound_ms", "physical_ms")
 
     def __init__(self, saved_ms: int = 0, step_ms: int = 1) -> None:
         self._step_ms = step_ms
-        self._physical_ms = saved_ms
+        self.physical_ms = saved_ms
+        """The physical part of the last timestamp."""
         self._logical = 0
-        self._bound_ms = saved_ms
+        self.bound_ms = saved_ms
+        """The saved bound. All timestamps are below this bound."""
         self._anchor = 0, 0
         """The clock and `physical` when the clock was found to be far behind."""
 
     @property
-    def bound_ms(self) -> int:
-        """The saved bound. All timestamps are below this bound."""
-        return self._bound_ms
-
-    @property
-    def physical_ms(self) -> int:
-        """The physical part of the last timestamp."""
-        return self._physical_ms
-
-    @property
     def last(self) -> tuple[int, int]:
         """The last timestamp as `(physical_ms, logical)`."""
-        return self._physical_ms, self._logical
+        return self.physical_ms, self._logical
 
     def allocate(self, count: int, now_ms: int) -> tuple[int, int]:
         """Allocate `count` timestamps (1 to MAX_COUNT) and return `(physical_ms, last_logical)`.
@@ -86,37 +78,37 @@ class TsoAllocator:
         """
         if not 0 < count <= MAX_COUNT:
             raise ValueError("tso count should be positive" if count <= 0 else f"tso count exceeds {MAX_COUNT}")
-        physical_ms, last = self._physical_ms, self._logical + count
+        physical_ms, last = self.physical_ms, self._logical + count
         if now_ms < physical_ms:
             now_ms = self._moving(now_ms)
         if now_ms >= physical_ms + self._step_ms:
             physical_ms, last = now_ms, count
         elif last > MAX_COUNT:
             physical_ms, last = physical_ms + 1, count
-        if physical_ms >= self._bound_ms:
+        if physical_ms >= self.bound_ms:
             raise BoundReached
-        self._physical_ms, self._logical = physical_ms, last
+        self.physical_ms, self._logical = physical_ms, last
         return physical_ms, last
 
     def _moving(self, now_ms: int) -> int:
         """Return the time that `physical` follows: the clock, or a slower time if the clock is far behind."""
-        if self._physical_ms - now_ms <= MAX_STALL_MS:
+        if self.physical_ms - now_ms <= MAX_STALL_MS:
             return now_ms
         clock_ms, physical_ms = self._anchor
         moved_ms = physical_ms + (now_ms - clock_ms) // 2
-        if moved_ms >= self._physical_ms:
+        if moved_ms >= self.physical_ms:
             return moved_ms
         # The clock has just been set back.
-        self._anchor = now_ms, self._physical_ms
-        return self._physical_ms
+        self._anchor = now_ms, self.physical_ms
+        return self.physical_ms
 
     def next_bound(self, now_ms: int) -> int | None:
         """Return the bound to save now, or None if more than half of the window is left."""
         now_ms = self._moving(now_ms)
-        if self._bound_ms - now_ms >= WINDOW_MS // 2 and self._bound_ms - self._physical_ms > _MARGIN_MS // 2:
+        if self.bound_ms - now_ms >= WINDOW_MS // 2 and self.bound_ms - self.physical_ms > _MARGIN_MS // 2:
             return None
-        return max(now_ms + WINDOW_MS, self._physical_ms + _MARGIN_MS)
+        return max(now_ms + WINDOW_MS, self.physical_ms + _MARGIN_MS)
 
     def bound_saved(self, bound_ms: int) -> None:
         """Report that `bound_ms` has been persisted."""
-        self._bound_ms = max(self._bound_ms, bound_ms)
+        self.bound_ms = max(self.bound_ms, bound_ms)
