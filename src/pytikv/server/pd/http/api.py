@@ -12,6 +12,7 @@ coordinator run in the event loop. Source: PD server/api/router.go.
 from __future__ import annotations
 
 import dataclasses
+import functools
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from typing import Any, Final
 
@@ -116,10 +117,8 @@ class PdApi:
         coordinator: Coordinator | None = None,
     ) -> None:
         self._rt = rt
-        self._pd = pd
-        self._settings = settings
         self._metrics = metrics
-        self._coordinator = coordinator
+        self._call = functools.partial(Call, rt, pd, settings, coordinator=coordinator)
 
     def read(self, request: HttpRequest) -> HttpResponse:
         """Respond to GET and HEAD."""
@@ -146,9 +145,6 @@ class PdApi:
         if route.writes:
             return self._rt.run_blocking(_answer, route, call)
         return _answer_later(route, call)
-
-    def _call(self, request: HttpRequest, parts: tuple[bytes, ...]) -> Call:
-        return Call(self._rt, self._pd, self._settings, request, parts, self._coordinator)
 
 
 def _no_route(methods: Mapping[str, _Route]) -> HttpResponse:

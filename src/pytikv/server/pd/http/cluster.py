@@ -77,16 +77,12 @@ def _gc(call: Call) -> Any:
 
     Garbage collection itself appears as a service whose safe point never expires.
     """
-    states = call.pd.gc_states
-    services = [(barrier.service_id, barrier.expires_at_s, barrier.ts) for barrier in states.barriers(_now(call))]
+    states, now_s = call.pd.gc_states, int(call.pd.now_s())
+    services = [(barrier.service_id, barrier.expires_at_s, barrier.ts) for barrier in states.barriers(now_s)]
     services.append((GC_WORKER, FOREVER_S, states.txn_safe_point))
     names = ("service_id", "expired_at", "safe_point")
     shown = [dict(zip(names, service, strict=True)) for service in sorted(services)]
     return {"service_gc_safe_points": shown, "gc_safe_point": states.gc_safe_point}
-
-
-def _now(call: Call) -> int:
-    return int(call.pd.now_s())
 
 
 def _delete_safe_point(call: Call) -> Any:

@@ -21,7 +21,6 @@ Sources: PD pkg/mcs/resourcemanager/server/{token_buckets,keyspace_manager}.go.
 from __future__ import annotations
 
 import dataclasses
-import enum
 import math
 from typing import Final
 
@@ -34,13 +33,10 @@ _LOAN_LEVELS: Final = 2
 _SLOT_S: Final = 600.0
 _HALF_LIFE_S: Final = 5.0
 _LEAST_DEMAND: Final = 1.0
-
-
-class _Mode(enum.Enum):
-    GATHERS = "gathers"
-    RATE_ONLY = "rate only"
-    UNLIMITED = "unlimited"
-    MODERATED = "moderated"
+# The burst limits that select a mode.
+_RATE_ONLY: Final = 0
+_UNLIMITED: Final = -1
+_MODERATED: Final = -2
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -55,15 +51,9 @@ class Limits:
     burst_limit: int
 
     @property
-    def mode(self) -> _Mode:
-        """The mode that the burst limit selects."""
-        modes = {0: _Mode.RATE_ONLY, -1: _Mode.UNLIMITED, -2: _Mode.MODERATED}
-        return modes.get(self.burst_limit, _Mode.GATHERS)
-
-    @property
     def shared(self) -> tuple[int, int]:
         """The rate and burst limit to divide among the clients."""
-        if self.mode is _Mode.MODERATED:
+        if self.burst_limit == _MODERATED:
             rate = min(self.fill_rate + _OVER_RATE, _MAX_RATE)
             return rate, rate
         return self.fill_rate, self.burst_limit
@@ -105,7 +95,7 @@ class _Slot:
 
     def take(self, wanted: float, period_s: float) -> Grant:
         """Grant the available tokens, and lend the rest."""
-        if self.burst_limit == -1:
+        if self.burst_limit == _UNLIMITED:
             return Grant(wanted, self.burst_limit)
         if wanted <= 0:
             return Grant(0.0, self.burst_limit)
@@ -218,7 +208,7 @@ class GroupBucket:
         """Divide rate, burst limit and new tokens among the slots."""
         slots = list(self._slots.values())
         rate, burst_limit = self.limits.shared
-        if self.limits.mode in (_Mode.RATE_ONLY, _Mode.UNLIMITED):
+        if self.limits.burst_limit in (_RATE_ONLY, _UNLIMITED):
             for slot in slots:
                 slot.rate, slot.burst_limit = int(rate / len(slots)), burst_limit
         elif len(slots) == 1:
