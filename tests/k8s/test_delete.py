@@ -11,7 +11,7 @@ from typer.testing import CliRunner
 
 from pytikv.errors import ConfigError, InvalidArgument
 from pytikv.k8s import Cluster, Forbidden, NotFound, OperatorClient, TidbCluster
-from pytikv.k8s.volumes import PersistentVolume, PersistentVolumeClaim
+from pytikv.k8s.resource import PersistentVolume, PersistentVolumeClaim
 from pytikv.tools.cli.app import app
 from tests.support.kube.api_server import ApiServer
 from tests.support.kube.flaky_front import FlakyFront

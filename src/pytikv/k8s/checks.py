@@ -83,7 +83,7 @@ def check_object(raw: Mapping[str, Any], kind: str = "TidbCluster") -> None:
     faults = _group_faults(raw, kind) if kind in _MANAGED else _cluster_faults(raw)
     found = [f"{path} {what}" for path, what in faults]
     if found:
-        name = (raw.get("metadata") or {}).get("name")
+        name = setting(raw, "metadata.name")
         raise InvalidArgument(f"TiDB Operator would refuse {kind} {name!r}: {'; '.join(found)}")
 
 
@@ -97,7 +97,7 @@ def _group_faults(raw: Mapping[str, Any], kind: str) -> Iterator[Fault]:
 
 def _cluster_faults(raw: Mapping[str, Any]) -> Iterator[Fault]:
     spec = raw.get("spec") or {}
-    for key, value in ((raw.get("metadata") or {}).get("annotations") or {}).items():
+    for key, value in (setting(raw, "metadata.annotations") or {}).items():
         if _SLOTS.match(key) and not _is_integer_list(value):
             yield f"metadata.annotations[{key}]", "must be a JSON list of integers"
     for address in spec.get("pdAddresses") or ():
@@ -123,7 +123,7 @@ def _is_integer_list(text: str) -> bool:
 
 
 def _storage(name: str, component: Mapping[str, Any]) -> Iterator[Fault]:
-    if name in ("pd", "tikv", "pump") and not (component.get("requests") or {}).get("storage"):
+    if name in ("pd", "tikv", "pump") and not setting(component, "requests.storage"):
         yield "requests.storage", "is missing"
 
 
@@ -184,7 +184,7 @@ def _containers(name: str, component: Mapping[str, Any]) -> Iterator[Fault]:
 
 
 def _service(name: str, component: Mapping[str, Any]) -> Iterator[Fault]:
-    for source in (component.get("service") or {}).get("loadBalancerSourceRanges") or ():
+    for source in setting(component, "service.loadBalancerSourceRanges") or ():
         try:
             is_network = "/" in source and bool(ipaddress.ip_network(source, strict=False))
         except ValueError:

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from pytikv.k8s.fields import config_text
 
-_OWNERS: Final = (("spec", "pd"), ("spec", "tikv"), ("spec", "tidb"), ("spec", "template", "spec"))
+_OWNERS: Final = ("spec.pd", "spec.tikv", "spec.tidb", "spec.template.spec")
 
 
 def read_config(config: str | Mapping[str, Any] | None, what: str) -> dict[str, Any]:
@@ -38,22 +38,17 @@ def write_configs(raw: Mapping[str, Any], current: Mapping[str, Any] | None = No
     for path, owner in _with_objects(made):
         config = owner["config"]
         if current is not None:
-            before = (_at(current, path) or {}).get("config") or {}
+            before = setting(current, f"{path}.config") or {}
             config = _merged(tomllib.loads(before) if isinstance(before, str) else before, config)
-        owner["config"] = config_text(config, ".".join((*path, "config")))
+        owner["config"] = config_text(config, f"{path}.config")
     return made
 
 
-def _with_objects(raw: Mapping[str, Any]) -> Iterator[tuple[tuple[str, ...], dict[str, Any]]]:
+def _with_objects(raw: Mapping[str, Any]) -> Iterator[tuple[str, dict[str, Any]]]:
     for path in _OWNERS:
-        owner = _at(raw, path)
-        if owner is not None and isinstance(owner.get("config"), dict):
+        owner = setting(raw, path)
+        if isinstance(owner, dict) and isinstance(owner.get("config"), dict):
             yield path, owner
-
-
-def _at(raw: Any, path: tuple[str, ...]) -> dict[str, Any] | None:
-    found = setting(raw, ".".join(path))
-    return found if isinstance(found, dict) else None
 
 
 def _merged(before: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str, Any]:

@@ -6,7 +6,9 @@ import asyncio
 import base64
 import importlib.util
 import ssl
+import tempfile
 from collections.abc import AsyncGenerator, Generator
+from pathlib import Path
 from typing import Any
 
 import httpx2
@@ -15,7 +17,6 @@ from pytikv._version import __version__
 from pytikv.errors import ConfigError
 from pytikv.k8s.kubeconfig import Access, is_loopback
 from pytikv.k8s.login import ExecCredentials, Secrets
-from pytikv.k8s.pem import load_ca, load_pair
 
 
 class _Credentials(httpx2.Auth):
@@ -69,7 +70,7 @@ class _Credentials(httpx2.Auth):
         if secrets.client_certificate_data and secrets.client_key_data:
             if self._loaded is not secrets:
                 what = f"{self._access.source}: the login program's output"
-                load_pair(self._context, secrets.client_certificate_data, secrets.client_key_data, what)
+                _load_pair(self._context, secrets.client_certificate_data, secrets.client_key_data, what)
                 self._loaded = secrets
             # A reused connection would keep the old certificate. A WebSocket's connection is never reused.
             if "Upgrade" not in request.headers:
@@ -91,9 +92,9 @@ def _tls(access: Access) -> ssl.SSLContext:
         context.verify_mode = ssl.CERT_NONE
     elif access.ca is not None:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        load_ca(context, access.ca, f"{access.source}: the certificate authority")
+        _load_ca(context, access.ca, f"{access.source}: the certificate authority")
     if access.cert is not None and access.key is not None:
-        load_pair(context, access.cert, access.key, f"{access.source}: the client certificate")
+        _load_pair(context, access.cert, access.key, f"{access.source}: the client certificate")
     return context
 
 
@@ -116,3 +117,32 @@ def settings(access: Access) -> dict[str, Any]:
         # Connections to this machine use no proxy.
         "trust_env": not is_loopback(access.server),
     }
+
+
+def _load_ca(context: ssl.SSLContext, ca: str, what: str) -> None:
+    """Trust the certificates in `ca`. Raises ConfigError with a message that begins with `what`."""
+    try:
+        context.load_verify_locations(cadata=ca)
+    except (ssl.SSLError, ValueError) as error:
+        raise ConfigError(f"{what} contains no PEM certificate ({getattr(error, 'reason', None) or error})") from None
+
+
+def _load_pair(context: ssl.SSLContext, cert: str, key: str, what: str) -> None:
+    """Use `cert` from the next handshake on. Raises ConfigError with a message that begins with `what`.
+
+    Python's ssl module reads client certificates from files only. The temporary files are readable by this user only,
+    and are deleted before this returns.
+    """
+    with tempfile.TemporaryDirectory(prefix="pytikv-") as folder:
+        cert_path, key_path = Path(folder, "tls.crt"), Path(folder, "tls.key")
+        cert_path.write_text(cert)
+        key_path.write_text(key)
+        try:
+            context.load_cert_chain(cert_path, key_path, password=_refuse)
+        except (ssl.SSLError, ValueError) as error:
+            reason = getattr(error, "reason", None) or error
+            raise ConfigError(f"{what}: certificate and key cannot be loaded ({reason})") from None
+
+
+def _refuse() -> str:
+    raise ValueError("the key is encrypted, which is not supported")

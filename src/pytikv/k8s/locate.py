@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import dataclasses
 import time
-from collections.abc import Iterator, Mapping
-from typing import Any, Final, cast
+from collections.abc import Iterator
+from typing import Final, cast
 
 from pytikv.errors import ConfigError, ConnectionFailed, TikvError
 from pytikv.k8s.blocking import OperatorClient
+from pytikv.k8s.configs import setting
 from pytikv.k8s.errors import Forbidden, NotFound, NotInstalled, is_temporary, no_cluster
 from pytikv.k8s.kubeconfig import Access, find_access
 from pytikv.k8s.port_forward import PortForwarder
@@ -214,7 +215,7 @@ def _of_v2(cluster: Cluster) -> Found:
     endpoints = (_address(cluster.status.pd),) if cluster.status.pd else ()
     if not cluster.spec.tls_cluster.enabled:
         return Found(endpoints)
-    client: Mapping[str, Any] = ((cluster.spec.security or {}).get("tls") or {}).get("client") or {}
     default = f"{cluster.name}-cluster-client-secret"
-    pair = (client.get("certKeyPair") or {}).get("name") or default
-    return Found(endpoints, SecretNames(pair, (client.get("ca") or {}).get("name") or default))
+    pair = setting(cluster.spec.security, "tls.client.certKeyPair.name") or default
+    ca = setting(cluster.spec.security, "tls.client.ca.name") or default
+    return Found(endpoints, SecretNames(pair, ca))

@@ -13,10 +13,9 @@ from pytikv.k8s.configs import setting
 from pytikv.k8s.errors import NotFound
 from pytikv.k8s.operators import Operator
 from pytikv.k8s.plan import Plan, check_scale_in
-from pytikv.k8s.resource import Pod
+from pytikv.k8s.resource import PersistentVolumeClaim, Pod
 from pytikv.k8s.state import ClusterState, judge_tidb_cluster
 from pytikv.k8s.v1 import PdSpec, TidbCluster, TidbClusterSpec, TikvSpec
-from pytikv.k8s.volumes import PersistentVolumeClaim
 
 logger: Final = logging.getLogger("pytikv")
 

@@ -9,10 +9,12 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from pytikv.errors import InvalidArgument, Outcome, TikvError, UnsupportedByServer
+from pytikv.k8s.configs import setting
 from pytikv.k8s.errors import Forbidden, NotFound, NotInstalled
 from pytikv.k8s.operators import Operator
 from pytikv.k8s.plan import Plan, Settings, check_scale_in
-from pytikv.k8s.resource import Resource
+from pytikv.k8s.resource import PersistentVolume, PersistentVolumeClaim, Resource
+from pytikv.k8s.resources import AsyncResources
 from pytikv.k8s.state import ClusterState, judge_groups
 from pytikv.k8s.v2 import (
     Cluster,
@@ -25,7 +27,6 @@ from pytikv.k8s.v2 import (
     TiKVGroup,
     TSOGroup,
 )
-from pytikv.k8s.volumes import PersistentVolume, PersistentVolumeClaim, retain
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -130,7 +131,7 @@ class OperatorV2(Operator):
         labels = {"pingcap.com/managed-by": "tidb-operator", "pingcap.com/cluster": name}
         try:
             claims = await self._resources(PersistentVolumeClaim).list(labels=labels)
-            await retain(self._resources(PersistentVolume), claims)
+            await _retain(self._resources(PersistentVolume), claims)
         except Forbidden as error:
             raise Forbidden(
                 f"cluster {name!r} was not deleted, because its volumes cannot be set to Retain and TiDB Operator v2 "
@@ -157,6 +158,14 @@ class OperatorV2(Operator):
 
     async def _groups_of(self, name: str, log_level: int = logging.DEBUG) -> list[Group]:
         return [group for group in await self._groups(None, log_level) if group.spec.cluster.name == name]
+
+
+async def _retain(volumes: AsyncResources[PersistentVolume], claims: Sequence[PersistentVolumeClaim]) -> None:
+    """Make the volumes of these claims outlive them. A claim without a volume has no data. Raises Forbidden."""
+    for name in filter(None, (setting(claim.raw, "spec.volumeName") for claim in claims)):
+        with contextlib.suppress(NotFound):
+            if setting((await volumes.get(name)).raw, "spec.persistentVolumeReclaimPolicy") != "Retain":
+                await volumes.patch(name, {"spec": {"persistentVolumeReclaimPolicy": "Retain"}})
 
 
 def _single(groups: Sequence[Group], kind: type[Group], cluster: str) -> Group:

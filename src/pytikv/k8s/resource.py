@@ -131,3 +131,11 @@ class Pod(Resource, api_version="v1"):
 
 class Service(Resource, api_version="v1"):
     """A service with its selector and ports."""
+
+
+class PersistentVolumeClaim(Resource, api_version="v1"):
+    """The request of a pod for a volume."""
+
+
+class PersistentVolume(Resource, api_version="v1", is_namespaced=False):
+    """A volume. When its claim is deleted, its reclaim policy decides about the data."""

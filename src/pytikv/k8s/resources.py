@@ -284,9 +284,7 @@ class AsyncResources(Generic[R]):
         return NotInstalled(f"this Kubernetes cluster has no {kind.full_name()} ({kind.api_version}){operator}")
 
     def _view(self, data: bytes | msgspec.Raw) -> R:
-        raw = read(self.http.access, _OBJECTS.decode, data)
-        raw.setdefault("apiVersion", self.kind.api_version)
-        return self.kind(raw)
+        return self.kind(read(self.http.access, _OBJECTS.decode, data))
 
 
 def _segment(name: object, what: str) -> str:
