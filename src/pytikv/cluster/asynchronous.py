@@ -11,9 +11,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
-from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
+import pytikv
 from pytikv.cluster.launcher import Launcher
 from pytikv.cluster.local import LocalCluster
 from pytikv.cluster.servers import LocalServer, LocalStore
@@ -180,9 +180,7 @@ class AsyncLocalCluster:
         await self.start()
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         await self.close()
 
     # By hand: only the asyncio class has this method.
@@ -261,8 +259,6 @@ class AsyncLocalCluster:
     # By hand: the client is an asyncio client.
     def client(self, **options: Any) -> Connecting[AsyncRawClient]:
         """Connect a raw client. Await the result, or use it in `async with`."""
-        import pytikv
-
         return pytikv.AsyncRawClient.connect(self.url, **options)
 
     async def leader(self, region_id: int | None = None) -> AsyncLocalStore:

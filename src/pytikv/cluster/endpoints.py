@@ -24,16 +24,14 @@ class Pages:
     def __init__(self, tls: ssl.SSLContext | None = None) -> None:
         self._tls = tls
 
-    def ask(
-        self, address: str, path: str, method: str = "GET", body: object = None, *, timeout: float = _TIMEOUT_S
-    ) -> tuple[int, Any]:
+    def ask(self, address: str, path: str, method: str = "GET", body: object = None) -> tuple[int, Any]:
         """Return the status and the body of a response: parsed if it is JSON, otherwise as text. Raises OSError."""
         host, port = split_address(address)
         connection: http.client.HTTPConnection
         if self._tls is None:
-            connection = http.client.HTTPConnection(host, port, timeout=timeout)
+            connection = http.client.HTTPConnection(host, port, timeout=_TIMEOUT_S)
         else:
-            connection = http.client.HTTPSConnection(host, port, timeout=timeout, context=self._tls)
+            connection = http.client.HTTPSConnection(host, port, timeout=_TIMEOUT_S, context=self._tls)
         try:
             connection.request(method, path, None if body is None else json.dumps(body))
             answer = connection.getresponse()

@@ -15,9 +15,9 @@ import importlib
 import os
 import tomllib
 from collections.abc import Iterable, Mapping, Sequence
-from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final
 
+import pytikv
 from pytikv.cluster.binaries import find_binaries
 from pytikv.cluster.errors import ClusterError
 from pytikv.cluster.home import Description, Home, choosing_ports
@@ -92,9 +92,7 @@ class LocalCluster:
         self.start()
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     # --- start and end ------------------------------------------------------------------------------------------------
@@ -206,8 +204,6 @@ class LocalCluster:
 
     def _refused_write(self) -> str | None:
         """Try a write that changes nothing. Return the reason if the write failed, else None."""
-        import pytikv
-
         try:
             with self.client(timeout=3.0) as client:
                 client.delete(_CHECK_KEY)
@@ -287,8 +283,6 @@ class LocalCluster:
 
     def client(self, **options: Any) -> RawClient:
         """Connect a raw client."""
-        import pytikv
-
         return pytikv.RawClient.connect(self.url, **options)
 
     def leader(self, region_id: int | None = None) -> LocalStore:
@@ -403,8 +397,6 @@ class LocalCluster:
 
     def split(self, keys: Sequence[bytes]) -> list[int]:
         """Split regions at these transactional keys. Return the ids of the new regions."""
-        import pytikv
-
         with pytikv.TransactionClient.connect(self.url) as client:
             return client.split(keys)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import signal
 import subprocess
@@ -60,21 +61,18 @@ class Processes:
             process.kill()
             process.wait()
 
-    def stop(self, names: Iterable[str], timeout: float = _STOP_S) -> list[str]:
-        """Stop servers at the same time, and wait for them. Return those that were killed after `timeout` seconds."""
+    def stop(self, names: Iterable[str]) -> None:
+        """Stop servers at the same time, and wait for them. Those that take too long are killed."""
         stopping = {name: process for name in names if (process := self._running.get(name)) is not None}
         for process in stopping.values():
             process.send_signal(signal.SIGTERM)
             # A paused process does not react to SIGTERM.
             process.send_signal(signal.SIGCONT)
-        deadline, late = time.monotonic() + timeout, []
+        deadline = time.monotonic() + _STOP_S
         for name, process in stopping.items():
-            try:
+            with contextlib.suppress(subprocess.TimeoutExpired):
                 process.wait(max(0.0, deadline - time.monotonic()))
-            except subprocess.TimeoutExpired:
-                late.append(name)
             self.kill(name)
-        return late
 
     def close(self) -> None:
         """Kill all servers that still run. Idempotent."""

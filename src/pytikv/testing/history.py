@@ -185,7 +185,7 @@ class History:
     def to_json_lines(self) -> Iterator[str]:
         """Yield one JSON object per operation, with bytes in hexadecimal."""
         for operation in self.operations:
-            record = {field.name: getattr(operation, field.name) for field in dataclasses.fields(operation)}
+            record = dataclasses.asdict(operation)
             yield json.dumps({name: _plain(item) for name, item in record.items()})
 
     @classmethod

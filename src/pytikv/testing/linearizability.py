@@ -185,9 +185,8 @@ class _Search:
         self._value = initial
         self._mask = 0
         self._seen: set[tuple[int, bytes | None]] = set()
-        self._undo: list[
-            tuple[bytes | None, bool]
-        ] = []  # the value before each step, and whether there are alternatives
+        self._undo: list[tuple[bytes | None, bool]] = []
+        """The value before each step, and whether there are alternatives."""
         self.done: list[_Entry] = []
         self.steps = 0
         self.best: tuple[tuple[Operation, ...], tuple[Operation, ...], bytes | None] = ((), (), initial)

@@ -27,6 +27,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+import pytikv
+
 if TYPE_CHECKING:
     from pytikv import AsyncRawClient, AsyncTransactionClient, RawClient, TransactionClient
     from pytikv.cluster import AsyncLocalCluster, LocalCluster
@@ -115,8 +117,6 @@ def _new_url(request: pytest.FixtureRequest, _real_stores: RealStores | None) ->
 @pytest.fixture
 def tikv(_new_url: Callable[[], str]) -> Iterator[RawClient]:
     """A raw client on an empty store."""
-    import pytikv
-
     with pytikv.RawClient.connect(_new_url()) as client:
         yield client
 
@@ -124,8 +124,6 @@ def tikv(_new_url: Callable[[], str]) -> Iterator[RawClient]:
 @pytest.fixture
 def tikv_db(_new_url: Callable[[], str]) -> Iterator[TransactionClient]:
     """A transactional client on an empty store."""
-    import pytikv
-
     with pytikv.TransactionClient.connect(_new_url()) as client:
         yield client
 
@@ -137,8 +135,6 @@ def async_tikv(_new_url: Callable[[], str]) -> AbstractAsyncContextManager[Async
 
     @asynccontextmanager
     async def opened() -> AsyncIterator[AsyncRawClient]:
-        import pytikv
-
         async with pytikv.AsyncRawClient.connect(url) as client:
             yield client
 
@@ -152,8 +148,6 @@ def async_tikv_db(_new_url: Callable[[], str]) -> AbstractAsyncContextManager[As
 
     @asynccontextmanager
     async def opened() -> AsyncIterator[AsyncTransactionClient]:
-        import pytikv
-
         async with pytikv.AsyncTransactionClient.connect(url) as client:
             yield client
 

@@ -14,6 +14,7 @@ import subprocess
 import tempfile
 from typing import TYPE_CHECKING, Any
 
+import pytikv
 from pytikv.rt.guard import Guard
 from pytikv.rt.own_command import own_command
 from pytikv.testing.wiping import wipe
@@ -69,8 +70,6 @@ class ServerProcess:
 
     def client(self, **options: Any) -> RawClient:
         """Connect a blocking raw client. By default it uses the server's API version."""
-        import pytikv
-
         options.setdefault("api_version", 2 if self._api_version == "2" else 1)
         return pytikv.RawClient.connect(self.url, **options)
 
@@ -162,16 +161,9 @@ class ServerProcess:
     def close(self) -> None:
         """Stop the process if it is running. Can be called repeatedly."""
         if self._process is not None:
-            with contextlib.suppress(ProcessLookupError):
-                # A paused process does not handle SIGTERM.
-                self.resume()
-            self._process.terminate()
-            try:
-                self._process.wait(_STOP_SECONDS)
-            except subprocess.TimeoutExpired:
-                self._process.kill()
-                self._process.wait()
-            self._forget()
+            # A process that does not stop is killed, which is no error here.
+            with contextlib.suppress(RuntimeError):
+                self.stop()
         if self._guard is not None:
             self._guard.close()
             self._guard = None

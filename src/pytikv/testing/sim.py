@@ -300,8 +300,7 @@ class World:
         """Return the process called `name`, and create it on first use. `clock_skew` shifts its wall clock."""
         runtime = self._processes.get(name)
         if runtime is None:
-            runtime = self._make(name)
-            runtime.clock_skew = clock_skew
+            runtime = self._make(name, clock_skew)
         return runtime
 
     def knows(self, name: str) -> bool:
@@ -320,10 +319,7 @@ class World:
     def restart(self, name: str) -> SimRuntime:
         """Start a process again and return its new runtime. A process that is still alive crashes first."""
         self.crash(name)
-        skew = self._processes[name].clock_skew
-        runtime = self._make(name)
-        runtime.clock_skew = skew
-        return runtime
+        return self._make(name, self._processes[name].clock_skew)
 
     def pause(self, name: str) -> None:
         """Suspend a process like SIGSTOP."""
@@ -336,9 +332,10 @@ class World:
         for callback in self._waiting_for_resume.pop(runtime, []):
             self.enqueue(runtime, callback)
 
-    def _make(self, name: str) -> SimRuntime:
+    def _make(self, name: str, clock_skew: float) -> SimRuntime:
         incarnation = self._incarnations[name] = self._incarnations.get(name, -1) + 1
         runtime = self._processes[name] = SimRuntime(self, name, incarnation)
+        runtime.clock_skew = clock_skew
         return runtime
 
     # --- events ---

@@ -16,6 +16,7 @@ Memory is not bounded, except by the high-water mark that `write` reports.
 from __future__ import annotations
 
 import dataclasses
+import itertools
 import socket
 from collections import deque
 from collections.abc import Callable
@@ -84,12 +85,7 @@ class SimListener:
         self._network = network
         self.runtime = runtime
         self.factory = factory
-        self._port = port
-
-    @property
-    def port(self) -> int:
-        """The bound port."""
-        return self._port
+        self.port = port
 
     async def close(self) -> None:
         """Stop accepting connections. Established connections stay open."""
@@ -105,7 +101,9 @@ class SimTransport:
         self.protocol = protocol
         self.peer: SimTransport
         self.closed = False
-        self._peer_name = peer_name
+        self.peer_name = peer_name
+        self.alpn: str | None = None
+        """Always None: there is no TLS in a simulation."""
         self._incoming: deque[_Item] = deque()  # in flight to this end, in order
         self._arrived: deque[bytes] = deque()
         self._ending: list[BaseException | None] = []
@@ -115,15 +113,6 @@ class SimTransport:
         self._last_arrival = 0.0
         self._under_way_bytes = 0
         self._held: list[_Item] = []
-
-    @property
-    def peer_name(self) -> str:
-        return self._peer_name
-
-    @property
-    def alpn(self) -> str | None:
-        """None: there is no TLS in a simulation."""
-        return None
 
     def write(self, data: bytes) -> bool:
         if self.closed or self._closing or not data:
@@ -270,7 +259,7 @@ class Network:
         self.world = world
         self._default = link
         self._links: dict[tuple[str, str], Link] = {}
-        self._cut: dict[tuple[str, str], None] = {}
+        self._cut: set[tuple[str, str]] = set()
         self._refused: set[tuple[str, str]] = set()
         self._listeners: dict[tuple[str, int], SimListener] = {}
         self._transports: dict[SimTransport, None] = {}
@@ -288,18 +277,15 @@ class Network:
 
     def partition(self, side: list[str], other: list[str], *, one_way: bool = False) -> None:
         """Separate the processes of two sides. `one_way` holds back only what `side` sends."""
-        for a in side:
-            for b in other:
-                self._cut[a, b] = None
-                if not one_way:
-                    self._cut[b, a] = None
+        self._cut.update(itertools.product(side, other))
+        if not one_way:
+            self._cut.update(itertools.product(other, side))
 
     def refuse(self, side: list[str], other: list[str]) -> None:
         """Break the connections between two sides, and refuse those that `side` opens to `other`."""
-        for a in side:
-            for b in other:
-                self._refused.add((a, b))
-                self.break_connections(a, b)
+        for a, b in itertools.product(side, other):
+            self._refused.add((a, b))
+            self.break_connections(a, b)
 
     def heal(self) -> None:
         """End all partitions and refusals, and send what was held back."""
