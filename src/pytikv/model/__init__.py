@@ -16,8 +16,7 @@ from pytikv.model.errors import CursorError, RowError, RowExists, SchemaError, S
 from pytikv.model.queries.columns import Column, Columns
 from pytikv.model.queries.conditions import Condition
 from pytikv.model.queries.explaining import Explanation
-from pytikv.model.queries.keywords import Not, Prefix
-from pytikv.model.queries.query import QueryWarning
+from pytikv.model.queries.keywords import Not, Prefix, QueryWarning
 from pytikv.model.storage.table_schema import Index
 from pytikv.model.storage.tuples import Desc
 from pytikv.model.storage.upgrades import Upgrade

@@ -29,27 +29,6 @@ from pytikv.model.errors import shown
 from pytikv.model.storage.table_schema import TableSchema
 from pytikv.observe.tables import METHOD_PREFIX
 
-__all__ = [
-    "AsyncReadable",
-    "AsyncReader",
-    "AsyncWritable",
-    "BlockingReader",
-    "Readable",
-    "Writable",
-    "in_client",
-    "in_transaction",
-    "listed",
-    "locking",
-    "no_transaction",
-    "on_whole_table",
-    "reader_of",
-    "reading",
-    "recorded",
-    "recorded_in_client",
-    "refuse_client",
-    "writing",
-]
-
 T = TypeVar("T")
 
 BlockingReader = Transaction | Snapshot

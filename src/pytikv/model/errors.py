@@ -6,18 +6,6 @@ from typing import Any, Final
 
 from pytikv.errors import ConfigError, InvalidArgument, KeyExists, WrongType, format_key
 
-__all__ = [
-    "CursorError",
-    "RowError",
-    "RowExists",
-    "SchemaError",
-    "StaleRow",
-    "UniqueViolation",
-    "explained",
-    "read_only",
-    "shown",
-]
-
 _SHOWN: Final = 60
 _EXPLAINED: Final = 300
 

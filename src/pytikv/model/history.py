@@ -20,8 +20,6 @@ from pytikv.model.storage.upgrades import plain_fields
 from pytikv.model.table import Table
 from pytikv.model.trial import Upgraded, row_text
 
-__all__ = ["History"]
-
 _GROUP_VALUES: Final = 64
 
 

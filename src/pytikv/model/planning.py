@@ -31,8 +31,6 @@ from pytikv.model.table import Table
 from pytikv.model.trial import Trial
 from pytikv.types import MAX_TIMESTAMP
 
-__all__ = ["Plan", "Step", "plan_of"]
-
 logger: Final = logging.getLogger("pytikv")
 
 

@@ -16,8 +16,6 @@ from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.walk import Found, batches
 from pytikv.model.table import Table
 
-__all__ = ["Sample", "Tally", "shown_key"]
-
 _PAGE: Final = 1024
 _MAX_PARTS: Final = 64
 

@@ -30,8 +30,6 @@ from pytikv.model.table import Table
 from pytikv.observe.telemetry import forget_record
 from pytikv.rt.interface import Task
 
-__all__ = ["Sweeper"]
-
 logger: Final = logging.getLogger("pytikv")
 
 _MAX_EVERY_S: Final = 43_200.0

@@ -40,7 +40,6 @@ from pytikv.model.dispatch import (
     AsyncReadable,
     AsyncReader,
     AsyncWritable,
-    BlockingReader,
     Readable,
     Writable,
     in_client,
@@ -50,7 +49,7 @@ from pytikv.model.dispatch import (
     writing,
 )
 from pytikv.model.errors import read_only
-from pytikv.model.queries.per_table import Queries
+from pytikv.model.queries.per_table import Page, Queries
 from pytikv.model.records.classes import require_msgspec
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.hints import class_of, reachable
@@ -63,13 +62,13 @@ from pytikv.model.storage.registry import register
 from pytikv.model.storage.table_schema import Index, KeySpec, TableSchema, index_list, table_schema, warn_of_tuple
 from pytikv.model.storage.text_layout import TextLayout, check_text
 from pytikv.model.storage.upgrades import UpgradeFunction, Upgrades
-from pytikv.model.table_queries import Page, TableQueries
+from pytikv.model.table_queries import TableQueries
 from pytikv.model.whole_table import TableUpkeep
 
 if TYPE_CHECKING:
     from pytikv.model.reflection.rows import Reflection
 
-__all__ = ["AsyncReader", "BlockingReader", "Page", "ReflectedTable", "Table"]
+__all__ = ["Page", "ReflectedTable", "Table"]
 
 R = TypeVar("R")
 F = TypeVar("F")

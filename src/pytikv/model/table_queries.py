@@ -33,8 +33,6 @@ from pytikv.model.storage.walk import BATCH, OnProgress, Progress
 if TYPE_CHECKING:
     from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows
 
-__all__ = ["Page", "TableQueries"]
-
 R = TypeVar("R")
 F = TypeVar("F", bound=Callable[..., object])
 

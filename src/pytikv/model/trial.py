@@ -17,8 +17,6 @@ from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.upgrades import plain_fields
 from pytikv.model.table import Table
 
-__all__ = ["Trial", "Upgraded", "row_text"]
-
 _MAX_UNIQUE_VALUES: Final = 1_000_000
 
 Upgraded = tuple[StoredRow, Sequence[bytes]]

@@ -25,8 +25,6 @@ if TYPE_CHECKING:
     from pytikv.model.schema.maintenance import Maintenance
     from pytikv.model.watch.changes import RecordChange, WatchOptions
 
-__all__ = ["TableUpkeep", "maintenance"]
-
 R = TypeVar("R")
 
 

@@ -9,11 +9,12 @@ lease        a lock with an expiry time and a fencing token
 
 from __future__ import annotations
 
+from pytikv.model.errors import StaleRow
 from pytikv.model.patterns.counter import Counter
 from pytikv.model.patterns.lease import Lease, LeaseLost
 from pytikv.model.patterns.sequence import Sequence
 from pytikv.model.patterns.strategies import Adaptive, optimistic, pessimistic
-from pytikv.model.patterns.versions import StaleRow, put_version
+from pytikv.model.patterns.versions import put_version
 
 __all__ = [
     "Adaptive",

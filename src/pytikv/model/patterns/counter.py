@@ -16,17 +16,14 @@ from collections.abc import Coroutine
 from typing import Any, Final, overload
 
 from pytikv.client.arguments import check_count
-from pytikv.client.txn.access import backend_of, has_written, snapshot_at
+from pytikv.client.txn.access import Reader, backend_of, has_written, snapshot_at
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model.dispatch import AsyncReadable, AsyncWritable, Readable, Writable, in_client, in_transaction
 from pytikv.model.patterns.names import name_key, refuse_snapshot
-from pytikv.model.rows.by_key import Reader
 from pytikv.model.storage.tuples import decode, encode
-
-__all__ = ["Counter"]
 
 _MAX_SHARDS: Final = 1024
 

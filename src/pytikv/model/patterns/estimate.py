@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Final
 
-__all__ = ["Range"]
-
 _BLOCK: Final = 32  # transactions that measure a strategy
 _RETRIES: Final = 2  # in `benchmarks/model_contention.py --programs 16`, locks are faster from about here on
 _QUEUE: Final = 4  # a shorter queue has little to gain from locks

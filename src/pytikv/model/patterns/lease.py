@@ -38,8 +38,6 @@ from pytikv.model.storage.tuples import decode, encode
 from pytikv.rt.forks import in_child, notice_fork
 from pytikv.types import Timestamp
 
-__all__ = ["Lease", "LeaseLost"]
-
 _MIN_TTL_S: Final = 0.1
 _MAX_TTL_S: Final = 86_400.0
 

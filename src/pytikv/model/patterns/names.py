@@ -7,8 +7,6 @@ from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import WrongType
 from pytikv.model.storage.tuples import encode
 
-__all__ = ["name_key", "refuse_snapshot"]
-
 
 def name_key(kind: str, name: str, prefix: bytes) -> bytes:
     """Return the first bytes of a named object's keys. Raises WrongType for an invalid name or prefix."""

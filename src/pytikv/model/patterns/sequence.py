@@ -21,8 +21,6 @@ from pytikv.model.dispatch import in_client
 from pytikv.model.patterns.names import name_key
 from pytikv.model.rows.id_blocks import IdBlocks
 
-__all__ = ["Sequence"]
-
 _MAX_BLOCK: Final = 1 << 31
 _MAX_FIRST: Final = 1 << 62
 

@@ -45,8 +45,6 @@ from pytikv.rt.forks import in_child, notice_fork
 from pytikv.rt.locks import mutex
 from pytikv.rt.turns import Turns
 
-__all__ = ["Adaptive", "optimistic", "pessimistic"]
-
 T = TypeVar("T")
 
 OPTIMISTIC: Final = 10

@@ -19,12 +19,9 @@ from typing import Any, TypeVar, overload
 
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.dispatch import AsyncWritable, Writable, writing
-from pytikv.model.errors import StaleRow
 from pytikv.model.rows.revisions import Revisions
 from pytikv.model.rows.writes import read_to_write
 from pytikv.model.table import Table
-
-__all__ = ["StaleRow", "put_version"]
 
 R = TypeVar("R")
 

@@ -23,8 +23,6 @@ from pytikv.model.storage.entry_pages import EntryPage
 from pytikv.model.storage.layout import EncodedKey
 from pytikv.model.storage.walk import OnProgress, Progress, Steps
 
-__all__ = ["BulkChange"]
-
 R = TypeVar("R")
 
 

@@ -14,8 +14,6 @@ from pytikv.model.records.classes import Records
 from pytikv.model.records.values import Subject, ValueType, names_of
 from pytikv.model.storage.table_schema import TableSchema
 
-__all__ = ["Column", "Columns", "FieldTypes", "checked_text", "converted"]
-
 R = TypeVar("R")
 
 

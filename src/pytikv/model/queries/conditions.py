@@ -16,8 +16,6 @@ from typing import Final, NoReturn, cast
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.records.values import Subject, comparable
 
-__all__ = ["MAX_DEPTH", "AllOf", "AnyOf", "Condition", "Negation", "Read", "RowValues", "too_deep"]
-
 Read = Callable[[str], object]
 """Returns the value of a field in one row."""
 

@@ -26,8 +26,6 @@ from pytikv.model.errors import CursorError
 from pytikv.model.queries.plans import Plan
 from pytikv.model.storage.table_schema import TableSchema
 
-__all__ = ["MAX_CURSOR_CHARS", "Cursors", "open_cursor", "seal_cursor"]
-
 MAX_CURSOR_CHARS: Final = 32_768
 _MAC: Final = 16
 _DIGEST: Final = 8

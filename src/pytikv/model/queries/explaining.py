@@ -11,8 +11,6 @@ from pytikv.model.queries.query import Query
 from pytikv.model.queries.shortcuts import Needs, needs_of
 from pytikv.model.rows.by_key import Rows
 
-__all__ = ["Explanation", "explain_plan", "explain_run"]
-
 R = TypeVar("R")
 
 

@@ -15,8 +15,6 @@ from pytikv.model.queries.values import equal_numbers, wider_bounds
 from pytikv.model.records.values import ValueType
 from pytikv.model.storage.layout import Layout, Range
 
-__all__ = ["PartRanges"]
-
 
 def _union(ranges: Iterable[Range]) -> list[Range]:
     found: list[Range] = []

@@ -32,17 +32,6 @@ from pytikv.model.queries.conditions import MAX_DEPTH, AnyOf, Condition, Read, t
 from pytikv.model.queries.leaves import HasElement, Leaf, OneOf, StartsWith, between, one_of
 from pytikv.model.records.values import Subject, ValueType, comparable
 
-__all__ = [
-    "Keyword",
-    "Not",
-    "Prefix",
-    "QueryWarning",
-    "has_none",
-    "is_unclear_empty",
-    "is_unclear_pair",
-    "keyword_condition",
-]
-
 R = TypeVar("R")
 
 _LISTS: Final = (list, set, frozenset)

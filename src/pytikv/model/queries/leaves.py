@@ -21,8 +21,6 @@ from pytikv.model.queries.conditions import Condition, Read, RowValues
 from pytikv.model.queries.values import is_nan
 from pytikv.model.records.values import NUMBERS, Subject, comparable
 
-__all__ = ["Between", "Contains", "HasElement", "Leaf", "OneOf", "StartsWith", "between", "one_of"]
-
 _BELOW: Final = cast("dict[bool, Callable[[object, object], bool]]", {False: operator.lt, True: operator.le})
 """The comparison with a bound, by whether the range includes the bound."""
 _OR_EQUAL: Final = {False: "", True: "="}

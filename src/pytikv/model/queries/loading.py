@@ -29,8 +29,6 @@ from pytikv.model.storage.stored_rows import Read
 from pytikv.model.storage.table_schema import IndexSchema
 from pytikv.model.storage.walk import Found
 
-__all__ = ["Loaded", "Loader", "rereads_rows"]
-
 R = TypeVar("R")
 
 _MAX_FIRSTS: Final = 100_000

@@ -8,8 +8,6 @@ from collections.abc import Sequence
 from pytikv.client.pages import Pages
 from pytikv.model.storage.walk import Found
 
-__all__ = ["OpenGroup", "OpenRange"]
-
 
 class OpenRange:
     """One range, page by page. `ignored`: the number of bytes after the head of a key that the order ignores."""

@@ -12,8 +12,6 @@ from pytikv.model.queries.pages import RowPages
 from pytikv.observe.tables import table_of
 from pytikv.observe.telemetry import current_record
 
-__all__ = ["noted", "page_source"]
-
 R = TypeVar("R")
 T = TypeVar("T")
 _Work = Coroutine[object, None, T]

@@ -29,8 +29,6 @@ from pytikv.model.queries.shortcuts import Needs, may_drop_rows, needed_groups, 
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.walk import Found
 
-__all__ = ["RowPages", "iterate_rows"]
-
 R = TypeVar("R")
 
 _MAX_FETCHED: Final = 512

@@ -31,8 +31,6 @@ from pytikv.model.records.classes import Records
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.table_schema import Index, IndexSchema, Part, table_schema
 
-__all__ = ["AccessPath", "Shape", "choose_path"]
-
 R = TypeVar("R")
 
 _SORT: Final = "For a small result, use sorted(table.query(...), key=...) instead"

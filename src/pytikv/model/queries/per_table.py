@@ -17,8 +17,6 @@ from pytikv.model.rows.by_key import Rows
 if TYPE_CHECKING:
     from pytikv.model.queries.cursors import Cursors
 
-__all__ = ["Page", "Queries"]
-
 R = TypeVar("R")
 
 

@@ -30,8 +30,6 @@ from pytikv.model.records.scalars import SCALARS
 from pytikv.model.storage.layout import Layout, Range, Span
 from pytikv.model.storage.table_schema import MAX_SHARDS, IndexSchema
 
-__all__ = ["MAX_COMBINATIONS", "MAX_RANGES", "MAX_SHAPES", "Planner"]
-
 R = TypeVar("R")
 
 MAX_RANGES: Final = 1024

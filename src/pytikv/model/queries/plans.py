@@ -12,8 +12,6 @@ from pytikv.model.queries.conditions import Condition
 from pytikv.model.storage.layout import Range, Span
 from pytikv.model.storage.table_schema import IndexSchema
 
-__all__ = ["IndexFacts", "Plan"]
-
 _MANY_TERMS: Final = 8
 
 

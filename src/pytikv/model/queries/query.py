@@ -19,8 +19,6 @@ from pytikv.model.queries.keywords import QueryWarning, has_none, is_unclear_emp
 from pytikv.model.storage.table_schema import Part, TableSchema, verdict
 from pytikv.model.storage.tuples import Desc
 
-__all__ = ["METHODS", "Parser", "Query", "QueryWarning"]
-
 R = TypeVar("R")
 
 

@@ -22,8 +22,6 @@ from pytikv.model.queries.plans import Plan
 from pytikv.model.storage.layout import Span
 from pytikv.model.storage.walk import Found
 
-__all__ = ["FIRST_PAGE", "KeysAlong", "StoredPages"]
-
 FIRST_PAGE: Final = 32
 """The pairs that a query requests first from a range, unless it knows how many it needs."""
 _FIRST_KEYS: Final = 512

@@ -9,8 +9,6 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.queries.plans import Plan
 from pytikv.model.rows.by_key import Rows
 
-__all__ = ["usable_plan"]
-
 R = TypeVar("R")
 
 

@@ -12,8 +12,6 @@ from pytikv.model.queries.leaves import Between, HasElement, OneOf, StartsWith, 
 from pytikv.model.queries.values import equal_numbers
 from pytikv.model.records.values import ValueType
 
-__all__ = ["EQUAL", "FILTER", "SINGLE", "Kind", "Search", "searches_of"]
-
 R = TypeVar("R")
 
 Kind = Literal["value", "none", "number", "list", "range", "all", "except", "prefix", "mixed", "filter"]

@@ -12,8 +12,6 @@ from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.query import Query
 from pytikv.model.rows.by_key import Rows
 
-__all__ = ["Needs", "may_drop_rows", "needed_groups", "needs_of"]
-
 R = TypeVar("R")
 
 

@@ -17,8 +17,6 @@ from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.layout import EncodedKey, given_key
 from pytikv.model.storage.table_schema import IndexSchema
 
-__all__ = ["row_by"]
-
 R = TypeVar("R")
 
 

@@ -12,8 +12,6 @@ from typing import Final
 
 from pytikv.model.records.values import NUMBERS, ValueType
 
-__all__ = ["equal_numbers", "is_nan", "wider_bounds"]
-
 _HUGE: Final = 10**400
 """Above all floats. A Decimal beyond it could take minutes to become an int."""
 

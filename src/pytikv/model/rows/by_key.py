@@ -13,7 +13,7 @@ import dataclasses
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, TypeVar
 
-from pytikv.client.txn.access import write_all, write_at_once
+from pytikv.client.txn.access import Reader, write_all, write_at_once
 from pytikv.client.txn.record_batches import Operation
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import KeyExists
@@ -21,7 +21,6 @@ from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError, RowExists, UniqueViolation
 from pytikv.model.rows.changes import NewRow
 from pytikv.model.rows.numbered import NumberedRows
-from pytikv.model.rows.reads import Reader
 from pytikv.model.rows.writes import SURELY_STORABLE, Write, read_to_write
 from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.stored_rows import StoredRow

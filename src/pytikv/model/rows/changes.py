@@ -13,8 +13,6 @@ from typing import Any, Final, Generic, TypeVar
 
 from pytikv.model.storage.layout import Entry
 
-__all__ = ["Changes", "NewRow", "removing", "replacing"]
-
 R = TypeVar("R")
 
 _key_of: Final[Callable[[Entry], bytes]] = operator.attrgetter("key")

@@ -17,8 +17,6 @@ from pytikv.model.storage.layout import Entry, Layout
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.upgrades import plain_fields
 
-__all__ = ["Drift", "can_drift", "drift_of", "with_record"]
-
 _UNFIT: Final = (RowError, AttributeError)
 
 

@@ -18,15 +18,12 @@ from typing import Any, TypeVar
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError
-from pytikv.model.rows.by_key import Rows
+from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.rows.changes import Changes, NewRow, removing
 from pytikv.model.rows.expiry import is_expired, late_notes, time_of
-from pytikv.model.rows.reads import Reader
 from pytikv.model.rows.writes import Write, read_to_write
 from pytikv.model.storage.layout import Entry
 from pytikv.model.storage.stored_rows import Read, StoredRow
-
-__all__ = ["ExpiringRows"]
 
 R = TypeVar("R")
 

@@ -15,8 +15,6 @@ from pytikv.model.storage.layout import Entry, Layout
 from pytikv.model.storage.tuples import decode, encode
 from pytikv.types import Timestamp
 
-__all__ = ["LATE_S", "is_expired", "late_notes", "noted_entries", "time_at", "time_of"]
-
 LATE_S: Final = 10
 """Part of the table format: the next sweep finds the rows of a transaction that commits within this time."""
 

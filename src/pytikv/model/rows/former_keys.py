@@ -25,8 +25,6 @@ from pytikv.model.storage.layout import EncodedKey
 from pytikv.model.storage.stored_rows import Read
 from pytikv.model.storage.table_schema import TableSchema
 
-__all__ = ["rows_class"]
-
 R = TypeVar("R")
 
 

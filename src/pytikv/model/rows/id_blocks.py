@@ -16,8 +16,6 @@ from pytikv.rt.forks import notice_fork
 from pytikv.rt.interface import Runtime
 from pytikv.rt.locks import mutex
 
-__all__ = ["IdBlocks"]
-
 _LOST_COMMITS: Final = 20
 
 

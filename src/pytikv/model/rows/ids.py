@@ -11,8 +11,6 @@ from pytikv.model.records.classes import Records
 from pytikv.model.rows.id_blocks import IdBlocks
 from pytikv.model.storage.table_schema import TableSchema
 
-__all__ = ["IdSequence", "Ids", "numbering_fields", "replacement_refused", "unset_field"]
-
 R = TypeVar("R")
 
 

@@ -19,8 +19,6 @@ from pytikv.model.rows.new_rows import NewRows
 from pytikv.transfer.csv_rows import BadRow
 from pytikv.transfer.duplicates import Duplicates
 
-__all__ = ["LoadKeys"]
-
 R = TypeVar("R")
 
 _FIRST_STOCK: Final = 256

@@ -22,8 +22,6 @@ from pytikv.model.rows.revisions import Revisions
 from pytikv.model.storage.layout import Entry, Layout, given_key
 from pytikv.model.storage.stored_rows import StoredRow
 
-__all__ = ["MAX_KEY", "NewRows"]
-
 R = TypeVar("R")
 
 MAX_KEY: Final = MAX_KEY_BYTES - 256

@@ -17,8 +17,6 @@ from pytikv.model.rows.new_rows import NewRows
 from pytikv.model.rows.revisions import Revisions
 from pytikv.model.rows.writes import read_to_write
 
-__all__ = ["NumberedRows"]
-
 R = TypeVar("R")
 
 

@@ -15,8 +15,6 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.errors import RowError
 from pytikv.model.records.codecs import RowCodec
 
-__all__ = ["OtherVersions"]
-
 logger: Final = logging.getLogger("pytikv")
 
 _MAX_KEYS: Final = 1_000_000

@@ -23,8 +23,6 @@ from pytikv.model.storage.stored_rows import Read, StoredRow, StoredRows
 from pytikv.model.storage.table_schema import IndexSchema, TableSchema
 from pytikv.model.storage.upgrades import Upgrades
 
-__all__ = ["Reader", "RowReads"]
-
 R = TypeVar("R")
 
 

@@ -19,8 +19,6 @@ from pytikv.model.records.classes import Records
 from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.table_schema import TableSchema
 
-__all__ = ["Revisions"]
-
 R = TypeVar("R")
 
 

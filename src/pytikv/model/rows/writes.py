@@ -32,8 +32,6 @@ from pytikv.model.rows.new_rows import MAX_KEY, NewRows
 from pytikv.model.storage.layout import Entry, given_key
 from pytikv.model.storage.stored_rows import StoredRow
 
-__all__ = ["SURELY_STORABLE", "Write", "read_to_write", "violation"]
-
 SURELY_STORABLE: Final = 7000
 """The length of a key that stays below TiKV's default `max-key-size` of 8 KiB when it is encoded."""
 

@@ -6,8 +6,6 @@ import functools
 from collections.abc import Callable
 from typing import Any
 
-__all__ = ["sha256"]
-
 
 def sha256(data: bytes) -> bytes:
     """Return the digest of `data`."""

@@ -17,8 +17,6 @@ from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.table_schema import IndexSchema, Part
 from pytikv.model.storage.tuple_pages import Pieces, cut, decode_column
 
-__all__ = ["EntryPage"]
-
 _NO_KEY: Final = b"\x01\x00"
 """How the value of an entry begins if the row's key is in the entry's key."""
 _COVERED: Final = _NO_KEY + b"\x01"

@@ -22,8 +22,6 @@ from pytikv.errors import InvalidArgument, WrongType
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SharedFuture
 
-__all__ = ["BATCH", "Jobs", "Pace", "Spans", "Stepped", "Turns", "behind", "up_to"]
-
 BATCH: Final = 256
 _MAX_JOBS: Final = 64
 _KEYS_AHEAD: Final = 4096

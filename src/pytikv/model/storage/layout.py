@@ -36,8 +36,6 @@ from pytikv.model.storage.loose import Loose
 from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema, verdict
 from pytikv.model.storage.tuples import Desc, decode, encode, encode_int, prefix_range
 
-__all__ = ["FIRST_SHARD", "EncodedKey", "Entry", "Layout", "Range", "Span", "given_key"]
-
 _ROWS: Final = 0
 _GROUPS: Final = 1
 _CATALOG: Final = 2

@@ -14,8 +14,6 @@ from typing import Any
 from pytikv.model.records.fields import ClassView, view_of
 from pytikv.model.records.hints import arms, class_of, is_record
 
-__all__ = ["Loose", "loosely"]
-
 
 class Loose:
     """Some fields of a record, with the properties and methods of its class."""

@@ -11,8 +11,6 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.storage.table_schema import TableSchema
 from pytikv.model.storage.text_layout import overlap
 
-__all__ = ["Registration", "register"]
-
 
 class Registration:
     """The layout of a table name. Each table of this name holds a reference, so it lives as long as one of them."""

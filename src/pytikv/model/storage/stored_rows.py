@@ -22,8 +22,6 @@ from pytikv.model.storage.loose import Loose, loosely
 from pytikv.model.storage.table_schema import IndexSchema
 from pytikv.model.storage.upgrades import Upgrades, plain_fields
 
-__all__ = ["Held", "Read", "StoredRow", "StoredRows"]
-
 R = TypeVar("R")
 
 _NO_ENTRIES: Final = (RowError, AttributeError)

@@ -30,21 +30,6 @@ from pytikv.model.records.scalars import SCALARS
 from pytikv.model.storage.digests import sha256
 from pytikv.model.storage.tuples import Desc
 
-__all__ = [
-    "MAX_SHARDS",
-    "FieldSpec",
-    "Index",
-    "IndexSchema",
-    "KeySpec",
-    "Part",
-    "TableSchema",
-    "check_name",
-    "index_list",
-    "table_schema",
-    "verdict",
-    "warn_of_tuple",
-]
-
 FieldSpec = str | Desc
 KeySpec = FieldSpec | tuple[FieldSpec, ...]
 """A field, or a tuple of fields. Each can be marked with `Desc`."""

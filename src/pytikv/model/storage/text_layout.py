@@ -39,8 +39,6 @@ from pytikv.model.records.scalars import SCALARS
 from pytikv.model.storage.layout import Entry, Layout, Range
 from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema
 
-__all__ = ["TextLayout", "check_text", "overlap"]
-
 _INDEX: Final = "idx"
 _CATALOG: Final = "catalog"
 _END: Final = b"\xff"  # sorts after all UTF-8

@@ -14,8 +14,6 @@ from typing import Any, Final
 from pytikv.errors import InvalidArgument
 from pytikv.model.storage.tuples import PART_SIZES, Desc, decode, part_ends
 
-__all__ = ["Pieces", "cut", "decode_column"]
-
 Pieces = tuple[tuple[int, int], ...]
 """Half-open ranges of the parts of a tuple. They ascend and do not overlap."""
 

@@ -48,8 +48,6 @@ from typing import Any, Final
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.records.scalars import SCALARS
 
-__all__ = ["PART_SIZES", "Desc", "decode", "encode", "encode_int", "part_ends", "prefix_range"]
-
 _INVERT: Final = bytes(range(255, -1, -1))
 _BYTES, _STR, _NESTED, _ZERO, _FLOAT, _DECIMAL = 1, 2, 5, 0x14, 0x21, 0x42
 _SMALL: Final = (b"\x14", *(b"\x15" + bytes((n,)) for n in range(1, 256)))

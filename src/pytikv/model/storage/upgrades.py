@@ -22,8 +22,6 @@ from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.renames import names_for, resolved, stored_renames, with_old_names
 from pytikv.model.storage.table_schema import IndexSchema, TableSchema
 
-__all__ = ["Upgrade", "UpgradeFunction", "Upgrades", "plain_fields"]
-
 UpgradeFunction = Callable[[Any], Any]
 """Takes the stored fields of a row as a dict and returns those of the next version. For protobuf: the message."""
 

@@ -23,22 +23,9 @@ from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.step_size import STEP_BYTES, StepTooLarge, check_step
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, TikvError, TransactionAborted, TransactionTooLarge, WriteConflict
-from pytikv.model.storage.jobs import BATCH, Jobs, Pace, Spans, Stepped, Turns, behind, up_to
-
-__all__ = [
-    "BATCH",
-    "Found",
-    "OnProgress",
-    "Pace",
-    "Progress",
-    "Step",
-    "Steps",
-    "Walk",
-    "batches",
-    "read_batch",
-    "repeatable",
-    "walk",
-]
+from pytikv.model.storage.jobs import BATCH as BATCH
+from pytikv.model.storage.jobs import Jobs, Spans, Stepped, Turns, behind, up_to
+from pytikv.model.storage.jobs import Pace as Pace
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")

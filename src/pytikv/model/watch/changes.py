@@ -16,8 +16,6 @@ if TYPE_CHECKING:
     from pytikv.model.rows.reads import RowReads
     from pytikv.types import Timestamp
 
-__all__ = ["RecordChange", "WatchOptions"]
-
 R = TypeVar("R")
 
 

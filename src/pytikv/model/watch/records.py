@@ -25,8 +25,6 @@ from pytikv.model.storage.tuples import encode
 from pytikv.model.watch.changes import RecordChange, WatchOptions
 from pytikv.types import Timestamp
 
-__all__ = ["watch_rows"]
-
 R = TypeVar("R")
 
 
