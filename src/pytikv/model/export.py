@@ -29,7 +29,7 @@ import shutil
 import sys
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from pathlib import Path
-from typing import Any, BinaryIO, Final, Protocol, cast, overload
+from typing import Any, BinaryIO, Final, Protocol, overload
 
 from pytikv._pickles import loads_older_pickles
 from pytikv.client.arguments import check_count
@@ -45,7 +45,7 @@ from pytikv.model.files.arrow_input import require_pyarrow
 from pytikv.model.files.lines import Lines
 from pytikv.model.queries.pages import RowPages
 from pytikv.model.queries.plans import Plan
-from pytikv.model.regions import TablePart, part_pages, part_plan, table_parts
+from pytikv.model.regions import TablePart, part_plan, table_parts
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.table import Table
 from pytikv.transfer.csv_writer import BY_NAME, CsvWriter, delimiter_for
@@ -168,22 +168,11 @@ def export(
             raise InvalidArgument(f"only Parquet has types of columns, not {chosen}")
         csv = CsvWriter(delimiter_for(name, delimiter), null, spreadsheet=spreadsheet)
         lines = Lines(table.rows.records, table.schema.key_fields, chosen, csv, null)
-        if name == "-":
-            return on_whole_table(table.schema, "export", db, _to_stdout, table, lines, ts, on_progress)
         form = _TextFiles(table.rows, lines, is_packed=name.lower().endswith(".gz"))
-    return on_whole_table(
-        table.schema,
-        "export",
-        db,
-        _to_files,
-        table,
-        form,
-        Path(target),
-        names_folder(name) or Path(target).is_dir(),
-        ts,
-        concurrency,
-        on_progress,
-    )
+        if name == "-":
+            return on_whole_table(table.schema, "export", db, _to_stdout, table, form, ts, on_progress)
+    job = _FileExport(table, form, Path(target), names_folder(name) or Path(target).is_dir(), on_progress)
+    return on_whole_table(table.schema, "export", db, job.run, ts, concurrency)
 
 
 class Files(Protocol):
@@ -227,7 +216,7 @@ class _TextFiles:
 
 
 async def _to_stdout(
-    db: AsyncTransactionClient, table: Table[Any], lines: Lines, ts: int | None, on_progress: OnExport | None
+    db: AsyncTransactionClient, table: Table[Any], form: _TextFiles, ts: int | None, on_progress: OnExport | None
 ) -> ExportReport:
     if ts is not None:
         await _check_timestamp(db, ts)
@@ -236,79 +225,13 @@ async def _to_stdout(
         report = ExportReport(parts[0].ts, len(parts))
         out = sys.stdout.buffer
         sys.stdout.flush()
-        out.write(lines.head())
+        form.join([], out)  # only the header
+        tell = functools.partial(_tell, report, on_progress)
         for part in parts:
-            pages = part_pages(db, table, part)
-            while rows := await pages.next_records():
-                out.write(lines.of(rows))
-                _tell(report, len(rows), on_progress)
+            await form.write(db.snapshot(part.ts), part_plan(table, part), out, tell)
             report.done_parts += 1
     out.flush()
-    report.formulas = lines.csv.formulas
-    return report
-
-
-# --- files ------------------------------------------------------------------------------------------------------------
-
-
-@dataclasses.dataclass(slots=True)
-class _Work:
-    """The working directory of an export: a manifest and one file for each finished part."""
-
-    path: Path
-    parts: list[TablePart]
-    form: Files
-    store: str
-    """The cluster and keyspace. In another store, the timestamp of the parts would show other rows or none."""
-
-    def file(self, number: int) -> Path:
-        return self.path / f"{number:05}.{self.form.suffix}"
-
-
-async def _to_files(
-    db: AsyncTransactionClient,
-    table: Table[Any],
-    form: Files,
-    target: Path,
-    is_directory: bool,
-    ts: int | None,
-    concurrency: int,
-    on_progress: OnExport | None,
-) -> ExportReport:
-    if ts is not None:
-        await _check_timestamp(db, ts)
-    _prepare_target(target, is_directory=is_directory)
-    work = await _open_work(db, table, form, target, ts)
-    report = ExportReport(work.parts[0].ts, len(work.parts))
-    manifest = _read_manifest(work.path)
-    counts: dict[int, int] = manifest["rows"]
-    earlier_formulas = report.formulas = manifest.get("formulas", 0)
-    report.rows, report.done_parts = sum(counts.values()), len(counts)
-
-    async def one(number: int) -> None:
-        rows = await _write_part(db, table, work, number, lambda count: _tell(report, count, on_progress))
-        counts[number] = rows
-        report.done_parts += 1
-        if isinstance(form, _TextFiles):
-            report.formulas = earlier_formulas + form.formulas
-        _write_manifest(work, counts, report.formulas)
-
-    missing = [number for number in range(len(work.parts)) if number not in counts]
-    refusal: RowError | None = None
-    async with AsyncHeldBarrier(db, "export", report.ts, resumable=True):
-        try:
-            if missing:
-                await run_bounded(
-                    backend_of(db).rt, [functools.partial(one, number) for number in missing], concurrency
-                )
-        except RowError as error:
-            refusal = error
-    if refusal is not None:
-        # A correction of the row would not be visible at this timestamp, so the export cannot be resumed.
-        shutil.rmtree(work.path)
-        raise refusal
-    report.files = _publish(work, target) if is_directory else [_join(work, range(len(work.parts)), target)]
-    shutil.rmtree(work.path)
+    report.formulas = form.formulas
     return report
 
 
@@ -319,115 +242,173 @@ async def _check_timestamp(db: AsyncTransactionClient, ts: int) -> None:
         pass
 
 
-def _prepare_target(target: Path, *, is_directory: bool) -> None:
-    # An error about a missing folder should name it, and not the working directory.
-    target.parent.stat()
-    if is_directory:
-        target.mkdir(exist_ok=True)
-    else:
-        check_target(target)
-
-
-def _tell(report: ExportReport, count: int, on_progress: OnExport | None) -> None:
+def _tell(report: ExportReport, on_progress: OnExport | None, count: int) -> None:
     report.rows += count
     if on_progress is not None:
         on_progress(report)
 
 
-async def _open_work(db: AsyncTransactionClient, table: Table[Any], form: Files, target: Path, ts: int | None) -> _Work:
-    """Open the working directory of an earlier run, or create one."""
-    path = target.parent / f".{target.name}.export"
-    store = f"{db.cluster_id}/{db.config.keyspace or ''}"
-    if (path / _MANIFEST).is_file() and await _is_spoiled(db, _read_manifest(path), store):
-        shutil.rmtree(path)
-    if (path / _MANIFEST).is_file():
-        held = _read_manifest(path)
-        work = _Work(path, held["parts"], form, store)
-        first = work.parts[0]
-        same = (first.table, first.fingerprint, held["format"]) == (table.name, table.schema.fingerprint, form.identity)
-        if not same or held.get("store", store) != store or (ts is not None and ts != first.ts):
-            raise InvalidArgument(f"{path} belongs to an unfinished export of other data: finish or delete it")
-        return work
-    work = _Work(path, await table_parts(db, table, ts), form, store)
-    _refuse_surplus_parts(work, target)
-    path.mkdir(exist_ok=True)
-    _write_manifest(work, {})
-    return work
+# --- files ------------------------------------------------------------------------------------------------------------
 
 
-async def _is_spoiled(db: AsyncTransactionClient, held: dict[str, Any], store: str) -> bool:
-    """Tell whether an earlier export from this store can never be finished, because its timestamp cannot be read."""
-    if held.get("store", store) != store:
-        return False
+@dataclasses.dataclass(slots=True)
+class _Manifest:
+    """What an export consists of, and how far it is."""
+
+    store: str
+    """The cluster and keyspace. In another store, the timestamp of the parts would show other rows or none."""
+    format: str
+    parts: list[TablePart]
+    rows: dict[int, int] = dataclasses.field(default_factory=dict)
+    """The number of rows of each finished part."""
+    formulas: int = 0
+
+    def write(self, path: Path) -> None:
+        first = self.parts[0]
+        state = {
+            "store": self.store,
+            "table": first.table,
+            "fingerprint": first.fingerprint,
+            "format": self.format,
+            "ts": first.ts,
+            "parts": [[part.head.hex(), part.start.hex(), part.end.hex()] for part in self.parts],
+            "rows": self.rows,
+            "formulas": self.formulas,
+        }
+        with replace_atomically(path) as out:
+            out.write(json.dumps(state).encode())
+
+
+def _read_manifest(path: Path, store: str) -> _Manifest:
+    """Read a manifest. One of an earlier version names no store, and counts as one of `store`."""
     try:
-        await _check_timestamp(db, held["ts"])
+        held = json.loads(path.read_bytes())
+        rows = {int(number): int(count) for number, count in held["rows"].items()}
+        common = (held["table"], held["fingerprint"], held["ts"])
+        parts = [TablePart(*common, *map(bytes.fromhex, borders)) for borders in held["parts"]]
+        return _Manifest(held.get("store", store), held["format"], parts, rows, held.get("formulas", 0))
+    except (ValueError, KeyError, TypeError) as error:
+        raise InvalidArgument(f"{path} is not a valid export manifest: {error}") from None
+
+
+@dataclasses.dataclass
+class _FileExport:
+    """One export into files. Its working directory has a manifest and one file for each finished part."""
+
+    _table: Table[Any]
+    _form: Files
+    _target: Path
+    _is_folder: bool
+    _on_progress: OnExport | None
+
+    def __post_init__(self) -> None:
+        self._work = self._target.parent / f".{self._target.name}.export"
+
+    async def run(self, db: AsyncTransactionClient, ts: int | None, concurrency: int) -> ExportReport:
+        if ts is not None:
+            await _check_timestamp(db, ts)
+        self._prepare_target()
+        manifest = await self._open(db, ts)
+        numbers, done = range(len(manifest.parts)), manifest.rows
+        report = ExportReport(manifest.parts[0].ts, len(numbers), len(done), sum(done.values()))
+        report.formulas = manifest.formulas
+        if refusal := await self._write_missing(db, manifest, report, concurrency):
+            # A correction of the row would not be visible at this timestamp, so the export cannot be resumed.
+            shutil.rmtree(self._work)
+            raise refusal
+        if self._is_folder:
+            report.files = [self._join([number], self._target / self._file(number).name) for number in numbers]
+        else:
+            report.files = [self._join(numbers, self._target)]
+        shutil.rmtree(self._work)
+        return report
+
+    def _prepare_target(self) -> None:
+        # An error about a missing folder should name it, and not the working directory.
+        self._target.parent.stat()
+        if self._is_folder:
+            self._target.mkdir(exist_ok=True)
+        else:
+            check_target(self._target)
+
+    async def _open(self, db: AsyncTransactionClient, ts: int | None) -> _Manifest:
+        """Open the working directory of an earlier run, or create one."""
+        table, path = self._table, self._work / _MANIFEST
+        store = f"{db.cluster_id}/{db.config.keyspace or ''}"
+        if path.is_file():
+            held = _read_manifest(path, store)
+            first = held.parts[0]
+            if held.store != store or not await _is_spoiled(db, first.ts):
+                wanted = (store, self._form.identity, table.name, table.schema.fingerprint)
+                if (held.store, held.format, first.table, first.fingerprint) == wanted and ts in (None, first.ts):
+                    return held
+                raise InvalidArgument(
+                    f"{self._work} belongs to an unfinished export of other data: finish or delete it"
+                )
+            shutil.rmtree(self._work)
+        manifest = _Manifest(store, self._form.identity, await table_parts(db, table, ts))
+        self._refuse_surplus_parts(len(manifest.parts))
+        self._work.mkdir(exist_ok=True)
+        manifest.write(path)
+        return manifest
+
+    def _refuse_surplus_parts(self, parts: int) -> None:
+        """Raise InvalidArgument if a target directory would keep old parts, which readers would take for new rows."""
+        for path in sorted(self._target.glob(f"{'[0-9]' * 5}.{self._form.suffix}")):
+            if int(path.name[:5]) >= parts:
+                raise InvalidArgument(
+                    f"{path} is a part of an earlier export that this one would not replace: "
+                    "delete the old parts, or name another directory"
+                )
+
+    async def _write_missing(
+        self, db: AsyncTransactionClient, manifest: _Manifest, report: ExportReport, concurrency: int
+    ) -> RowError | None:
+        """Export the parts that have no file yet. Return the error about a row that cannot be exported."""
+        earlier_formulas = manifest.formulas
+
+        async def one(number: int) -> None:
+            manifest.rows[number] = await self._write_part(db, manifest.parts[number], self._file(number), report)
+            report.done_parts += 1
+            if isinstance(self._form, _TextFiles):
+                manifest.formulas = report.formulas = earlier_formulas + self._form.formulas
+            manifest.write(self._work / _MANIFEST)
+
+        jobs = [functools.partial(one, number) for number in range(report.parts) if number not in manifest.rows]
+        async with AsyncHeldBarrier(db, "export", report.ts, resumable=True):
+            try:
+                if jobs:
+                    await run_bounded(backend_of(db).rt, jobs, concurrency)
+            except RowError as error:
+                return error
+        return None
+
+    async def _write_part(self, db: AsyncTransactionClient, part: TablePart, path: Path, report: ExportReport) -> int:
+        """Export one part into its file. Return the number of rows."""
+        count = 0
+
+        def counted(rows: int) -> None:
+            nonlocal count
+            count += rows
+            _tell(report, self._on_progress, rows)
+
+        with replace_atomically(path) as out:
+            await self._form.write(db.snapshot(part.ts), part_plan(self._table, part), out, counted)
+        return count
+
+    def _file(self, number: int) -> Path:
+        return self._work / f"{number:05}.{self._form.suffix}"
+
+    def _join(self, numbers: Sequence[int], target: Path) -> Path:
+        with exported_file(target) as out:
+            self._form.join(list(map(self._file, numbers)), out)
+        return target
+
+
+async def _is_spoiled(db: AsyncTransactionClient, ts: int) -> bool:
+    """Tell whether an earlier export from this store can never be finished, because its timestamp cannot be read."""
+    try:
+        await _check_timestamp(db, ts)
     except (InvalidArgument, SnapshotTooOld):
         return True
     return False
-
-
-def _refuse_surplus_parts(work: _Work, target: Path) -> None:
-    """Raise InvalidArgument if a target directory would keep old parts, which its readers would take for new rows."""
-    for path in sorted(target.glob(f"{'[0-9]' * 5}.{work.form.suffix}")):
-        if int(path.name[:5]) >= len(work.parts):
-            raise InvalidArgument(
-                f"{path} is a part of an earlier export that this one would not replace: "
-                "delete the old parts, or name another directory"
-            )
-
-
-def _write_manifest(work: _Work, counts: dict[int, int], formulas: int = 0) -> None:
-    parts = work.parts
-    borders = [[part.head.hex(), part.start.hex(), part.end.hex()] for part in parts]
-    state = {
-        "store": work.store,
-        "table": parts[0].table,
-        "fingerprint": parts[0].fingerprint,
-        "format": work.form.identity,
-        "ts": parts[0].ts,
-        "parts": borders,
-        "rows": counts,
-        "formulas": formulas,
-    }
-    with replace_atomically(work.path / _MANIFEST) as out:
-        out.write(json.dumps(state).encode())
-
-
-def _read_manifest(path: Path) -> dict[str, Any]:
-    try:
-        held = json.loads((path / _MANIFEST).read_bytes())
-        held["rows"] = {int(number): int(count) for number, count in held["rows"].items()}
-        held["parts"] = [
-            TablePart(held["table"], held["fingerprint"], held["ts"], *map(bytes.fromhex, borders))
-            for borders in held["parts"]
-        ]
-    except (ValueError, KeyError, TypeError) as error:
-        raise InvalidArgument(f"{path / _MANIFEST} is not a valid export manifest: {error}") from None
-    return cast("dict[str, Any]", held)
-
-
-async def _write_part(
-    db: AsyncTransactionClient, table: Table[Any], work: _Work, number: int, tell: Callable[[int], None]
-) -> int:
-    """Export one part into its file. Return the number of rows."""
-    part, count = work.parts[number], 0
-
-    def counted(rows: int) -> None:
-        nonlocal count
-        count += rows
-        tell(rows)
-
-    with replace_atomically(work.file(number)) as out:
-        await work.form.write(db.snapshot(part.ts), part_plan(table, part), out, counted)
-    return count
-
-
-def _join(work: _Work, numbers: Sequence[int], target: Path) -> Path:
-    with exported_file(target) as out:
-        work.form.join(list(map(work.file, numbers)), out)
-    return target
-
-
-def _publish(work: _Work, target: Path) -> list[Path]:
-    """Write each part as a file into the target directory."""
-    return [_join(work, [number], target / work.file(number).name) for number in range(len(work.parts))]

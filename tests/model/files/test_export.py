@@ -113,14 +113,14 @@ def test_a_killed_export_is_resumed(remote: Any, tmp_path: Path) -> None:
         export(remote, sharded, target)
     with contextlib.ExitStack() as stack:
         read = []
-        original = exports._write_part
-        stack.callback(setattr, exports, "_write_part", original)
+        original = exports._FileExport._write_part
+        stack.callback(setattr, exports._FileExport, "_write_part", original)
 
-        async def noted(db: Any, table: Any, work: Any, number: int, tell: Any) -> int:
-            read.append(number)
-            return await original(db, table, work, number, tell)
+        async def noted(self: Any, db: Any, part: Any, path: Path, report: Any) -> int:
+            read.append(int(path.stem))
+            return await original(self, db, part, path, report)
 
-        exports._write_part = noted
+        exports._FileExport._write_part = noted
         report = export(remote, flights, target)
     assert min(read) >= 2
     assert report.rows == 1000
