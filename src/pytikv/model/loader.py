@@ -1,0 +1,306 @@
+"""Write the rows of a load wave by wave, and keep its report. `bulk` describes the rules."""
+
+from __future__ import annotations
+
+import dataclasses
+import itertools
+import logging
+import operator
+from collections.abc import Callable, Coroutine, Iterator
+from typing import Any, Final, NamedTuple
+
+from pytikv._pickles import loads_older_pickles
+from pytikv.calls.outcome import settle
+from pytikv.client.txn.access import backend_of, runtime_of
+from pytikv.client.txn.blocking import TransactionClient
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.record_batches import Operation
+from pytikv.errors import InvalidArgument, KeyExists, Outcome, TikvError, TransactionTooLarge
+from pytikv.model.batch import AsyncBatchWriter
+from pytikv.model.dispatch import recorded_in_client
+from pytikv.model.files.row_source import Numbered, OpenedRows, RowStream
+from pytikv.model.presplit import borders_of, sample_of
+from pytikv.model.rows.load_keys import LoadKeys
+from pytikv.model.table import Table
+from pytikv.transfer.checkpoint import Checkpoint
+from pytikv.transfer.duplicates import Duplicates
+from pytikv.transfer.readers import BadRow
+
+logger: Final = logging.getLogger("pytikv.load")
+
+_MORE, _ALL, _STOP = object(), object(), object()
+
+_key_of_item: Final = operator.itemgetter(1)
+_REFUSALS: Final = (InvalidArgument, KeyExists, TransactionTooLarge)
+
+
+class Refused(NamedTuple):
+    """A row that was not written, and why. `line`: its last line in the file, or its number in an iterable."""
+
+    line: int
+    reason: str
+
+
+@loads_older_pickles
+@dataclasses.dataclass(slots=True)
+class LoadReport:
+    """The result of a load. It is updated during the load.
+
+    Attributes:
+        rows: Number of rows written.
+        skipped: Number of rows that an earlier run had written.
+        acknowledged: Number of rows, from the start of the source, that need not be read again.
+        errors: The refused rows, in order.
+        error: The error that stopped the load. An error of the store is NOT_APPLIED only if no row was written.
+        done_bytes: Number of bytes read from the file.
+        size_bytes: Size of the file, or None if unknown.
+        notes: Remarks on how the file was read, such as its encoding or columns that match no field.
+        duplicates: Number of rows whose key an earlier row of this run had. Only the first million keys are remembered.
+    """
+
+    rows: int = 0
+    skipped: int = 0
+    acknowledged: int = 0
+    errors: list[Refused] = dataclasses.field(default_factory=list)
+    error: TikvError | None = None
+    is_complete: bool = False
+    seconds: float = 0.0
+    done_bytes: int = 0
+    size_bytes: int | None = None
+    notes: list[str] = dataclasses.field(default_factory=list)
+    duplicates: int = 0
+
+    def tell(self, note: str) -> None:
+        """Add a note, unless the report already has it."""
+        if note not in self.notes:
+            self.notes.append(note)
+
+    @property
+    def rows_per_second(self) -> float:
+        """Number of rows written per second."""
+        if not self.seconds:
+            return 0.0
+        return self.rows / self.seconds
+
+
+OnLoad = Callable[[LoadReport], None]
+
+
+class _Writer(AsyncBatchWriter):
+    """Takes rows that are already encoded, so that a load can keep them while the source changes its records."""
+
+    def add_encoded(self, operation: Operation) -> Any:
+        return self._add(operation)
+
+
+@dataclasses.dataclass(eq=False)
+class Loader:
+    """One load, wave by wave. The source is read between calls to the client, so the source may use the client too."""
+
+    _db: AsyncTransactionClient
+    _table: Table[Any]
+    _source: RowStream
+    _concurrency: int
+    _wave_bytes: int
+    _max_errors: int
+    _state: Checkpoint | None
+    _split: int
+    _on_progress: OnLoad | None
+    report: LoadReport
+    _latest: dict[Any, int] = dataclasses.field(default_factory=dict)
+    """For each item of the wave, the position in `_added` of the row that the writer has."""
+    _duplicates: Duplicates = dataclasses.field(default_factory=Duplicates)
+    _passed: int = 0
+    _added: list[tuple[int, Operation]] = dataclasses.field(default_factory=list)
+    """The rows of the wave with their lines, also those that a later row with the same key has displaced."""
+    _has_failed: bool = False
+    _sampled: bool = False
+    """Whether the source had rows when it was read for the split."""
+    _unreadable: InvalidArgument | None = None
+    """Why the rest of the source could not be read."""
+
+    _held: list[Numbered] = dataclasses.field(default_factory=list)
+    """The row at which a wave ended, because it needs an id."""
+
+    def __post_init__(self) -> None:
+        # The loader cuts the waves, not the writer, because it must know the line of each refused row.
+        self._writer = _Writer(
+            self._db, max_items=None, max_bytes=1 << 62, concurrency=self._concurrency, expect_new=True
+        )
+        self._keys = LoadKeys(self._table.rows, can_repeat=self._state is not None)
+        self._rows: Iterator[Numbered | BadRow] = iter(())
+        """The rows of the open source that are still to be read."""
+        self._began_s = backend_of(self._db).rt.now()
+
+    def run_blocking(self, db: TransactionClient) -> LoadReport:
+        """Like `run`, in the calling thread."""
+        done, borders = self._begin()
+        if borders:
+            runtime_of(db).run(self._db.split(borders, scatter=True))
+        with self._source.open() as opened:
+            self._pass(opened, done)
+            more = self._fill()
+            while runtime_of(db).run(self._wave(opened)) and more is _MORE:
+                more = self._fill()
+        return self._end(more)
+
+    async def run(self) -> LoadReport:
+        """Load all rows, and return the report."""
+        done, borders = self._begin()
+        if borders:
+            await self._db.split(borders, scatter=True)
+        with self._source.open() as opened:
+            self._pass(opened, done)
+            more = self._fill()
+            while await self._wave(opened) and more is _MORE:
+                more = self._fill()
+        return self._end(more)
+
+    def _begin(self) -> tuple[int, list[bytes]]:
+        """Return the number of rows that an earlier run wrote, and the keys at which to split regions."""
+        done = 0
+        if self._state is not None:
+            done = self._state.load()
+        # The earlier run has split the regions before it wrote its first row.
+        if not self._split or done:
+            return done, []
+        with self._source.open() as opened:
+            sample = sample_of(opened.rows)
+        self._sampled = bool(sample)
+        return done, borders_of(self._table, sample, self._split)
+
+    def _pass(self, opened: OpenedRows, done: int) -> None:
+        report = self.report
+        report.size_bytes = opened.size_bytes
+        self._rows = self._keys.decided(opened.rows, report.tell)
+        self._passed = sum(1 for _ in itertools.islice(self._rows, done))
+        report.skipped = report.acknowledged = self._passed
+
+    def _end(self, more: object) -> LoadReport:
+        report = self.report
+        report.is_complete = more is _ALL and not self._has_failed
+        report.error = report.error or self._unreadable
+        if report.duplicates:
+            report.tell(self._duplicates.note)
+        if self._keys.fills and report.rows and (report.errors or not report.is_complete):
+            report.tell("the written rows got new ids, so another load would add them again: leave them out of it")
+        report.seconds = backend_of(self._db).rt.now() - self._began_s
+        if self._state is not None:
+            if report.is_complete:
+                self._state.remove()
+            else:
+                self._state.save(report.acknowledged, now=True)
+        if report.errors or not report.is_complete:
+            logger.warning("the load into table %r %s", self._table.name, _shortfall(report))
+        return report
+
+    def _fill(self) -> object:
+        """Add rows until the wave is full. Return _MORE, or _ALL at the end of the source, or _STOP to end the load."""
+        encode, latest, writer = self._table.rows.put_operation, self._latest, self._writer
+        keys, held, self._held = self._keys, self._held, []
+        try:
+            for row in itertools.chain(held, self._rows):
+                if not isinstance(row, BadRow):
+                    try:
+                        id = None
+                        if keys.is_needed:
+                            keys.check(row[1])
+                            if keys.must_reserve:
+                                self._held.append(row)
+                                return _MORE
+                            id = keys.next_id(row[1])
+                        operation = encode(row[1], id, True)
+                        latest[writer.add_encoded(operation)] = len(self._added)
+                        self._added.append((row[0], operation))
+                    except InvalidArgument as error:
+                        row = BadRow(row[0], str(error))
+                if isinstance(row, BadRow) and not self._note(row.line, row.reason):
+                    return _STOP
+                self._passed += 1
+                if writer.waiting_bytes >= self._wave_bytes:
+                    return _MORE
+        except InvalidArgument as error:
+            if not self._passed:
+                raise  # the source cannot be read at all
+            self._unreadable = error
+            return _STOP
+        if self._sampled and not self._passed:
+            raise InvalidArgument("split reads the rows twice, but this source can be read only once")
+        return _ALL
+
+    def _note(self, line: int, reason: str) -> bool:
+        """Report a bad row. Return False if it exceeds `max_errors`."""
+        self.report.errors.append(Refused(line, reason))
+        return len(self.report.errors) <= self._max_errors
+
+    def _wave(self, opened: OpenedRows) -> Coroutine[Any, Any, bool]:
+        return recorded_in_client(self._table.schema, "load", self._db, self._write(opened))
+
+    async def _write(self, opened: OpenedRows) -> bool:
+        """Write the wave. Return False if the load must stop."""
+        report = self.report
+        try:
+            await self._keys.before_wave(backend_of(self._db), map(_key_of_item, self._latest))
+        except TikvError as failure:
+            settle(failure, report.rows)
+            report.error, self._has_failed = failure, True
+            return False
+        errors = await self._flush()
+        report.rows, report.seconds = self._writer.result.written, backend_of(self._db).rt.now() - self._began_s
+        report.done_bytes = opened.position()
+        goes_on = True
+        for at, error in sorted(errors.items()):
+            if _is_refusal(error):
+                goes_on = self._note(self._added[at][0], str(error)) and goes_on
+            else:
+                report.error = report.error or error
+        report.errors.sort()
+        is_in_doubt = any(error.outcome is not Outcome.NOT_APPLIED for error in errors.values())
+        # The hashes of numbers collide, as those of -1 and -2 do.
+        self._duplicates.add(map(repr, map(_key_of_item, self._latest)), len(self._added))
+        report.duplicates, self._added = self._duplicates.count, []
+        self._latest.clear()
+        # The error must say that the load as a whole has written rows, even if its own transaction has not.
+        if report.error is not None:
+            settle(report.error, report.rows + is_in_doubt)
+        if report.error is not None or not goes_on:
+            self._has_failed = True
+            return False
+        report.acknowledged = self._passed
+        if self._state is not None:
+            self._state.save(report.acknowledged, now=True)
+        if self._on_progress is not None:
+            self._on_progress(report)
+        return True
+
+    async def _flush(self) -> dict[int, TikvError]:
+        """Write the wave, and return the errors by position. For a refused row, try the one that it displaced."""
+        errors: dict[int, TikvError] = {}
+        while True:
+            result = await self._writer.flush()
+            failed = dict(result.errors)
+            result.errors.clear()
+            result.unprocessed.clear()
+            errors |= {self._latest[item]: error for item, error in failed.items()}
+            if not failed or not all(map(_is_refusal, failed.values())):
+                return errors
+            for at, (_, operation) in enumerate(self._added):
+                if operation.item in failed and at not in errors:
+                    self._latest[self._writer.add_encoded(operation)] = at
+
+
+def _is_refusal(error: TikvError) -> bool:
+    """Tell whether an error is the fault of one row. Any other error ends the load."""
+    return not error.retryable and isinstance(error, _REFUSALS)
+
+
+def _shortfall(report: LoadReport) -> str:
+    """Say what a load has not written, and why."""
+    counts = f"rows written: {report.rows:,}, bad rows: {len(report.errors):,}"
+    if report.error is not None:
+        return f"has stopped ({counts}): {report.error}"
+    if report.is_complete:
+        line, reason = report.errors[0]
+        return f"has skipped bad rows ({counts}), the first in line {line}: {reason}"
+    line, reason = report.errors[-1]
+    return f"has stopped at a bad row ({counts}), in line {line}: {reason}"
