@@ -31,26 +31,11 @@ def _complement(ranges: Sequence[Range], whole: Range) -> list[Range]:
     return [(start, end) for start, end in zip(borders[::2], borders[1::2], strict=True) if start < end]
 
 
-def _intersection(one: Sequence[Range], other: Sequence[Range]) -> list[Range]:
-    found = []
-    left = right = 0
-    while left < len(one) and right < len(other):
-        start, end = max(one[left][0], other[right][0]), min(one[left][1], other[right][1])
-        if start < end:
-            found.append((start, end))
-        if one[left][1] == end:
-            left += 1
-        else:
-            right += 1
-    return found
-
-
-def _intersection_of_all(parts: Sequence[list[Range]]) -> list[Range]:
-    # Halving keeps the work near linear. One part after the other would pass over a growing result each time.
-    if len(parts) == 1:
-        return parts[0]
-    middle = len(parts) // 2
-    return _intersection(_intersection_of_all(parts[:middle]), _intersection_of_all(parts[middle:]))
+def _intersection(parts: Sequence[Sequence[Range]]) -> list[Range]:
+    # The ranges of one part are disjoint, so a key is in all n parts if n more ranges have begun than ended before it.
+    starts = sorted([start for part in parts for start, _ in part])
+    ends = sorted([end for part in parts for _, end in part])
+    return [(start, end) for start, end in zip(starts[len(parts) - 1 :], ends, strict=False) if start < end]
 
 
 class PartRanges:
@@ -81,7 +66,7 @@ class PartRanges:
                     [self._layout.beginning(self._index, self._parts, self._before, condition.text, self._what)]
                 )
             case AllOf():
-                return _intersection_of_all(list(map(self.of, condition.parts)))
+                return _intersection(list(map(self.of, condition.parts)))
             case AnyOf():
                 return _union(one for part in condition.parts for one in self.of(part))
             case Negation():
@@ -107,7 +92,7 @@ class PartRanges:
         found: list[Range] = []
         for sample, low, high in wider_bounds(wanted.low, wanted.high, self._loose):
             of_class = self._layout.of_class(self._parts, self._before, sample, self._what)
-            found += _intersection([of_class], self._bounded(low, high, includes_low=True, includes_high=True))
+            found += _intersection([[of_class], self._bounded(low, high, includes_low=True, includes_high=True)])
         return _union(found)
 
     def _bounded(self, low: object, high: object, includes_low: bool, includes_high: bool) -> list[Range]:
@@ -116,5 +101,5 @@ class PartRanges:
         if high is not None and includes_high:
             found = _union([*found, self._equal(high)])
         if low is not None and not includes_low:
-            found = _intersection(found, _complement([self._equal(low)], self._half_open(None, None)))
+            found = _intersection([found, _complement([self._equal(low)], self._half_open(None, None))])
         return found
