@@ -21,8 +21,7 @@ from pytikv.model.dispatch import in_client
 from pytikv.model.errors import SchemaError, read_only, shown
 from pytikv.model.planning import Plan, Step, plan_of
 from pytikv.model.schema.maintenance import Maintenance
-from pytikv.model.storage.jobs import Pace
-from pytikv.model.storage.walk import BATCH, OnProgress, Progress
+from pytikv.model.storage.walk import BATCH, OnProgress, Pace, Progress
 from pytikv.model.table import ReflectedTable, Table
 
 __all__ = ["SAMPLE", "Step", "apply", "checked_tables", "plan"]

@@ -148,18 +148,9 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
         warn_of_tuple(name, "index", index)
         unique, index = index_list(unique), index_list(index)
         records = records_of(cls, name, codec or "json")
-        self.schema: TableSchema = table_schema(
-            name,
-            records,
-            key=key,
-            unique=unique,
-            index=index,
-            groups=groups,
-            shards=shards,
-            keys=keys,
-            prefix=prefix,
-            expires=expires,
-        )
+        self._options: dict[str, Any] = {"name": name, "key": key, "unique": unique, "index": index, "groups": groups}
+        self._options.update(shards=shards, keys=keys, prefix=prefix, expires=expires)
+        self.schema: TableSchema = table_schema(records=records, **self._options)
         self.cls = cls
         chosen = records.default_codec if codec is None else codec
         row_codec = RowCodec(
@@ -184,10 +175,9 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
         self.version = version
         self.queries = Queries(self.rows, bytes(secret))
         self._registration = register(self.schema)
-        self._options: dict[str, Any] = {"name": name, "key": key, "unique": unique, "index": index, "codec": codec}
-        self._options.update(groups=self.schema.groups, shards=shards, keys=keys, expires=expires, compress=compress)
-        self._options.update(renamed=row_codec.renamed, upgrade=dict(upgrade or {}), prefix=prefix, secret=secret)
-        self._options.update(ids=ids, revision=revision)
+        # A pickle needs all arguments, and copies of those that the caller may change later.
+        self._options.update(groups=self.schema.groups, renamed=row_codec.renamed, upgrade=dict(upgrade or {}))
+        self._options.update(codec=codec, compress=compress, secret=secret, ids=ids, revision=revision)
 
     def __getstate__(self) -> dict[str, Any]:
         # cloudpickle copies the classes of a script, and fails on msgspec's cache. Decoders do not need it any more.

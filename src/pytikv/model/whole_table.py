@@ -7,6 +7,7 @@ imported by the first call, because most programs make none.
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack, overload
 
@@ -14,7 +15,7 @@ from pytikv.client.txn.access import backend_of
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.model.catalog.duties import IndexStatus
-from pytikv.model.dispatch import on_whole_table
+from pytikv.model.dispatch import Work, on_whole_table
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.walk import BATCH, OnProgress, Pace, Progress
 
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
 R = TypeVar("R")
 
 
-def maintenance(rows: Rows[R]) -> Maintenance[R]:
+def _maintenance(rows: Rows[R]) -> Maintenance[R]:
     """Return the operations that rewrite or delete many rows of a table."""
     from pytikv.model.schema.maintenance import Maintenance
 
@@ -40,6 +41,9 @@ class TableUpkeep(Generic[R]):
 
     rows: Rows[R]
     version: int
+
+    def _run_job(self, operation: str, db: object, work: Work[Any], *args: object, **options: object) -> Any:
+        return on_whole_table(self.rows.schema, operation, db, work, *args, **options)
 
     @overload  # generated
     def build_index(
@@ -85,17 +89,8 @@ class TableUpkeep(Generic[R]):
         is then missing again, and the next build starts over. Raises SchemaError if a program that cannot maintain the
         index writes meanwhile.
         """
-        return on_whole_table(
-            self.rows.schema,
-            "build_index",
-            db,
-            maintenance(self.rows).build_index,
-            name,
-            batch=batch,
-            jobs=jobs,
-            rate=rate,
-            on_progress=on_progress,
-        )
+        build = _maintenance(self.rows).build_index
+        return self._run_job("build_index", db, build, name, batch=batch, jobs=jobs, rate=rate, on_progress=on_progress)
 
     @overload  # generated
     def check(
@@ -145,7 +140,7 @@ class TableUpkeep(Generic[R]):
         from pytikv.model.schema.checks import Check
 
         check = Check(self.rows, repair, Pace(batch, jobs, rate), on_progress)
-        return on_whole_table(self.rows.schema, "check", db, check.run, after)
+        return self._run_job("check", db, check.run, after)
 
     @overload  # generated
     def migrate(
@@ -188,17 +183,8 @@ class TableUpkeep(Generic[R]):
 
         `jobs` and `rate` are those of `build_index`. With text keys, `convert` needs one job.
         """
-        return on_whole_table(
-            self.rows.schema,
-            "migrate",
-            db,
-            maintenance(self.rows).migrate,
-            convert=convert,
-            batch=batch,
-            jobs=jobs,
-            rate=rate,
-            on_progress=on_progress,
-        )
+        migrate = functools.partial(_maintenance(self.rows).migrate, convert=convert)
+        return self._run_job("migrate", db, migrate, batch=batch, jobs=jobs, rate=rate, on_progress=on_progress)
 
     @overload  # generated
     def truncate(
@@ -213,9 +199,7 @@ class TableUpkeep(Generic[R]):
 
         Rows that are written meanwhile may remain.
         """
-        return on_whole_table(
-            self.rows.schema, "truncate", db, maintenance(self.rows).truncate, batch=batch, on_progress=on_progress
-        )
+        return self._run_job("truncate", db, _maintenance(self.rows).truncate, batch=batch, on_progress=on_progress)
 
     @overload  # generated
     def sweep(
@@ -241,7 +225,7 @@ class TableUpkeep(Generic[R]):
         """
         from pytikv.model.schema.sweep import Sweep
 
-        return on_whole_table(self.rows.schema, "sweep", db, Sweep(self.rows, batch, on_progress).run, full)
+        return self._run_job("sweep", db, Sweep(self.rows, batch, on_progress).run, full)
 
     @overload  # generated
     def drop_index(
@@ -257,15 +241,8 @@ class TableUpkeep(Generic[R]):
         On a cluster it first waits about 4 s, until all programs have stopped using the index. Raises InvalidArgument
         if this table still declares the index.
         """
-        return on_whole_table(
-            self.rows.schema,
-            "drop_index",
-            db,
-            maintenance(self.rows).drop_index,
-            name,
-            batch=batch,
-            on_progress=on_progress,
-        )
+        drop = _maintenance(self.rows).drop_index
+        return self._run_job("drop_index", db, drop, name, batch=batch, on_progress=on_progress)
 
     @overload  # generated
     def index_states(self, db: TransactionClient) -> dict[str, str]: ...
@@ -273,10 +250,7 @@ class TableUpkeep(Generic[R]):
     def index_states(self, db: AsyncTransactionClient) -> Coroutine[Any, Any, dict[str, str]]: ...
     def index_states(self, db: Any) -> Any:
         """Return the state of each index: "ready", "building", or "missing" until `build_index` runs."""
-        return on_whole_table(self.rows.schema, "index_states", db, self._index_states)
-
-    async def _index_states(self, db: AsyncTransactionClient) -> dict[str, str]:
-        return await self.rows.catalog.states(backend_of(db))
+        return self._run_job("index_states", db, lambda core: self.rows.catalog.states(backend_of(core)))
 
     @overload  # generated
     def index_report(self, db: TransactionClient) -> dict[str, IndexStatus]: ...
@@ -287,10 +261,7 @@ class TableUpkeep(Generic[R]):
 
         Raises SchemaError if the table has rows that were stored with another key or other shards.
         """
-        return on_whole_table(self.rows.schema, "index_report", db, self._index_report)
-
-    async def _index_report(self, db: AsyncTransactionClient) -> dict[str, IndexStatus]:
-        return await self.rows.catalog.report(backend_of(db))
+        return self._run_job("index_report", db, lambda core: self.rows.catalog.report(backend_of(core)))
 
     @overload  # generated
     def needs_migration(self, db: TransactionClient) -> bool: ...
@@ -298,7 +269,7 @@ class TableUpkeep(Generic[R]):
     def needs_migration(self, db: AsyncTransactionClient) -> Coroutine[Any, Any, bool]: ...
     def needs_migration(self, db: Any) -> Any:
         """Return whether a row has an older version than the table. Reads until it finds one, and writes nothing."""
-        return on_whole_table(self.rows.schema, "needs_migration", db, maintenance(self.rows).needs_migration)
+        return self._run_job("needs_migration", db, _maintenance(self.rows).needs_migration)
 
     @overload  # generated
     def watch(self, db: TransactionClient, **options: Unpack[WatchOptions]) -> Watch[RecordChange[R]]: ...
