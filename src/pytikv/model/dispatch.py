@@ -69,6 +69,12 @@ def refuse_client(operation: str, txn: object) -> None:
         raise WrongType(f"{operation} needs a transaction, because its locks end with it: use db.begin() or db.run")
 
 
+def refuse_snapshot(operation: str, txn: object) -> None:
+    """Raise WrongType if an operation that needs a commit was given a snapshot."""
+    if isinstance(txn, _SNAPSHOTS):
+        raise WrongType(f"a snapshot is read-only, and {operation} needs a transaction: use db.begin() or db.run")
+
+
 def listed(name: str, values: Iterable[T]) -> tuple[T, ...]:
     """Return an argument that holds several values. Raises WrongType for a text, which would give its characters."""
     # Tuples and lists come first, because the check for an abstract class is slow.

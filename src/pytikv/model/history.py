@@ -16,7 +16,7 @@ from pytikv.model.errors import RowError
 from pytikv.model.records.renames import names_for
 from pytikv.model.samples import Tally
 from pytikv.model.storage.stored_rows import StoredRow
-from pytikv.model.storage.upgrades import plain_fields
+from pytikv.model.storage.upgrades import library_of, plain_fields
 from pytikv.model.table import Table
 from pytikv.model.trial import Upgraded, row_text
 
@@ -103,12 +103,9 @@ class History:
         """Tell whether the upgrades compute a field from the others: None in its place gives the same result."""
         if self._rows.records.kind == "protobuf":
             return False  # an update stores no defaults in a message
-        import msgspec
-
         codec, declared = self._rows.codec, self._declared
         blanks = dict.fromkeys(names_for(declared.fields[name].stored_name, declared.renames))
-        library = msgspec.json if codec.name == "json" else msgspec.msgpack
-        body = library.encode(plain_fields(codec, self._rows.records, row.values) | blanks)
+        body = library_of(codec).encode(plain_fields(codec, self._rows.records, row.values) | blanks)
         try:
             upgraded = self._rows.stored.upgraded([codec.closed(body, codec.version_of(row.values[0]))])
         except RowError:

@@ -25,7 +25,7 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import InvalidArgument
 from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows, arrow_rows
 from pytikv.model.dispatch import in_client
-from pytikv.model.queries.pages import RowPages, iterate_rows
+from pytikv.model.queries.pages import RowPages
 from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.query import Query
 from pytikv.model.storage.layout import Span
@@ -96,12 +96,18 @@ def scan_part(
     """
     if isinstance(db, TransactionClient):
         return _scan_blocking(runtime_of(db), part_pages(core_of(db), table, part, where))
-    return iterate_rows(part_pages(db, table, part, where))
+    return _scan_async(part_pages(db, table, part, where))
 
 
 def _scan_blocking(rt: CallerRuntime, pages: RowPages[R]) -> Iterator[R]:
     while page := rt.run(pages.next_records()):
         yield from page
+
+
+async def _scan_async(pages: RowPages[R]) -> AsyncIterator[R]:
+    while page := await pages.next_records():
+        for row in page:
+            yield row
 
 
 @overload  # generated

@@ -133,7 +133,7 @@ class Trial:
 
     def _count_duplicates(self, row: StoredRow, record: Any, entries: Sequence[Entry]) -> None:
         field = self._rows.schema.expires
-        if not entries or (field and self._is_expired(getattr(record, field))):
+        if not entries or (field and is_expired(getattr(record, field), self._now)):
             return
         for entry in entries:
             if entry.key in self._owners:
@@ -142,9 +142,6 @@ class Trial:
                 self.misfits.add(entry.index_name, "repeat a value of this unique index", example)
             elif len(self._owners) < _MAX_UNIQUE_VALUES:
                 self._owners[entry.key] = row.key
-
-    def _is_expired(self, time: datetime.datetime | None) -> bool:
-        return time is not None and time.tzinfo is not None and is_expired(time, self._now)
 
     def _wanted(self, row: StoredRow, record: Any, name: str, entries: Sequence[Entry]) -> dict[bytes, bytes | None]:
         """Return the values that some keys of an index should have. None: no entry of this row."""

@@ -93,4 +93,4 @@ def test_truncated_covered_fields_are_an_error_and_not_their_defaults():
     for size in range(3, len(value) - 1):
         page = page_of(table, [(key, value[:size] + b"\0")])
         with pytest.raises(RowError):
-            table.rows.fields_of_entries(table.schema.indexes["i"], page, ("note",))
+            table.rows.fields_of_entries(page, ("note",))

@@ -21,8 +21,16 @@ from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
-from pytikv.model.dispatch import AsyncReadable, AsyncWritable, Readable, Writable, in_client, in_transaction
-from pytikv.model.patterns.names import name_key, refuse_snapshot
+from pytikv.model.dispatch import (
+    AsyncReadable,
+    AsyncWritable,
+    Readable,
+    Writable,
+    in_client,
+    in_transaction,
+    refuse_snapshot,
+)
+from pytikv.model.patterns.names import name_key
 from pytikv.model.storage.tuples import decode, encode
 
 _MAX_SHARDS: Final = 1024

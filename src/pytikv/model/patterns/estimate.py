@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from typing import Final
 
 _BLOCK: Final = 32  # transactions that measure a strategy
@@ -11,6 +12,7 @@ _GAIN: Final = 1.25  # locks must be faster by more than the noise of a busy mac
 _KEEP: Final = 20  # a decision holds this many times as long as its measurement took
 
 
+@dataclasses.dataclass(slots=True, eq=False)
 class Range:
     """A range of keys. `is_pessimistic` says whether new transactions lock instead of taking turns.
 
@@ -21,24 +23,16 @@ class Range:
     Both decisions hold for 20 times the time that they took, so the slower strategy costs little.
     """
 
-    __slots__ = (
-        "_busy_s",
-        "_changed_s",
-        "_ended",
-        "_keep_s",
-        "_locking",
-        "_retries",
-        "_running",
-        "_turns_s",
-        "_waiting",
-        "is_pessimistic",
-    )
-
-    def __init__(self) -> None:
-        self._running = 0
-        self._locking = 0
-        self._changed_s = 0.0
-        self._choose(False)
+    is_pessimistic: bool = False
+    _running: int = 0
+    _locking: int = 0
+    _changed_s: float = 0.0
+    _keep_s: float = 0.0
+    _turns_s: float = 0.0
+    _busy_s: float = 0.0
+    _ended: int = 0
+    _retries: int = 0
+    _waiting: int = 0
 
     def _choose(self, is_pessimistic: bool, *, keep_s: float = 0.0, turns_s: float = 0.0) -> None:
         """Begin a block. `turns_s` is the duration of a block that took turns, for comparison."""

@@ -13,20 +13,19 @@ import dataclasses
 import functools
 import itertools
 import types
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any, Final, Generic, TypeVar, cast
 
 from pytikv.client.txn.access import Reader, batch_get_as_of, reads_newest
-from pytikv.client.txn.buffer import FrozenWrites
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.errors import RowError
 from pytikv.model.queries.plans import Plan
+from pytikv.model.queries.ranges import StoredPages
 from pytikv.model.queries.shortcuts import Needs, needed_groups
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import is_expired, time_of
 from pytikv.model.storage.entry_pages import EntryPage
 from pytikv.model.storage.stored_rows import Read
-from pytikv.model.storage.table_schema import IndexSchema
 from pytikv.model.storage.walk import Found
 
 R = TypeVar("R")
@@ -54,32 +53,21 @@ def rereads_rows(txn: Reader, rows: Rows[R], needs: Needs) -> bool:
 
 
 class Loader(Generic[R]):
-    """Loads the rows of one query.
-
-    `own` are the writes of its transaction before the query; None for a snapshot. `at_hand` has the groups that were
-    read together with their main values.
-    """
+    """Loads the rows of one query, whose pairs come from `stored`."""
 
     __slots__ = ("_at_hand", "_firsts", "_needs", "_own", "_plan", "_read", "_rows", "_txn")
 
-    def __init__(
-        self,
-        txn: Reader,
-        rows: Rows[R],
-        plan: Plan,
-        needs: Needs,
-        own: FrozenWrites | None,
-        at_hand: Mapping[bytes, bytes | None],
-    ) -> None:
-        self._at_hand = at_hand
+    def __init__(self, txn: Reader, rows: Rows[R], plan: Plan, needs: Needs, stored: StoredPages) -> None:
+        self._at_hand = stored.read_along
+        """The groups that were read together with their main values."""
         self._txn = txn
         self._rows = rows
         self._plan = plan
         self._needs = needs
-        self._own = own
+        self._own = stored.own
         self._read: Read = txn.batch_get
-        if own is not None and isinstance(txn, AsyncTransaction):
-            self._read = functools.partial(batch_get_as_of, txn, own)
+        if stored.own is not None and isinstance(txn, AsyncTransaction):
+            self._read = functools.partial(batch_get_as_of, txn, stored.own)
         self._firsts: dict[bytes, bytes] = {}
         """For an index over elements: the first entry of each row that has several, by the row's encoded key."""
 
@@ -94,11 +82,11 @@ class Loader(Generic[R]):
             return await self._fields(pairs, fields)
         entries = EntryPage(self._rows.layout, index, pairs, self._plan.head_size)
         if index.each is not None:
-            return await self._rows_of_elements(index, pairs, entries)
+            return await self._rows_of_elements(entries)
         if fields is None or not self._needs.from_entries:
-            return await self._rows_of_entries(index, pairs, entries)
+            return await self._rows_of_entries(entries)
 
-        dicts = self._rows.fields_of_entries(index, entries, fields)
+        dicts = self._rows.fields_of_entries(entries, fields)
         expires = self._rows.schema.expires
         if expires is None:
             return Loaded(pairs, dicts)
@@ -167,7 +155,7 @@ class Loader(Generic[R]):
 
     # --- by an index --------------------------------------------------------------------------------------------------
 
-    async def _rows_of_entries(self, index: IndexSchema, pairs: Sequence[Found], entries: EntryPage) -> Loaded:
+    async def _rows_of_entries(self, entries: EntryPage) -> Loaded:
         """Fetch the rows of some entries, and check them: a program that ignores the catalog leaves stale entries."""
         loaded = records = await self._fetched(entries.encoded_keys)
         if self._needs.fields is not None:
@@ -177,34 +165,29 @@ class Loader(Generic[R]):
         # Nearly always all entries are right, and one comparison of the whole page shows that.
         missing = [record for record in records if record is None]
         if not missing and entries.belong_to(records):
-            return Loaded(pairs, loaded)
-        counts = [
-            record is not None and await self._counts(index, pairs[at][0], entries, at, record)
-            for at, record in enumerate(records)
-        ]
-        return Loaded(pairs, loaded).only(counts)
+            return Loaded(entries.pairs, loaded)
+        counts = [record is not None and await self._counts(entries, at, record) for at, record in enumerate(records)]
+        return Loaded(entries.pairs, loaded).only(counts)
 
-    async def _counts(self, index: IndexSchema, entry_key: bytes, entries: EntryPage, at: int, record: object) -> bool:
+    async def _counts(self, entries: EntryPage, at: int, record: object) -> bool:
         """Tell whether the entry at a place of its page stands for a row of the query."""
-        present = self._present_keys(index, entry_key, entries, at, record)
-        if entry_key in present:
+        present = self._present_keys(entries, at, record)
+        if entries.pairs[at][0] in present:
             return True
-        if self._is_outdated(entry_key, entries.encoded_keys[at]):
+        if self._is_outdated(entries, at):
             return False
 
         # The row has changed since the entry was read, or the entry is stale. It counts if it is still in the ranges.
-        await self._rows.catalog.doubt(self._txn, index.name)
+        await self._rows.catalog.doubt(self._txn, entries.index.name)
         in_ranges = list(filter(self._plan.holds, present))
         if not in_ranges or reads_newest(self._txn):
             return bool(in_ranges)
         # If the row has its proper entry too, it is found by that one.
         return not await self._read(in_ranges)
 
-    def _present_keys(
-        self, index: IndexSchema, entry_key: bytes, entries: EntryPage, at: int, record: object
-    ) -> list[bytes]:
+    def _present_keys(self, entries: EntryPage, at: int, record: object) -> list[bytes]:
         """Return the keys of the entries that the row of an entry should have."""
-        layout = self._rows.layout
+        layout, index = self._rows.layout, entries.index
         if not layout.is_wanted(index, record):
             return []
         try:
@@ -215,26 +198,26 @@ class Loader(Generic[R]):
                 raise
         read = functools.partial(self._rows.records.get, cast("R", record))
         if all(condition.matches(read) for condition in self._plan.conditions):
-            return [entry_key]
+            return [entries.pairs[at][0]]
         return []
 
-    def _is_outdated(self, entry_key: bytes, encoded_key: bytes) -> bool:
+    def _is_outdated(self, entries: EntryPage, at: int) -> bool:
         """Tell whether an entry belongs to an older version of a row that the transaction has written.
 
         A pessimistic transaction changes the newest version of a row, but still scans the entries that the row had at
         the start. The entries of its own version are among its writes.
         """
-        own = self._own
-        return own is not None and self._rows.layout.row_key(encoded_key) in own and entry_key not in own
+        own, entry_key = self._own, entries.pairs[at][0]
+        return own is not None and self._rows.layout.row_key(entries.encoded_keys[at]) in own and entry_key not in own
 
     # --- by an index over elements ------------------------------------------------------------------------------------
 
-    async def _rows_of_elements(self, index: IndexSchema, pairs: Sequence[Found], entries: EntryPage) -> Loaded:
+    async def _rows_of_elements(self, entries: EntryPage) -> Loaded:
         """Return each row at the first of its entries that the query finds.
 
         That entry is computed from the record, so a row appears once even if several processes read the pages.
         """
-        keys, firsts = entries.encoded_keys, self._firsts
+        pairs, keys, firsts = entries.pairs, entries.encoded_keys, self._firsts
         if len(firsts) > _MAX_FIRSTS and not reads_newest(self._txn):
             firsts.clear()
         # A row with n elements may be found n times, so it is fetched and judged only at the first time.
@@ -247,19 +230,17 @@ class Loader(Generic[R]):
             entry_key, record = pairs[at][0], records[keys[at]]
             if record is None:
                 continue
-            first = firsts.get(keys[at]) or await self._first_entry(index, entry_key, entries, at, record)
+            first = firsts.get(keys[at]) or await self._first_entry(entries, at, record)
             if first == entry_key:
                 kept.append(at)
         return Loaded([pairs[at] for at in kept], [records[keys[at]] for at in kept])
 
-    async def _first_entry(
-        self, index: IndexSchema, entry_key: bytes, entries: EntryPage, at: int, record: object
-    ) -> bytes | None:
+    async def _first_entry(self, entries: EntryPage, at: int, record: object) -> bytes | None:
         """Return the key of the first entry of a row in the order of the query, and remember it if there are more."""
         plan, encoded_key = self._plan, entries.encoded_keys[at]
-        present = self._present_keys(index, entry_key, entries, at, record)
-        if entry_key not in present and not self._is_outdated(entry_key, encoded_key):
-            await self._rows.catalog.doubt(self._txn, index.name)
+        present = self._present_keys(entries, at, record)
+        if entries.pairs[at][0] not in present and not self._is_outdated(entries, at):
+            await self._rows.catalog.doubt(self._txn, entries.index.name)
         found = list(filter(plan.holds, present))
         choose = max if plan.reverse else min
         first = choose(found, key=lambda key: plan.rank(key[plan.head_size :]), default=None)

@@ -13,18 +13,18 @@ Every step works on a whole page, because a Python call for each row would cost 
 from __future__ import annotations
 
 import functools
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import Callable, Sequence
 from typing import Final, Generic, TypeVar, cast
 
 from pytikv.client.pages import Paging
 from pytikv.client.txn.access import Reader, has_writes, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.errors import SchemaError
 from pytikv.model.queries.conditions import AllOf, RowValues
 from pytikv.model.queries.loading import Loaded, Loader, rereads_rows
 from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.query import Query
 from pytikv.model.queries.ranges import FIRST_PAGE, KeysAlong, StoredPages
-from pytikv.model.queries.readiness import usable_plan
 from pytikv.model.queries.shortcuts import Needs, may_drop_rows, needed_groups, needs_of
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.walk import Found
@@ -202,7 +202,7 @@ class RowPages(Generic[R]):
         self._size = max(self._size, min(FIRST_PAGE * ranges, _MAX_FETCHED, self._left or _MAX_FETCHED))
         along = None if keys_only else self._groups_along()
         stored = StoredPages(txn, self.plan, self._after, self._paging(), keys_only=keys_only, along=along)
-        self._loader = Loader(txn, rows, self.plan, self.needs, stored.own, stored.read_along)
+        self._loader = Loader(txn, rows, self.plan, self.needs, stored)
         self._stored = stored
         return stored
 
@@ -258,8 +258,27 @@ class RowPages(Generic[R]):
         return cast("Callable[[object, str], object]", read)
 
 
-async def iterate_rows(pages: RowPages[R]) -> AsyncIterator[R]:
-    """Iterate over the records of a query without `fields`, and fetch a page at a time."""
-    while page := await pages.next_records():
-        for row in page:
-            yield row
+async def usable_plan(txn: Reader, rows: Rows[R], plan: Plan) -> Plan:
+    """Return a plan, or the best other one if its index is not built. Raises SchemaError if there is no other."""
+    try:
+        return await _usable(txn, rows, plan, asks_again=False)
+    except SchemaError:
+        # The index may have been built since the connection last read the catalog.
+        return await _usable(txn, rows, plan, asks_again=True)
+
+
+async def _usable(txn: Reader, rows: Rows[R], plan: Plan, *, asks_again: bool) -> Plan:
+    missing: dict[str, SchemaError] = {}
+    while plan.index is not None:
+        try:
+            await rows.catalog.require(txn, plan.index.name, asks_again=asks_again)
+            return plan
+        except SchemaError as error:
+            missing[plan.index.name] = error
+        other = plan.without(frozenset(missing))
+        if other is None:
+            raise next(iter(missing.values()))
+        plan = other
+    if missing:
+        await rows.catalog.require_table(txn)
+    return plan

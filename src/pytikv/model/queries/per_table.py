@@ -8,10 +8,9 @@ from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 from pytikv.client.txn.access import Reader
 from pytikv.model.queries.columns import Columns, FieldTypes
 from pytikv.model.queries.observing import noted
-from pytikv.model.queries.pages import RowPages
+from pytikv.model.queries.pages import RowPages, usable_plan
 from pytikv.model.queries.planner import Planner
 from pytikv.model.queries.query import Parser, Query
-from pytikv.model.queries.readiness import usable_plan
 from pytikv.model.rows.by_key import Rows
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import collections
 import itertools
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from pytikv.client.pages import LARGE_PAGE_BYTES, Paging
@@ -66,8 +66,7 @@ class StoredPages:
         self._reads = ParallelReads(txn)
         self.own = self._reads.own
         """The transaction's writes before the query. None for a snapshot."""
-        self._extra: dict[bytes, bytes | None] = {}
-        self.read_along: Mapping[bytes, bytes | None] = self._extra
+        self.read_along: dict[bytes, bytes | None] = {}
         """What the last wave has read for `along`. None: the key does not exist."""
         self._plan = plan
         self._paging = paging
@@ -121,19 +120,19 @@ class StoredPages:
 
     async def _open_wave(self) -> None:
         """Open the next ranges, and fetch their first pages."""
-        self._extra.clear()
+        self.read_along.clear()
         wave = self._next_wave()
         for are_keys, run in itertools.groupby(wave, self._is_key):
             if are_keys:
                 keys = [span.head + span.start for (span,) in run]
-                self._open.append(OpenGroup([OpenRange(_Keys(self._reads, keys, self._along, self._extra))]))
+                self._open.append(OpenGroup([OpenRange(_Keys(self._reads, keys, self._along, self.read_along))]))
             else:
                 self._open += [self._scans(group, len(wave), is_first=group is wave[0]) for group in run]
 
         ranges = [one for group in self._open for one in group.ranges]
         await self._reads.run([one.fetch for one in ranges])
         if self._waiting:
-            size = sum(one.held_bytes() for one in ranges) + sum(map(len, filter(None, self._extra.values())))
+            size = sum(one.held_bytes() for one in ranges) + sum(map(len, filter(None, self.read_along.values())))
             growth = min(_GROWTH, LARGE_PAGE_BYTES / max(1, size))
             self._most_keys = max(1, min(_MAX_KEYS, int(self._most_keys * growth)))
             self._most_scans = max(1, min(_MAX_SCANS, int(self._most_scans * growth)))

@@ -107,7 +107,7 @@ async def _has_entry(
 ) -> bool:
     """Tell whether a record still has the entry that led to it."""
     layout = rows.layout
-    if entry_key in layout.present_keys(index, row, layout.encoded_key(key), key):
+    if layout.is_wanted(index, row) and entry_key in layout.entry_keys(index.name, row, layout.encoded_key(key), key):
         return True
     await rows.catalog.doubt(txn, index.name)
     return False

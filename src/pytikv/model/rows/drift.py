@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 from pytikv.model.errors import RowError
 from pytikv.model.rows.reads import RowReads
 from pytikv.model.storage.layout import Entry, Layout
+from pytikv.model.storage.loose import Loose
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.upgrades import plain_fields
 
@@ -69,7 +70,7 @@ def _compare(rows: RowReads[Any], layout: Layout, row: StoredRow, record: Any, a
     flat = {name: _typed(rows, name, stored[name], fields[name]) for name in differing if _is_flat(stored[name])}
 
     def entries(changes: Mapping[str, Any]) -> list[Entry]:
-        loose = rows.stored.of_fields(fields | dict(changes))
+        loose = Loose(rows.records.view, fields | dict(changes))
         found: list[Entry] = []
         for name in layout.schema.indexes:
             with contextlib.suppress(*_UNFIT):

@@ -38,10 +38,8 @@ class _ExpiringWrite(Write):
     __slots__ = ("_new",)
 
     _rows: ExpiringRows[Any]  # pyright: ignore[reportIncompatibleVariableOverride] (it is set only by the constructor)
-
-    def __init__(self, txn: AsyncTransaction, rows: ExpiringRows[Any], duty: Duty, seen: dict[bytes, bytes]) -> None:
-        super().__init__(txn, rows, duty, seen)
-        self._new: dict[bytes, NewRow[Any]] = {}
+    _new: dict[bytes, NewRow[Any]]
+    """The rows that `put` or `update` writes, by their encoded keys."""
 
     async def put(self, rows: Sequence[NewRow[Any]], *, must_be_new: bool) -> bool:
         self._new = {row.encoded_key: row for row in rows}
@@ -174,20 +172,7 @@ class ExpiringRows(Rows[R]):
             await self.catalog.require_table(txn)
         return None if value is None else self._if_alive(txn, row_key, (value,), await time_of(txn))
 
-    async def load(self, txn: Reader, encoded_keys: Sequence[bytes], read: Read | None = None) -> list[R | None]:
-        """See `RowReads.load`."""
-        return await self._alive(txn, read or txn.batch_get, encoded_keys)
-
-    async def get_for_update(
-        self, txn: AsyncTransaction, keys: Sequence[Any], wait: float | None = None
-    ) -> list[R | None]:
-        """See `RowReads.get_for_update`."""
-        if not txn.is_pessimistic:
-            return await super().get_for_update(txn, keys, wait)
-        lock = functools.partial(txn.batch_get_for_update, wait=wait)
-        return await self._alive(txn, lock, [self.layout.encoded(key) for key in keys])
-
-    async def _alive(self, txn: Reader, read: Read, encoded_keys: Sequence[bytes]) -> list[R | None]:
+    async def _load(self, txn: Reader, read: Read, encoded_keys: Sequence[bytes]) -> list[R | None]:
         await self.catalog.require_table(txn)
         places = [self.stored.places(key) for key in encoded_keys]
         found = await read([place for row in places for place in row]) if places else {}
@@ -209,14 +194,6 @@ class ExpiringRows(Rows[R]):
                 return None
             raise
         return None if is_expired(self.records.get(record, self.field), now) else record
-
-    async def load_fields(
-        self, txn: Reader, read: Read, encoded: Sequence[bytes], fields: Sequence[str]
-    ) -> list[dict[str, Any] | None]:
-        """Like `get_fields`, by encoded keys. The main value is always read, because it has the time."""
-        if self.field in fields:
-            return await super().load_fields(txn, read, encoded, fields)
-        return self._without_time(await super().load_fields(txn, read, encoded, (*fields, self.field)))
 
     async def fields_of(
         self,
@@ -240,11 +217,9 @@ class ExpiringRows(Rows[R]):
             values = [[] if key in gone else held for key, held in zip(keys, values, strict=True)]
             rows = await super().fields_of(txn, read, encoded_key, values, wanted, has_main=has_main)
         rows = [None if row is None or is_expired(row[field], now) else row for row in rows]
-        return rows if wanted is fields else self._without_time(rows)
-
-    def _without_time(self, rows: list[dict[str, Any] | None]) -> list[dict[str, Any] | None]:
-        for row in filter(None, rows):
-            del row[self.field]
+        if wanted is not fields:
+            for row in filter(None, rows):
+                del row[field]
         return rows
 
     async def exists(self, txn: Reader, key: Any) -> bool:

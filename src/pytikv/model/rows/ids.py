@@ -49,10 +49,6 @@ class Ids(Generic[R]):
         """Tell whether a record needs an id. One of another class does not: it is refused when it is encoded."""
         return isinstance(record, self._records.cls) and self._records.get(record, self.field) in self._unset
 
-    def error(self, text: str) -> RowError:
-        """Return an error about the id's field."""
-        return self._records.error(text, self.field)
-
     def filled(self, record: R, id: int) -> R:
         """Return a copy of a record with an id. Raises RowError."""
         return self._records.with_field(record, self.field, id)

@@ -80,9 +80,10 @@ class LoadKeys(Generic[R]):
             keys.append(self._key_of(record))
             first.append(self._copied(row[0], record))
         if self._can_repeat:
-            raise ids.error(
+            raise self._records.error(
                 "is not set, but a load that can be resumed may write a row twice: give each row its id, or load "
-                "without a progress file"
+                "without a progress file",
+                ids.field,
             )
         note(f"{ids.field!r} has its default in all of the first rows, so the rows count as new and get other ids")
         return first
@@ -105,37 +106,28 @@ class LoadKeys(Generic[R]):
             return
         if self._ids is None:
             self._check_unset_key(record)
-        elif self.fills:
-            self._check_new(record)
-        else:
-            self._check_given(record)
+        elif not self._is_like_others(self._ids, record):
+            text = "is None in only some rows, or has its default: load the rows with ids first, and then the others"
+            raise self._records.error(text, self._ids.field)
 
     def _check_unset_key(self, record: R) -> None:
         unset = [name for name in self._numbering if self._records.get(record, name) is None]
         if unset and self._is_repeated(record):
             raise replacement_refused(self._records, unset[0])
 
-    def _check_new(self, record: R) -> None:
-        assert self._ids is not None
-        if not self._ids.is_missing(record):
-            raise self._mixed()
-
-    def _check_given(self, record: R) -> None:
-        assert self._ids is not None
-        if not self._ids.is_missing(record):
-            return
-        if self._records.get(record, self._ids.field) is None or self._is_repeated(record):
-            raise self._mixed()
+    def _is_like_others(self, ids: Ids[R], record: R) -> bool:
+        """Tell whether a record lacks an id if the load `fills`, and has one otherwise."""
+        if self.fills:
+            return ids.is_missing(record)
+        if not ids.is_missing(record):
+            return True
+        return self._records.get(record, ids.field) is not None and not self._is_repeated(record)
 
     def _is_repeated(self, record: R) -> bool:
         """Note an unset key, and tell whether an earlier row had it."""
         before = self._unset_keys.count
         self._unset_keys.add([repr(self._rows.layout.key_of(record))], 1)
         return self._unset_keys.count > before
-
-    def _mixed(self) -> RowError:
-        text = "is None in only some rows, or has its default: load the rows with ids first, and then the others"
-        return self._records.error(text, self._rows.schema.key_fields[-1])
 
     @property
     def must_reserve(self) -> bool:

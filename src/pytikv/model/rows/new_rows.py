@@ -176,7 +176,7 @@ class NewRows(RowReads[R]):
         if row.encoded_key != encoded:
             stored_key = self.layout.key_of_row(places[0])
             if not self.layout.is_former_key(stored_key, row.key):
-                raise self.records.error(self._no_key_change(old, row.record), self._changed_key_field(changes))
+                raise self._key_change_refused(old, row.record, changes)
             row = self.new_row(new, stored_key)
         # If this class would have stored the same bytes, the row has nothing else to keep.
         if len(values) > 1 or values[0] != self.codec.encode(old):
@@ -212,14 +212,13 @@ class NewRows(RowReads[R]):
         patch = self.codec.encode(types.SimpleNamespace(**changes), changes, is_group=True)
         return self.codec.decode([*held, patch]), [*values, patch]
 
-    def _changed_key_field(self, changes: Mapping[str, Any]) -> str:
-        return next((name for name in self.schema.key_fields if name in changes), "")
-
-    def _no_key_change(self, old: R, new: R) -> str:
+    def _key_change_refused(self, old: R, new: R, changes: Mapping[str, Any]) -> RowError:
+        field = next((name for name in self.schema.key_fields if name in changes), "")
         # A message cuts long values, so the parts that stay could hide the one that changes.
         pairs = list(zip(self.layout.key_of(old), self.layout.key_of(new), strict=True))
         was, wish = map(shown, next((pair for pair in pairs if pair[0] != pair[1]), pairs[0]))
-        return f"is part of the key, which cannot change from {was} to {wish}: delete the row and insert a new one"
+        text = f"is part of the key, which cannot change from {was} to {wish}: delete the row and insert a new one"
+        return self.records.error(text, field)
 
     def encoded_of(self, record: R) -> bytes:
         """Return the encoded key of a record."""

@@ -5,22 +5,21 @@ from __future__ import annotations
 import datetime
 import functools
 import itertools
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Generic, TypeVar, cast
 
 from pytikv.client.txn.access import Reader
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.errors import WrongType
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.table_catalog import Catalog
-from pytikv.model.errors import RowError, shown
+from pytikv.model.errors import RowError
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.rows.other_versions import OtherVersions
 from pytikv.model.storage.entry_pages import EntryPage
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.stored_rows import Read, StoredRow, StoredRows
-from pytikv.model.storage.table_schema import IndexSchema, TableSchema
+from pytikv.model.storage.table_schema import TableSchema
 from pytikv.model.storage.upgrades import Upgrades
 
 R = TypeVar("R")
@@ -144,8 +143,9 @@ class RowReads(Generic[R]):
         """Like `get_fields`, by encoded keys."""
         groups = self.groups_of(fields)
         await self.catalog.require_table(txn)
-        if None in groups or self.stored.upgrades is not None:
+        if None in groups or self.stored.upgrades is not None or self.schema.expires is not None:
             # Only the main value has the row's version, because a release does not rewrite groups that it lacks.
+            # It also has the time at which the row expires.
             groups = [None, *filter(None, groups)]
         if groups == [None]:
             places = [[row_key] for row_key in self.layout.row_keys(encoded)]
@@ -198,18 +198,14 @@ class RowReads(Generic[R]):
             raise stored.named(error, self.layout.row_key(encoded_key(at))) from error.__cause__
         return rows
 
-    def check_fields(self, fields: Any) -> None:
-        """Raise WrongType or RowError if `fields` does not name fields of the table."""
-        # Tuples and lists come first, because the check for an abstract class is slow.
-        if isinstance(fields, (str, bytes)) or not isinstance(fields, (tuple, list, Iterable)):
-            raise WrongType(f"fields must be a list of names, not {shown(fields)}")
+    def check_fields(self, fields: Sequence[str]) -> None:
+        """Raise RowError if `fields` does not name fields of the table."""
         for field in fields:
             if field not in self.records.fields:
                 raise self.records.error(f"has no field {field!r}; it has {', '.join(self.records.fields)}")
 
     def groups_of(self, fields: Sequence[str]) -> list[str | None]:
         """Return the groups that contain some fields. None stands for the main value."""
-        self.check_fields(fields)
         owner = {field: group for group, listed in self.schema.groups.items() for field in listed}
         return list(dict.fromkeys(owner.get(field) for field in fields)) or [None]
 
@@ -219,11 +215,9 @@ class RowReads(Generic[R]):
             layout.row_key(encoded_key) if group is None else layout.group_key(encoded_key, group) for group in groups
         ]
 
-    def fields_of_entries(
-        self, index: IndexSchema, entries: EntryPage, fields: tuple[str, ...]
-    ) -> list[dict[str, Any]]:
+    def fields_of_entries(self, entries: EntryPage, fields: tuple[str, ...]) -> list[dict[str, Any]]:
         """Return fields from index entries alone (see `Plan.held`), in the order of `fields`."""
-        covered = tuple(filter(index.covering.__contains__, fields))
+        covered = tuple(filter(entries.index.covering.__contains__, fields))
         rows = self._covered(entries, fields, covered) if covered else list(map(dict.fromkeys, [fields] * len(entries)))
         for field, column in entries.columns(tuple(itertools.filterfalse(covered.__contains__, fields))).items():
             for row, value in zip(rows, column, strict=True):

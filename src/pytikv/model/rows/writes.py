@@ -43,7 +43,7 @@ async def read_to_write(txn: AsyncTransaction, keys: Sequence[bytes]) -> dict[by
 
 def violation(table: str, entry: Entry) -> UniqueViolation:
     """Return the error for a unique entry that belongs to another row."""
-    value = entry.values[0] if len(entry.values) == 1 else entry.values
+    value = given_key(entry.values)
     return UniqueViolation(
         f"table {table!r} already has a row with {shown(value)} in unique index {entry.index_name!r}",
         table=table,

@@ -13,7 +13,7 @@ from pytikv.model.catalog.row import CatalogRow, catalog_key, is_catalog, marked
 from pytikv.model.description import stored_form
 from pytikv.model.errors import SchemaError
 from pytikv.model.schema.discovery import TEXT_CATALOG, TUPLE_KEY
-from pytikv.model.storage.layout import Range
+from pytikv.model.storage.layout import Range, object_key
 from pytikv.model.storage.tuples import decode, encode, prefix_range
 
 __all__ = [
@@ -138,7 +138,7 @@ def sequence_name(place: Place, description: bytes) -> str | None:
 
 def sequence_key(name: str, prefix: bytes) -> bytes:
     """Return the key of a sequence."""
-    return prefix + encode(("~sequence", name))
+    return object_key("sequence", name, prefix)
 
 
 def later_sequence(one: bytes | None, other: bytes) -> bytes:

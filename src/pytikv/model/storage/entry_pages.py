@@ -33,8 +33,8 @@ class EntryPage:
         self, layout: Layout, index: IndexSchema, found: Sequence[tuple[bytes, bytes]], head_size: int
     ) -> None:
         self._layout = layout
-        self._index = index
-        self._found = found
+        self.index = index
+        self.pairs = found
         self._head_size = head_size
         self._keys, self._values = zip(*found, strict=True)
         least, most = min(self._values)[:3], max(self._values)[:3]
@@ -44,7 +44,7 @@ class EntryPage:
         self._halves: list[Sequence[bytes]] | None = None
 
     def __len__(self) -> int:
-        return len(self._found)
+        return len(self.pairs)
 
     @property
     def encoded_keys(self) -> Sequence[bytes]:
@@ -55,9 +55,9 @@ class EntryPage:
         """Return the encoded values of the index, and the encoded keys. With text keys there are no values."""
         if self._halves is None:
             if self._is_text:
-                self._halves = [[], [self._encoded_key(key, value) for key, value in self._found]]
+                self._halves = [[], [self._encoded_key(key, value) for key, value in self.pairs]]
             else:
-                middle = len(self._index.parts)
+                middle = len(self.index.parts)
                 self._halves = self._cut(((0, middle), (middle, middle + len(self._layout.schema.key))))
         return self._halves
 
@@ -65,30 +65,28 @@ class EntryPage:
         """Return pieces of the tuple that each entry stands for: the values of the index and then the row's key."""
         tuples: Sequence[bytes] = self._keys
         if not self._head.startswith(_NO_KEY):
-            tuples = [
-                key if value[:2] == _NO_KEY else key + self._encoded_key(key, value) for key, value in self._found
-            ]
+            tuples = [key if value[:2] == _NO_KEY else key + self._encoded_key(key, value) for key, value in self.pairs]
         try:
-            return cut(tuples, self._head_size, len(self._index.parts) + len(self._layout.schema.key), pieces)
+            return cut(tuples, self._head_size, len(self.index.parts) + len(self._layout.schema.key), pieces)
         except InvalidArgument as error:
-            raise self._layout.unreadable(self._index, error) from error
+            raise self._layout.unreadable(self.index, error) from error
 
     def _encoded_key(self, key: bytes, value: bytes) -> bytes:
         """Return the encoded key of the row of a unique entry, or of any entry with text keys."""
         layout = self._layout
         # A nested tuple without None is encoded like the key itself.
-        is_plain = not self._is_text and layout.is_key_plain and not self._index.covering
+        is_plain = not self._is_text and layout.is_key_plain and not self.index.covering
         if is_plain and value[:2] == _WITH_KEY and b"\0\xff" not in value:
             return value[2:-1]
-        return layout.encoded_key(layout.read_entry(self._index, key, value)[0])
+        return layout.encoded_key(layout.read_entry(self.index, key, value)[0])
 
     def key_at(self, at: int) -> tuple[Any, ...]:
         """Return the key values of the row of an entry."""
-        return self._layout.read_entry(self._index, *self._found[at])[0]
+        return self._layout.read_entry(self.index, *self.pairs[at])[0]
 
     def belong_to(self, records: Sequence[Any]) -> bool:
         """Tell whether each entry surely has the values of its record. A record needs only the fields of the index."""
-        layout, index = self._layout, self._index
+        layout, index = self._layout, self.index
         if index.each is not None or self._is_text:
             return False
         if index.where is not None and not all(layout.is_wanted(index, record) for record in records):
@@ -102,9 +100,9 @@ class EntryPage:
 
     def columns(self, fields: tuple[str, ...]) -> dict[str, Sequence[Any]]:
         """Return the values of some fields of the index and of the table's key."""
-        layout, index = self._layout, self._index
+        layout, index = self._layout, self.index
         if self._is_text:
-            rows = [(*layout.entry_parts(index, key)[0], *self.key_at(at)) for at, (key, _) in enumerate(self._found)]
+            rows = [(*layout.entry_parts(index, key)[0], *self.key_at(at)) for at, (key, _) in enumerate(self.pairs)]
             held = dict(zip((*index.fields, *layout.schema.key_fields), zip(*rows, strict=True), strict=True))
             return {field: held[field] for field in fields}
         wanted, pieces = _pieces(index.parts + layout.schema.key, fields)
@@ -121,7 +119,7 @@ class EntryPage:
             escaped = b"".join([b"\0", *self._values, _COVERED]).split(b"\0" + _COVERED)[1:-1]
             if len(escaped) == len(self._values):
                 return list(map(bytes.replace, escaped, itertools.repeat(b"\0\xff"), itertools.repeat(b"\0")))
-        return [self._layout.read_entry(self._index, key, value)[1] for key, value in self._found]
+        return [self._layout.read_entry(self.index, key, value)[1] for key, value in self.pairs]
 
 
 @functools.lru_cache(256)

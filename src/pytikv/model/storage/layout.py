@@ -31,7 +31,6 @@ from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError, shown
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
-from pytikv.model.storage.digests import sha256
 from pytikv.model.storage.loose import Loose
 from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema, verdict
 from pytikv.model.storage.tuples import Desc, decode, encode, encode_int, prefix_range
@@ -55,10 +54,6 @@ class Span(NamedTuple):
     head: bytes
     start: bytes
     end: bytes
-
-    def holds(self, key: bytes) -> bool:
-        """Tell whether a stored key is in the range."""
-        return key.startswith(self.head) and self.start <= key[len(self.head) :] < self.end
 
 
 Range = tuple[bytes, bytes]
@@ -85,6 +80,11 @@ class EncodedKey(bytes):
 def given_key(parts: tuple[Any, ...]) -> Any:
     """Return the values of a key as callers give them: a single value, or a tuple if there are several."""
     return parts[0] if len(parts) == 1 else parts
+
+
+def object_key(kind: str, name: str, prefix: bytes) -> bytes:
+    """Return the first bytes of the keys of a counter, a sequence or a lease. No table's name begins like them."""
+    return prefix + encode((f"~{kind}", name))
 
 
 class Layout:
@@ -142,17 +142,14 @@ class Layout:
             raise self._records.error(f"has a key of {count} parts ({fields}): {shown(key)} does not fit")
         return values
 
-    def key_from(self, key: Any) -> tuple[Any, ...]:
-        """Check a key that a caller passed, and return its values with their declared types."""
-        return tuple(map(self._records.asked_part, self._key_fields, self.given_parts(key)))
-
     def encoded(self, key: Any) -> bytes:
         """Encode a key that a caller passed. Raises RowError."""
         if type(key) in self._plain_keys:
             return encode_int(key)
         if type(key) is EncodedKey:
             return bytes(key)
-        return self.encoded_key(self.key_from(key))
+        typed = map(self._records.asked_part, self._key_fields, self.given_parts(key))
+        return self.encoded_key(tuple(typed))
 
     def is_former_key(self, stored: tuple[Any, ...], proper: tuple[Any, ...]) -> bool:
         """Tell whether a row is stored under its `proper` key with numbers of other classes; see `former_keys`."""
@@ -274,7 +271,10 @@ class Layout:
 
     def late_key(self, index: str, start_ts: int, note: bytes) -> bytes:
         """Return the key of a transaction's late note."""
-        digest = int.from_bytes(sha256(note)[:8])
+        # The import is here because it loads OpenSSL, which most programs do not need.
+        import hashlib
+
+        digest = int.from_bytes(hashlib.sha256(note).digest()[:8])
         return self.sweep_key(index) + self._shard(note) + self._late_part(start_ts) + self._late_part(digest)
 
     def late_ranges(self, index: str, start_ts: int) -> list[Range]:
@@ -300,12 +300,6 @@ class Layout:
         """Return the keys that a record's values have in an index. `record` needs only the fields of the index."""
         index = self._bare[name]
         return [self._entry(index, record, values, encoded_key, key).key for values in self._values(index, record)]
-
-    def present_keys(self, index: IndexSchema, record: Any, encoded_key: bytes, key: tuple[Any, ...]) -> list[bytes]:
-        """Like `entry_keys`, but a record outside a partial index has none."""
-        if not self.is_wanted(index, record):
-            return []
-        return self.entry_keys(index.name, record, encoded_key, key)
 
     def is_wanted(self, index: IndexSchema, record: Any) -> bool:
         """Evaluate `where` of a partial index. In a table with groups, it sees only the fields that are in no group."""

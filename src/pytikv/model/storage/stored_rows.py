@@ -223,10 +223,6 @@ class StoredRows(Generic[R]):
         is_whole = len(row.values) > 1 or not self._schema.groups
         return self._as_stored(row.values, is_whole) if row.record is None else row.record
 
-    def of_fields(self, fields: Mapping[str, Any]) -> Any:
-        """Return an object with these fields, and the properties of the class. No validator runs."""
-        return Loose(self._records.view, fields)
-
     def _as_stored(self, values: Sequence[bytes], is_whole: bool) -> Any:
         """Return a record that is not upgraded, or an object with the main fields."""
         if is_whole or self._records.kind == "protobuf":

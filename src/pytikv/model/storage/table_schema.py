@@ -27,7 +27,6 @@ from pytikv.model.errors import SchemaError, shown
 from pytikv.model.records.classes import Records
 from pytikv.model.records.hints import arms
 from pytikv.model.records.scalars import SCALARS
-from pytikv.model.storage.digests import sha256
 from pytikv.model.storage.tuples import Desc
 
 FieldSpec = str | Desc
@@ -175,9 +174,12 @@ class TableSchema:
     @property
     def fingerprint(self) -> str:
         """16 hex digits that identify the layout of the stored keys."""
+        # The import is here because it loads OpenSSL, which most programs do not need.
+        import hashlib
+
         indexes = [(one.name, one.parts, one.is_unique, one.covering, one.each) for one in self.indexes.values()]
         laid = (self.name, self.key, indexes, sorted(self.groups.items()), self.shards, self.is_text, self.prefix)
-        return sha256(repr(laid).encode())[:8].hex()
+        return hashlib.sha256(repr(laid).encode()).hexdigest()[:16]
 
 
 def table_schema(

@@ -29,6 +29,7 @@ All tables of a store with the same prefix share `idx_`, so their indexes need d
 from __future__ import annotations
 
 import enum
+import itertools
 from collections.abc import Sequence
 from typing import Any, Final
 
@@ -81,11 +82,9 @@ def check_text(schema: TableSchema, records: Records[Any]) -> None:
 
     if "_" in schema.name or schema.name in (_INDEX, _CATALOG):
         raise error("with text keys, the name must not contain '_' and must not be 'idx' or 'catalog'")
-    names = list(schema.indexes)
-    for at, name in enumerate(names):
-        for other in names[at + 1 :]:
-            if overlap(name, other):
-                raise error(f"text keys cannot distinguish index {name!r} from {other!r}: rename one (name=...)")
+    for name, other in itertools.combinations(schema.indexes, 2):
+        if overlap(name, other):
+            raise error(f"text keys cannot distinguish index {name!r} from {other!r}: rename one (name=...)")
     indexes = [(f"index {one.name!r}", one.parts, one.each) for one in schema.indexes.values()]
     for what, parts, each in [("the key", schema.key, None), *indexes]:
         for part in parts:

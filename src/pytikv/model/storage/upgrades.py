@@ -120,7 +120,7 @@ class Upgrades:
             elif version >= stored:
                 row = self._called(version, function, row)
         try:
-            body = row.SerializeToString() if is_message else _library(codec).encode(row, enc_hook=to_plain)
+            body = row.SerializeToString() if is_message else library_of(codec).encode(row, enc_hook=to_plain)
         except REFUSALS as error:
             raise self._records.error(f"cannot store the result of an upgrade: {explained(error)}") from error
         return codec.closed(body, self.version)
@@ -197,7 +197,7 @@ def plain_fields(
     for value in () if records.kind == "protobuf" else values:
         body = codec.opened(value)
         try:
-            fields.update(_library(codec).decode(body, type=dict[str, Any]))
+            fields.update(library_of(codec).decode(body, type=dict[str, Any]))
         except REFUSALS as error:
             raise records.error(f"has a stored row that cannot be read: {explained(error)}") from error
     if not by_field:
@@ -206,7 +206,8 @@ def plain_fields(
     return {codec.body.present_name(name): one for name, one in fields.items()}
 
 
-def _library(codec: RowCodec[Any]) -> Any:
+def library_of(codec: RowCodec[Any]) -> Any:
+    """Return the module of msgspec for a codec's format, to work on values without their class."""
     import msgspec
 
     return msgspec.json if codec.name == "json" else msgspec.msgpack
