@@ -9,8 +9,6 @@ import ctypes
 import sys
 from typing import Final
 
-__all__ = ["release_free_memory", "use_one_heap"]
-
 _M_ARENA_MAX: Final = -8
 _LIBC: Final = ctypes.CDLL(None) if sys.platform == "linux" else None
 

@@ -17,8 +17,6 @@ from pytikv.server.storage.raw_cleaning import RawCleaning
 from pytikv.server.store import Store
 from pytikv.types import MAX_TIMESTAMP
 
-__all__ = ["Cleaner"]
-
 ROUND_S: Final = 600.0
 _STEP_ENTRIES: Final = 1000
 _STEPS_AT_ONCE: Final = 20

@@ -15,8 +15,6 @@ from pytikv.rt.tls import TLS
 from pytikv.server.feed.hub import FeedSettings
 from pytikv.server.ports import check_exposure
 
-__all__ = ["API_VERSIONS", "ServeConfig"]
-
 API_VERSIONS: Final = ("1", "1ttl", "2")
 
 

@@ -20,8 +20,6 @@ from pytikv.rt.interface import Runtime
 from pytikv.server.metrics.store import StoreMetrics
 from pytikv.server.store import Store
 
-__all__ = ["GcWorker"]
-
 _STEPS_AT_ONCE: Final = 20
 _log = logging.getLogger("pytikv.server.gc")
 

@@ -13,8 +13,6 @@ from pytikv.proto import health_pb2 as health
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import CallInfo, Route, ServerStream, StreamHandler, Streaming, Unary
 
-__all__ = ["health_routes"]
-
 
 def health_routes() -> dict[bytes, Route]:
     """Return the routes of the health service."""

@@ -30,18 +30,6 @@ from pytikv.server.ports import Connection
 from pytikv.wire.server import Route, ServerConnection
 from pytikv.wire.server_calls import Page
 
-__all__ = [
-    "DetectingProtocol",
-    "Handler",
-    "HttpProtocol",
-    "HttpRequest",
-    "HttpResponse",
-    "http2_pages",
-    "json_response",
-    "shared_port",
-    "text_response",
-]
-
 MAX_HEAD: Final = 16 * 1024
 MAX_HEADERS: Final = 64
 MAX_BODY: Final = 64 * 1024

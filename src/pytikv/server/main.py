@@ -13,8 +13,6 @@ from pytikv.rt.interface import Future, Runtime
 from pytikv.rt.main import StopRequest, log_to_stderr, run_main, unless_stopped
 from pytikv.wire.errors import RpcError
 
-__all__ = ["BaseServer", "run_server", "stops_within"]
-
 
 class _Config(Protocol):
     def check(self) -> None: ...

@@ -12,8 +12,6 @@ from typing import Final
 from pytikv.server.metrics.store import StoreMetrics
 from pytikv.server.storage.api_version import ApiVersion
 
-__all__ = ["MixedDataWarning"]
-
 _RAW_WRITES: Final = ("raw_put", "raw_batch_put", "raw_compare_and_swap")
 _TXN_WRITES: Final = ("kv_prewrite", "kv_flush")
 _log = logging.getLogger("pytikv.server")

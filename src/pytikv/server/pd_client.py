@@ -23,8 +23,6 @@ from pytikv.wire.calls import ClientStream
 from pytikv.wire.channel import ClientChannel
 from pytikv.wire.errors import RpcError, Status
 
-__all__ = ["PdClient", "PdRefusal"]
-
 R = TypeVar("R", bound=Message)
 _CALL_S: Final = 3.0
 _TRIES: Final = 2

@@ -30,8 +30,6 @@ from pytikv.server.pd.services import pd_routes
 from pytikv.server.pd.settings import Settings
 from pytikv.server.ports import Port, open_port
 
-__all__ = ["PdProcess", "main_pd"]
-
 _STOP_S = 5.0
 _log = logging.getLogger("pytikv.server")
 

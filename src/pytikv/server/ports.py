@@ -18,8 +18,6 @@ from pytikv.errors import ConfigError
 from pytikv.rt.interface import Listener, Runtime, StreamProtocol, Transport
 from pytikv.rt.tls import TLS, TlsContext, load_server_tls
 
-__all__ = ["MAX_CONNECTIONS", "Connection", "Port", "check_exposure", "open_port"]
-
 MAX_CONNECTIONS: Final = 4096
 
 

@@ -36,22 +36,6 @@ from pytikv.server.engine.meta import EngineMeta
 from pytikv.server.traffic import IDLE, Traffic
 from pytikv.types import KeyRange
 
-__all__ = [
-    "MAX_NEIGHBOURS",
-    "Claim",
-    "PdHandle",
-    "RegionEntry",
-    "RegionError",
-    "RegionTable",
-    "check_key_in_region",
-    "check_peer",
-    "check_store",
-    "split_borders",
-    "split_parts",
-    "split_since",
-    "without_timestamp",
-]
-
 TERM: Final = 6
 """The term of every region without replicas: TiKV's first one after its initial 5."""
 

@@ -45,8 +45,6 @@ from pytikv.server.store_host import StoreHost
 from pytikv.server.traffic import REPORT_S
 from pytikv.types import EVERYTHING
 
-__all__ = ["ServeConfig", "Server", "main_serve"]
-
 _HEARTBEAT_S: Final = 10.0  # like TiKV's pd-store-heartbeat-tick-interval
 _BACKGROUND_S: Final = 1.0  # the interval of background work
 _log = logging.getLogger("pytikv.server")

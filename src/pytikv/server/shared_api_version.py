@@ -14,8 +14,6 @@ from pytikv.errors import ConfigError
 from pytikv.server.pd_client import PdClient
 from pytikv.server.storage.api_version import ApiVersion
 
-__all__ = ["check_other_stores", "publish_api_version"]
-
 
 def _name(store_id: int) -> str:
     return f"pytikv/api-version/{store_id}"

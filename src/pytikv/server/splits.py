@@ -20,8 +20,6 @@ from pytikv.server.engine.interface import CF_DEFAULT, CF_WRITE, Reader
 from pytikv.server.regions import RegionEntry, RegionError, without_timestamp
 from pytikv.server.store import Store
 
-__all__ = ["WATCH_SHARE", "Measurement", "SplitChecker", "SplitLimits", "split_at"]
-
 WATCH_SHARE: Final = 16
 _STEP_KEYS: Final = 4096
 

@@ -25,8 +25,6 @@ from pytikv.server.storage.limits import MAX_ENTRY_BYTES
 from pytikv.server.storage.lock_waiting import MAX_WAIT_S, WAKE_UP_DELAY_S
 from pytikv.server.traffic import REPORT_S
 
-__all__ = ["StoreSettings", "status_handler", "timed"]
-
 _PATHS: Final = frozenset({b"status", b"config", b"metrics"})
 
 

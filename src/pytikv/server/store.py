@@ -26,8 +26,6 @@ from pytikv.server.storage.raw import open_raw
 from pytikv.server.storage.raw_commands import RawStorage
 from pytikv.server.storage.txn_storage import TxnStorage
 
-__all__ = ["Clocks", "KnowsSafePoint", "Store", "StorePd", "make_store", "open_store"]
-
 _CAUSAL_BLOCK: Final = 256
 
 

@@ -24,8 +24,6 @@ from pytikv.server.store_config_names import KNOWN
 from pytikv.server.toml_file import duration_s, read_toml, size_bytes
 from pytikv.settings.kinds import fail
 
-__all__ = ["OPTIONS", "StoreServerConfig", "gather_store_config"]
-
 _log = logging.getLogger("pytikv.server")
 
 

@@ -4,7 +4,31 @@ from __future__ import annotations
 
 from typing import Final
 
-__all__ = ["KNOWN"]
+_FAMILY: Final = """
+    block-based-bloom-filter block-cache-size block-size bloom-filter-bits-per-key
+    bottommost-level-compression bottommost-zstd-compression-dict-size
+    bottommost-zstd-compression-sample-size cache-index-and-filter-blocks checksum
+    compaction-guard-max-output-file-size compaction-guard-min-output-file-size compaction-pri
+    compaction-style compression-per-level disable-auto-compactions disable-block-cache
+    disable-write-stall dynamic-level-bytes enable-compaction-guard enable-doubly-skiplist
+    force-consistency-checks format-version hard-pending-compaction-bytes-limit
+    level0-file-num-compaction-trigger level0-slowdown-writes-trigger level0-stop-writes-trigger
+    max-bytes-for-level-base max-bytes-for-level-multiplier max-compaction-bytes max-compactions
+    max-write-buffer-number min-write-buffer-number-to-merge num-levels optimize-filters-for-hits
+    optimize-filters-for-memory periodic-compaction-seconds pin-l0-filter-and-index-blocks
+    prepopulate-block-cache prop-keys-index-distance prop-size-index-distance read-amp-bytes-per-bit
+    ribbon-filter-above-level soft-pending-compaction-bytes-limit target-file-size-base ttl
+    use-bloom-filter whole-key-filtering write-buffer-limit write-buffer-size
+"""
+_FAMILY_TITAN: Final = """
+    blob-cache-size blob-file-compression blob-run-mode discardable-ratio level-merge max-gc-batch-size
+    max-sorted-runs merge-small-file-threshold min-blob-size min-gc-batch-size range-merge
+    shared-blob-cache zstd-dict-size
+"""
+_READ_POOL: Final = """
+    high-concurrency low-concurrency max-tasks-per-worker-high max-tasks-per-worker-low
+    max-tasks-per-worker-normal normal-concurrency stack-size use-unified-pool
+"""
 
 _TABLES: Final = {
     "": "abort-on-panic memory-usage-high-water memory-usage-limit slow-log-file slow-log-threshold",
@@ -70,27 +94,8 @@ _TABLES: Final = {
         use-direct-io-for-flush-and-compaction wal-bytes-per-sync wal-dir wal-recovery-mode wal-size-limit
         wal-ttl-seconds writable-file-max-buffer-size
     """,
-    "raftdb.defaultcf": """
-        block-based-bloom-filter block-cache-size block-size bloom-filter-bits-per-key
-        bottommost-level-compression bottommost-zstd-compression-dict-size
-        bottommost-zstd-compression-sample-size cache-index-and-filter-blocks checksum
-        compaction-guard-max-output-file-size compaction-guard-min-output-file-size compaction-pri
-        compaction-style compression-per-level disable-auto-compactions disable-block-cache
-        disable-write-stall dynamic-level-bytes enable-compaction-guard enable-doubly-skiplist
-        force-consistency-checks format-version hard-pending-compaction-bytes-limit
-        level0-file-num-compaction-trigger level0-slowdown-writes-trigger level0-stop-writes-trigger
-        max-bytes-for-level-base max-bytes-for-level-multiplier max-compaction-bytes max-compactions
-        max-write-buffer-number min-write-buffer-number-to-merge num-levels optimize-filters-for-hits
-        optimize-filters-for-memory periodic-compaction-seconds pin-l0-filter-and-index-blocks
-        prepopulate-block-cache prop-keys-index-distance prop-size-index-distance read-amp-bytes-per-bit
-        ribbon-filter-above-level soft-pending-compaction-bytes-limit target-file-size-base ttl
-        use-bloom-filter whole-key-filtering write-buffer-limit write-buffer-size
-    """,
-    "raftdb.defaultcf.titan": """
-        blob-cache-size blob-file-compression blob-run-mode discardable-ratio level-merge max-gc-batch-size
-        max-sorted-runs merge-small-file-threshold min-blob-size min-gc-batch-size range-merge
-        shared-blob-cache zstd-dict-size
-    """,
+    "raftdb.defaultcf": _FAMILY,
+    "raftdb.defaultcf.titan": _FAMILY_TITAN,
     "raftdb.titan": "dirname disable-gc enabled max-background-gc purge-obsolete-files-period",
     "raftstore": """
         abnormal-leader-missing-duration adaptive-batch-enabled adaptive-high-qps-threshold
@@ -118,14 +123,8 @@ _TABLES: Final = {
         store-low-priority-pool-size store-max-batch-size store-pool-size store-reschedule-duration
         unreachable-backoff waterfall-metrics
     """,
-    "readpool.coprocessor": """
-        high-concurrency low-concurrency max-tasks-per-worker-high max-tasks-per-worker-low
-        max-tasks-per-worker-normal normal-concurrency stack-size use-unified-pool
-    """,
-    "readpool.storage": """
-        high-concurrency low-concurrency max-tasks-per-worker-high max-tasks-per-worker-low
-        max-tasks-per-worker-normal normal-concurrency stack-size use-unified-pool
-    """,
+    "readpool.coprocessor": _READ_POOL,
+    "readpool.storage": _READ_POOL,
     "readpool.unified": """
         auto-adjust-pool-size cpu-threshold max-tasks-per-worker max-thread-count min-thread-count stack-size
     """,
@@ -149,91 +148,15 @@ _TABLES: Final = {
         use-direct-io-for-flush-and-compaction wal-bytes-per-sync wal-dir wal-recovery-mode wal-size-limit
         wal-ttl-seconds writable-file-max-buffer-size write-buffer-limit
     """,
-    "rocksdb.defaultcf": """
-        block-based-bloom-filter block-cache-size block-size bloom-filter-bits-per-key
-        bottommost-level-compression bottommost-zstd-compression-dict-size
-        bottommost-zstd-compression-sample-size cache-index-and-filter-blocks checksum
-        compaction-guard-max-output-file-size compaction-guard-min-output-file-size compaction-pri
-        compaction-style compression-per-level disable-auto-compactions disable-block-cache
-        disable-write-stall dynamic-level-bytes enable-compaction-guard enable-doubly-skiplist
-        force-consistency-checks format-version hard-pending-compaction-bytes-limit
-        level0-file-num-compaction-trigger level0-slowdown-writes-trigger level0-stop-writes-trigger
-        max-bytes-for-level-base max-bytes-for-level-multiplier max-compaction-bytes max-compactions
-        max-write-buffer-number min-write-buffer-number-to-merge num-levels optimize-filters-for-hits
-        optimize-filters-for-memory periodic-compaction-seconds pin-l0-filter-and-index-blocks
-        prepopulate-block-cache prop-keys-index-distance prop-size-index-distance read-amp-bytes-per-bit
-        ribbon-filter-above-level soft-pending-compaction-bytes-limit target-file-size-base ttl
-        use-bloom-filter whole-key-filtering write-buffer-limit write-buffer-size
-    """,
-    "rocksdb.defaultcf.titan": """
-        blob-cache-size blob-file-compression blob-run-mode discardable-ratio level-merge max-gc-batch-size
-        max-sorted-runs merge-small-file-threshold min-blob-size min-gc-batch-size range-merge
-        shared-blob-cache zstd-dict-size
-    """,
-    "rocksdb.lockcf": """
-        block-based-bloom-filter block-cache-size block-size bloom-filter-bits-per-key
-        bottommost-level-compression bottommost-zstd-compression-dict-size
-        bottommost-zstd-compression-sample-size cache-index-and-filter-blocks checksum
-        compaction-guard-max-output-file-size compaction-guard-min-output-file-size compaction-pri
-        compaction-style compression-per-level disable-auto-compactions disable-block-cache
-        disable-write-stall dynamic-level-bytes enable-compaction-guard enable-doubly-skiplist
-        force-consistency-checks format-version hard-pending-compaction-bytes-limit
-        level0-file-num-compaction-trigger level0-slowdown-writes-trigger level0-stop-writes-trigger
-        max-bytes-for-level-base max-bytes-for-level-multiplier max-compaction-bytes max-compactions
-        max-write-buffer-number min-write-buffer-number-to-merge num-levels optimize-filters-for-hits
-        optimize-filters-for-memory periodic-compaction-seconds pin-l0-filter-and-index-blocks
-        prepopulate-block-cache prop-keys-index-distance prop-size-index-distance read-amp-bytes-per-bit
-        ribbon-filter-above-level soft-pending-compaction-bytes-limit target-file-size-base ttl
-        use-bloom-filter whole-key-filtering write-buffer-limit write-buffer-size
-    """,
-    "rocksdb.lockcf.titan": """
-        blob-cache-size blob-file-compression blob-run-mode discardable-ratio level-merge max-gc-batch-size
-        max-sorted-runs merge-small-file-threshold min-blob-size min-gc-batch-size range-merge
-        shared-blob-cache zstd-dict-size
-    """,
-    "rocksdb.raftcf": """
-        block-based-bloom-filter block-cache-size block-size bloom-filter-bits-per-key
-        bottommost-level-compression bottommost-zstd-compression-dict-size
-        bottommost-zstd-compression-sample-size cache-index-and-filter-blocks checksum
-        compaction-guard-max-output-file-size compaction-guard-min-output-file-size compaction-pri
-        compaction-style compression-per-level disable-auto-compactions disable-block-cache
-        disable-write-stall dynamic-level-bytes enable-compaction-guard enable-doubly-skiplist
-        force-consistency-checks format-version hard-pending-compaction-bytes-limit
-        level0-file-num-compaction-trigger level0-slowdown-writes-trigger level0-stop-writes-trigger
-        max-bytes-for-level-base max-bytes-for-level-multiplier max-compaction-bytes max-compactions
-        max-write-buffer-number min-write-buffer-number-to-merge num-levels optimize-filters-for-hits
-        optimize-filters-for-memory periodic-compaction-seconds pin-l0-filter-and-index-blocks
-        prepopulate-block-cache prop-keys-index-distance prop-size-index-distance read-amp-bytes-per-bit
-        ribbon-filter-above-level soft-pending-compaction-bytes-limit target-file-size-base ttl
-        use-bloom-filter whole-key-filtering write-buffer-limit write-buffer-size
-    """,
-    "rocksdb.raftcf.titan": """
-        blob-cache-size blob-file-compression blob-run-mode discardable-ratio level-merge max-gc-batch-size
-        max-sorted-runs merge-small-file-threshold min-blob-size min-gc-batch-size range-merge
-        shared-blob-cache zstd-dict-size
-    """,
+    "rocksdb.defaultcf": _FAMILY,
+    "rocksdb.defaultcf.titan": _FAMILY_TITAN,
+    "rocksdb.lockcf": _FAMILY,
+    "rocksdb.lockcf.titan": _FAMILY_TITAN,
+    "rocksdb.raftcf": _FAMILY,
+    "rocksdb.raftcf.titan": _FAMILY_TITAN,
     "rocksdb.titan": "dirname disable-gc enabled max-background-gc purge-obsolete-files-period",
-    "rocksdb.writecf": """
-        block-based-bloom-filter block-cache-size block-size bloom-filter-bits-per-key
-        bottommost-level-compression bottommost-zstd-compression-dict-size
-        bottommost-zstd-compression-sample-size cache-index-and-filter-blocks checksum
-        compaction-guard-max-output-file-size compaction-guard-min-output-file-size compaction-pri
-        compaction-style compression-per-level disable-auto-compactions disable-block-cache
-        disable-write-stall dynamic-level-bytes enable-compaction-guard enable-doubly-skiplist
-        force-consistency-checks format-version hard-pending-compaction-bytes-limit
-        level0-file-num-compaction-trigger level0-slowdown-writes-trigger level0-stop-writes-trigger
-        max-bytes-for-level-base max-bytes-for-level-multiplier max-compaction-bytes max-compactions
-        max-write-buffer-number min-write-buffer-number-to-merge num-levels optimize-filters-for-hits
-        optimize-filters-for-memory periodic-compaction-seconds pin-l0-filter-and-index-blocks
-        prepopulate-block-cache prop-keys-index-distance prop-size-index-distance read-amp-bytes-per-bit
-        ribbon-filter-above-level soft-pending-compaction-bytes-limit target-file-size-base ttl
-        use-bloom-filter whole-key-filtering write-buffer-limit write-buffer-size
-    """,
-    "rocksdb.writecf.titan": """
-        blob-cache-size blob-file-compression blob-run-mode discardable-ratio level-merge max-gc-batch-size
-        max-sorted-runs merge-small-file-threshold min-blob-size min-gc-batch-size range-merge
-        shared-blob-cache zstd-dict-size
-    """,
+    "rocksdb.writecf": _FAMILY,
+    "rocksdb.writecf.titan": _FAMILY_TITAN,
     "security": "ca-path cert-allowed-cn cert-path key-path redact-info-log",
     "security.encryption": """
         data-encryption-method data-key-rotation-period enable-file-dictionary-log

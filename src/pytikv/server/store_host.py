@@ -35,8 +35,6 @@ from pytikv.server.storage.api_version import ApiVersion
 from pytikv.server.store import Store
 from pytikv.wire.server import Route, ServerConnection
 
-__all__ = ["StoreHost"]
-
 _HOST: Final = "127.0.0.1"
 _DEFAULT_PORTS: Final = {"pd": 2379, "store": 20160, "status": 20180}
 

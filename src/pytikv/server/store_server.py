@@ -55,8 +55,6 @@ from pytikv.server.store_config import StoreServerConfig
 from pytikv.server.store_host import StoreHost
 from pytikv.wire.errors import RpcError
 
-__all__ = ["StoreServer", "StoreServerConfig", "main_store_server"]
-
 _FIRST_REGION_KEY: Final = b"store/first_region"
 _BACKGROUND_S: Final = 1.0
 _HEARTBEAT_S: Final = 3.0

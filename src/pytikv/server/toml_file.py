@@ -17,8 +17,6 @@ from pytikv.errors import ConfigError
 from pytikv.settings.kinds import fail, relatives
 from pytikv.settings.toml_lines import key_lines
 
-__all__ = ["duration_s", "load_toml", "read_toml", "size_bytes"]
-
 _UNITS_S: Final = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0}
 _DURATION: Final = re.compile(r"(\d+(?:\.\d+)?)(ns|us|µs|ms|s|m|h|d)")
 _SIZE: Final = re.compile(r"(\d+(?:\.\d+)?)\s*([KMGTP]?)(?:i?B)?", re.IGNORECASE)

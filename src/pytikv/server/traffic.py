@@ -10,8 +10,6 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-__all__ = ["IDLE", "REPORT_S", "Traffic"]
-
 REPORT_S: Final = 2
 """TiKV's `raftstore.pd-heartbeat-tick-interval`."""
 

@@ -19,8 +19,6 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from itertools import chain
 
-__all__ = ["Cursor", "Table", "View", "approximate_size", "empty_view", "scan_view"]
-
 _CHUNK = 512
 
 

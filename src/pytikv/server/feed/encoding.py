@@ -12,8 +12,6 @@ from typing import Final
 from pytikv.proto import cdcpb_pb2 as cdcpb
 from pytikv.server.mvcc.varints import varint
 
-__all__ = ["INITIALIZED", "encode_row", "row_head"]
-
 _SHORT: Final = 1024
 _SIZES: Final = [varint(size) for size in range(_SHORT)]
 

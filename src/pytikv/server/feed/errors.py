@@ -8,8 +8,6 @@ from pytikv.proto import cdcpb_pb2 as cdcpb
 from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.proto import metapb_pb2 as metapb
 
-__all__ = ["congested", "epoch_not_match", "not_leader", "region_not_found", "server_is_busy"]
-
 
 def region_not_found(region_id: int) -> cdcpb.Error:
     """The store has no such region. As in TiKV, this is also the response to a Deregister and to inner errors."""

@@ -21,8 +21,6 @@ from pytikv.server.feed import errors
 from pytikv.server.feed.lost_locks import LostLocks
 from pytikv.types import EVERYTHING
 
-__all__ = ["FeedHub", "FeedSettings", "Queue", "Tap", "Tapped", "Written"]
-
 _MODIFY_BYTES: Final = 150
 """The memory of a change beside its key and value."""
 

@@ -17,8 +17,6 @@ from pytikv.server.pd.server import PdServer
 from pytikv.server.regions import RegionError, RegionTable
 from pytikv.server.storage.txn_storage import TxnStorage
 
-__all__ = ["LocalSource"]
-
 
 class LocalSource:
     """A `FeedSource`. Thread-safe."""

@@ -19,8 +19,6 @@ from pytikv.server.mvcc.keys import TS_BYTES, TS_MAX, data_key
 from pytikv.server.mvcc.records import decode_lock
 from pytikv.types import KeyRange
 
-__all__ = ["LostLocks"]
-
 
 class LostLocks:
     """Follows the writes of one place."""

@@ -7,8 +7,6 @@ from collections.abc import Iterator
 from pytikv.server.feed.hub import FeedHub
 from pytikv.server.metrics.model import NO_LABELS, Family, counter, gauge
 
-__all__ = ["feed_families"]
-
 
 def feed_families(hub: FeedHub) -> Iterator[Family]:
     """Yield the present values."""

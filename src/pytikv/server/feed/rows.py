@@ -23,8 +23,6 @@ from pytikv.server.mvcc.records import Lock, LockType, Write, WriteType, decode_
 from pytikv.server.mvcc.varints import Parser
 from pytikv.types import KeyRange
 
-__all__ = ["CHANGING_LOCKS", "RangeRows", "Rows", "plain_key"]
-
 Rows = Iterator[bytes | None]
 _Waiting = tuple[bytes, bytes, bytes | None]
 """The head, the key and the value of a row whose old value is not known yet."""

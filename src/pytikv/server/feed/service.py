@@ -16,8 +16,6 @@ from pytikv.server.services.requests import decode, encode
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import Route, ServerStream, StreamHandler, Streaming
 
-__all__ = ["feed_routes"]
-
 _SERVICE: Final = b"/cdcpb.ChangeData/"
 _MULTIPLEXING: Final = b"stream-multiplexing"
 _NOTIFY_TXN_STATUS: Final = 10

@@ -25,8 +25,6 @@ from pytikv.server.feed.hub import FeedHub
 from pytikv.server.feed.subscription import Step, Subscription
 from pytikv.server.storage.api_version import ApiVersion
 
-__all__ = ["FeedSource", "FeedStream"]
-
 _log = logging.getLogger("pytikv.server")
 
 _Request = cdcpb.ChangeDataRequest

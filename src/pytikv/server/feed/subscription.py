@@ -26,8 +26,6 @@ from pytikv.server.feed.rows import RangeRows, Rows, plain_key
 from pytikv.server.mvcc.reader import MvccReader
 from pytikv.types import KeyRange
 
-__all__ = ["Step", "Subscription", "has_bounds"]
-
 _STEP_RECORDS: Final = 512
 _MESSAGE_BYTES: Final = 6 << 20
 

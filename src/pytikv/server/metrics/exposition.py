@@ -21,7 +21,6 @@ from pytikv.server.metrics.model import Family
 if TYPE_CHECKING:
     from prometheus_client.metrics_core import Metric
 
-__all__ = ["REMEDY", "MetricsPage"]
 
 REMEDY: Final = 'metrics need prometheus_client: pip install "pytikv[metrics]"'
 _TOTAL: Final = "_total"

@@ -16,8 +16,6 @@ from bisect import bisect_left
 from collections.abc import Iterable, Mapping
 from typing import Final, Literal, NamedTuple
 
-__all__ = ["Family", "Histogram", "Sample", "counter", "exponential", "gauge", "histogram"]
-
 Kind = Literal["counter", "gauge", "histogram"]
 Labels = Mapping[str, str]
 NO_LABELS: Final[Labels] = {}

@@ -16,8 +16,6 @@ from pytikv.server.metrics.model import Histogram, exponential
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import CallInfo, Route, Unary
 
-__all__ = ["CallKey", "PdMetrics"]
-
 _TSO: Final = exponential(0.0005, 2, 13)
 _TSO_BATCH: Final = exponential(1, 2, 13)
 _DEFAULT: Final = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)

@@ -17,8 +17,6 @@ from pytikv.rt.locks import mutex
 from pytikv.server.metrics.model import Histogram, exponential
 from pytikv.server.storage.request_cost import RequestCost
 
-__all__ = ["StoreMetrics", "command_of", "type_of"]
-
 _MESSAGE: Final = exponential(5e-5, 2, 22)
 _BATCH: Final = exponential(1, 2, 10)
 _COMMAND: Final = exponential(1e-5, 2, 26)

@@ -20,8 +20,6 @@ from pytikv.server.metrics.model import NO_LABELS, Family, Histogram, Labels, co
 from pytikv.server.metrics.store import StoreMetrics, command_of
 from pytikv.server.store import Store
 
-__all__ = ["store_families", "store_stats"]
-
 _DATA_CFS = (CF_DEFAULT, CF_LOCK, CF_WRITE, CF_RAFT)
 
 

@@ -13,8 +13,6 @@ from pytikv.server.raft.reads import broadcast_heartbeat
 from pytikv.server.raft.replication import append_entries, broadcast_append
 from pytikv.server.raft.state import Raft, Role, become_follower, reset, send
 
-__all__ = ["Election", "answer_vote", "campaign", "check_quorum", "count_vote", "ignores_vote", "is_transfer", "tick"]
-
 _TRANSFER = b"CampaignTransfer"
 _RESPONSES = {MessageKind.VOTE: MessageKind.VOTE_RESPONSE, MessageKind.PRE_VOTE: MessageKind.PRE_VOTE_RESPONSE}
 

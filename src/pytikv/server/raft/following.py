@@ -8,8 +8,6 @@ from __future__ import annotations
 from pytikv.server.raft.messages import Message, MessageKind, Snapshot
 from pytikv.server.raft.state import Raft, send
 
-__all__ = ["handle_append", "handle_heartbeat", "handle_snapshot"]
-
 
 def handle_append(raft: Raft, message: Message) -> None:
     """Append the leader's entries, or reject them and say where the logs may match."""

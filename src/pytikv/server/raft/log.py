@@ -16,8 +16,6 @@ from typing import Protocol
 
 from pytikv.server.raft.messages import ConfState, Entry, EntryKind, HardState, Snapshot, limit_entries
 
-__all__ = ["Compacted", "LogStorage", "RaftError", "RaftLog"]
-
 
 class RaftError(Exception):
     """The state violates Raft's rules: the storage lost data, or a message was forged. The member must stop."""

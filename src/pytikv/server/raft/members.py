@@ -14,8 +14,6 @@ from pytikv.server.raft.log import RaftError
 from pytikv.server.raft.messages import NO_ID, ConfChange, ConfChangeKind, ConfState
 from pytikv.server.raft.progress import Inflights, Progress
 
-__all__ = ["Members", "majority", "vote_result"]
-
 
 def vote_result(voters: Collection[int], votes: Mapping[int, bool]) -> bool | None:
     """Return True if the election is won, False if it is lost, None if it is still open.

@@ -10,8 +10,6 @@ from collections.abc import Sequence
 from pytikv.server.raft.log import Compacted, RaftError
 from pytikv.server.raft.messages import ConfState, Entry, HardState, Snapshot, limit_entries
 
-__all__ = ["MemoryLog"]
-
 
 class MemoryLog:
     """A `log.LogStorage`. `base` is the index and term of the entry just before the first stored entry."""

@@ -13,23 +13,6 @@ import enum
 from collections.abc import Sequence
 from typing import Final
 
-__all__ = [
-    "NO_ID",
-    "NO_LIMIT",
-    "ConfChange",
-    "ConfChangeKind",
-    "ConfState",
-    "Entry",
-    "EntryKind",
-    "HardState",
-    "Message",
-    "MessageKind",
-    "ReadState",
-    "Snapshot",
-    "limit_entries",
-    "payload_size",
-]
-
 NO_ID: Final = 0
 NO_LIMIT: Final = (1 << 64) - 1
 

@@ -38,8 +38,6 @@ from pytikv.server.raft.replication import broadcast_append, maybe_commit, maybe
 from pytikv.server.raft.state import Role, Settings, become_follower, new_raft
 from pytikv.server.raft.step import step
 
-__all__ = ["RaftNode", "Ready"]
-
 _TO_ONESELF = frozenset(
     (
         MessageKind.CAMPAIGN,

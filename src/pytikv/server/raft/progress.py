@@ -14,8 +14,6 @@ from __future__ import annotations
 import enum
 from collections import deque
 
-__all__ = ["Inflights", "Progress", "ProgressState"]
-
 
 class ProgressState(enum.Enum):
     """How a leader sends its log to one member."""

@@ -13,8 +13,6 @@ from pytikv.server.raft.members import majority
 from pytikv.server.raft.messages import NO_ID, Message, MessageKind, ReadState
 from pytikv.server.raft.state import Raft, send
 
-__all__ = ["broadcast_heartbeat", "confirm_reads", "handle_read_index", "release_early_reads"]
-
 
 def broadcast_heartbeat(raft: Raft) -> None:
     """Send every member a heartbeat. The responses confirm the waiting reads."""

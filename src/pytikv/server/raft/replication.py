@@ -13,8 +13,6 @@ from pytikv.server.raft.progress import Progress, ProgressState
 from pytikv.server.raft.reads import release_early_reads
 from pytikv.server.raft.state import Raft, send
 
-__all__ = ["append_entries", "broadcast_append", "handle_append_response", "maybe_commit", "maybe_send", "send_append"]
-
 
 def append_entries(raft: Raft, entries: Sequence[Entry]) -> bool:
     """Append proposed entries in the present term. Return False if too much is uncommitted."""

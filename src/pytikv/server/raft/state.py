@@ -18,8 +18,6 @@ from pytikv.server.raft.members import Members
 from pytikv.server.raft.messages import NO_ID, NO_LIMIT, HardState, Message, MessageKind, ReadState
 from pytikv.server.raft.progress import Inflights
 
-__all__ = ["PendingReads", "Raft", "Role", "Settings", "become_follower", "new_raft", "reset", "send"]
-
 _ELECTION = frozenset(
     (MessageKind.VOTE, MessageKind.VOTE_RESPONSE, MessageKind.PRE_VOTE, MessageKind.PRE_VOTE_RESPONSE)
 )

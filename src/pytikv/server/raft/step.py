@@ -13,8 +13,6 @@ from pytikv.server.raft.reads import confirm_reads, handle_read_index
 from pytikv.server.raft.replication import append_entries, broadcast_append, handle_append_response, send_append
 from pytikv.server.raft.state import Raft, Role, become_follower, send
 
-__all__ = ["ProposalDropped", "step"]
-
 _VOTES = frozenset((MessageKind.VOTE, MessageKind.PRE_VOTE))
 _OF_LEADER = {
     MessageKind.APPEND: handle_append,

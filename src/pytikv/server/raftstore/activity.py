@@ -16,8 +16,6 @@ from pytikv.server.raftstore.neighbours import Neighbours
 from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.timing import Timing
 
-__all__ = ["Activity"]
-
 
 class Activity:
     """One per store; runs on the store's event loop."""

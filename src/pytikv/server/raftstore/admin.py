@@ -17,8 +17,6 @@ from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.store import RaftStore
 from pytikv.server.regions import RegionEntry, RegionError, split_borders, split_parts
 
-__all__ = ["Admin", "SplitIds"]
-
 _PATIENCE_S: Final = 5.0
 
 

@@ -11,8 +11,6 @@ from pytikv.server.raftstore.leaders import Leaders
 from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.store import RaftStore
 
-__all__ = ["CatchingUp"]
-
 _LOOK_S = 0.1
 _REPEAT_S = 1.0
 

@@ -5,8 +5,6 @@ from __future__ import annotations
 from pytikv.errors import StorageError
 from pytikv.server.services.interface import Gate, Tell
 
-__all__ = ["CommitGate"]
-
 
 class CommitGate:
     """The `Gate` of a store in a cluster.

@@ -16,8 +16,6 @@ from pytikv.server.storage.api_version import ApiVersion
 from pytikv.server.store import Clocks, Store, make_store
 from pytikv.types import LOGICAL_BITS
 
-__all__ = ["KnownPd", "StoreContext", "Timers", "TimestampPool"]
-
 _BLOCK = 4096
 _MARGIN_S = 10.0
 """After a restart, PD's timestamps are some seconds ahead of the clock, because they must exceed all older values."""

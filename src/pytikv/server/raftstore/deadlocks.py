@@ -31,8 +31,6 @@ from pytikv.wire.channel import ClientChannel
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import Route, ServerStream, StreamHandler, Streaming
 
-__all__ = ["ClusterWaits", "Deadlocks", "deadlock_routes"]
-
 _DETECT: Final = b"/deadlock.Deadlock/Detect"
 _REPEAT_S: Final = 0.25
 _RETRY_S: Final = 0.05

@@ -19,17 +19,6 @@ from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.server.engine.interface import CFS, DELETE, DELETE_RANGE, PUT, Modify
 from pytikv.server.raft.messages import ConfChange, ConfChangeKind
 
-__all__ = [
-    "after_conf_change",
-    "decode_conf_change",
-    "decode_split",
-    "decode_writes",
-    "encode_conf_change",
-    "encode_split",
-    "encode_writes",
-    "is_split",
-]
-
 _WRITES: Final = b"W"
 _SPLIT: Final = b"S"
 _HEAD: Final = struct.Struct("<BII")

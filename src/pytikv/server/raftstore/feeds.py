@@ -25,8 +25,6 @@ from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.store import RaftStore
 from pytikv.wire.errors import RpcError
 
-__all__ = ["RaftSource"]
-
 _PATIENCE_S: Final = 3.0
 
 

@@ -19,8 +19,6 @@ from pytikv.server.regions import RegionError, check_peer, check_store
 from pytikv.server.services.requests import decode
 from pytikv.server.services.results import Result
 
-__all__ = ["Followers"]
-
 _READS: Final[dict[str, type[Message]]] = {
     "KvGet": kvrpcpb.GetRequest,
     "KvBatchGet": kvrpcpb.BatchGetRequest,

@@ -18,8 +18,6 @@ from pytikv.server.regions import RegionError
 from pytikv.server.splits import WATCH_SHARE, Measurement, SplitLimits
 from pytikv.wire.errors import RpcError
 
-__all__ = ["Growth"]
-
 _PATIENCE_S = 10.0
 _UNSURE_S = 30.0
 """How often regions are measured because a range was deleted or a split has failed."""

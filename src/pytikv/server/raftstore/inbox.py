@@ -25,8 +25,6 @@ from pytikv.server.raftstore.snapshots import has_arrived, snapshot_region, snap
 from pytikv.server.raftstore.timing import Timing
 from pytikv.server.raftstore.wire import decode_message
 
-__all__ = ["Inbox", "Sender"]
-
 _EARLY_S: Final = 0.3
 _VOTES: Final = frozenset((eraftpb.MsgRequestVote, eraftpb.MsgRequestPreVote))
 _FIRST_WORDS: Final = _VOTES | {eraftpb.MsgHeartbeat, eraftpb.MsgAppend, eraftpb.MsgSnapshot}

@@ -8,8 +8,6 @@ from pytikv.server.raft.state import Role
 from pytikv.server.raftstore.neighbours import Neighbours
 from pytikv.server.raftstore.peer import Peer
 
-__all__ = ["Journal"]
-
 _log = logging.getLogger("pytikv.server")
 
 

@@ -27,8 +27,6 @@ from pytikv.server.raftstore.store import RaftStore
 from pytikv.server.regions import MAX_NEIGHBOURS
 from pytikv.wire.errors import RpcError
 
-__all__ = ["Leaders"]
-
 _ANSWER_S: Final = 1.0
 """How long a request may wait for the leader or for PD."""
 _FORGET_S: Final = 10 * _ANSWER_S

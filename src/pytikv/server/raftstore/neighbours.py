@@ -10,8 +10,6 @@ from typing import Final
 
 from pytikv.proto import metapb_pb2 as metapb
 
-__all__ = ["Neighbours"]
-
 _MET_S: Final = 10.0
 
 

@@ -29,8 +29,6 @@ from pytikv.server.services.tikv import ServiceOnLoop
 from pytikv.server.store import Store
 from pytikv.wire.errors import RpcError
 
-__all__ = ["ClusterOnLoop"]
-
 _PATIENCE_S: Final = 3.0
 
 

@@ -28,8 +28,6 @@ from pytikv.server.traffic import IDLE, REPORT_S, Traffic
 from pytikv.wire.calls import ClientStream
 from pytikv.wire.errors import RpcError
 
-__all__ = ["PdWorker"]
-
 _STORE_S: Final = 3.0
 _ALL_S: Final = 10.0
 _LOOK_S: Final = 0.1

@@ -36,8 +36,6 @@ from pytikv.server.raftstore.proposals import Proposal, Proposals
 from pytikv.server.raftstore.serving import Serving
 from pytikv.server.raftstore.snapshots import delete_data, snapshot_region, snapshot_source
 
-__all__ = ["Peer", "Split"]
-
 _MAX_ENTRY_BYTES = 1 << 20
 
 

@@ -28,18 +28,6 @@ from pytikv.server.raft.memory_log import MemoryLog
 from pytikv.server.raft.messages import NO_ID, ConfState, Entry, EntryKind, HardState, Snapshot
 from pytikv.server.raftstore.sizes import DataSize
 
-__all__ = [
-    "FIRST_INDEX",
-    "FIRST_TERM",
-    "LogLimits",
-    "PeerLog",
-    "conf_state",
-    "drop_parts",
-    "has_entry",
-    "load_logs",
-    "part_key",
-]
-
 FIRST_INDEX: Final = 5
 FIRST_TERM: Final = 5
 """The first index of a new region's log, as in TiKV.

@@ -14,8 +14,6 @@ from pytikv.server.engine.interface import Modify
 from pytikv.server.raft.messages import Entry
 from pytikv.server.raftstore.serving import Serving
 
-__all__ = ["Proposal", "Proposals"]
-
 
 @dataclasses.dataclass(slots=True)
 class Proposal:

@@ -9,16 +9,6 @@ from pytikv.codec.envelope import varint
 from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.server.raftstore.peer import Peer
 
-__all__ = [
-    "data_is_not_ready",
-    "disk_full",
-    "max_timestamp_not_synced",
-    "not_leader",
-    "serialized",
-    "server_is_busy",
-    "stale_command",
-]
-
 
 def serialized(error: errorpb.Error) -> bytes:
     """Return the serialized response with a region error, which is field 1 in the responses of all RPCs."""

@@ -20,8 +20,6 @@ from pytikv.errors import Outcome, StorageError
 from pytikv.rt.locks import mutex
 from pytikv.server.engine.interface import DELETE, PUT, Engine, Modify, WriteBatch
 
-__all__ = ["RegionEngine"]
-
 
 class RegionEngine:
     """A `CommandEngine` whose writes become visible when the Raft group has applied them."""

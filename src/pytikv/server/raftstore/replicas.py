@@ -18,8 +18,6 @@ from pytikv.server.raftstore.peer import Peer, Split
 from pytikv.server.raftstore.peer_log import PeerLog, load_logs
 from pytikv.server.raftstore.snapshots import complete_install, delete_data
 
-__all__ = ["Replicas"]
-
 
 class Replicas:
     """Creates, finds and deletes replicas. One per store; runs on the store's event loop."""

@@ -25,8 +25,6 @@ from pytikv.server.storage.txn_storage import TxnStorage
 from pytikv.types import KeyRange
 from pytikv.wire.errors import RpcError
 
-__all__ = ["report_resolved_ts", "store_safe_ts"]
-
 _EVERY_S: Final = 1.0
 _LONGEST_S: Final = 20.0
 _REST: Final = 20

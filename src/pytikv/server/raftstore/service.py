@@ -31,8 +31,6 @@ from pytikv.server.services.results import Durable, Result, Unfinished
 from pytikv.server.services.txn import DETAILS
 from pytikv.server.storage.api_version import ApiVersion
 
-__all__ = ["ClusterService", "Later", "Long", "Outcome", "Pending"]
-
 _NEED_SPACE: Final = frozenset(
     ("RawPut", "RawBatchPut", "RawCompareAndSwap", "KvPrewrite", "KvFlush", "KvPessimisticLock")
 )

@@ -27,8 +27,6 @@ from pytikv.server.services.kv_service import KvService
 from pytikv.server.storage.concurrency import InvalidMaxTsUpdate
 from pytikv.server.storage.latches import KeysBusy
 
-__all__ = ["ProposalLost", "Serving"]
-
 
 class ProposalLost(StorageError):
     """The leadership ended before a write was applied. The next leader may still commit the write, as in TiKV."""

@@ -11,8 +11,6 @@ from collections.abc import Iterable
 
 from pytikv.server.engine.interface import CF_LOCK, DELETE, PUT, Modify
 
-__all__ = ["DataSize"]
-
 
 @dataclasses.dataclass(slots=True)
 class DataSize:

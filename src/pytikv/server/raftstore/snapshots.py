@@ -25,18 +25,6 @@ from pytikv.server.raftstore.entries import decode_writes, encode_writes
 from pytikv.server.raftstore.peer_log import PeerLog, conf_state, drop_parts, part_key
 from pytikv.server.raftstore.sizes import DataSize
 
-__all__ = [
-    "DATA_CFS",
-    "Arrival",
-    "SnapshotViews",
-    "complete_install",
-    "delete_data",
-    "has_arrived",
-    "install",
-    "snapshot_region",
-    "snapshot_source",
-]
-
 _SIZE: Final = struct.Struct(">I")
 _SOURCE: Final = struct.Struct(">QI")
 _CHUNK_BYTES: Final = 256 << 10

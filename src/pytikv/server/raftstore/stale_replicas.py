@@ -20,8 +20,6 @@ from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.store import RaftStore
 from pytikv.wire.errors import RpcError
 
-__all__ = ["is_stale", "remove_stale_replicas"]
-
 _EVERY_S: Final = 20.0
 _RETRY_S: Final = 1.0
 _PAGE: Final = 256

@@ -15,8 +15,6 @@ from pytikv.server.http import HttpRequest, HttpResponse, json_response, text_re
 from pytikv.server.raftstore.catching_up import CatchingUp
 from pytikv.server.raftstore.transport import Faults
 
-__all__ = ["store_pages"]
-
 _NAMES = frozenset(("isolate", "latency_ms", "disk_full"))
 _MAX_LATENCY_MS = 60_000
 

@@ -7,8 +7,6 @@ from typing import Final
 
 from pytikv.errors import ConfigError
 
-__all__ = ["Timing"]
-
 _MIN_TICK_S: Final = 0.01
 _MAX_TICK_S: Final = 5.0
 """A store that stops waits for its next tick."""

@@ -29,8 +29,6 @@ from pytikv.wire.channel import ClientChannel
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import Route, ServerStream, StreamHandler, Streaming
 
-__all__ = ["Faults", "Transport", "raft_routes"]
-
 _BATCH_RAFT: Final = b"/tikvpb.Tikv/BatchRaft"
 _SNAPSHOT: Final = b"/tikvpb.Tikv/Snapshot"
 _CONNECT_S: Final = 2.0

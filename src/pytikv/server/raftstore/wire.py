@@ -9,8 +9,6 @@ from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import raft_serverpb_pb2 as raft_serverpb
 from pytikv.server.raft.messages import ConfState, Entry, EntryKind, Message, MessageKind, Snapshot
 
-__all__ = ["decode_message", "encode_message"]
-
 _NUMBERS: Final = {kind: eraftpb.MessageType.Name(kind) for kind in MessageKind if kind <= 18}
 _KINDS: Final = {kind.value: kind for kind in MessageKind}
 _ENTRIES: Final = {kind.value: kind for kind in EntryKind}

@@ -26,8 +26,6 @@ from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import CallInfo, Route, ServerStream, StreamHandler, Streaming, Unary
 from pytikv.wire.ways import FORWARDED_HOST
 
-__all__ = ["Forwarder"]
-
 _FORWARDED: Final = frozenset(
     b"/tikvpb.Tikv/" + name
     for name in b"""

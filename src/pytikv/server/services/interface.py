@@ -16,8 +16,6 @@ from pytikv.server.services.clock import ServiceClock
 from pytikv.server.services.response_metrics import AnswerMetrics
 from pytikv.server.services.results import Durable
 
-__all__ = ["Gate", "OnLoop", "Service", "Tell"]
-
 U = TypeVar("U")
 U_co = TypeVar("U_co", covariant=True)
 
