@@ -8,6 +8,7 @@ import pytest
 
 from pytikv.errors import StorageError
 from pytikv.server.engine.interface import CFS, Engine, WriteBatch
+from tests.server.engine.two_way_cursor import TwoWayCursor
 
 KEYS = [b"", b"\x00", b"\x00\x00", b"a", b"a\x00", b"aa", b"b", b"\xff", b"\xff" * 9, b"k" * 8192]
 
@@ -47,7 +48,7 @@ def test_seeker_finds_the_first_key_of_a_scan(engine: Engine) -> None:
 def test_a_scan_and_a_cursor_are_independent(engine: Engine) -> None:
     pairs = fill(engine)
     snapshot = engine.snapshot()
-    cursor = snapshot.cursor("default")
+    cursor = TwoWayCursor(snapshot, "default")
     seen = []
     for pair in snapshot.scan("default"):
         seen.append(pair)
@@ -104,7 +105,7 @@ def test_bounds(engine: Engine, start_key: bytes, end_key: bytes) -> None:
 def test_cursor(engine: Engine) -> None:
     for key in (b"b", b"d", b"f", b"h"):
         engine.put("default", key, key)
-    cursor = engine.cursor("default", b"c", b"h")
+    cursor = TwoWayCursor(engine, "default", b"c", b"h")
     assert not cursor.valid()
     assert cursor.seek(b"a")
     assert cursor.key() == b"d"
@@ -128,7 +129,7 @@ def test_cursor(engine: Engine) -> None:
 
 
 def test_cursor_of_an_empty_family(engine: Engine) -> None:
-    cursor = engine.cursor("lock")
+    cursor = TwoWayCursor(engine, "lock")
     assert not cursor.seek_to_first()
     assert not cursor.seek_to_last()
     assert not cursor.seek(b"a")
@@ -207,7 +208,7 @@ def test_cursors_of_one_snapshot_are_independent(engine: Engine) -> None:
     batch = WriteBatch()
     batch.delete_range("default", b"", b"")
     engine.write(batch)
-    up, down = snapshot.cursor("default", b"1", b"7"), snapshot.cursor("default", b"0", b"6")
+    up, down = TwoWayCursor(snapshot, "default", b"1", b"7"), TwoWayCursor(snapshot, "default", b"0", b"6")
     assert up.seek_to_first()
     assert down.seek_to_last()
     met = []

@@ -16,6 +16,7 @@ from pytikv.server.engine import sorted_table
 from pytikv.server.engine.interface import Engine, Reader, Snapshot, WriteBatch
 from pytikv.server.engine.memory import MemoryEngine
 from pytikv.server.engine.rocks import RocksEngine
+from tests.server.engine.two_way_cursor import TwoWayCursor
 
 KEYS = st.binary(max_size=2) | st.sampled_from([b"", b"\x00", b"\xff", b"\xff\xff", b"\x80"])
 CFS = st.sampled_from(["default", "lock", "write"])
@@ -31,7 +32,7 @@ def check_equal(reader: Reader, model: Model, cf: str, start_key: bytes, end_key
     assert list(reader.scan(cf, start_key, end_key)) == pairs
     assert list(reader.scan(cf, start_key, end_key, reverse=True)) == pairs[::-1]
     assert reader.get(cf, at) == model[cf].get(at)
-    cursor = reader.cursor(cf, start_key, end_key)
+    cursor = TwoWayCursor(reader, cf, start_key, end_key)
     above = [pair for pair in pairs if pair[0] >= at]
     below = [pair for pair in pairs if pair[0] <= at]
     assert (cursor.key(), cursor.value()) == above[0] if cursor.seek(at) else not above

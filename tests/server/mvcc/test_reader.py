@@ -180,7 +180,7 @@ def test_writer_collects_changes(engine: Engine) -> None:
     assert txn.pending_lock(K) == (True, None)
     assert txn.released == [ReleasedLock(K, 7, 9, True)]
     assert txn.new_locks == [K]
-    assert txn.write_size_bytes == 2 * len(K) + len(lock.encode())
+    assert txn.batch.size_bytes == 2 * len(K) + len(lock.encode())
     txn.clear()
     assert not txn.batch
     assert not txn.released

@@ -6,7 +6,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pytikv.proto import deadlock_pb2 as deadlockpb
-from pytikv.server.storage.deadlock import Deadlock, Detector
+from pytikv.server.mvcc.errors import DeadlockError
+from pytikv.server.storage.deadlock import Detector
 
 
 def wait(txn: int, holder: int, key: int = 0) -> deadlockpb.WaitForEntry:
@@ -14,7 +15,7 @@ def wait(txn: int, holder: int, key: int = 0) -> deadlockpb.WaitForEntry:
     return deadlockpb.WaitForEntry(txn=txn, wait_for_txn=holder, key_hash=number, key=b"%d" % number)
 
 
-def edges(deadlock: Deadlock | None) -> list[tuple[int, int]]:
+def edges(deadlock: DeadlockError | None) -> list[tuple[int, int]]:
     assert deadlock is not None
     return [(entry.txn, entry.wait_for_txn) for entry in deadlock.wait_chain]
 

@@ -35,6 +35,10 @@ V1, V1TTL, V2 = ApiVersion.V1, ApiVersion.V1TTL, ApiVersion.V2
 MAX = (1 << 64) - 1
 
 
+def scan(raw, lower, upper, limit, **options):
+    return list(raw.scan_columns(lower, upper, limit, **options).pairs(0))
+
+
 class Clock:
     def __init__(self) -> None:
         self.now_s = 1_000_000.0
@@ -92,7 +96,7 @@ def test_the_last_pair_of_a_repeated_key_counts(engine: Engine, version: ApiVers
     raw = opened(engine, version)
     raw.put(b"a", b"0")
     raw.batch_put([(b"a", b"1"), (b"b", b"2"), (b"a", b"3")], [ttl_s if version.has_ttl else 0])
-    assert raw.scan(b"", b"", 9) == [(b"a", b"3"), (b"b", b"2")]
+    assert scan(raw, b"", b"", 9) == [(b"a", b"3"), (b"b", b"2")]
 
 
 def test_v2_key_that_is_a_prefix_of_another(engine: Engine) -> None:
@@ -119,7 +123,7 @@ def test_column_families() -> None:
         lambda: raw.delete(b"k", cf="x"),
         lambda: raw.batch_delete([b"k"], cf="x"),
         lambda: raw.delete_range(b"a", b"b", cf="x"),
-        lambda: raw.scan(b"", b"", 1, cf="x"),
+        lambda: scan(raw, b"", b"", 1, cf="x"),
         lambda: raw.batch_get([b"k"], "x"),
         lambda: raw.compare_and_swap(b"k", None, b"", cf="x"),
     ):
@@ -211,10 +215,10 @@ def test_within_limits_a_range_to_a_region(engine: Engine) -> None:
         raw.put(b"r" + bytes([letter]), b"")
     within = KeyRange(memcomparable.encode(b"rb"), memcomparable.encode(b"re"))
     for reverse in (False, True):
-        keys = [key for key, _ in raw.scan(b"r", b"s", 10, reverse=reverse, within=within)]
+        keys = [key for key, _ in scan(raw, b"r", b"s", 10, reverse=reverse, within=within)]
         assert keys == [b"rb", b"rc", b"rd"][:: -1 if reverse else 1]
     raw.delete_range(b"r", b"rd", within=within)
-    assert [key for key, _ in raw.scan(b"r", b"s", 10)] == [b"ra", b"rd", b"re", b"rf"]
+    assert [key for key, _ in scan(raw, b"r", b"s", 10)] == [b"ra", b"rd", b"re", b"rf"]
 
 
 def test_cleanup_removes_expired_and_replaced(engine: Engine) -> None:
@@ -268,7 +272,7 @@ def test_cleanup_of_v1ttl(engine: Engine) -> None:
     raw = opened(engine, V1TTL, clock)
     raw.batch_put([(b"%d" % i, b"") for i in range(10)], [1, 0] * 5)
     clock.now_s += 1
-    assert [key for key, _ in raw.scan(b"", b"", 100)] == [b"1", b"3", b"5", b"7", b"9"]
+    assert [key for key, _ in scan(raw, b"", b"", 100)] == [b"1", b"3", b"5", b"7", b"9"]
     assert raw.clean(b"", 4, 0).next_start == b"4"
     assert raw.clean(b"4", 100, 0).next_start is None
     assert sum(1 for _ in engine.scan("default")) == 5
@@ -390,7 +394,7 @@ class RawMachine(RuleBasedStateMachine):
         expected = (pairs[::-1] if reverse else pairs)[:limit]
         if key_only:
             expected = [(key, b"") for key, _ in expected]
-        assert self.raw.scan(lower, upper, limit, reverse=reverse, key_only=key_only) == expected
+        assert scan(self.raw, lower, upper, limit, reverse=reverse, key_only=key_only) == expected
 
     @rule()
     def checksum(self) -> None:

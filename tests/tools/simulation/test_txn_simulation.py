@@ -160,13 +160,13 @@ def overlapped_rollback_ignored(patch: pytest.MonkeyPatch) -> None:
 
 
 def no_protected_rollback(patch: pytest.MonkeyPatch) -> None:
-    honest = rollback.make_rollback
+    honest = rollback.put_rollback
 
-    def make(start_ts: int, overlapped: Any, *, protected: bool) -> Any:
-        return honest(start_ts, overlapped, protected=False)
+    def put(txn: Any, key: bytes, overlapped: Any, *, protected: bool) -> None:
+        honest(txn, key, overlapped, protected=False)
 
     for module in (rollback, check_secondary_locks, check_txn_status):
-        patch.setattr(module, "make_rollback", make)
+        patch.setattr(module, "put_rollback", put)
 
 
 def rc_ignores_locks(patch: pytest.MonkeyPatch) -> None:

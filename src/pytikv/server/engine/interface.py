@@ -90,7 +90,9 @@ class WriteBatch:
 
 
 class Cursor(Protocol):
-    """A position in one column family, within bounds. Invalid until the first seek, and after moving past an end.
+    """A position in one column family, within bounds. Invalid until the first seek, and after moving past the end.
+
+    It only moves upwards; `Reader.scan` also reads downwards.
 
     Every method raises StorageError if the engine finds damage. `key` and `value` require a valid cursor.
     """
@@ -99,28 +101,8 @@ class Cursor(Protocol):
         """Move to the first key at or above `key`, within the bounds. Return whether such a key exists."""
         ...
 
-    def seek_for_prev(self, key: bytes) -> bool:
-        """Move to the last key at or below `key`, within the bounds. Return whether such a key exists."""
-        ...
-
-    def seek_to_first(self) -> bool:
-        """Move to the first key within the bounds. Return whether such a key exists."""
-        ...
-
-    def seek_to_last(self) -> bool:
-        """Move to the last key within the bounds. Return whether such a key exists."""
-        ...
-
     def next(self) -> bool:
         """Move to the next key. Return whether such a key exists; False for an invalid cursor."""
-        ...
-
-    def prev(self) -> bool:
-        """Move to the previous key. Return whether such a key exists; False for an invalid cursor."""
-        ...
-
-    def valid(self) -> bool:
-        """Return whether the cursor is at a key."""
         ...
 
     def key(self) -> bytes:

@@ -57,12 +57,14 @@ class MemoryEngine:
     """An engine that keeps its data in memory. `Engine` describes the methods."""
 
     path = ""
+    flushes = 0
+    """Nothing is written to disk."""
 
     def __init__(self, *, keep_durable: bool = False) -> None:
         self._lock = mutex()
         self._tables = {cf: Table() for cf in CFS}
         self._is_closed = False
-        self._ticket = 0
+        self.ticket = 0
         self._durable_ticket = 0
         self._keep_durable = keep_durable
         self._durable = {cf: table.share() for cf, table in self._tables.items()} if keep_durable else {}
@@ -141,22 +143,22 @@ class MemoryEngine:
         """See `Engine.put`."""
         with self._lock:
             self._table(cf).put(key, value)
-            self._ticket += 1
-            return self._ticket
+            self.ticket += 1
+            return self.ticket
 
     def delete(self, cf: str, key: bytes) -> int:
         """See `Engine.delete`."""
         with self._lock:
             self._table(cf).delete(key)
-            self._ticket += 1
-            return self._ticket
+            self.ticket += 1
+            return self.ticket
 
     def write(self, batch: WriteBatch, *, sync: bool = False) -> int:
         """See `Engine.write`."""
         with self._lock:
             # An unknown column family must raise before anything is applied.
             tables = [self._table(cf) for _, cf, _, _ in batch.modifies]
-            self._ticket += len(batch) or 1
+            self.ticket += len(batch) or 1
             try:
                 _apply(tables, batch)
             except BaseException:
@@ -165,7 +167,7 @@ class MemoryEngine:
                 raise
             if sync:
                 self.flush()
-            return self._ticket
+            return self.ticket
 
     def when_visible(self, ticket: int, callback: Callable[..., object], *args: object) -> None:
         """See `Engine.when_visible`."""
@@ -176,7 +178,7 @@ class MemoryEngine:
         with self._lock:
             if self._keep_durable and not self._is_closed:
                 self._durable = {cf: table.share() for cf, table in self._tables.items()}
-            self._durable_ticket = self._ticket
+            self._durable_ticket = self.ticket
 
     def durable(self) -> Snapshot:
         """Return the state of the last flush. Requires `keep_durable`."""
@@ -193,14 +195,9 @@ class MemoryEngine:
             return survivor
 
     @property
-    def ticket(self) -> int:
-        """See `Engine.ticket`."""
-        return self._ticket
-
-    @property
     def durable_ticket(self) -> int:
         """See `Engine.durable_ticket`. Without `keep_durable` there is no crash to lose changes in."""
-        return self._durable_ticket if self._keep_durable else self._ticket
+        return self._durable_ticket if self._keep_durable else self.ticket
 
     def exclusive(self) -> AbstractContextManager[object]:
         """See `Engine.exclusive`."""
@@ -222,11 +219,6 @@ class MemoryEngine:
     def number(self, cf: str, name: str) -> int | None:
         """Return None, because this is not RocksDB."""
         return None
-
-    @property
-    def flushes(self) -> int:
-        """Always 0, because nothing is written to disk."""
-        return 0
 
     def drop_deleted(self, cf: str) -> None:
         """Do nothing: deleted keys are already gone."""

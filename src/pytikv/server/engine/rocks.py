@@ -67,7 +67,7 @@ class RocksEngine:
         """
         self.path = path
         self._lock = mutex()
-        self._ticket = 0
+        self.ticket = 0
         self._failure: StorageError | None = None
         self._is_closed = False
         self._closed_text = "the engine is closed"
@@ -85,7 +85,7 @@ class RocksEngine:
                 raise mapped(error, path) from error
             opened.pop_all()
         self._lock_keys = LockKeys()
-        self._commit = GroupCommit(self._flush_wal, lambda: self._ticket)
+        self._commit = GroupCommit(self._flush_wal, lambda: self.ticket)
         forks.in_child(self, RocksEngine._abandon)
 
     # --- reading ------------------------------------------------------------------------------------------------------
@@ -200,8 +200,8 @@ class RocksEngine:
                     self._lock_keys.apply(((PUT, cf, key, value),))
             except BaseException as error:
                 raise self._write_failed(cf, error) from error
-            self._ticket += 1
-            return self._ticket
+            self.ticket += 1
+            return self.ticket
 
     def delete(self, cf: str, key: bytes) -> int:
         """See `Engine.delete`."""
@@ -214,8 +214,8 @@ class RocksEngine:
                     self._lock_keys.apply(((DELETE, cf, key, b""),))
             except BaseException as error:
                 raise self._write_failed(cf, error) from error
-            self._ticket += 1
-            return self._ticket
+            self.ticket += 1
+            return self.ticket
 
     def write(self, batch: WriteBatch, *, sync: bool = False) -> int:
         """See `Engine.write`."""
@@ -232,8 +232,8 @@ class RocksEngine:
                     self._lock_keys.apply(modifies)
                 except BaseException as error:
                     raise self._write_failed("default", error) from error
-                self._ticket += len(modifies) or 1
-                ticket = self._ticket
+                self.ticket += len(modifies) or 1
+                ticket = self.ticket
             if DELETE_RANGE in map(_kind, modifies):
                 self._drop_ranges(batch)
         if sync:
@@ -266,8 +266,7 @@ class RocksEngine:
 
     def _after_last_key(self, cf: str, batch: WriteBatch) -> bytes:
         """Return a key above all stored keys and all keys in `batch`, because RocksDB's range deletions need an end."""
-        cursor = self.cursor(cf)
-        last = cursor.key() if cursor.seek_to_last() else b""
+        last, _ = next(self.scan(cf, reverse=True), (b"", b""))
         put = [key for kind, to, key, _ in batch.modifies if kind == PUT and to == cf]
         return max([last, *put]) + b"\x00"
 
@@ -279,7 +278,7 @@ class RocksEngine:
         """See `Engine.flush`."""
         if self._is_closed:
             raise StorageError(self._closed_text)
-        guarded(self._commit.wait, self._ticket if ticket is None else ticket)
+        guarded(self._commit.wait, self.ticket if ticket is None else ticket)
 
     def _flush_wal(self) -> None:
         reached = self._db.latest_sequence_number()
@@ -306,11 +305,6 @@ class RocksEngine:
 
     def _refusal(self) -> StorageError:
         return StorageError(f"the engine is read-only after a failed write, until it is opened again: {self._failure}")
-
-    @property
-    def ticket(self) -> int:
-        """See `Engine.ticket`."""
-        return self._ticket
 
     @property
     def durable_ticket(self) -> int:

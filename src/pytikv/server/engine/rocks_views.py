@@ -61,7 +61,7 @@ class ViewCursor:
                 raise mapped(error, self._path) from error
             return False
         key = self._key = it.key()
-        self._valid = key >= self._start_key and (not self._end_key or key < self._end_key)
+        self._valid = not self._end_key or key < self._end_key
         return self._valid
 
     def _restore(self) -> RdictIter:
@@ -75,39 +75,12 @@ class ViewCursor:
         self._it.seek(max(key, self._start_key))
         return self._arrived()
 
-    def seek_for_prev(self, key: bytes) -> bool:
-        """See `Cursor.seek_for_prev`."""
-        if self._end_key and key >= self._end_key:
-            return self.seek_to_last()
-        self._it.seek_for_prev(key)
-        return self._arrived()
-
-    def seek_to_first(self) -> bool:
-        """See `Cursor.seek_to_first`."""
-        return self.seek(self._start_key)
-
-    def seek_to_last(self) -> bool:
-        """See `Cursor.seek_to_last`."""
-        _seek_below(self._it, self._end_key)
-        return self._arrived()
-
     def next(self) -> bool:
         """See `Cursor.next`."""
         if not self._valid:
             return False
         self._restore().next()
         return self._arrived()
-
-    def prev(self) -> bool:
-        """See `Cursor.prev`."""
-        if not self._valid:
-            return False
-        self._restore().prev()
-        return self._arrived()
-
-    def valid(self) -> bool:
-        """See `Cursor.valid`."""
-        return self._valid
 
     def key(self) -> bytes:
         """See `Cursor.key`."""

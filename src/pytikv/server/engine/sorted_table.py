@@ -22,13 +22,11 @@ from itertools import chain
 _CHUNK = 512
 
 
+@dataclasses.dataclass(slots=True, eq=False)
 class _Chunk:
-    __slots__ = ("keys", "owner", "values")
-
-    def __init__(self, keys: list[bytes], values: list[bytes], owner: object) -> None:
-        self.keys = keys
-        self.values = values
-        self.owner = owner
+    keys: list[bytes]
+    values: list[bytes]
+    owner: object
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -63,9 +61,6 @@ class View:
 def empty_view() -> View:
     """Return a view without keys."""
     return View([b""], [_Chunk([], [], None)])
-
-
-_EMPTY: list[bytes] = []
 
 
 class Table:
@@ -157,110 +152,39 @@ class Table:
 
 
 class Cursor:
-    """A position in a frozen view: chunk number and index."""
+    """A position in a frozen view: the pair that it has found last."""
 
-    __slots__ = ("_at", "_chunks", "_end_key", "_i", "_keys", "_start_key", "_valid", "_values", "_view")
+    __slots__ = ("_end_key", "_key", "_start_key", "_valid", "_value", "_view")
 
     def __init__(self, view: View, start_key: bytes, end_key: bytes) -> None:
         self._view = view
-        self._chunks = view.chunks
         self._start_key = start_key
         self._end_key = end_key
-        self._at = self._i = 0
-        self._keys = self._values = _EMPTY
+        self._key = self._value = b""
         self._valid = False
 
-    def _place(self, at: int, i: int) -> bool:
-        self._at, self._i = at, i
-        chunk = self._chunks[at]
-        self._keys, self._values = chunk.keys, chunk.values
-        self._valid = True
-        return True
-
     def seek(self, key: bytes) -> bool:
-        at, i = self._view.locate(max(key, self._start_key))
-        while i == len(self._chunks[at].keys):
-            at, i = at + 1, 0
-            if at == len(self._chunks):
-                self._valid = False
-                return False
-        self._place(at, i)
-        return self._check_end()
-
-    def seek_for_prev(self, key: bytes) -> bool:
-        if self._end_key and key >= self._end_key:
-            return self._seek_below(self._end_key)
-        at, i = self._view.locate(key)
-        keys = self._chunks[at].keys
-        if i < len(keys) and keys[i] == key:
-            self._place(at, i)
-            return self._check_start()
-        return self._step_back(at, i)
-
-    def _seek_below(self, key: bytes) -> bool:
-        return self._step_back(*self._view.locate(key))
-
-    def _step_back(self, at: int, i: int) -> bool:
-        while i == 0:
-            if at == 0:
-                self._valid = False
-                return False
-            at -= 1
-            i = len(self._chunks[at].keys)
-        self._place(at, i - 1)
-        return self._check_start()
-
-    def _check_end(self) -> bool:
-        if self._end_key and self._keys[self._i] >= self._end_key:
+        found = self._view.first(max(key, self._start_key))
+        if found is None:
             self._valid = False
+        else:
+            self._key, self._value = found
+            self._valid = not self._end_key or self._key < self._end_key
         return self._valid
-
-    def _check_start(self) -> bool:
-        if self._keys[self._i] < self._start_key:
-            self._valid = False
-        return self._valid
-
-    def seek_to_first(self) -> bool:
-        return self.seek(self._start_key)
-
-    def seek_to_last(self) -> bool:
-        if self._end_key:
-            return self._seek_below(self._end_key)
-        last = len(self._chunks) - 1
-        return self._step_back(last, len(self._chunks[last].keys))
 
     def next(self) -> bool:
-        if not self._valid:
-            return False
-        self._i += 1
-        if self._i < len(self._keys):
-            return self._check_end()
-        at = self._at + 1
-        while at < len(self._chunks) and not self._chunks[at].keys:
-            at += 1
-        if at == len(self._chunks):
-            self._valid = False
-            return False
-        self._place(at, 0)
-        return self._check_end()
-
-    def prev(self) -> bool:
-        return self._valid and self._step_back(self._at, self._i)
-
-    def valid(self) -> bool:
-        return self._valid
+        return self._valid and self.seek(self._key + b"\x00")
 
     def key(self) -> bytes:
-        return self._keys[self._i]
+        return self._key
 
     def value(self) -> bytes:
-        return self._values[self._i]
+        return self._value
 
 
 def scan_view(view: View, start_key: bytes, end_key: bytes, reverse: bool) -> Iterator[tuple[bytes, bytes]]:
     """Iterate over the pairs of a range."""
-    spans = _spans_downwards(view, start_key, end_key) if reverse else _spans(view, start_key, end_key)
-    return chain.from_iterable(_pairs(spans, reverse))
+    return chain.from_iterable(_pairs(_spans(view, start_key, end_key, reverse), reverse))
 
 
 def _pairs(spans: Iterator[tuple[_Chunk, int, int]], reverse: bool) -> Iterator[Iterator[tuple[bytes, bytes]]]:
@@ -270,33 +194,22 @@ def _pairs(spans: Iterator[tuple[_Chunk, int, int]], reverse: bool) -> Iterator[
         yield zip(map(chunk.keys.__getitem__, places), map(chunk.values.__getitem__, places), strict=False)
 
 
-def _spans_downwards(view: View, start_key: bytes, end_key: bytes) -> Iterator[tuple[_Chunk, int, int]]:
-    last = view.locate(end_key)[0] if end_key else len(view.chunks)
-    for at in range(min(last, len(view.chunks) - 1), -1, -1):
+def _spans(view: View, start_key: bytes, end_key: bytes, reverse: bool) -> Iterator[tuple[_Chunk, int, int]]:
+    """Iterate over the chunks of a range, each with the positions at which the range starts and stops in it."""
+    first = bisect_right(view.firsts, start_key) - 1
+    after = bisect_left(view.firsts, end_key) if end_key else len(view.chunks)
+    for at in range(after - 1, first - 1, -1) if reverse else range(first, after):
         chunk = view.chunks[at]
         start = bisect_left(chunk.keys, start_key)
         stop = bisect_left(chunk.keys, end_key) if end_key else len(chunk.keys)
         if start < stop:
             yield chunk, start, stop
-        if start:
-            return
-
-
-def _spans(view: View, start_key: bytes, end_key: bytes) -> Iterator[tuple[_Chunk, int, int]]:
-    at, i = view.locate(start_key)
-    for chunk in map(view.chunks.__getitem__, range(at, len(view.chunks))):
-        stop = bisect_left(chunk.keys, end_key) if end_key else len(chunk.keys)
-        if i < stop:
-            yield chunk, i, stop
-        if stop < len(chunk.keys):
-            return
-        i = 0
 
 
 def approximate_size(view: View, start_key: bytes, end_key: bytes) -> int:
     """Return the size of a range, estimated from a sample of its keys."""
     total = 0
-    for chunk, start, stop in _spans(view, start_key, end_key):
+    for chunk, start, stop in _spans(view, start_key, end_key, reverse=False):
         step = max(1, (stop - start) // 25)
         sample = range(start, stop, step)
         sampled = sum(len(chunk.keys[i]) + len(chunk.values[i]) for i in sample)

@@ -14,7 +14,10 @@ from __future__ import annotations
 
 import dataclasses
 import enum
-from collections.abc import Iterator
+import heapq
+import itertools
+import operator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from pytikv.errors import StorageError, format_key
@@ -100,51 +103,36 @@ def check_consistency(
     Reads all keys and records. Raises StorageError only if the engine cannot be read.
     """
     report = ConsistencyReport()
-    locks = _Stream(_locks(reader, start, end, report))
-    writes = _Stream(_writes(reader, start, end, report))
-    values = _Stream(_values(reader, start, end, raw, report))
-    while heads := [stream.head[0] for stream in (locks, writes, values) if stream.head is not None]:
-        key = min(heads)
+    locks = _locks(reader, start, end, report)
+    writes = _writes(reader, start, end, report)
+    values = _values(reader, start, end, raw, report)
+    # The merge is stable, so the items of a key arrive in the order that `KeyCheck` needs.
+    for key, items in itertools.groupby(heapq.merge(locks, writes, values, key=_key_of), _key_of):
         report.keys += 1
-        _check_key(key, report, locks, writes, values)
+        _check_key(key, items, report)
     return report
 
 
-_Item = tuple[bytes, int, bytes]
-"""Encoded key, timestamp (0 for a lock), and record."""
+_Item = tuple[bytes, str, int, bytes]
+"""Encoded key, column family, timestamp (0 for a lock), and record."""
+_key_of: Final = operator.itemgetter(0)
 
 
-class _Stream:
-    """An iterator whose next item is visible as `head`."""
-
-    def __init__(self, items: Iterator[_Item]) -> None:
-        self._items = items
-        self.head: _Item | None = next(items, None)
-
-    def of(self, key: bytes) -> Iterator[_Item]:
-        """Yield the items of one key."""
-        while (head := self.head) is not None and head[0] == key:
-            yield head
-            self.head = next(self._items, None)
-
-
-def _check_key(key: bytes, report: ConsistencyReport, locks: _Stream, writes: _Stream, values: _Stream) -> None:
+def _check_key(key: bytes, items: Iterable[_Item], report: ConsistencyReport) -> None:
     def report_problem(grade: Grade, text: str) -> None:
         report.add(grade, wire_key(key), text)
 
     check = KeyCheck(report_problem)
-    for _, _, record in locks.of(key):
+    for _, cf, ts, record in items:
         try:
-            check.lock(decode_lock(record))
+            if cf == CF_LOCK:
+                check.lock(decode_lock(record))
+            elif cf == CF_WRITE:
+                check.write(ts, decode_write(record))
+            else:
+                check.value(ts)
         except StorageError as error:
-            report_problem(Grade.DAMAGE, str(error))
-    for _, commit_ts, record in writes.of(key):
-        try:
-            check.write(commit_ts, decode_write(record))
-        except StorageError as error:
-            report_problem(Grade.DAMAGE, f"{error}, at commit_ts {commit_ts}")
-    for _, start_ts, _ in values.of(key):
-        check.value(start_ts)
+            report_problem(Grade.DAMAGE, str(error) if cf == CF_LOCK else f"{error}, at commit_ts {ts}")
     check.finish()
 
 
@@ -156,7 +144,7 @@ def _locks(reader: Reader, start: bytes, end: bytes, report: ConsistencyReport) 
         except StorageError as error:
             report.add(Grade.DAMAGE, key, f"{error}, in the lock family")
             continue
-        yield key, 0, record
+        yield key, CF_LOCK, 0, record
 
 
 def _writes(reader: Reader, start: bytes, end: bytes, report: ConsistencyReport) -> Iterator[_Item]:
@@ -171,13 +159,13 @@ def _writes(reader: Reader, start: bytes, end: bytes, report: ConsistencyReport)
         except StorageError as error:
             report.add(Grade.DAMAGE, stored, f"{error}, in the write family")
             continue
-        yield key, commit_ts, record
+        yield key, CF_WRITE, commit_ts, record
 
 
 def _values(reader: Reader, start: bytes, end: bytes, raw: RawData, report: ConsistencyReport) -> Iterator[_Item]:
     # A cursor is used because a scan would also read the values.
     cursor = reader.cursor(CF_DEFAULT, start, end)
-    found = cursor.seek_to_first()
+    found = cursor.seek(start)
     while found:
         stored = cursor.key()
         if raw is RawData.PREFIXED and stored.startswith(_RAW_PREFIX):
@@ -193,5 +181,5 @@ def _values(reader: Reader, start: bytes, end: bytes, raw: RawData, report: Cons
                     report.add(Grade.DAMAGE, stored, f"{error}, in the default family")
             else:
                 report.values += 1
-                yield key, start_ts, b""
+                yield key, CF_DEFAULT, start_ts, b""
         found = cursor.next()

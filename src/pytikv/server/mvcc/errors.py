@@ -10,6 +10,8 @@ libraries search them. Keys in errors are wire keys. If an action raises an erro
 Sources: TiKV src/storage/mvcc/mod.rs (the errors), src/storage/errors.rs (extract_key_error).
 """
 
+# ruff: noqa: D102 (`MvccError` describes the methods)
+
 from __future__ import annotations
 
 import dataclasses
@@ -49,14 +51,11 @@ class MvccError(Exception):
 
     def key_error(self) -> kvrpcpb.KeyError:
         """Return the error for the client."""
-        return self._key_error()
+        return kvrpcpb.KeyError(abort=self.debug())
 
     def debug(self) -> str:
         """Return the text of the error as TiKV writes it into `abort` and `retryable`."""
         return f"Error(Txn(Error({self._txn_layer()})))"
-
-    def _key_error(self) -> kvrpcpb.KeyError:
-        return kvrpcpb.KeyError(abort=self.debug())
 
     def _txn_layer(self) -> str:
         return f"Mvcc(Error({self._inner()}))"
@@ -97,7 +96,7 @@ class KeyIsLocked(MvccError):
     _message = "key is locked by the transaction {lock_info.lock_version}"
     lock_info: kvrpcpb.LockInfo
 
-    def _key_error(self) -> kvrpcpb.KeyError:
+    def key_error(self) -> kvrpcpb.KeyError:
         return kvrpcpb.KeyError(locked=self.lock_info)
 
     def _inner(self) -> str:
@@ -117,7 +116,7 @@ class WriteConflictError(MvccError):
     primary: bytes
     reason: kvrpcpb.WriteConflict.Reason
 
-    def _key_error(self) -> kvrpcpb.KeyError:
+    def key_error(self) -> kvrpcpb.KeyError:
         conflict = kvrpcpb.WriteConflict(
             start_ts=self.start_ts,
             conflict_ts=self.conflict_start_ts,
@@ -140,7 +139,7 @@ class AlreadyExistError(MvccError):
     key: bytes
     existing_start_ts: int
 
-    def _key_error(self) -> kvrpcpb.KeyError:
+    def key_error(self) -> kvrpcpb.KeyError:
         return kvrpcpb.KeyError(already_exist=kvrpcpb.AlreadyExist(key=self.key))
 
 
@@ -154,7 +153,7 @@ class CommitTsExpiredError(MvccError):
     key: bytes
     min_commit_ts: int
 
-    def _key_error(self) -> kvrpcpb.KeyError:
+    def key_error(self) -> kvrpcpb.KeyError:
         return kvrpcpb.KeyError(commit_ts_expired=kvrpcpb.CommitTsExpired(**vars(self)))
 
 
@@ -167,7 +166,7 @@ class TxnLockNotFoundError(MvccError):
     commit_ts: int
     key: bytes
 
-    def _key_error(self) -> kvrpcpb.KeyError:
+    def key_error(self) -> kvrpcpb.KeyError:
         lost = kvrpcpb.TxnLockNotFound(key=self.key)
         return kvrpcpb.KeyError(txn_lock_not_found=lost, retryable=self.debug())
 
@@ -183,7 +182,7 @@ class TxnNotFoundError(MvccError):
     start_ts: int
     primary_key: bytes
 
-    def _key_error(self) -> kvrpcpb.KeyError:
+    def key_error(self) -> kvrpcpb.KeyError:
         return kvrpcpb.KeyError(txn_not_found=kvrpcpb.TxnNotFound(**vars(self)))
 
 
@@ -201,7 +200,7 @@ class AssertionFailedError(MvccError):
     existing_start_ts: int = 0
     existing_commit_ts: int = 0
 
-    def _key_error(self) -> kvrpcpb.KeyError:
+    def key_error(self) -> kvrpcpb.KeyError:
         return kvrpcpb.KeyError(assertion_failed=kvrpcpb.AssertionFailed(**vars(self)))
 
 
@@ -215,13 +214,16 @@ class PrimaryMismatchError(MvccError):
     _message = "the key is not the primary of its lock"
     lock_info: kvrpcpb.LockInfo
 
-    def _key_error(self) -> kvrpcpb.KeyError:
+    def key_error(self) -> kvrpcpb.KeyError:
         return kvrpcpb.KeyError(primary_mismatch=kvrpcpb.PrimaryMismatch(lock_info=self.lock_info))
 
 
 @dataclasses.dataclass(eq=False)
 class DeadlockError(MvccError):
-    """Waiting would close a cycle. `wait_chain` has all its edges, the closing one last."""
+    """Waiting would close a cycle. `wait_chain` has all its edges, the closing one last.
+
+    `lock_ts` and `lock_key`: the lock that the victim wanted.
+    """
 
     _message = "deadlock with the transaction {lock_ts}"
     lock_ts: int
@@ -229,7 +231,7 @@ class DeadlockError(MvccError):
     deadlock_key_hash: int
     wait_chain: Sequence[deadlock.WaitForEntry]
 
-    def _key_error(self) -> kvrpcpb.KeyError:
+    def key_error(self) -> kvrpcpb.KeyError:
         return kvrpcpb.KeyError(deadlock=kvrpcpb.Deadlock(**vars(self)))
 
 

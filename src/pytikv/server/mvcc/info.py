@@ -5,7 +5,6 @@ Source: TiKV src/storage/txn/actions/mvcc.rs, src/storage/types.rs (MvccInfo).
 
 from __future__ import annotations
 
-import dataclasses
 from typing import Final
 
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
@@ -22,52 +21,45 @@ _WRITE_OPS: Final = {
 }
 
 
-@dataclasses.dataclass
-class MvccInfo:
-    """The result of `mvcc_info`."""
+def mvcc_info(reader: Reader, key: bytes) -> kvrpcpb.MvccInfo:
+    """Collect all data of the encoded `key`, newest first and without a limit, with the same fields as TiKV.
 
-    lock: Lock | None = None
-    writes: list[tuple[int, Write]] = dataclasses.field(default_factory=list)
-    """(commit_ts, record), newest first."""
-    values: list[tuple[int, bytes]] = dataclasses.field(default_factory=list)
-    """(start_ts, long value), newest first."""
-
-    def to_proto(self) -> kvrpcpb.MvccInfo:
-        """Convert to the response of MvccGetByKey, with the same fields as TiKV. Of shared locks, only the oldest."""
-        info = kvrpcpb.MvccInfo()
-        lock = self.lock
-        if lock is not None and lock.is_shared:
-            lock = lock.members[0] if lock.members else None
-        if lock is not None:
-            info.lock.type = LOCK_OPS[lock.lock_type]
-            info.lock.start_ts = lock.start_ts
-            info.lock.primary = lock.primary
-            info.lock.short_value = lock.short_value or b""
-            info.lock.last_change_ts = lock.last_change_ts
-            info.lock.versions_to_last_change = lock.versions_to_last_change
-        for commit_ts, write in self.writes:
-            info.writes.add(
-                type=_WRITE_OPS[write.write_type],
-                start_ts=write.start_ts,
-                commit_ts=commit_ts,
-                short_value=write.short_value or b"",
-                has_overlapped_rollback=write.has_overlapped_rollback,
-                has_gc_fence=write.gc_fence is not None,
-                gc_fence=write.gc_fence or 0,
-                last_change_ts=write.last_change_ts,
-                versions_to_last_change=write.versions_to_last_change,
-            )
-        for start_ts, value in self.values:
-            info.values.add(start_ts=start_ts, value=value)
-        return info
-
-
-def mvcc_info(reader: Reader, key: bytes) -> MvccInfo:
-    """Collect all data of the encoded `key`, without a limit. Raises StorageError for damaged records."""
+    Of shared locks, only the oldest is shown. Raises StorageError for damaged records.
+    """
     mvcc = MvccReader(reader)
-    values = reader.scan(CF_DEFAULT, key, key + b"\xff" * TS_BYTES + b"\x00")
-    return MvccInfo(
-        mvcc.load_lock(key), list(mvcc.writes(key)), [(split_data_key(stored)[1], value) for stored, value in values]
+    lock = mvcc.load_lock(key)
+    if lock is not None and lock.is_shared:
+        lock = lock.members[0] if lock.members else None
+    info = kvrpcpb.MvccInfo(lock=None if lock is None else _lock_info(lock))
+    for commit_ts, write in mvcc.writes(key):
+        info.writes.append(_write_info(commit_ts, write))
+    for stored, value in reader.scan(CF_DEFAULT, key, key + b"\xff" * TS_BYTES + b"\x00"):
+        info.values.add(start_ts=split_data_key(stored)[1], value=value)
+    return info
+
+
+def _lock_info(lock: Lock) -> kvrpcpb.MvccLock:
+    return kvrpcpb.MvccLock(
+        type=LOCK_OPS[lock.lock_type],
+        start_ts=lock.start_ts,
+        primary=lock.primary,
+        short_value=lock.short_value,
+        last_change_ts=lock.last_change_ts,
+        versions_to_last_change=lock.versions_to_last_change,
+    )
+
+
+def _write_info(commit_ts: int, write: Write) -> kvrpcpb.MvccWrite:
+    return kvrpcpb.MvccWrite(
+        type=_WRITE_OPS[write.write_type],
+        start_ts=write.start_ts,
+        commit_ts=commit_ts,
+        short_value=write.short_value,
+        has_overlapped_rollback=write.has_overlapped_rollback,
+        has_gc_fence=write.gc_fence is not None,
+        gc_fence=write.gc_fence,
+        last_change_ts=write.last_change_ts,
+        versions_to_last_change=write.versions_to_last_change,
     )
 
 

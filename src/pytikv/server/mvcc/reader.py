@@ -189,7 +189,7 @@ class MvccReader:
         """Return the value of a PUT record. Raises StorageError if the value is missing."""
         if write.short_value is not None:
             return write.short_value
-        value = self.load_long_value(key, write.start_ts)
+        value = self._reader.get(CF_DEFAULT, data_key(key, write.start_ts))
         if value is None:
             raise StorageError(f"the value of key {_show(key)} at start_ts {write.start_ts} is missing")
         return value
@@ -199,10 +199,6 @@ class MvccReader:
         if lock.lock_type is not LockType.PUT:
             return None
         return self.load_value(key, Write(WriteType.PUT, lock.start_ts, lock.short_value))
-
-    def load_long_value(self, key: bytes, start_ts: int) -> bytes | None:
-        """Return the value in ``default`` that one transaction has written to `key`."""
-        return self._reader.get(CF_DEFAULT, data_key(key, start_ts))
 
     def get(self, key: bytes, ts: int, gc_fence_limit: int | None = None) -> bytes | None:
         """Return the value that is visible at `ts`. See `get_write` and `load_value`."""

@@ -23,6 +23,7 @@ from __future__ import annotations
 
 import dataclasses
 import enum
+import operator
 import struct
 from typing import Final
 
@@ -33,6 +34,7 @@ from pytikv.server.mvcc.varints import Damage, Parser, compact_bytes, fixed, var
 SHORT_VALUE_MAX: Final = 255
 _PROTECTED: Final = b"p"
 _SHRINK_ONLY: Final = 1
+_start_ts: Final = operator.attrgetter("start_ts")
 
 
 class LockType(enum.IntEnum):
@@ -211,10 +213,6 @@ class Lock:
             min_commit_ts=self.min_commit_ts,
             secondaries=self.secondaries,
         )
-
-
-def _start_ts(lock: Lock) -> int:
-    return lock.start_ts
 
 
 def decode_lock(data: bytes) -> Lock:

@@ -53,11 +53,6 @@ class MvccTxn:
         """Locked keys that had no lock before."""
         self.locks_for_1pc: list[OnePcLock] = []
 
-    @property
-    def write_size_bytes(self) -> int:
-        """The size of the changes so far, for commands that split their batches."""
-        return self.batch.size_bytes
-
     def put_lock(self, key: bytes, lock: Lock, *, is_new: bool) -> None:
         """Write a lock. `is_new`: the key had no lock before."""
         if is_new:
@@ -69,10 +64,6 @@ class MvccTxn:
         """Remove the lock record of `key`. `commit_ts`: set if the lock was committed."""
         self.batch.delete(CF_LOCK, key)
         self._pending[key] = None
-        return self.release(key, lock, commit_ts=commit_ts)
-
-    def release(self, key: bytes, lock: Lock, *, commit_ts: int = 0) -> ReleasedLock:
-        """Report that `lock` is released without removing its record, for a member of a shared lock."""
         released = ReleasedLock(key, lock.start_ts, commit_ts, lock.is_pessimistic_txn)
         self.released.append(released)
         return released

@@ -14,16 +14,17 @@ import contextlib
 import logging
 from collections import deque
 from collections.abc import Awaitable, Callable
-from typing import Final, Protocol
-
-from google.protobuf.message import DecodeError
+from typing import Final
 
 from pytikv.errors import TikvError
 from pytikv.proto import deadlock_pb2 as deadlockpb
 from pytikv.rt.interface import Runtime
+from pytikv.server.mvcc.errors import DeadlockError
 from pytikv.server.raftstore.store import RaftStore
+from pytikv.server.raftstore.transport import Transport
 from pytikv.server.services.lock_waits import LockWaits, TakesTimers
-from pytikv.server.storage.deadlock import Deadlock, Detector
+from pytikv.server.services.requests import decode
+from pytikv.server.storage.deadlock import Detector
 from pytikv.server.storage.lock_waiting import MAX_WAIT_S, Deadlocked, WaiterState
 from pytikv.server.storage.txn_waits import Done, Waiting
 from pytikv.wire.calls import ClientStream
@@ -41,18 +42,10 @@ _Key = tuple[int, int, int]
 """The waiting transaction, the holder of the lock, and the hash of the key."""
 
 
-class Dialer(Protocol):
-    """Connects to other stores: `transport.Transport`."""
-
-    async def dial(self, store_id: int) -> ClientChannel:
-        """Connect to a store. Raises RpcError, TikvError, OSError or TimeoutError."""
-        ...
-
-
 class Deadlocks:
     """The deadlock detection of one store. Belongs to its loop."""
 
-    def __init__(self, rt: Runtime, raft: RaftStore, dialer: Dialer, find: Callable[[], Awaitable[int]]) -> None:
+    def __init__(self, rt: Runtime, raft: RaftStore, dialer: Transport, find: Callable[[], Awaitable[int]]) -> None:
         """`find()` returns the id of the store that leads the first region. Raises RpcError, TikvError or OSError."""
         self._rt, self._raft, self._dialer, self._find = rt, raft, dialer, find
         self._detector: Detector | None = None
@@ -66,9 +59,11 @@ class Deadlocks:
 
     def begin(self, waiting: Waiting) -> None:
         """Report a wait, and end it if it closes a cycle."""
-        for key, entry in _entries(waiting):
-            self._waits[key] = waiting
-            self._tell(deadlockpb.Detect, entry)
+        waiter = waiting.waiter
+        # A transaction's first lock has no holders here, because nobody can wait for that transaction yet.
+        for holder in waiter.holders:
+            self._waits[waiter.start_ts, holder, waiter.key_hash] = waiting
+            self._tell(deadlockpb.Detect, waiter.edge_to(holder))
         if self._waits and not self._is_repeating:
             self._is_repeating = True
             self._rt.spawn(self._repeat(), name="deadlocks")
@@ -144,7 +139,7 @@ class Deadlocks:
         waiting = self._waits.get((entry.txn, entry.wait_for_txn, entry.key_hash))
         if waiting is not None:
             chain = tuple(response.wait_chain)
-            _end_with(waiting, Deadlock(entry.wait_for_txn, entry.key, response.deadlock_key_hash, chain))
+            _end_with(waiting, DeadlockError(entry.wait_for_txn, entry.key, response.deadlock_key_hash, chain))
 
     # --- the graph, at the leader of the first region -----------------------------------------------------------------
 
@@ -173,28 +168,7 @@ class Deadlocks:
         )
 
 
-def _entries(waiting: Waiting) -> list[tuple[_Key, deadlockpb.WaitForEntry]]:
-    """Return the edges of a wait.
-
-    A transaction's first lock has none, because nobody can wait for that transaction yet.
-    """
-    waiter = waiting.waiter
-    return [
-        (
-            (waiter.start_ts, holder, waiter.key_hash),
-            deadlockpb.WaitForEntry(
-                txn=waiter.start_ts,
-                wait_for_txn=holder,
-                key_hash=waiter.key_hash,
-                key=waiter.wire_key,
-                resource_group_tag=waiter.resource_group_tag,
-            ),
-        )
-        for holder in waiter.holders
-    ]
-
-
-def _end_with(waiting: Waiting, deadlock: Deadlock) -> None:
+def _end_with(waiting: Waiting, deadlock: DeadlockError) -> None:
     """End a wait with a deadlock, unless it has just ended in another way."""
     waiter, runner = waiting.waiter, waiting.runner
     if waiter.state is WaiterState.WAITING and runner.queues.expire(waiter, runner.now_s()) is not None:
@@ -227,10 +201,7 @@ class _Detection(StreamHandler):
         if not self._deadlocks.is_detector():
             self._stream.finish(Status.FAILED_PRECONDITION, "this store does not lead the first region")
             return
-        try:
-            request = deadlockpb.DeadlockRequest.FromString(message)
-        except DecodeError:
-            raise RpcError(Status.INTERNAL, "the request is not a DeadlockRequest") from None
+        request = decode(deadlockpb.DeadlockRequest, message)
         response = self._deadlocks.detect(request)
         if response is not None:
             self._stream.send(response.SerializeToString())

@@ -20,7 +20,7 @@ from typing import Any
 from pytikv.codec import memcomparable
 from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from pytikv.server.regions import Claim, RegionEntry, RegionError, check_key_in_region
+from pytikv.server.regions import RegionEntry, RegionError, check_key_in_region
 from pytikv.server.services.raw_families import check_raw_change, check_raw_deletion
 from pytikv.server.storage.api_version import ApiVersion, check_raw_keys, check_raw_ranges
 from pytikv.server.storage.errors import FatalRequest, InvalidKeyRanges, KeyOutOfRegion, StorageRefusal
@@ -51,13 +51,22 @@ class RawCommands:
     def _border(self, key: bytes) -> bytes:
         return memcomparable.encode_border(key) if self._is_v2 else key
 
-    def _claim(
-        self, context: kvrpcpb.Context, command: str, keys: Iterable[bytes] = (), *, is_blind_write: bool = False
-    ) -> Claim:
+    def _claim(self, context: kvrpcpb.Context, command: str, keys: Iterable[bytes]) -> RegionEntry:
         check_raw_keys(self._api, context.api_version, command, keys)
-        if is_blind_write:
-            self._regions.find(context.region_id)
-        return self._regions.check(context)
+        return self._regions.check(context).region
+
+    def _claim_write(
+        self, request: Any, command: str, keys: Sequence[bytes], values: Iterable[bytes] = ()
+    ) -> RegionEntry:
+        """Check a put or a deletion. Without `for_cas`, it reads nothing first; see `regions`."""
+        check_raw_keys(self._api, request.context.api_version, command, keys)
+        if not request.for_cas:
+            self._regions.find(request.context.region_id)
+        region = self._regions.check(request.context).region
+        for key in keys:
+            check_key_in_region(region, self.region_key(key))
+        self._check_change(request.cf, keys, values)
+        return region
 
     def _claim_ranges(
         self, context: kvrpcpb.Context, command: str, ranges: Sequence[tuple[bytes, bytes]]
@@ -70,10 +79,6 @@ class RawCommands:
         if not region.contains(encoded):
             raise KeyOutOfRegion(encoded, region.bounds, region.id)
 
-    def _check_write(self, region: RegionEntry, keys: Iterable[bytes]) -> None:
-        for key in keys:
-            check_key_in_region(region, self.region_key(key))
-
     def _check_change(self, cf: str, keys: Sequence[bytes], values: Iterable[bytes] = ()) -> None:
         # API v2 has no column families, and the command itself reports that.
         if cf and not self._is_v2:
@@ -83,19 +88,19 @@ class RawCommands:
 
     def get(self, request: kvrpcpb.RawGetRequest, response: kvrpcpb.RawGetResponse) -> int:
         """RawGet."""
-        claim = self._claim(request.context, "raw_get", (request.key,))
-        self._check_read(claim.region, request.key)
+        region = self._claim(request.context, "raw_get", (request.key,))
+        self._check_read(region, request.key)
         value = self._raw.get(request.key, request.cf)
         if value is None:
             response.not_found = True
         else:
             response.value = value
-            count_read(claim.region, len(request.key) + len(value))
+            count_read(region, len(request.key) + len(value))
         return 0
 
     def batch_get(self, request: kvrpcpb.RawBatchGetRequest, response: kvrpcpb.RawBatchGetResponse) -> int:
         """RawBatchGet."""
-        region = self._claim(request.context, "raw_batch_get", request.keys).region
+        region = self._claim(request.context, "raw_batch_get", request.keys)
         outside = {key for key in request.keys if not region.contains(self.region_key(key))}
         if not outside:
             _fill(region, response.pairs, self._raw.batch_get(request.keys, request.cf))
@@ -110,10 +115,10 @@ class RawCommands:
 
     def get_key_ttl(self, request: kvrpcpb.RawGetKeyTTLRequest, response: kvrpcpb.RawGetKeyTTLResponse) -> int:
         """RawGetKeyTTL."""
-        claim = self._claim(request.context, "raw_get_key_ttl", (request.key,))
+        region = self._claim(request.context, "raw_get_key_ttl", (request.key,))
         if not self._api.has_ttl:
             raise FatalRequest("a RawGetKeyTTL request, but TTL is not enabled")
-        self._check_read(claim.region, request.key)
+        self._check_read(region, request.key)
         ttl_s = self._raw.get_ttl(request.key, request.cf)
         if ttl_s is None:
             response.not_found = True
@@ -125,17 +130,7 @@ class RawCommands:
         """RawScan."""
         bounds = _bounds(request.start_key, request.end_key, request.reverse)
         region = self._claim_ranges(request.context, "raw_scan", (bounds,))
-        if request.start_key or not request.reverse:
-            check_seek(region, self._border(request.start_key))
-        pairs = self._raw.scan(
-            *bounds,
-            request.limit,
-            key_only=request.key_only,
-            reverse=request.reverse,
-            cf=request.cf,
-            within=region.bounds,
-        )
-        _fill(region, response.kvs, pairs)
+        self._scan_range(region, request, bounds, request.limit, response)
         return 0
 
     def batch_scan(self, request: kvrpcpb.RawBatchScanRequest, response: kvrpcpb.RawBatchScanResponse) -> int:
@@ -148,22 +143,25 @@ class RawCommands:
         bounds = [_bounds(start, end, request.reverse) for start, end in zip(starts, ends, strict=True)]
         if any(upper and lower >= upper for lower, upper in bounds):
             raise InvalidKeyRanges
-        for start, (lower, upper) in zip(starts, bounds, strict=True):
-            if start or not request.reverse:
-                check_seek(region, self._border(start))
-            pairs = self._raw.scan(
-                lower,
-                upper,
-                request.each_limit,
-                key_only=request.key_only,
-                reverse=request.reverse,
-                cf=request.cf,
-                within=region.bounds,
-            )
-            _fill(region, response.kvs, pairs)
+        for one in bounds:
+            self._scan_range(region, request, one, request.each_limit, response)
         if not bounds:
-            self._raw.scan(b"", b"", 0, cf=request.cf)
+            self._raw.scan_columns(b"", b"", 0, cf=request.cf)
         return 0
+
+    def _scan_range(
+        self, region: RegionEntry, request: Any, bounds: tuple[bytes, bytes], limit: int, response: Any
+    ) -> None:
+        """Add the pairs of one range to the response of a RawScan or RawBatchScan."""
+        lower, upper = bounds
+        if not request.reverse:
+            check_seek(region, self._border(lower))
+        elif upper:
+            check_seek(region, self._border(upper))
+        found = self._raw.scan_columns(
+            lower, upper, limit, key_only=request.key_only, reverse=request.reverse, cf=request.cf, within=region.bounds
+        )
+        _fill(region, response.kvs, found.pairs(0))
 
     def checksum(self, request: kvrpcpb.RawChecksumRequest, response: kvrpcpb.RawChecksumResponse) -> int:
         """RawChecksum."""
@@ -179,9 +177,7 @@ class RawCommands:
 
     def put(self, request: kvrpcpb.RawPutRequest, response: kvrpcpb.RawPutResponse) -> int:
         """RawPut."""
-        region = self._claim(request.context, "raw_put", (request.key,), is_blind_write=not request.for_cas).region
-        self._check_write(region, (request.key,))
-        self._check_change(request.cf, (request.key,), (request.value,))
+        region = self._claim_write(request, "raw_put", (request.key,), (request.value,))
         ticket = self._raw.put(request.key, request.value, request.ttl, cf=request.cf, for_cas=request.for_cas)
         count(region, len(request.key) + len(request.value))
         return ticket
@@ -190,29 +186,21 @@ class RawCommands:
         """RawBatchPut. Like TiKV, ignores the single `ttl`."""
         pairs = [(pair.key, pair.value) for pair in request.pairs]
         keys = [key for key, _ in pairs]
-        region = self._claim(request.context, "raw_batch_put", keys, is_blind_write=not request.for_cas).region
-        self._check_write(region, keys)
-        self._check_change(request.cf, keys, (value for _, value in pairs))
+        region = self._claim_write(request, "raw_batch_put", keys, (value for _, value in pairs))
         ticket = self._raw.batch_put(pairs, request.ttls, cf=request.cf, for_cas=request.for_cas)
         count(region, sum(len(key) + len(value) for key, value in pairs), len(pairs))
         return ticket
 
     def delete(self, request: kvrpcpb.RawDeleteRequest, response: kvrpcpb.RawDeleteResponse) -> int:
         """RawDelete."""
-        region = self._claim(request.context, "raw_delete", (request.key,), is_blind_write=not request.for_cas).region
-        self._check_write(region, (request.key,))
-        self._check_change(request.cf, (request.key,))
+        region = self._claim_write(request, "raw_delete", (request.key,))
         ticket = self._raw.delete(request.key, cf=request.cf, for_cas=request.for_cas)
         count(region, len(request.key))
         return ticket
 
     def batch_delete(self, request: kvrpcpb.RawBatchDeleteRequest, response: kvrpcpb.RawBatchDeleteResponse) -> int:
         """RawBatchDelete."""
-        region = self._claim(
-            request.context, "raw_batch_delete", request.keys, is_blind_write=not request.for_cas
-        ).region
-        self._check_write(region, request.keys)
-        self._check_change(request.cf, request.keys)
+        region = self._claim_write(request, "raw_batch_delete", request.keys)
         ticket = self._raw.batch_delete(request.keys, cf=request.cf, for_cas=request.for_cas)
         count(region, sum(map(len, request.keys)), len(request.keys))
         return ticket
@@ -221,9 +209,10 @@ class RawCommands:
         """RawDeleteRange, within one region."""
         lower, upper = request.start_key, request.end_key
         check_raw_ranges(self._api, request.context.api_version, "raw_delete_range", ((lower, upper),))
-        region = self._claim(request.context, "raw_delete_range", is_blind_write=True).region
+        self._regions.find(request.context.region_id)
+        region = self._regions.check(request.context).region
         # This checks the column family, which must be checked before the bounds.
-        self._raw.scan(b"", b"", 0, cf=request.cf)
+        self._raw.scan_columns(b"", b"", 0, cf=request.cf)
         if upper and lower >= upper:
             text = "invalid delete range command: start_key is not below end_key"
             raise RegionError(errorpb.Error(message=text))
@@ -236,7 +225,7 @@ class RawCommands:
 
     def compare_and_swap(self, request: kvrpcpb.RawCASRequest, response: kvrpcpb.RawCASResponse) -> int:
         """RawCompareAndSwap."""
-        region = self._claim(request.context, "raw_compare_and_swap", (request.key,)).region
+        region = self._claim(request.context, "raw_compare_and_swap", (request.key,))
         self._check_read(region, request.key)
         self._check_change(request.cf, (request.key,), (request.value,))
         expected = None if request.previous_not_exist else request.previous_value

@@ -23,6 +23,7 @@ Sources: TiKV components/concurrency_manager/src.
 
 from __future__ import annotations
 
+import operator
 from collections.abc import Callable, Iterable
 from typing import Final
 
@@ -110,7 +111,8 @@ class ConcurrencyManager:
             return []
         with self._mutex:
             locks = list(self._locks.items())
-        return sorted((pair for pair in locks if start_key <= pair[0] and (not end_key or pair[0] < end_key)), key=_key)
+        within = (pair for pair in locks if start_key <= pair[0] and (not end_key or pair[0] < end_key))
+        return sorted(within, key=operator.itemgetter(0))
 
     def close_up_to(self, now_ts: int) -> int:
         """Return a timestamp at or below which only transactions with locks in the engine can still commit.
@@ -137,7 +139,3 @@ class ConcurrencyManager:
             with self._mutex:
                 for key in keys:
                     self._locks.pop(key, None)
-
-
-def _key(pair: tuple[bytes, Lock]) -> bytes:
-    return pair[0]

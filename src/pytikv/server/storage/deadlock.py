@@ -18,16 +18,7 @@ from __future__ import annotations
 import dataclasses
 
 from pytikv.proto import deadlock_pb2 as deadlockpb
-
-
-@dataclasses.dataclass(frozen=True, slots=True)
-class Deadlock:
-    """The cycle that a wait would close. `lock_ts` and `lock_key`: the lock that the victim wanted."""
-
-    lock_ts: int
-    lock_key: bytes
-    deadlock_key_hash: int
-    wait_chain: tuple[deadlockpb.WaitForEntry, ...]
+from pytikv.server.mvcc.errors import DeadlockError
 
 
 @dataclasses.dataclass(slots=True)
@@ -48,17 +39,17 @@ class Detector:
     def __len__(self) -> int:
         return sum(len(edges) for edges in self._edges.values())
 
-    def detect(self, wait: deadlockpb.WaitForEntry, now_s: float) -> Deadlock | None:
+    def detect(self, wait: deadlockpb.WaitForEntry, now_s: float) -> DeadlockError | None:
         """Add the wait of `wait.txn` for `wait.wait_for_txn`.
 
-        If the wait would close a cycle, return the cycle instead.
+        If the wait would close a cycle, return the error for its transaction instead.
         """
         waiter, holder = wait.txn, wait.wait_for_txn
         edge = self._edges.get(waiter, {}).get(holder)
         if edge is None or self._is_expired(edge, now_s):
             chain = self._path(holder, waiter, now_s)
             if chain:
-                return Deadlock(holder, wait.key, chain[-1].key_hash, (*chain, wait))
+                return DeadlockError(holder, wait.key, chain[-1].key_hash, (*chain, wait))
             edge = self._edges.setdefault(waiter, {})[holder] = _Edge({}, now_s)
         edge.entries.setdefault(wait.key_hash, wait)
         edge.seen_s = now_s

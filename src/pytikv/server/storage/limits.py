@@ -8,15 +8,23 @@ Source: TiKV src/storage/config.rs (max-key-size), components/raftstore config.r
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
 from pytikv.server.engine.interface import WriteBatch
-from pytikv.server.storage.errors import RaftEntryTooLarge
+from pytikv.server.storage.errors import KeyTooLarge, RaftEntryTooLarge
 
 MAX_KEY_BYTES: Final = 8 * 1024
 MAX_ENTRY_BYTES: Final = 8 * 1024 * 1024
 ENTRY_OVERHEAD_BYTES: Final = 64  # for a Raft command
 CHANGE_OVERHEAD_BYTES: Final = 16  # for each change in it
+
+
+def check_keys(keys: Iterable[bytes]) -> None:
+    """Raise KeyTooLarge if a key exceeds the limit."""
+    for key in keys:
+        if len(key) > MAX_KEY_BYTES:
+            raise KeyTooLarge(len(key), MAX_KEY_BYTES)
 
 
 def check_entry(batch: WriteBatch) -> None:

@@ -27,15 +27,16 @@ from __future__ import annotations
 
 import dataclasses
 import enum
+import itertools
 from bisect import insort
-from collections.abc import Iterable
 from typing import Any, Final, NamedTuple
 
 from pytikv.codec.farmhash import fingerprint64
 from pytikv.proto import deadlock_pb2 as deadlockpb
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.rt.locks import mutex
-from pytikv.server.storage.deadlock import Deadlock, Detector
+from pytikv.server.mvcc.errors import DeadlockError
+from pytikv.server.storage.deadlock import Detector
 
 MAX_WAIT_S: Final = 1.0
 """The default and the maximum waiting time: TiKV's wait-for-lock-timeout."""
@@ -87,6 +88,16 @@ class Waiter:
     number: int = 0
     is_expired: bool = False
 
+    def edge_to(self, holder: int) -> deadlockpb.WaitForEntry:
+        """Return the wait for the transaction `holder` as an edge of the deadlock graph."""
+        return deadlockpb.WaitForEntry(
+            txn=self.start_ts,
+            wait_for_txn=holder,
+            key_hash=self.key_hash,
+            key=self.wire_key,
+            resource_group_tag=self.resource_group_tag,
+        )
+
 
 class Woken(NamedTuple):
     """The waiter ends with the write conflict PessimisticRetry. The timestamps are those of the released lock."""
@@ -106,7 +117,7 @@ class Deadlocked(NamedTuple):
     """The waiter ends with a deadlock."""
 
     waiter: Waiter
-    deadlock: Deadlock
+    deadlock: DeadlockError
 
 
 class Expired(NamedTuple):
@@ -167,7 +178,7 @@ class LockWaitQueues:
         """Return all waits, in the order of their start_ts."""
         with self._mutex:
             waiters = sorted((w for queue in self._queues.values() for w in queue.waiters), key=_order)
-            return [_entry(waiter, holder) for waiter in waiters for holder in _holders(waiter.lock)]
+            return [waiter.edge_to(holder) for waiter in waiters for holder in _holders(waiter.lock)]
 
     # --- waiters ------------------------------------------------------------------------------------------------------
 
@@ -218,7 +229,7 @@ class LockWaitQueues:
             queue.conflict = start_ts, commit_ts
             woken = queue.waiters[:1]
             if woken[0].wants_shared:
-                woken = _leading_shared(queue.waiters)
+                woken = list(itertools.takewhile(lambda waiter: waiter.wants_shared, queue.waiters))
             effects = [self._wake(queue, waiter) for waiter in woken]
             conflicts = sum(not waiter.is_resumable for waiter in woken)
             queue.wake_number += conflicts
@@ -303,11 +314,11 @@ class LockWaitQueues:
 
     # --- deadlock detection -------------------------------------------------------------------------------------------
 
-    def _detect(self, waiter: Waiter, now_s: float) -> Deadlock | None:
+    def _detect(self, waiter: Waiter, now_s: float) -> DeadlockError | None:
         if waiter.is_first_lock:
             return None
         for holder in _holders(waiter.lock):
-            deadlock = self._detector.detect(_entry(waiter, holder), now_s)
+            deadlock = self._detector.detect(waiter.edge_to(holder), now_s)
             if deadlock is not None:
                 self._forget_edges(waiter)
                 return deadlock
@@ -324,22 +335,3 @@ def _holders(lock: kvrpcpb.LockInfo) -> tuple[int, ...]:
     if lock.shared_lock_infos:
         return tuple([member.lock_version for member in lock.shared_lock_infos])
     return (lock.lock_version,)
-
-
-def _leading_shared(waiters: Iterable[Waiter]) -> list[Waiter]:
-    leading = []
-    for waiter in waiters:
-        if not waiter.wants_shared:
-            break
-        leading.append(waiter)
-    return leading
-
-
-def _entry(waiter: Waiter, holder: int) -> deadlockpb.WaitForEntry:
-    return deadlockpb.WaitForEntry(
-        txn=waiter.start_ts,
-        wait_for_txn=holder,
-        key_hash=waiter.key_hash,
-        key=waiter.wire_key,
-        resource_group_tag=waiter.resource_group_tag,
-    )

@@ -18,7 +18,6 @@ Sources: TiKV src/storage/mod.rs (raw_*), src/storage/raw/raw_mvcc.rs. Thread-sa
 
 from __future__ import annotations
 
-import itertools
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
@@ -36,6 +35,7 @@ from pytikv.server.storage.limits import (
     MAX_ENTRY_BYTES,
     MAX_KEY_BYTES,
     check_entry,
+    check_keys,
 )
 from pytikv.types import EVERYTHING, Checksum, CompareAndSwap, KeyRange
 
@@ -84,27 +84,6 @@ class RawStorage:
         """
         raise NotImplementedError
 
-    def scan(
-        self,
-        lower: bytes,
-        upper: bytes,
-        limit: int,
-        *,
-        key_only: bool = False,
-        reverse: bool = False,
-        cf: str = "",
-        within: KeyRange = EVERYTHING,
-        max_bytes: float = math.inf,
-    ) -> list[tuple[bytes, bytes]]:
-        """Return up to `limit` pairs in `[lower, upper)`, downwards with `reverse`. `key_only`: without values.
-
-        Raises ScanTooLarge instead of reading on after values of `max_bytes`.
-        """
-        found = self.scan_columns(
-            lower, upper, limit, key_only=key_only, reverse=reverse, cf=cf, within=within, max_bytes=max_bytes
-        )
-        return list(found.pairs(0))
-
     def scan_columns(
         self,
         lower: bytes,
@@ -117,7 +96,10 @@ class RawStorage:
         within: KeyRange = EVERYTHING,
         max_bytes: float = math.inf,
     ) -> Columns:
-        """Like `scan`, with keys and values in two lists."""
+        """Return up to `limit` pairs in `[lower, upper)`, downwards with `reverse`. `key_only`: without values.
+
+        Raises ScanTooLarge instead of reading on after values of `max_bytes`.
+        """
         keys: list[bytes] = []
         values: list[bytes] = []
         size = 0
@@ -211,9 +193,8 @@ class RawStorage:
         family = self._cf(cf)
         if not keys:
             raise EmptyRequest
-        for key in keys:
-            if len(key) > MAX_KEY_BYTES and not for_cas:
-                raise KeyTooLarge(len(key), MAX_KEY_BYTES)
+        if not for_cas:
+            check_keys(keys)
 
         def write() -> int:
             batch = WriteBatch()
@@ -226,9 +207,7 @@ class RawStorage:
     def delete_range(self, lower: bytes, upper: bytes, *, cf: str = "", within: KeyRange = EVERYTHING) -> int:
         """Remove all keys in `[lower, upper)`, physically in every mode. Return the ticket. Raises like `put`."""
         family = self._cf(cf)
-        for key in (lower, upper):
-            if len(key) > MAX_KEY_BYTES:
-                raise KeyTooLarge(len(key), MAX_KEY_BYTES)
+        check_keys((lower, upper))
         batch = WriteBatch()
         batch.delete_range(family, *self._clip(lower, upper, within))
         return self.engine.write(batch)
@@ -271,7 +250,7 @@ class RawStorage:
         # An expired entry must not be renewed before it is removed.
         with self.engine.exclusive():
             entries = self.engine.scan_uncached(CF_DEFAULT, max(start, low), high)
-            garbage, last = self._garbage(list(itertools.islice(entries, limit)), safe_point)
+            garbage, last = self._garbage(list(islice(entries, limit)), safe_point)
             following = next(entries, None)
             for data_key in garbage if following else (*garbage, *last):
                 batch.delete(CF_DEFAULT, data_key)

@@ -21,7 +21,7 @@ from __future__ import annotations
 
 import dataclasses
 import math
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 from pytikv.codec import memcomparable
 from pytikv.codec.columns import Columns
@@ -103,7 +103,7 @@ class TxnReads:
         except MvccError as error:
             _fail(response, error)
             return response
-        read = _BatchRead(self._engine, self._points, request.version, rules, need_commit_ts=request.need_commit_ts)
+        read = self._batch_reader(request.version, rules, need_commit_ts=request.need_commit_ts)
         processed = size_bytes = 0
         is_bounded = within != EVERYTHING
         for wire, key in zip(request.keys, keys, strict=True):
@@ -111,7 +111,7 @@ class TxnReads:
                 response.pairs.add().error.abort = KeyOutOfRegion(key, within).debug
                 continue
             try:
-                found = read.get(key)
+                found = read(key)
             except MvccError as error:
                 response.pairs.add(error=error.key_error())
                 continue
@@ -122,6 +122,22 @@ class TxnReads:
         if cost is not None:
             cost.scanned = len(keys), processed, size_bytes
         return response
+
+    def _batch_reader(
+        self, version: int, rules: ReadRules, *, need_commit_ts: bool
+    ) -> Callable[[bytes], Version | None]:
+        """Return a function that reads the keys of a batch from the current state, or from a snapshot if necessary."""
+        is_plain = rules is SNAPSHOT and not need_commit_ts and version != TS_MAX
+        reader = None if is_plain else MvccReader(self._engine.snapshot())
+
+        def read(key: bytes) -> Version | None:
+            if reader is None:
+                value = self._points.get(key, version)
+                return None if value is None else Version(value, 0)
+            found = read_version(reader, key, version, rules, need_commit_ts=need_commit_ts)
+            return found if found is None or need_commit_ts else found._replace(commit_ts=0)
+
+        return read
 
     def kv_buffer_batch_get(
         self, request: kvrpcpb.BufferBatchGetRequest, cost: RequestCost | None = None, within: KeyRange = EVERYTHING
@@ -170,39 +186,9 @@ class TxnReads:
 
     # --- ranges -------------------------------------------------------------------------------------------------------
 
-    def scan(
-        self,
-        start: bytes,
-        end: bytes,
-        version: int,
-        limit: int,
-        *,
-        rules: ReadRules = SNAPSHOT,
-        key_only: bool = False,
-        reverse: bool = False,
-        sample_step: int = 0,
-        within: KeyRange = EVERYTHING,
-    ) -> list[Entry]:
-        """Return up to `limit` entries in the wire range `[start, end)`, in either direction, with encoded keys.
-
-        Raises KeyIsLocked for a memory lock in the range, WriteConflictError (RCCheckTS).
-        """
-        lower, upper = _clip(start, end, within)
-        self._begin_scan(lower, upper, version, rules)
-        if limit <= 0 or (upper and lower >= upper):
-            return []
-        snapshot = self._engine.snapshot()
-        scanner = Scanner(
-            snapshot, lower, upper, version, rules, key_only=key_only, reverse=reverse, max_bytes=self.max_scan_bytes
-        )
-        found = scanner.scan(limit, sample_step)
-        snapshot.close()
-        return found
-
     def scan_columns(self, request: kvrpcpb.ScanRequest, max_bytes: int | None) -> Columns | None:
         """Like `kv_scan` without a context, for a client in this process. None: `kv_scan` must report a lock."""
-        start, end = (request.end_key, request.start_key) if request.reverse else (request.start_key, request.end_key)
-        lower, upper = _clip(start, end, EVERYTHING)
+        lower, upper = _scan_bounds(request, EVERYTHING)
         try:
             self._begin_scan(lower, upper, request.version, SNAPSHOT)
         except MvccError:
@@ -233,23 +219,10 @@ class TxnReads:
         For a reverse scan, `start_key` is the upper bound, and an empty `start_key` is below every key.
         """
         response = kvrpcpb.ScanResponse()
-        start, end = request.start_key, request.end_key
-        if request.reverse:
-            if not start:
-                return response
-            start, end = end, start
+        if request.reverse and not request.start_key:
+            return response
         try:
-            entries = self.scan(
-                start,
-                end,
-                request.version,
-                request.limit,
-                rules=ReadRules.of(request.context),
-                key_only=request.key_only,
-                reverse=request.reverse,
-                sample_step=request.sample_step,
-                within=within,
-            )
+            entries = self._scan(request, within)
         except MvccError as error:
             _fail(response, error)
             return response
@@ -260,6 +233,22 @@ class TxnReads:
             else:
                 add(error=failure.key_error())
         return response
+
+    def _scan(self, request: kvrpcpb.ScanRequest, within: KeyRange) -> list[Entry]:
+        """Return the entries of a KvScan. Raises KeyIsLocked for a memory lock, WriteConflictError (RCCheckTS)."""
+        lower, upper = _scan_bounds(request, within)
+        version, rules = request.version, ReadRules.of(request.context)
+        self._begin_scan(lower, upper, version, rules)
+        if request.limit <= 0 or (upper and lower >= upper):
+            return []
+        snapshot = self._engine.snapshot()
+        key_only, reverse = request.key_only, request.reverse
+        scanner = Scanner(
+            snapshot, lower, upper, version, rules, key_only=key_only, reverse=reverse, max_bytes=self.max_scan_bytes
+        )
+        found = scanner.scan(request.limit, request.sample_step)
+        snapshot.close()
+        return found
 
     def kv_scan_lock(self, request: kvrpcpb.ScanLockRequest, within: KeyRange = EVERYTHING) -> kvrpcpb.ScanLockResponse:
         """Execute KvScanLock: return up to `limit` (0: all) locks of transactions that started by max_version."""
@@ -282,7 +271,7 @@ class TxnReads:
     def mvcc_get_by_key(self, request: kvrpcpb.MvccGetByKeyRequest) -> kvrpcpb.MvccGetByKeyResponse:
         """Execute MvccGetByKey: return the lock, versions and values of one key."""
         snapshot = self._engine.snapshot()
-        info = mvcc_info(snapshot, _encode(request.key)).to_proto()
+        info = mvcc_info(snapshot, _encode(request.key))
         snapshot.close()
         return kvrpcpb.MvccGetByKeyResponse(info=info)
 
@@ -294,35 +283,20 @@ class TxnReads:
         key = find_key_by_start_ts(snapshot, within.start_key, within.end_key, request.start_ts)
         if key is None:
             return kvrpcpb.MvccGetByStartTsResponse(info=kvrpcpb.MvccInfo())
-        info = mvcc_info(snapshot, key).to_proto()
+        info = mvcc_info(snapshot, key)
         snapshot.close()
         return kvrpcpb.MvccGetByStartTsResponse(key=wire_key(key), info=info)
-
-
-class _BatchRead:
-    """Reads the keys of a batch from the current state, or from one snapshot if necessary."""
-
-    def __init__(
-        self, engine: CommandEngine, points: PointGetter, version: int, rules: ReadRules, *, need_commit_ts: bool
-    ) -> None:
-        self._points = points
-        self._version = version
-        self._rules = rules
-        self._need_commit_ts = need_commit_ts
-        self._is_plain = rules is SNAPSHOT and not need_commit_ts and version != TS_MAX
-        self._reader = None if self._is_plain else MvccReader(engine.snapshot())
-
-    def get(self, key: bytes) -> Version | None:
-        if self._reader is None:
-            value = self._points.get(key, self._version)
-            return None if value is None else Version(value, 0)
-        found = read_version(self._reader, key, self._version, self._rules, need_commit_ts=self._need_commit_ts)
-        return found if found is None or self._need_commit_ts else found._replace(commit_ts=0)
 
 
 def _fail(response: kvrpcpb.BatchGetResponse | kvrpcpb.ScanResponse, error: MvccError) -> None:
     response.error.CopyFrom(error.key_error())
     response.pairs.add(error=response.error)
+
+
+def _scan_bounds(request: kvrpcpb.ScanRequest, within: KeyRange) -> tuple[bytes, bytes]:
+    if request.reverse:
+        return _clip(request.end_key, request.start_key, within)
+    return _clip(request.start_key, request.end_key, within)
 
 
 def _clip(start: bytes, end: bytes, within: KeyRange) -> tuple[bytes, bytes]:

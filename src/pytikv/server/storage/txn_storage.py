@@ -35,8 +35,8 @@ from pytikv.server.mvcc.errors import MvccError
 from pytikv.server.mvcc.gc import gc_step
 from pytikv.server.storage.api_version import ApiVersion
 from pytikv.server.storage.concurrency import ConcurrencyManager
-from pytikv.server.storage.errors import FatalRequest, KeyTooLarge
-from pytikv.server.storage.limits import MAX_KEY_BYTES
+from pytikv.server.storage.errors import FatalRequest
+from pytikv.server.storage.limits import check_keys
 from pytikv.server.storage.request_cost import RequestCost
 from pytikv.server.storage.txn_ranges import TxnRanges
 from pytikv.server.storage.txn_reads import TxnReads
@@ -152,7 +152,7 @@ class TxnStorage:
             else:
                 items = keys = [_encode(key) for key in command.keys(request)]
             if command.limits_keys:
-                _check_keys(keys)
+                check_keys(keys)
             if not keys:
                 raise FatalRequest("a request without keys")
             if command.wants_distinct_keys and len(keys) > 1 and len(set(keys)) != len(keys):
@@ -187,7 +187,7 @@ class TxnStorage:
     def _pessimistic_lock(
         self, request: kvrpcpb.PessimisticLockRequest, within: KeyRange, cost: RequestCost | None
     ) -> Done | Waiting:
-        _check_keys([_encode(mutation.key) for mutation in request.mutations])
+        check_keys([_encode(mutation.key) for mutation in request.mutations])
         return acquire_pessimistic_lock(self.runner, request, cost)
 
     def _broadcast_txn_status(
@@ -201,12 +201,6 @@ class TxnStorage:
         self, request: kvrpcpb.GetLockWaitInfoRequest, within: KeyRange, cost: RequestCost | None
     ) -> Done:
         return Done(kvrpcpb.GetLockWaitInfoResponse(entries=self.runner.queues.waits()))
-
-
-def _check_keys(encoded: list[bytes]) -> None:
-    for key in encoded:
-        if len(key) > MAX_KEY_BYTES:
-            raise KeyTooLarge(len(key), MAX_KEY_BYTES)
 
 
 def _by_keys_or_by_scan(by_keys: _Execute, by_scan: Callable[[Any, KeyRange], Done]) -> _Execute:

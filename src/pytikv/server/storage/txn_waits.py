@@ -22,7 +22,7 @@ from pytikv.codec import memcomparable
 from pytikv.errors import DeadlineExceeded, TikvError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.rt.locks import mutex
-from pytikv.server.mvcc.errors import DeadlockError, KeyIsLocked, MvccError, WriteConflictError
+from pytikv.server.mvcc.errors import KeyIsLocked, MvccError, WriteConflictError
 from pytikv.server.mvcc.keys import wire_key
 from pytikv.server.storage.actions.acquire_pessimistic_lock import (
     KeyToLock,
@@ -151,6 +151,7 @@ class _LockRequest:
 
     def __init__(self, request: kvrpcpb.PessimisticLockRequest) -> None:
         self._request = request
+        self.wait_timeout_ms = request.wait_timeout
         self.is_forced = request.wake_up_mode == kvrpcpb.PessimisticLockWakeUpMode.WakeUpModeForceLock
         self.params = PessimisticLockParameters(
             request.start_version,
@@ -164,11 +165,6 @@ class _LockRequest:
             self.is_forced,
         )
         self.keys = [_key_to_lock(mutation) for mutation in request.mutations]
-
-    @property
-    def limit_s(self) -> float | None:
-        """How long the request may wait, or None if it must not wait."""
-        return wait_limit_s(self._request.wait_timeout)
 
     def wanted(self, key: bytes) -> KeyToLock:
         """Return the parameters for one key."""
@@ -199,10 +195,6 @@ class _LockRequest:
             response.not_founds.extend([key.value is None for key in keys])
         return response
 
-    def error(self, error: MvccError) -> kvrpcpb.PessimisticLockResponse:
-        """Return the response to a request that failed without waiting."""
-        return kvrpcpb.PessimisticLockResponse(errors=[error.key_error()])
-
     def failure(self, error: MvccError | TikvError) -> kvrpcpb.PessimisticLockResponse:
         """Return the response to a request that has waited in vain, or did not want to wait."""
         key_error = error.key_error() if isinstance(error, MvccError) else kvrpcpb.KeyError(abort=str(error))
@@ -215,8 +207,7 @@ class _LockRequest:
         """Return the response to a request that must not wait, or no longer."""
         if isinstance(effect, Expired):
             return self.failure(KeyIsLocked(effect.lock))
-        found = effect.deadlock
-        return self.failure(DeadlockError(found.lock_ts, found.lock_key, found.deadlock_key_hash, found.wait_chain))
+        return self.failure(effect.deadlock)
 
     def conflict(self, woken: Woken, key: bytes) -> WriteConflictError:
         """Return the conflict for a waiter that is woken in normal mode."""
@@ -224,6 +215,11 @@ class _LockRequest:
         return WriteConflictError(
             params.start_ts, woken.conflict_start_ts, woken.conflict_commit_ts, key, params.primary, _PESSIMISTIC_RETRY
         )
+
+
+def _refusal(error: MvccError) -> kvrpcpb.PessimisticLockResponse:
+    """Return the response to a request that failed without waiting."""
+    return kvrpcpb.PessimisticLockResponse(errors=[error.key_error()])
 
 
 def _key_to_lock(mutation: kvrpcpb.Mutation) -> KeyToLock:
@@ -250,17 +246,17 @@ def acquire_pessimistic_lock(
             [key.key for key in work.keys], work.params.start_ts, lambda inner: _lock(runner, work, inner), cost
         )
     except MvccError as error:
-        return Done(kvrpcpb.PessimisticLockResponse(errors=[error.key_error()]))
+        return Done(_refusal(error))
     return result if isinstance(result, Waiting) else Done(result, ticket)
 
 
 def _lock(runner: TxnRunner, request: _LockRequest, work: Work) -> Message | Waiting:
     found = lock_all(work.txn, work.reader, request.keys, request.params)
     if found.shrinking is not None:
-        return request.error(found.shrinking)
+        return _refusal(found.shrinking)
     if found.blocked is None:
         return request.success(found.keys)
-    limit_s = request.limit_s
+    limit_s = wait_limit_s(request.wait_timeout_ms)
     if limit_s is None:
         return request.failure(found.blocked.error)
     waiter = request.waiter(found.blocked)

@@ -16,6 +16,7 @@ Sources: TiKV src/storage/txn/commands, src/storage/mod.rs (sched_txn_command), 
 from __future__ import annotations
 
 import dataclasses
+import operator
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
@@ -257,14 +258,8 @@ def _check_secondary_locks(
         work.committed.append((request.start_version, status.commit_ts))
 
 
-def _start_version(request: Any) -> int:
-    start_ts: int = request.start_version
-    return start_ts
-
-
-def _keys(request: Any) -> Sequence[bytes]:
-    keys: Sequence[bytes] = request.keys
-    return keys
+_start_version: Final = operator.attrgetter("start_version")
+_keys: Final = operator.attrgetter("keys")
 
 
 WRITES: Final[dict[str, WriteCommand]] = {

@@ -13,10 +13,10 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable
 
-from pytikv.server.mvcc.reader import CommitKind, CommitRecord, MvccReader
+from pytikv.server.mvcc.reader import CommitKind, MvccReader
 from pytikv.server.mvcc.records import Lock
 from pytikv.server.mvcc.txn import MvccTxn
-from pytikv.server.storage.actions.rollback import collapse_prev_rollback, make_rollback
+from pytikv.server.storage.actions.rollback import collapse_prev_rollback, put_rollback
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -44,17 +44,9 @@ def check_secondary_locks(txn: MvccTxn, reader: MvccReader, keys: Iterable[bytes
         if lock is not None:
             txn.unlock(key, lock)
         if record.kind is CommitKind.NONE:
-            _put_rollback(txn, reader, key, record, None if lock is not None else found)
+            if lock is None and found is not None and not found.is_shared:
+                txn.mark_rollback_on_mismatching_lock(key, found, is_protected=True)
+            put_rollback(txn, key, record.overlapped, protected=True)
+            collapse_prev_rollback(txn, reader, key)
         return SecondaryLocksStatus(commit_ts=record.commit_ts if record.kind is CommitKind.COMMITTED else 0)
     return SecondaryLocksStatus(tuple(locks))
-
-
-def _put_rollback(
-    txn: MvccTxn, reader: MvccReader, key: bytes, record: CommitRecord, mismatch_lock: Lock | None
-) -> None:
-    if mismatch_lock is not None and not mismatch_lock.is_shared:
-        txn.mark_rollback_on_mismatching_lock(key, mismatch_lock, is_protected=True)
-    write = make_rollback(txn.start_ts, record.overlapped, protected=True)
-    if write is not None:
-        txn.put_write(key, txn.start_ts, write)
-        collapse_prev_rollback(txn, reader, key)

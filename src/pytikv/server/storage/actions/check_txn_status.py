@@ -33,7 +33,7 @@ from pytikv.server.mvcc.reader import CommitKind, CommitRecord, MvccReader
 from pytikv.server.mvcc.records import Lock
 from pytikv.server.mvcc.txn import MvccTxn
 from pytikv.server.storage.actions.common import is_expired, is_primary
-from pytikv.server.storage.actions.rollback import collapse_prev_rollback, make_rollback, rollback_lock
+from pytikv.server.storage.actions.rollback import collapse_prev_rollback, put_rollback, rollback_lock
 
 
 class StatusKind(enum.Enum):
@@ -194,7 +194,5 @@ def check_txn_status_missing_lock(
         collapse_prev_rollback(txn, reader, key)
     if mismatch_lock is not None and record.overlapped is None:
         txn.mark_rollback_on_mismatching_lock(key, mismatch_lock, is_protected=protected)
-    write = make_rollback(txn.start_ts, record.overlapped, protected=protected)
-    if write is not None:
-        txn.put_write(key, txn.start_ts, write)
+    put_rollback(txn, key, record.overlapped, protected=protected)
     return TxnStatus(StatusKind.LOCK_NOT_EXIST)

@@ -74,7 +74,7 @@ def resolve_locks(
             raise InvalidTxnTsoError(lock.start_ts, commit_ts)
         else:
             _commit_found(txn, reader, key, lock, commit_ts)
-        if txn.write_size_bytes >= TXN_WRITE_SIZE_MAX_BYTES:
+        if txn.batch.size_bytes >= TXN_WRITE_SIZE_MAX_BYTES:
             return key
     return None
 

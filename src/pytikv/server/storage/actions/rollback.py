@@ -24,14 +24,13 @@ from pytikv.server.mvcc.txn import MvccTxn
 from pytikv.server.storage.actions.common import is_primary, remove_lock
 
 
-def make_rollback(start_ts: int, overlapped: OverlappedWrite | None, *, protected: bool) -> Write | None:
-    """Return the record to write at start_ts, or None if another record is there and need not change."""
+def put_rollback(txn: MvccTxn, key: bytes, overlapped: OverlappedWrite | None, *, protected: bool) -> None:
+    """Write the record at start_ts, unless another record is there and need not change."""
     if overlapped is None:
-        return Write.rollback(start_ts, protected=protected)
-    if not protected:
-        return None
-    write, gc_fence = overlapped
-    return dataclasses.replace(write, has_overlapped_rollback=True, gc_fence=gc_fence)
+        txn.put_write(key, txn.start_ts, Write.rollback(txn.start_ts, protected=protected))
+    elif protected:
+        write, gc_fence = overlapped
+        txn.put_write(key, txn.start_ts, dataclasses.replace(write, has_overlapped_rollback=True, gc_fence=gc_fence))
 
 
 def collapse_prev_rollback(txn: MvccTxn, reader: MvccReader, key: bytes) -> None:
@@ -59,9 +58,7 @@ def rollback_lock(
         if lock.lock_type is LockType.PUT and lock.short_value is None:
             txn.delete_value(key, lock.start_ts)
         protected = container is None and (lock.generation > 0 or is_primary(key, lock.primary))
-        write = make_rollback(txn.start_ts, record.overlapped, protected=protected)
-        if write is not None:
-            txn.put_write(key, txn.start_ts, write)
+        put_rollback(txn, key, record.overlapped, protected=protected)
         if collapse:
             collapse_prev_rollback(txn, reader, key)
     remove_lock(txn, key, lock, container)
