@@ -370,3 +370,9 @@ def test_a_missing_body_times_out():
     protocol.data_received(b"POST /a HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\n")
     rt.advance(HEAD_TIMEOUT_S + 1)
     assert transport.sent.startswith(b"HTTP/1.1 408")
+
+
+def test_a_store_that_is_not_ready_names_its_status():
+    protocol, transport, _ = writing(lambda request: HttpResponse(503, b""))
+    protocol.data_received(b"GET /ready HTTP/1.1\r\nHost: x\r\n\r\n")
+    assert transport.sent.startswith(b"HTTP/1.1 503 Service Unavailable\r\n")

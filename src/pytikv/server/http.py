@@ -22,6 +22,7 @@ import json
 import logging
 import re
 from collections.abc import Awaitable, Callable, Mapping
+from http import HTTPStatus
 from typing import Any, Final, TypeVar
 from urllib.parse import unquote_to_bytes
 
@@ -42,22 +43,6 @@ _PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 _TLS_HANDSHAKE: Final = b"\x16\x03"
 _REQUEST_LINE: Final = re.compile(rb"([A-Z]{1,16}) (/[!-~]*) HTTP/1\.([01])")
 _HEADER: Final = re.compile(rb"([!#$%&'*+\-.^_`|~0-9A-Za-z]+):[ \t]*([\t\x20-\x7e\x80-\xff]*?)[ \t]*")
-_REASONS: Final = {
-    200: "OK",
-    400: "Bad Request",
-    403: "Forbidden",
-    404: "Not Found",
-    405: "Method Not Allowed",
-    408: "Request Timeout",
-    410: "Gone",
-    412: "Precondition Failed",
-    413: "Content Too Large",
-    417: "Expectation Failed",
-    431: "Request Header Fields Too Large",
-    500: "Internal Server Error",
-    501: "Not Implemented",
-    505: "HTTP Version Not Supported",
-}
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -229,7 +214,7 @@ class HttpProtocol(StreamProtocol):
         self._is_closing = False
         self._is_writable = True
         self._timer: Timer | None = None
-        self._transport: Transport | None = None
+        self._transport: Transport
 
     def connection_made(self, transport: Transport) -> None:
         """Start reading."""
@@ -253,7 +238,7 @@ class HttpProtocol(StreamProtocol):
     def writable(self) -> None:
         """Continue after the client has read the responses."""
         self._is_writable = True
-        if self._transport is not None and not self._is_closing:
+        if not self._is_closing:
             self._transport.resume_reading()
             self._serve()
 
@@ -264,8 +249,7 @@ class HttpProtocol(StreamProtocol):
     def _close(self) -> None:
         self._is_closing = True
         self._disarm()
-        if self._transport is not None:
-            self._transport.close()
+        self._transport.close()
 
     def _serve(self) -> None:
         while self._is_writable and not self._is_closing and not self._is_answering:
@@ -302,7 +286,6 @@ class HttpProtocol(StreamProtocol):
             return
         self._is_answering = True
         self._disarm()
-        assert self._transport is not None
         self._transport.pause_reading()
         self._rt.spawn(self._answer_later(request, response, keep), name="http-answer")
 
@@ -312,7 +295,7 @@ class HttpProtocol(StreamProtocol):
         except Exception:
             response = _internal_error()
         self._is_answering = False
-        if not self._is_closing and self._transport is not None:
+        if not self._is_closing:
             self._transport.resume_reading()
             self._respond(request, response, keep)
             self._serve()
@@ -330,13 +313,12 @@ class HttpProtocol(StreamProtocol):
         methods = (_WRITES if self._takes_writes else _READS).replace(" and", ",")
         allow = f"Allow: {methods}\r\n" if response.status == 405 else ""
         head = (
-            f"HTTP/1.1 {response.status} {_REASONS.get(response.status, 'Unknown')}\r\n"
+            f"HTTP/1.1 {response.status} {HTTPStatus(response.status).phrase}\r\n"
             f"Content-Type: {response.content_type}\r\n"
             f"Content-Length: {len(response.body)}\r\n"
             "X-Content-Type-Options: nosniff\r\n"
             f"{allow}Connection: {'keep-alive' if keep else 'close'}\r\n\r\n"
         )
-        assert self._transport is not None
         self._is_writable = self._transport.write(head.encode() + (response.body if with_body else b""))
         if not keep:
             self._close()
@@ -356,7 +338,7 @@ class HttpProtocol(StreamProtocol):
         self._timer = None
         if (self._buffer or self._head) and self._is_writable and not self._is_closing:
             self._refuse(BadRequest(408, "the request did not arrive in time"))
-        elif self._transport is not None:
+        else:
             self._is_closing = True
             # An orderly close would wait forever for a client that does not read.
             self._transport.abort()
@@ -371,7 +353,7 @@ class DetectingProtocol(StreamProtocol):
         self._http = http
         self._first = b""
         self._timer: Timer | None = None
-        self._transport: Transport | None = None
+        self._transport: Transport
         self.chosen: Connection | None = None
 
     def connection_made(self, transport: Transport) -> None:
@@ -392,7 +374,6 @@ class DetectingProtocol(StreamProtocol):
         self._first += data
         first = self._first
         if first.startswith(_TLS_HANDSHAKE):
-            assert self._transport is not None
             # A TLS client could not read an explanation in plain text.
             self._transport.abort()
         elif first.startswith(_PREFACE[: len(first)]) or first.startswith(_PREFACE):
@@ -417,12 +398,11 @@ class DetectingProtocol(StreamProtocol):
         """Forward the request. Disconnect a client that has sent nothing."""
         if self.chosen is not None:
             await self.chosen.shutdown(deadline)
-        elif self._transport is not None:
+        else:
             self._transport.abort()
 
     def _choose(self, factory: Callable[[], Connection]) -> None:
         self._stop_timer()
-        assert self._transport is not None
         self.chosen = factory()
         self.chosen.connection_made(self._transport)
         first, self._first = self._first, b""

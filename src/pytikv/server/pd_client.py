@@ -58,7 +58,7 @@ class PdClient:
         """Connect to PD and get the cluster's id. Raises ConnectionFailed."""
         request = pdpb.GetMembersRequest()
         try:
-            members = await self._call(b"/pdpb.PD/GetMembers", request, pdpb.GetMembersResponse)
+            members = await self._call("GetMembers", request, pdpb.GetMembersResponse)
         except (RpcError, OSError, TimeoutError) as error:
             where = ", ".join(self._endpoints)
             raise ConnectionFailed(f"cannot reach PD at {where}: {error}") from error
@@ -94,8 +94,9 @@ class PdClient:
                     _log.info("waiting for PD at %s: %s", ", ".join(self._endpoints), error)
             await self._rt.sleep(_RETRY_S)
 
-    async def _unary(self, path: bytes, request: Message, response_type: type[R]) -> R:
+    async def _unary(self, method: str, request: Message, response_type: type[R]) -> R:
         """Make a call. Raises RpcError, OSError and TimeoutError."""
+        path = f"/pdpb.PD/{method}".encode()
         data = request.SerializeToString()
 
         async def work(channel: ClientChannel) -> R:
@@ -103,10 +104,10 @@ class PdClient:
 
         return await self._try(work)
 
-    async def _call(self, path: bytes, request: Any, response_type: type[R]) -> R:
+    async def _call(self, method: str, request: Any, response_type: type[R]) -> R:
         """Make a call whose messages have headers. Also raises PdRefusal."""
         request.header.cluster_id = self.cluster_id
-        response: Any = await self._unary(path, request, response_type)
+        response: Any = await self._unary(method, request, response_type)
         if response.header.error.type:
             raise PdRefusal(response.header.error)
         return response  # type: ignore[no-any-return]  # it is a `response_type`
@@ -115,9 +116,7 @@ class PdClient:
 
     async def is_bootstrapped(self) -> bool:
         """Return whether the cluster has its first region."""
-        response = await self._call(
-            b"/pdpb.PD/IsBootstrapped", pdpb.IsBootstrappedRequest(), pdpb.IsBootstrappedResponse
-        )
+        response = await self._call("IsBootstrapped", pdpb.IsBootstrappedRequest(), pdpb.IsBootstrappedResponse)
         return response.bootstrapped
 
     async def bootstrap(self, store: metapb.Store, region: metapb.Region) -> bool:
@@ -126,7 +125,7 @@ class PdClient:
         end = self._rt.now() + _CALL_S
         while True:
             try:
-                await self._call(b"/pdpb.PD/Bootstrap", request, pdpb.BootstrapResponse)
+                await self._call("Bootstrap", request, pdpb.BootstrapResponse)
             except PdRefusal as refusal:
                 if refusal.type == pdpb.ALREADY_BOOTSTRAPPED:
                     break
@@ -138,16 +137,16 @@ class PdClient:
                 return True
         # This store may have bootstrapped the cluster itself and lost the response.
         by_id = pdpb.GetRegionByIDRequest(region_id=region.id)
-        return (await self._call(b"/pdpb.PD/GetRegionByID", by_id, pdpb.GetRegionResponse)).HasField("region")
+        return (await self._call("GetRegionByID", by_id, pdpb.GetRegionResponse)).HasField("region")
 
     async def alloc_id(self, count: int = 1) -> int:
         """Allocate `count` ids and return the last."""
-        response = await self._call(b"/pdpb.PD/AllocID", pdpb.AllocIDRequest(count=count), pdpb.AllocIDResponse)
+        response = await self._call("AllocID", pdpb.AllocIDRequest(count=count), pdpb.AllocIDResponse)
         return response.id
 
     async def put_store(self, store: metapb.Store) -> None:
         """Register a store, or update its addresses."""
-        await self._call(b"/pdpb.PD/PutStore", pdpb.PutStoreRequest(store=store), pdpb.PutStoreResponse)
+        await self._call("PutStore", pdpb.PutStoreRequest(store=store), pdpb.PutStoreResponse)
 
     async def check_accepts_stores(self) -> None:
         """Raise ConfigError if this is the PD of `pytikv serve`, which lacks the calls of stores."""
@@ -165,56 +164,54 @@ class PdClient:
     async def get_address(self, store_id: int) -> str | None:
         """Return a store's address, or None if the store has not reported since PD started."""
         request = pdpb.GetStoreRequest(store_id=store_id)
-        response = await self._call(b"/pdpb.PD/GetStore", request, pdpb.GetStoreResponse)
+        response = await self._call("GetStore", request, pdpb.GetStoreResponse)
         return response.store.address if response.stats.store_id else None
 
     async def get_all_stores(self) -> Sequence[metapb.Store]:
         """Return the stores that were not removed."""
         request = pdpb.GetAllStoresRequest(exclude_tombstone_stores=True)
-        return (await self._call(b"/pdpb.PD/GetAllStores", request, pdpb.GetAllStoresResponse)).stores
+        return (await self._call("GetAllStores", request, pdpb.GetAllStoresResponse)).stores
 
     async def store_global_config(self, name: str, value: str) -> None:
         """Set an item of the global configuration."""
         request = pdpb.StoreGlobalConfigRequest(changes=[pdpb.GlobalConfigItem(name=name, value=value)])
-        await self._unary(b"/pdpb.PD/StoreGlobalConfig", request, pdpb.StoreGlobalConfigResponse)
+        await self._unary("StoreGlobalConfig", request, pdpb.StoreGlobalConfigResponse)
 
     async def load_global_config(self, names: Sequence[str]) -> dict[str, str]:
         """Return those of these items of the global configuration that exist."""
         request = pdpb.LoadGlobalConfigRequest(names=names)
-        items = (await self._unary(b"/pdpb.PD/LoadGlobalConfig", request, pdpb.LoadGlobalConfigResponse)).items
+        items = (await self._unary("LoadGlobalConfig", request, pdpb.LoadGlobalConfigResponse)).items
         return {item.name: item.payload.decode(errors="replace") for item in items if item.payload}
 
     async def store_heartbeat(self, stats: pdpb.StoreStats) -> None:
         """Report the store's statistics."""
         request = pdpb.StoreHeartbeatRequest(stats=stats)
-        await self._call(b"/pdpb.PD/StoreHeartbeat", request, pdpb.StoreHeartbeatResponse)
+        await self._call("StoreHeartbeat", request, pdpb.StoreHeartbeatResponse)
 
     async def report_min_resolved_ts(self, store_id: int, resolved_ts: int) -> None:
         """Report the timestamp at or below which no transaction will commit at this store."""
         request = pdpb.ReportMinResolvedTsRequest(store_id=store_id, min_resolved_ts=resolved_ts)
-        await self._call(b"/pdpb.PD/ReportMinResolvedTS", request, pdpb.ReportMinResolvedTsResponse)
+        await self._call("ReportMinResolvedTS", request, pdpb.ReportMinResolvedTsResponse)
 
     async def get_leader(self, key: bytes) -> int:
         """Return the store that leads the region of `key`, or 0 if the region has no leader."""
-        response = await self._call(
-            b"/pdpb.PD/GetRegion", pdpb.GetRegionRequest(region_key=key), pdpb.GetRegionResponse
-        )
+        response = await self._call("GetRegion", pdpb.GetRegionRequest(region_key=key), pdpb.GetRegionResponse)
         return response.leader.store_id
 
     async def scan_regions(self, start_key: bytes, limit: int) -> Sequence[metapb.Region]:
         """Return up to `limit` regions in order, from the region that contains `start_key`."""
         request = pdpb.ScanRegionsRequest(start_key=start_key, limit=limit)
-        return (await self._call(b"/pdpb.PD/ScanRegions", request, pdpb.ScanRegionsResponse)).region_metas
+        return (await self._call("ScanRegions", request, pdpb.ScanRegionsResponse)).region_metas
 
     async def ask_batch_split(self, region: metapb.Region, count: int) -> Sequence[pdpb.SplitID]:
         """Return ids for `count` new regions and their peers."""
         request = pdpb.AskBatchSplitRequest(region=region, split_count=count)
-        return (await self._call(b"/pdpb.PD/AskBatchSplit", request, pdpb.AskBatchSplitResponse)).ids
+        return (await self._call("AskBatchSplit", request, pdpb.AskBatchSplitResponse)).ids
 
     async def get_gc_safe_point(self) -> int:
         """Return the GC safe point: older versions may be removed."""
         request, response_type = pdpb.GetGCSafePointRequest(), pdpb.GetGCSafePointResponse
-        return (await self._call(b"/pdpb.PD/GetGCSafePoint", request, response_type)).safe_point
+        return (await self._call("GetGCSafePoint", request, response_type)).safe_point
 
     async def get_ts(self, count: int) -> int:
         """Allocate `count` timestamps and return the last. Do not call this concurrently."""

@@ -68,22 +68,6 @@ class PdHandle(Protocol):
 class RegionEntry:
     """A region of the store: its metadata, and how much was written and read since it got its borders."""
 
-    __slots__ = (
-        "bounds",
-        "checked",
-        "end_key",
-        "id",
-        "meta",
-        "peer",
-        "read_bytes",
-        "read_keys",
-        "reported",
-        "start_key",
-        "version",
-        "written_bytes",
-        "written_keys",
-    )
-
     def __init__(self, meta: metapb.Region, store_id: int) -> None:
         self.meta = meta
         self.id: int = meta.id
@@ -120,6 +104,22 @@ class Claim:
         self.api_version = api_version
         self.limit_s = limit_s
         """The request may start until this many seconds after its arrival. 0: no limit."""
+
+
+def first_region(region_id: int, peer_id: int, store_id: int) -> metapb.Region:
+    """Return the first region of a new cluster."""
+    return metapb.Region(
+        id=region_id,
+        region_epoch=metapb.RegionEpoch(conf_ver=1, version=1),
+        peers=[metapb.Peer(id=peer_id, store_id=store_id)],
+    )
+
+
+def overlaps(region: metapb.Region, other: metapb.Region | kvrpcpb.KeyRange) -> bool:
+    """Return whether a region has keys in another region, or in a range of region keys."""
+    ends_before = region.end_key and region.end_key <= other.start_key
+    begins_after = other.end_key and other.end_key <= region.start_key
+    return not ends_before and not begins_after
 
 
 def check_key_in_region(region: RegionEntry, key: bytes) -> None:
@@ -204,7 +204,7 @@ class RegionTable:
     @staticmethod
     def record(region: metapb.Region) -> tuple[bytes, bytes]:
         """Return the key and value for a region in the column family ``meta``."""
-        return _region_key(region.id), region.SerializeToString()
+        return _REGION_PREFIX + region.id.to_bytes(8, "big"), region.SerializeToString()
 
     def _install(self, entries: Iterable[RegionEntry]) -> None:
         self.entries = sorted(entries, key=lambda entry: entry.start_key)
@@ -301,10 +301,6 @@ class RegionTable:
         """Report all regions to PD, after a start."""
         for entry in self.entries:
             pd.region_heartbeat(entry.meta, entry.peer)
-
-
-def _region_key(region_id: int) -> bytes:
-    return _REGION_PREFIX + region_id.to_bytes(8, "big")
 
 
 def without_timestamp(key: bytes) -> bytes:

@@ -12,67 +12,38 @@ that they cannot fill the memory. Source: TiKV src/server/status_server and a re
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any
 
 from pytikv._version import __version__
-from pytikv.server.feed.hub import FeedSettings
-from pytikv.server.http import HttpRequest, HttpResponse, json_response, text_response
+from pytikv.server.cleanup import ROUND_S
+from pytikv.server.config import StoreOptions
+from pytikv.server.http import HttpRequest, HttpResponse, PageHandler, json_response, text_response
 from pytikv.server.metrics.exposition import MetricsPage
 from pytikv.server.metrics.store import StoreMetrics
-from pytikv.server.storage.limits import MAX_ENTRY_BYTES
+from pytikv.server.storage.api_version import ApiVersion
+from pytikv.server.storage.limits import MAX_ENTRY_BYTES, MAX_KEY_BYTES
 from pytikv.server.storage.lock_waiting import MAX_WAIT_S, WAKE_UP_DELAY_S
 from pytikv.server.traffic import REPORT_S
 
-_PATHS: Final = frozenset({b"status", b"config", b"metrics"})
 
+def status_handler(
+    config: dict[str, Any], page: MetricsPage, metrics: StoreMetrics, now: Callable[[], float]
+) -> PageHandler:
+    """Return the handler for a store's status port, with a timer for each method and path."""
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class StoreSettings:
-    """The contents of a store's `/config`. `api_version` 1 or 2; addresses are `host:port`; sizes are bytes."""
-
-    api_version: int
-    enable_ttl: bool
-    addr: str
-    status_addr: str
-    data_dir: str
-    sync: bool
-    region_split_size_bytes: int
-    region_split_keys: int
-    heartbeat_s: float
-    ttl_round_s: float
-    feed: FeedSettings
-    tls: bool = False
-    max_key_size_bytes: int = 8192
-    pd_endpoints: tuple[str, ...] = ()
-
-
-def status_handler(settings: StoreSettings, metrics: MetricsPage) -> Callable[[HttpRequest], HttpResponse]:
-    """Return the handler for a store's status port."""
-
-    def handle(request: HttpRequest) -> HttpResponse:
+    def respond(request: HttpRequest) -> tuple[str, HttpResponse]:
         if request.segments == (b"status",):
-            return HttpResponse(200, b"")
+            return "/status", HttpResponse(200, b"")
         if request.segments == (b"config",):
-            return json_response(_config(settings))
+            return "/config", json_response(config)
         if request.segments == (b"metrics",):
-            return metrics.answer(request.accept)
-        return text_response("path not found", 404)
-
-    return handle
-
-
-def timed(
-    handler: Callable[[HttpRequest], HttpResponse], metrics: StoreMetrics, now: Callable[[], float]
-) -> Callable[[HttpRequest], HttpResponse]:
-    """Return the handler with a timer for each method and path."""
+            return "/metrics", page.answer(request.accept)
+        return "unknown", text_response("path not found", 404)
 
     def handle(request: HttpRequest) -> HttpResponse:
         began = now()
-        response = handler(request)
-        known = len(request.segments) == 1 and request.segments[0] in _PATHS
-        path = f"/{request.segments[0].decode()}" if known else "unknown"
+        path, response = respond(request)
         metrics.status_requests[request.method, path].observe(now() - began)
         return response
 
@@ -95,45 +66,48 @@ def _duration(seconds: float) -> str:
     return f"{ms}ms"
 
 
-def _config(settings: StoreSettings) -> dict[str, Any]:
+def shown_config(
+    options: StoreOptions, api: ApiVersion, addr: str, status_addr: str, pd: tuple[str, ...], heartbeat_s: float
+) -> dict[str, Any]:
+    """Return the contents of a store's `/config`. `addr` and `status_addr` are the addresses that others get."""
     return {
         "pytikv": __version__,
         "log-level": "info",
         "log": {"level": "info", "format": "text"},
         "server": {
-            "addr": settings.addr,
-            "advertise-addr": settings.addr,
-            "status-addr": settings.status_addr,
-            "advertise-status-addr": settings.status_addr,
+            "addr": addr,
+            "advertise-addr": addr,
+            "status-addr": status_addr,
+            "advertise-status-addr": status_addr,
             "grpc-compression-type": "none",
         },
         "cdc": {
-            "min-ts-interval": _duration(settings.feed.min_ts_interval_s),
-            "sink-memory-quota": _size(settings.feed.memory_quota_bytes),
-            "incremental-scan-concurrency-limit": settings.feed.scan_limit,
+            "min-ts-interval": _duration(options.feed.min_ts_interval_s),
+            "sink-memory-quota": _size(options.feed.memory_quota_bytes),
+            "incremental-scan-concurrency-limit": options.feed.scan_limit,
         },
         "storage": {
-            "data-dir": settings.data_dir,
+            "data-dir": options.path or "",
             "engine": "raft-kv",
-            "api-version": settings.api_version,
-            "enable-ttl": settings.enable_ttl,
-            "ttl-check-poll-interval": _duration(settings.ttl_round_s),
-            "max-key-size": settings.max_key_size_bytes,
+            "api-version": 2 if api is ApiVersion.V2 else 1,
+            "enable-ttl": api.has_ttl,
+            "ttl-check-poll-interval": _duration(ROUND_S),
+            "max-key-size": MAX_KEY_BYTES,
         },
-        "pd": {"endpoints": list(settings.pd_endpoints)},
+        "pd": {"endpoints": list(pd)},
         "raftstore": {
-            "sync-log": settings.sync,
+            "sync-log": options.sync,
             "pd-heartbeat-tick-interval": _duration(REPORT_S),
-            "pd-store-heartbeat-tick-interval": _duration(settings.heartbeat_s),
+            "pd-store-heartbeat-tick-interval": _duration(heartbeat_s),
             "raft-entry-max-size": _size(MAX_ENTRY_BYTES),
         },
         "coprocessor": {
-            "region-split-size": _size(settings.region_split_size_bytes),
-            "region-split-keys": settings.region_split_keys,
+            "region-split-size": _size(options.region_split_size_bytes),
+            "region-split-keys": options.region_split_keys,
         },
         "pessimistic-txn": {
             "wait-for-lock-timeout": _duration(MAX_WAIT_S),
             "wake-up-delay-duration": _duration(WAKE_UP_DELAY_S),
         },
-        "security": {"redact-info-log": False, "tls": settings.tls},
+        "security": {"redact-info-log": False, "tls": options.tls is not None},
     }

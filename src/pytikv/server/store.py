@@ -19,7 +19,7 @@ from pytikv.errors import StorageError
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.server.engine.interface import CommandEngine, Engine
 from pytikv.server.engine.meta import STORE_ID_KEY, EngineMeta, check_alone, check_format
-from pytikv.server.regions import PdHandle, RegionEntry, RegionTable
+from pytikv.server.regions import PdHandle, RegionEntry, RegionTable, first_region
 from pytikv.server.storage.api_version import ApiVersion
 from pytikv.server.storage.causal_ts import CausalTs
 from pytikv.server.storage.raw import open_raw
@@ -144,7 +144,7 @@ def open_store(
         raise StorageError(f"{engine.path or 'the store'} is empty, but PD already has another store")
     else:
         store_id = pd.alloc_id()
-        key, record = RegionTable.record(_first_region(store_id, pd.alloc_id(), pd.alloc_id()))
+        key, record = RegionTable.record(first_region(pd.alloc_id(), pd.alloc_id(), store_id))
         ident.write({key: record, STORE_ID_KEY: b"%d" % store_id}, sync=True)
     regions = RegionTable.load(engine, store_id)
     if pd.is_bootstrapped:
@@ -157,11 +157,3 @@ def open_store(
     clocks = Clocks(now_s, CausalTs(pd.get_ts, _CAUSAL_BLOCK), lambda: pd.get_ts(1))
     split = functools.partial(regions.split, pd=pd)
     return make_store(store_id, pd.cluster_id, engine, api_version, regions=regions, clocks=clocks, pd=pd, split=split)
-
-
-def _first_region(store_id: int, region_id: int, peer_id: int) -> metapb.Region:
-    return metapb.Region(
-        id=region_id,
-        region_epoch=metapb.RegionEpoch(conf_ver=1, version=1),
-        peers=[metapb.Peer(id=peer_id, store_id=store_id)],
-    )

@@ -15,7 +15,7 @@ from typing import Any, Final
 from pytikv.codec.address import split_address
 from pytikv.errors import ConfigError
 from pytikv.rt.tls import TLS
-from pytikv.server.config import API_VERSIONS
+from pytikv.server.config import API_VERSIONS, StoreOptions
 from pytikv.server.feed.hub import FeedSettings
 from pytikv.server.ports import check_exposure
 from pytikv.server.raftstore.peer_log import LogLimits
@@ -28,45 +28,25 @@ _log = logging.getLogger("pytikv.server")
 
 
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
-class StoreServerConfig:
-    """Options of a store in a cluster. An address is ``host:port``; port 0 takes any free port."""
+class StoreServerConfig(StoreOptions):
+    """Options of a store in a cluster."""
 
     pd: tuple[str, ...] = ("127.0.0.1:2379",)
     """PD's addresses."""
 
-    path: str | None = None
-    """Directory of the data, created if it does not exist. None: in memory."""
-
-    addr: str | None = None
-    """Address on which the store listens. None: 127.0.0.1:20160, or another free port if that port is in use."""
-
     advertise_addr: str | None = None
     """Address for clients and other stores. None: the address on which the store listens."""
-
-    status_addr: str | None = None
-    """Address of the status endpoints. None: 127.0.0.1:20180, or another free port if that port is in use."""
 
     advertise_status_addr: str | None = None
     labels: tuple[tuple[str, str], ...] = ()
     """Location of the store, for PD: pairs such as ("zone", "a")."""
 
-    api_version: str | None = None
-    """"1", "1ttl" or "2", as in `ServeConfig`. None: the version of the data at `path`, or "1" for a new store."""
-
-    tls: TLS | None = None
-    """Certificate and key, also for connections to PD and other stores. With `ca`, clients need a certificate too."""
-
-    insecure: bool = False
-    sync: bool = True
     region_split_size_bytes: int = 96 << 20
     region_split_keys: int = 960_000
     timing: Timing = dataclasses.field(default_factory=Timing)
     log_limits: LogLimits = dataclasses.field(default_factory=LogLimits)
-    feed: FeedSettings = dataclasses.field(default_factory=FeedSettings)
     pd_timeout: float = 30.0
     """Seconds to wait for PD at the start."""
-
-    stop_timeout: float = 5.0
 
     def check(self) -> None:
         """Raise ConfigError if an option is invalid."""

@@ -10,18 +10,18 @@ import contextlib
 import itertools
 from abc import abstractmethod
 from collections.abc import Callable, Coroutine, Mapping
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, TypeVar
 
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.rt.interface import Future, Runtime
-from pytikv.rt.tls import TLS, load_client_tls
-from pytikv.server.cleanup import ROUND_S
+from pytikv.rt.tls import load_client_tls
+from pytikv.server.config import StoreOptions
 from pytikv.server.engine.interface import Buffers, Engine
 from pytikv.server.engine.opening import open_engine
-from pytikv.server.feed.hub import FeedHub, FeedSettings
+from pytikv.server.feed.hub import FeedHub
 from pytikv.server.feed.metrics import feed_families
 from pytikv.server.health import health_routes
-from pytikv.server.http import HttpRequest, HttpResponse
+from pytikv.server.http import PageHandler
 from pytikv.server.main import BaseServer
 from pytikv.server.metrics.exposition import MetricsPage
 from pytikv.server.metrics.store import StoreMetrics
@@ -30,8 +30,7 @@ from pytikv.server.pd.members import VERSION
 from pytikv.server.ports import Port, open_port
 from pytikv.server.services.forwarding import Forwarder
 from pytikv.server.splits import SplitLimits
-from pytikv.server.status import StoreSettings, status_handler, timed
-from pytikv.server.storage.api_version import ApiVersion
+from pytikv.server.status import shown_config, status_handler
 from pytikv.server.store import Store
 from pytikv.wire.server import Route, ServerConnection
 
@@ -39,27 +38,7 @@ _HOST: Final = "127.0.0.1"
 _DEFAULT_PORTS: Final = {"pd": 2379, "store": 20160, "status": 20180}
 
 
-class _StoreOptions(Protocol):
-    """The options that `ServeConfig` and `StoreServerConfig` both have."""
-
-    @property
-    def path(self) -> str | None: ...
-    @property
-    def sync(self) -> bool: ...
-    @property
-    def tls(self) -> TLS | None: ...
-    @property
-    def region_split_size_bytes(self) -> int: ...
-    @property
-    def region_split_keys(self) -> int: ...
-    @property
-    def feed(self) -> FeedSettings: ...
-    @property
-    def stop_timeout(self) -> float: ...
-    def check(self) -> None: ...
-
-
-_C = TypeVar("_C", bound=_StoreOptions)
+_C = TypeVar("_C", bound=StoreOptions)
 
 
 class StoreHost(BaseServer[_C]):
@@ -109,29 +88,13 @@ class StoreHost(BaseServer[_C]):
         served = {**forwarder.around(routes), **health_routes()}
         self._ports["store"].serve(lambda: ServerConnection(self.rt, served))
 
-    def _status_handler(
-        self, store: Store, pd_endpoints: tuple[str, ...], heartbeat_s: float
-    ) -> Callable[[HttpRequest], HttpResponse]:
+    def _status_handler(self, store: Store, pd_endpoints: tuple[str, ...], heartbeat_s: float) -> PageHandler:
         """Return the handler of ``/status``, ``/config`` and ``/metrics``."""
-        config = self.config
-        settings = StoreSettings(
-            api_version=2 if store.api_version is ApiVersion.V2 else 1,
-            enable_ttl=store.api_version.has_ttl,
-            addr=self._advertised("store"),
-            status_addr=self._advertised("status"),
-            data_dir=config.path or "",
-            sync=config.sync,
-            region_split_size_bytes=config.region_split_size_bytes,
-            region_split_keys=config.region_split_keys,
-            heartbeat_s=heartbeat_s,
-            ttl_round_s=ROUND_S,
-            feed=config.feed,
-            tls=config.tls is not None,
-            pd_endpoints=pd_endpoints,
-        )
+        addr, status_addr = self._advertised("store"), self._advertised("status")
+        config = shown_config(self.config, store.api_version, addr, status_addr, pd_endpoints, heartbeat_s)
         families = store_families(store, self.metrics, VERSION, self.rt.time())
         page = MetricsPage(lambda: itertools.chain(families(), feed_families(self.feeds)))
-        return timed(status_handler(settings, page), self.metrics, self.rt.now)
+        return status_handler(config, page, self.metrics, self.rt.now)
 
     def _start_background(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
         """Run `work`, which must end when `_stopping` is done."""

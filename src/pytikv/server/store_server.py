@@ -38,14 +38,14 @@ from pytikv.server.raftstore.feeds import RaftSource
 from pytikv.server.raftstore.growth import Growth
 from pytikv.server.raftstore.leaders import Leaders
 from pytikv.server.raftstore.on_loop import ClusterOnLoop
-from pytikv.server.raftstore.pd_worker import PdWorker, first_region
+from pytikv.server.raftstore.pd_worker import PdWorker
 from pytikv.server.raftstore.resolved import report_resolved_ts
 from pytikv.server.raftstore.service import ClusterService
 from pytikv.server.raftstore.stale_replicas import remove_stale_replicas
 from pytikv.server.raftstore.status_endpoints import store_pages
 from pytikv.server.raftstore.store import RaftStore, Sender
 from pytikv.server.raftstore.transport import Transport, raft_routes
-from pytikv.server.regions import RegionTable
+from pytikv.server.regions import RegionTable, first_region
 from pytikv.server.services.kv_service import KvService
 from pytikv.server.services.tikv import routes_of
 from pytikv.server.shared_api_version import check_other_stores, publish_api_version
@@ -200,7 +200,7 @@ class StoreServer(StoreHost[StoreServerConfig]):
         pages = store_pages(self._status_handler(store, self.config.pd, _HEARTBEAT_S), catching_up, transport.faults)
         self._serve_store(routes)
         self._ports["status"].serve(lambda: HttpProtocol(rt, pages, writes=True))
-        self._worker = PdWorker(rt, pd, raft, admin, lambda: self._stats(store, raft), raft.on_failure)
+        self._worker = PdWorker(rt, pd, admin, lambda: self._stats(store, raft))
         self._worker.start()
         rt.spawn(remove_stale_replicas(rt, pd, raft), name="stale replicas")
         rt.spawn(report_resolved_ts(rt, pd, raft, store.txn), name="resolved ts")

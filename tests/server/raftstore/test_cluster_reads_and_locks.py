@@ -25,7 +25,7 @@ from pytikv.server.raftstore import refusals
 from pytikv.server.raftstore.leaders import Leaders
 from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.serving import Serving
-from pytikv.server.services.txn import _RPCS
+from pytikv.server.services.txn import _RPCS, _message
 from pytikv.server.store_server import StoreServer
 from pytikv.tools.simulation.cluster_simulation import run_cluster_txn
 from pytikv.tools.simulation.txn_simulation import TxnRunOptions
@@ -230,7 +230,7 @@ def test_region_errors_are_valid_messages(tmp_path: Path) -> None:
         async with calls(store) as call:
             for name, rpc in _RPCS.items():
                 if rpc.has_region:
-                    answer = await call(name, rpc.request(context=context), rpc.response)
+                    answer = await call(name, _message(name, "Request")(context=context), _message(name, "Response"))
                     assert answer.region_error.region_not_found.region_id == 999, name
             assert (await call("GetStoreSafeTS", kvrpcpb.StoreSafeTSRequest(), kvrpcpb.StoreSafeTSResponse)).safe_ts
 

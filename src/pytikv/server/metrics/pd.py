@@ -20,6 +20,7 @@ _TSO: Final = exponential(0.0005, 2, 13)
 _TSO_BATCH: Final = exponential(1, 2, 13)
 _DEFAULT: Final = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
 
+_Handler = Callable[[bytes, CallInfo], bytes | Awaitable[bytes]]
 CallKey = tuple[str, str]
 """Service and method."""
 
@@ -44,9 +45,7 @@ class PdMetrics:
             for path, route in routes.items()
         }
 
-    def _counted(
-        self, key: CallKey, handler: Callable[[bytes, CallInfo], bytes | Awaitable[bytes]]
-    ) -> Callable[[bytes, CallInfo], bytes | Awaitable[bytes]]:
+    def _counted(self, key: CallKey, handler: _Handler) -> _Handler:
         def handle(request: bytes, info: CallInfo) -> bytes | Awaitable[bytes]:
             began = self.now()
             self.started[key] += 1

@@ -132,7 +132,10 @@ def _check_key(key: bytes, items: Iterable[_Item], report: ConsistencyReport) ->
             else:
                 check.value(ts)
         except StorageError as error:
-            report_problem(Grade.DAMAGE, str(error) if cf == CF_LOCK else f"{error}, at commit_ts {ts}")
+            text = str(error)
+            if cf == CF_WRITE:
+                text += f", at commit_ts {ts}"
+            report_problem(Grade.DAMAGE, text)
     check.finish()
 
 

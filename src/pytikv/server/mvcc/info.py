@@ -30,7 +30,9 @@ def mvcc_info(reader: Reader, key: bytes) -> kvrpcpb.MvccInfo:
     lock = mvcc.load_lock(key)
     if lock is not None and lock.is_shared:
         lock = lock.members[0] if lock.members else None
-    info = kvrpcpb.MvccInfo(lock=None if lock is None else _lock_info(lock))
+    info = kvrpcpb.MvccInfo()
+    if lock is not None:
+        info.lock.CopyFrom(_lock_info(lock))
     for commit_ts, write in mvcc.writes(key):
         info.writes.append(_write_info(commit_ts, write))
     for stored, value in reader.scan(CF_DEFAULT, key, key + b"\xff" * TS_BYTES + b"\x00"):

@@ -21,14 +21,9 @@ def vote_result(voters: Collection[int], votes: Mapping[int, bool]) -> bool | No
     An election without voters is won.
     """
     quorum = len(voters) // 2 + 1 if voters else 0
-    granted = refused = 0
-    for voter in voters:
-        vote = votes.get(voter)
-        if vote:
-            granted += 1
-        elif vote is not None:
-            refused += 1
-    if granted >= quorum:
+    cast = [votes[voter] for voter in voters if voter in votes]
+    refused = cast.count(False)
+    if cast.count(True) >= quorum:
         return True
     return None if len(voters) - refused >= quorum else False
 

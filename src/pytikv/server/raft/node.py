@@ -85,7 +85,6 @@ class RaftNode:
         self._told = self._soft_state()
         self._ready: Ready | None = None
         self._own_messages: list[Message] = []
-        self._stored = 0, 0
 
     def _soft_state(self) -> tuple[int, Role]:
         return self.raft.leader, self.raft.role
@@ -212,8 +211,6 @@ class RaftNode:
             must_sync=bool(entries) or (hard_state.term, hard_state.vote) != (self._saved.term, self._saved.vote),
         )
         self._own_messages = [message for message in raft.after_save if message.to == raft.id]
-        if entries:
-            self._stored = entries[-1].index, entries[-1].term
         self._saved = hard_state
         self._told = self._soft_state()
         raft.messages, raft.after_save, raft.read_states = [], [], []
@@ -228,7 +225,7 @@ class RaftNode:
             step(self.raft, message)
         log = self.raft.log
         if ready.entries:
-            log.stable_to(*self._stored)
+            log.stable_to(ready.entries[-1].index, ready.entries[-1].term)
         if ready.snapshot is not None:
             log.stable_snapshot(ready.snapshot.index)
             log.applied_to(max(ready.snapshot.index, log.applied))

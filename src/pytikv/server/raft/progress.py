@@ -11,6 +11,7 @@ Source: etcd-io/raft tracker/progress.go, tracker/inflights.go.
 
 from __future__ import annotations
 
+import dataclasses
 import enum
 from collections import deque
 
@@ -57,36 +58,22 @@ class Inflights:
         self.total_bytes = 0
 
 
+@dataclasses.dataclass(slots=True, eq=False)
 class Progress:
     """The progress of one member."""
 
-    __slots__ = (
-        "inflights",
-        "is_active",
-        "is_learner",
-        "is_paused",
-        "match",
-        "next",
-        "pending_snapshot",
-        "sent_commit",
-        "state",
-    )
-
-    def __init__(
-        self, next_index: int, inflights: Inflights, *, is_learner: bool = False, is_active: bool = False
-    ) -> None:
-        self.match = 0
-        self.next = next_index
-        self.state = ProgressState.PROBE
-        self.sent_commit = 0
-        """The highest commit index sent to the member."""
-        self.pending_snapshot = 0
-        self.is_active = is_active
-        """Whether the member has responded since the leader last checked its quorum."""
-        self.is_paused = False
-        """Whether to send nothing until the member responds to an append or a heartbeat."""
-        self.is_learner = is_learner
-        self.inflights = inflights
+    next: int
+    inflights: Inflights
+    match: int = 0
+    state: ProgressState = ProgressState.PROBE
+    sent_commit: int = 0
+    """The highest commit index sent to the member."""
+    pending_snapshot: int = 0
+    is_active: bool = False
+    """Whether the member has responded since the leader last checked its quorum."""
+    is_paused: bool = False
+    """Whether to send nothing until the member responds to an append or a heartbeat."""
+    is_learner: bool = False
 
     def _enter(self, state: ProgressState) -> None:
         self.is_paused = False

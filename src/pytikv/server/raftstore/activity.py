@@ -119,7 +119,7 @@ class Activity:
 
     def wake_orphans(self, peers: Iterable[Peer], now: float) -> None:
         """Wake replicas whose leader's store is silent. Those that know no leader never hibernate."""
-        if self._neighbours.are_alive(now):
+        if not self._neighbours.silent(now):
             return
         for peer in peers:
             if peer.region_id not in self._awake and not peer.is_leader:

@@ -6,26 +6,19 @@ Source: TiKV components/raftstore/src/store/worker/pd.rs, fsm/peer.rs.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Final, Protocol
+from typing import Final
 
 from pytikv.proto import eraftpb_pb2 as eraftpb
 from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.interface import Future, Runtime
+from pytikv.server.pd_client import PdClient
 from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.store import RaftStore
 from pytikv.server.regions import RegionEntry, RegionError, split_borders, split_parts
 
 _PATIENCE_S: Final = 5.0
-
-
-class SplitIds(Protocol):
-    """Allocates ids for new regions, like PD."""
-
-    async def ask_batch_split(self, region: metapb.Region, count: int) -> Sequence[pdpb.SplitID]:
-        """Return ids for `count` new regions and their peers. Raises RpcError, TikvError."""
-        ...
 
 
 def _changed() -> RegionError:
@@ -35,10 +28,10 @@ def _changed() -> RegionError:
 class Admin:
     """One per store; runs on the store's event loop."""
 
-    def __init__(self, rt: Runtime, raft: RaftStore, ids: SplitIds) -> None:
+    def __init__(self, rt: Runtime, raft: RaftStore, pd: PdClient) -> None:
         self._rt = rt
         self.raft = raft
-        self._ids = ids
+        self._pd = pd
 
     async def split(self, peer: Peer, keys: Sequence[bytes], deadline: float) -> list[metapb.Region]:
         """Split a region at region keys. Return its parts from left to right when the split is applied here.
@@ -50,7 +43,7 @@ class Admin:
             raise _changed()
         region = peer.region
         borders = split_borders(RegionEntry(region, self.raft.store_id), keys)
-        ids = await self._ids.ask_batch_split(region, len(borders))
+        ids = await self._pd.ask_batch_split(region, len(borders))
         parts = split_parts(region, borders, [(each.new_region_id, each.new_peer_ids) for each in ids])
         if peer.region is region and await self._propose(peer, lambda tell: peer.propose_split(parts, tell), deadline):
             return parts

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 from collections.abc import Awaitable, Callable
 
@@ -90,10 +91,8 @@ class TimestampPool:
 
     async def _refill(self) -> None:
         if self._flight is None:
-            try:
+            with contextlib.suppress(Exception):
                 await self._get()
-            except Exception:
-                return
 
 
 class Timers:

@@ -58,10 +58,6 @@ class Neighbours:
         """Return the stores that are not alive."""
         return {store_id for store_id in self._ids if not self.is_alive(store_id, now)}
 
-    def are_alive(self, now: float) -> bool:
-        """Return whether all of them are alive."""
-        return all(self.is_alive(store_id, now) for store_id in self._ids)
-
     def has(self, store_id: int) -> bool:
         """Return whether a store was in the last result of `ids`."""
         return store_id in self._ids

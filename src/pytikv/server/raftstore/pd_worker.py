@@ -22,7 +22,6 @@ from pytikv.server.pd_client import PdClient, PdRefusal
 from pytikv.server.raft.progress import ProgressState
 from pytikv.server.raftstore.admin import Admin
 from pytikv.server.raftstore.peer import Peer
-from pytikv.server.raftstore.store import RaftStore
 from pytikv.server.regions import RegionError
 from pytikv.server.traffic import IDLE, REPORT_S, Traffic
 from pytikv.wire.calls import ClientStream
@@ -47,21 +46,10 @@ _log = logging.getLogger("pytikv.server")
 class PdWorker:
     """One per store; runs on the store's event loop."""
 
-    def __init__(
-        self,
-        rt: Runtime,
-        pd: PdClient,
-        raft: RaftStore,
-        admin: Admin,
-        stats: Callable[[], pdpb.StoreStats],
-        leave: Callable[[], object],
-    ) -> None:
-        """`stats()` returns the store's statistics. It may read the disk and runs in another thread.
-
-        `leave()` is called when PD no longer accepts the store.
-        """
-        self._leave = leave
-        self._rt, self._pd, self._raft, self._admin, self._stats = rt, pd, raft, admin, stats
+    def __init__(self, rt: Runtime, pd: PdClient, admin: Admin, stats: Callable[[], pdpb.StoreStats]) -> None:
+        """`stats()` returns the store's statistics. It may read the disk and runs in another thread."""
+        self._rt, self._pd, self._admin, self._stats = rt, pd, admin, stats
+        self._raft = admin.raft
         self._told: dict[int, tuple[metapb.Region, int, frozenset[int]]] = {}
         self._all_at = self._store_at = 0.0
         self._traffic: dict[int, Traffic] = {}
@@ -96,7 +84,7 @@ class PdWorker:
                     await self._rt.sleep(_RETRY_S)
                     continue
                 _log.error("the store leaves the cluster: %s", refusal)
-                self._leave()
+                self._raft.on_failure()
                 return
             except (RpcError, TikvError, OSError, TimeoutError) as error:
                 _log.debug("could not report the regions to PD: %s", error)
@@ -119,9 +107,9 @@ class PdWorker:
                 self._raft.changed[peer.region_id] = peer
                 has_news = True
                 continue
-            state = (peer.region, peer.node.raft.term, _pending(peer)) if peer.is_leader else None
-            if state is None:
+            if not peer.is_leader:
                 continue
+            state = peer.region, peer.node.raft.term, _pending(peer)
             is_new = self._told.get(peer.region_id) != state
             if is_new or peer.region_id in busy:
                 self._told[peer.region_id] = state
@@ -213,13 +201,4 @@ def _pending(peer: Peer) -> frozenset[int]:
     members = peer.node.raft.members.progress
     return frozenset(
         [id for id, progress in members.items() if id != peer.meta.id and progress.state is not ProgressState.REPLICATE]
-    )
-
-
-def first_region(region_id: int, peer_id: int, store_id: int) -> metapb.Region:
-    """Return the first region of a new cluster."""
-    return metapb.Region(
-        id=region_id,
-        region_epoch=metapb.RegionEpoch(conf_ver=1, version=1),
-        peers=[metapb.Peer(id=peer_id, store_id=store_id)],
     )

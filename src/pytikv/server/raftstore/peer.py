@@ -235,22 +235,19 @@ class Peer:
 
     def propose_split(self, parts: Sequence[metapb.Region], tell: Callable[[bool], None]) -> None:
         """Propose a split, and call `tell` with its success. Until then, the region is not served or changed."""
-        if not self.can_serve():
-            tell(False)
-            return
-        self.propose_written()
-        self.stop_serving()
-        if self._propose(lambda: self.node.propose(encode_split(parts)), tell=tell):
-            self.barrier = self.node.raft.log.last_index()
+        self._propose_change(lambda: self.node.propose(encode_split(parts)), tell)
 
     def propose_conf_change(self, change: pdpb.ChangePeer, tell: Callable[[bool], None]) -> None:
         """Propose a configuration change. Otherwise like `propose_split`."""
+        self._propose_change(lambda: self.node.propose_conf_change(encode_conf_change(change)), tell)
+
+    def _propose_change(self, propose: Callable[[], None], tell: Callable[[bool], None]) -> None:
         if not self.can_serve():
             tell(False)
             return
         self.propose_written()
         self.stop_serving()
-        if self._propose(lambda: self.node.propose_conf_change(encode_conf_change(change)), tell=tell):
+        if self._propose(propose, tell=tell):
             self.barrier = self.node.raft.log.last_index()
 
     # --- the work of a `Ready` ----------------------------------------------------------------------------------------

@@ -18,6 +18,7 @@ have applied are removed soon.
 from __future__ import annotations
 
 import dataclasses
+import itertools
 import struct
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
@@ -201,16 +202,14 @@ def drop_parts(region_id: int, snapshot: int, batch: WriteBatch) -> None:
 
 def load_logs(engine: Engine) -> Iterator[PeerLog]:
     """Iterate over the logs of all replicas in the store."""
-    log: PeerLog | None = None
-    for key, value in engine.scan(CF_RAFT):
-        (region_id,) = _NUMBER.unpack_from(key)
-        if log is None or log.region_id != region_id:
-            if log is not None:
-                yield _checked(log)
-            log = PeerLog(region_id)
-        log._load(key[8:9], key[9:], value)
-    if log is not None:
-        yield _checked(log)
+    for prefix, records in itertools.groupby(engine.scan(CF_RAFT), lambda pair: pair[0][:8]):
+        log = PeerLog(_NUMBER.unpack(prefix)[0])
+        for key, value in records:
+            log._load(key[8:9], key[9:], value)
+        # The commit index is stored without a sync, so it may be behind the applied index.
+        state = log.hard_state
+        log.hard_state = HardState(state.term, state.vote, max(state.commit, log.applied))
+        yield log
 
 
 def has_entry(engine: Reader, region_id: int, index: int, term: int) -> bool:
@@ -221,10 +220,3 @@ def has_entry(engine: Reader, region_id: int, index: int, term: int) -> bool:
         return True
     applied = engine.get(CF_RAFT, prefix + b"a")
     return applied is not None and _NUMBER.unpack_from(applied)[0] >= index
-
-
-def _checked(log: PeerLog) -> PeerLog:
-    """Return the log with its commit index raised to the applied index. The commit index is stored without a sync."""
-    state = log.hard_state
-    log.hard_state = HardState(state.term, state.vote, max(state.commit, log.applied))
-    return log

@@ -17,6 +17,7 @@ from pytikv.server.raftstore.neighbours import Neighbours
 from pytikv.server.raftstore.peer import Peer, Split
 from pytikv.server.raftstore.peer_log import PeerLog, load_logs
 from pytikv.server.raftstore.snapshots import complete_install, delete_data
+from pytikv.server.regions import overlaps
 
 
 class Replicas:
@@ -150,10 +151,6 @@ class Replicas:
     def overlap(self, region: metapb.Region) -> bool:
         """Return whether the data of another region is in the range of `region`."""
         return any(
-            other.region_id != region.id and other.region.peers and _overlap(other.region, region)
+            other.region_id != region.id and other.region.peers and overlaps(other.region, region)
             for other in self.peers.values()
         )
-
-
-def _overlap(one: metapb.Region, other: metapb.Region) -> bool:
-    return (not other.end_key or one.start_key < other.end_key) and (not one.end_key or other.start_key < one.end_key)

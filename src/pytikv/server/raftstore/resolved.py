@@ -19,7 +19,7 @@ from pytikv.rt.interface import Runtime
 from pytikv.server.pd_client import PdClient
 from pytikv.server.raftstore.leaders import Leaders
 from pytikv.server.raftstore.store import RaftStore
-from pytikv.server.services.kv_service import overlaps
+from pytikv.server.regions import overlaps
 from pytikv.server.services.requests import decode, encode
 from pytikv.server.storage.txn_storage import TxnStorage
 from pytikv.types import KeyRange

@@ -7,12 +7,11 @@ and `on_loop` finishes the request. `commit_gate` holds responses back until the
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable
 from typing import Final
 
 from pytikv.errors import StorageError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from pytikv.proto import tikvpb_pb2 as tikvpb
 from pytikv.rt.interface import Runtime
 from pytikv.server.raftstore import refusals
 from pytikv.server.raftstore.commit_gate import CommitGate
@@ -23,7 +22,6 @@ from pytikv.server.raftstore.store import RaftStore
 from pytikv.server.raftstore.transport import Faults
 from pytikv.server.services.durable import DurableGate
 from pytikv.server.services.errors import not_durable_body
-from pytikv.server.services.exec_details import opened
 from pytikv.server.services.interface import Gate
 from pytikv.server.services.kv_service import KvService
 from pytikv.server.services.requests import decode, encode
@@ -39,18 +37,6 @@ _RAW_VERSIONS: Final = frozenset(("RawPut", "RawBatchPut", "RawCompareAndSwap", 
 """Requests that write a version with a timestamp in API v2."""
 _LOCAL: Final = frozenset(("UnsafeDestroyRange", "GetHealthFeedback"))
 """Requests to the store, not to a region."""
-
-
-def _ends(slots: Mapping[int, str], details: Collection[str]) -> dict[str, bytes]:
-    """Return how the responses of RPCs with execution details end: they must be open (`services.exec_details`)."""
-    fields = tikvpb.BatchCommandsResponse.Response.DESCRIPTOR.fields_by_number
-    ends = {}
-    for slot, rpc in slots.items():
-        if rpc in details:
-            response = fields[slot].message_type
-            assert response is not None
-            ends[rpc] = opened(b"", response.fields_by_name["exec_details_v2"].number, b"", is_get=rpc == "KvGet")
-    return ends
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -95,7 +81,6 @@ class ClusterService:
         self.handlers |= {"BroadcastTxnStatus": self._broadcast_txn_status, "GetLockWaitInfo": self._get_lock_wait_info}
         self.handlers["GetStoreSafeTS"] = lambda data: Later("GetStoreSafeTS", data, 0, self.clock.arrived)
         self.slots = {slot: self.handlers[rpc] for slot, rpc in local.rpcs.items()}
-        self._ends = _ends(local.rpcs, DETAILS)
 
     def _handler(self, rpc: str) -> Callable[[bytes], Outcome]:
         peers, now = self._raft.peers, self.clock.now
@@ -147,8 +132,8 @@ class ClusterService:
         return self._local.handlers[later.rpc](later.request)
 
     def refused(self, rpc: str, error: bytes) -> bytes:
-        """Return the response for a region error from `refusals`."""
-        return error + self._ends.get(rpc, b"")
+        """Return the response for a region error from `refusals`. It is open, see `services.exec_details`."""
+        return error + DETAILS.get(rpc, b"")
 
     def committed(self, source: Gate, answer: Durable) -> Durable:
         """Return a response that waits until `source` has committed its write."""

@@ -80,11 +80,11 @@ class RaftStore:
         self.on_read: Callable[[Peer, bytes, int], None] = lambda peer, context, index: None
         """Called with the responses to `read_index`."""
         self.on_failure: Callable[[], object] = lambda: None
-        """Called when the disk has failed and the store has stopped."""
+        """Called when the disk has failed and the store has stopped, or when PD no longer accepts the store."""
         self._own = metapb.Peer(id=int(rt.time() * 1000), store_id=store_id)
         """The sender of this store's heartbeats. Its id differs after each start."""
         self._sync_s = 0.0
-        self._stopping = self._is_cleaning = False
+        self.is_stopping = self._is_cleaning = False
         # The futures are shared, because a cancelled `stop` must not cancel them.
         self._done: list[SharedFuture[None]] = []
 
@@ -108,11 +108,6 @@ class RaftStore:
             self._done.append(done)
             self._rt.spawn(self._until_end(loop, done), name=name)
 
-    @property
-    def is_stopping(self) -> bool:
-        """Whether the store is stopping or has stopped."""
-        return self._stopping
-
     async def _until_end(self, loop: Coroutine[Any, Any, None], done: SharedFuture[None]) -> None:
         try:
             await loop
@@ -123,7 +118,7 @@ class RaftStore:
 
     async def stop(self) -> None:
         """Stop all replicas. Committed writes without a response are in the log."""
-        self._stopping = True
+        self.is_stopping = True
         self._activity.ring()
         for done in self._done:
             await self._rt.wait(done, None)
@@ -132,9 +127,9 @@ class RaftStore:
         self.snapshots.close()
 
     def _fail(self, error: StorageError) -> None:
-        if not self._stopping:
+        if not self.is_stopping:
             _log.error("the store cannot write any more and leaves its groups: %s", error)
-            self._stopping = True
+            self.is_stopping = True
             self._activity.ring()
             # The replicas may count entries as applied that are not in the data.
             for peer in self.peers.values():
@@ -182,7 +177,7 @@ class RaftStore:
 
     async def _tick_all(self) -> None:
         now, ticks = self._rt.now(), 0
-        while not self._stopping:
+        while not self.is_stopping:
             await self._rt.sleep(self.timing.tick_s)
             ticks += 1
             later = self._rt.now()
@@ -267,11 +262,11 @@ class RaftStore:
     # --- one turn -----------------------------------------------------------------------------------------------------
 
     async def _run(self) -> None:
-        while not self._stopping:
+        while not self.is_stopping:
             await self._turn(await self._activity.next())
 
     async def _turn(self, peers: Sequence[Peer]) -> None:
-        if self._stopping:
+        if self.is_stopping:
             return
         works: list[tuple[Peer, Ready]] = []
         batch = WriteBatch()
@@ -305,7 +300,7 @@ class RaftStore:
         """Replace a replica's data with a snapshot, while the other replicas go on."""
         batches = install(self._engine, peer.log)
         try:
-            while not self._stopping and self.peers.get(peer.region_id) is peer:
+            while not self.is_stopping and self.peers.get(peer.region_id) is peer:
                 if self._is_cleaning:
                     await self._rt.sleep(_LOOK_S)
                     continue

@@ -12,10 +12,8 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import logging
-from collections.abc import Awaitable, Callable
-from typing import Final, Protocol
-
-from google.protobuf.message import DecodeError
+from collections.abc import Callable, Coroutine
+from typing import Any, Final
 
 from pytikv.codec.address import split_address
 from pytikv.errors import StorageError, TikvError
@@ -24,7 +22,9 @@ from pytikv.proto import raft_serverpb_pb2 as raft_serverpb
 from pytikv.proto import tikvpb_pb2 as tikvpb
 from pytikv.rt.interface import Runtime
 from pytikv.rt.tls import TlsContext
-from pytikv.server.raftstore.snapshots import Arrival, SnapshotViews
+from pytikv.server.raftstore.snapshots import Arrival
+from pytikv.server.raftstore.store import RaftStore
+from pytikv.server.services.requests import decode
 from pytikv.wire.channel import ClientChannel
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import Route, ServerStream, StreamHandler, Streaming
@@ -56,33 +56,6 @@ class Faults:
     def cuts(self, store_id: int) -> bool:
         """Return whether messages to and from a store are blocked."""
         return self.cut is None or store_id in self.cut
-
-
-class Receiver(Protocol):
-    """The receiver of messages from other stores: `store.RaftStore`."""
-
-    store_id: int
-    snapshots: SnapshotViews
-
-    def receive(self, message: raft_serverpb.RaftMessage) -> None:
-        """Handle a message."""
-        ...
-
-    def begin_snapshot(self, region_id: int) -> Arrival:
-        """Return where to put the data of a snapshot that arrives."""
-        ...
-
-    def receive_snapshot(self, message: raft_serverpb.RaftMessage, arrival: Arrival) -> None:
-        """Handle a snapshot whose data has arrived."""
-        ...
-
-    def report_unreachable(self, store_id: int) -> None:
-        """Called when messages to a store were lost."""
-        ...
-
-    def report_snapshot(self, region_id: int, peer_id: int, *, has_failed: bool) -> None:
-        """Called when a snapshot was sent or has failed."""
-        ...
 
 
 class _Link:
@@ -159,12 +132,12 @@ class Transport:
     def __init__(
         self,
         rt: Runtime,
-        resolve: Callable[[int], Awaitable[str]],
+        resolve: Callable[[int], Coroutine[Any, Any, str]],
         tls: TlsContext | None = None,
     ) -> None:
         self.rt = rt
         self.faults = Faults()
-        self.receiver: Receiver
+        self.receiver: RaftStore
         self.is_closed = False
         self._resolve = resolve
         self._tls = tls
@@ -174,7 +147,7 @@ class Transport:
     async def _address(self, store_id: int) -> str:
         deadline = self.rt.now() + _CONNECT_S
         try:
-            self._addresses[store_id] = await self.rt.with_deadline(_as_coroutine(self._resolve(store_id)), deadline)
+            self._addresses[store_id] = await self.rt.with_deadline(self._resolve(store_id), deadline)
         except (RpcError, OSError, TimeoutError):
             if store_id not in self._addresses:
                 raise
@@ -243,21 +216,14 @@ class Transport:
             link.close()
 
 
-async def _as_coroutine(awaitable: Awaitable[str]) -> str:
-    return await awaitable
-
-
 class _Messages(StreamHandler):
     """The receiving end of BatchRaft."""
 
-    def __init__(self, receiver: Receiver, faults: Faults, stream: ServerStream) -> None:
+    def __init__(self, receiver: RaftStore, faults: Faults, stream: ServerStream) -> None:
         self._receiver, self._faults, self._stream = receiver, faults, stream
 
     def on_message(self, message: bytes) -> None:
-        try:
-            batch = tikvpb.BatchRaftMessage.FromString(message)
-        except DecodeError:
-            raise RpcError(Status.INTERNAL, "the request is not a BatchRaftMessage") from None
+        batch = decode(tikvpb.BatchRaftMessage, message)
         for each in batch.msgs:
             # A refusal makes the sender ask PD for the right address.
             if each.to_peer.store_id not in (0, self._receiver.store_id):
@@ -272,7 +238,7 @@ class _Messages(StreamHandler):
 class _Snapshot(StreamHandler):
     """The receiving end of a snapshot. Stores its data, then passes on the message."""
 
-    def __init__(self, receiver: Receiver, faults: Faults, stream: ServerStream) -> None:
+    def __init__(self, receiver: RaftStore, faults: Faults, stream: ServerStream) -> None:
         self._receiver, self._faults, self._stream = receiver, faults, stream
         self._head: raft_serverpb.RaftMessage | None = None
         self._arrival: Arrival | None = None
@@ -306,7 +272,7 @@ class _Snapshot(StreamHandler):
             arrival.drop()
 
 
-def raft_routes(receiver: Receiver, faults: Faults) -> dict[bytes, Route]:
+def raft_routes(receiver: RaftStore, faults: Faults) -> dict[bytes, Route]:
     """Return the routes for messages from other stores."""
     return {
         _BATCH_RAFT: Streaming(lambda stream: _Messages(receiver, faults, stream)),

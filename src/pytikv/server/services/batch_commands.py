@@ -20,8 +20,6 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Final, Generic, TypeVar
 
-from google.protobuf.message import DecodeError
-
 from pytikv.codec import envelope
 from pytikv.codec.envelope import Command
 from pytikv.errors import StorageError
@@ -220,10 +218,7 @@ class BatchCommands(StreamHandler, Generic[U]):
         if slot != _EMPTY_SLOT:
             ready.append((0, b"", ident))
             return
-        try:
-            request = tikvpb.BatchCommandsEmptyRequest.FromString(body)
-        except DecodeError:
-            raise RpcError(Status.INTERNAL, "the request is not a BatchCommandsEmptyRequest") from None
+        request = decode(tikvpb.BatchCommandsEmptyRequest, body)
         answer = tikvpb.BatchCommandsEmptyResponse(test_id=request.test_id).SerializeToString()
         if request.delay_time:
             self._outstanding += 1

@@ -23,7 +23,7 @@ from pytikv.proto import tikvpb_pb2 as tikvpb
 from pytikv.server.metrics.store import StoreMetrics
 from pytikv.server.mvcc.errors import MvccError
 from pytikv.server.mvcc.read_rules import SNAPSHOT, ReadRules
-from pytikv.server.regions import Claim, RegionError
+from pytikv.server.regions import Claim, RegionError, overlaps
 from pytikv.server.services import hot_requests
 from pytikv.server.services.clock import ServiceClock
 from pytikv.server.services.errors import REFUSALS, not_durable_body, refusal_body, region_error_of
@@ -339,13 +339,6 @@ class KvService:
     def _get_health_feedback(self, data: bytes) -> Result:
         decode(kvrpcpb.GetHealthFeedbackRequest, data)
         return encode(kvrpcpb.GetHealthFeedbackResponse(health_feedback=self.health_feedback()))
-
-
-def overlaps(region: metapb.Region, within: kvrpcpb.KeyRange) -> bool:
-    """Return whether a region has keys in a range of region keys."""
-    ends_before = region.end_key and region.end_key <= within.start_key
-    begins_after = within.end_key and within.end_key <= region.start_key
-    return not ends_before and not begins_after
 
 
 def split_keys(request: kvrpcpb.SplitRegionRequest, api_version: ApiVersion) -> list[bytes]:

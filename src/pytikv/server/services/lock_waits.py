@@ -60,27 +60,21 @@ class LockWaits:
 
     async def finish(self, waiting: Waiting) -> Done:
         """Wait for the response to a request. Cancelling the caller cancels the request."""
-        self._begin()
+        self._waiting += 1
+        if not self._is_running:
+            self._is_running = True
+            self._rt.spawn(self._run(), name="lock-waits")
         try:
             return await answer_of(self._rt, waiting, self._rt.now() + waiting.deadline_s)
         finally:
-            self._end()
+            self._waiting -= 1
+            if not self._waiting:
+                self._wake.set_result(None)
 
     def call_later(self, seconds: float, callback: Callable[[], None]) -> None:
         """Call `callback` on the loop in `seconds`, if there are still waiters then. Thread-safe."""
         self._later.append((self._rt.now() + seconds, callback))
         self._wake.set_result(None)
-
-    def _begin(self) -> None:
-        self._waiting += 1
-        if not self._is_running:
-            self._is_running = True
-            self._rt.spawn(self._run(), name="lock-waits")
-
-    def _end(self) -> None:
-        self._waiting -= 1
-        if not self._waiting:
-            self._wake.set_result(None)
 
     async def _run(self) -> None:
         try:

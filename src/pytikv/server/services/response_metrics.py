@@ -7,7 +7,7 @@ clock is read twice for each message, not for each command. Used by one event lo
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Final
 
 from pytikv.codec import envelope
@@ -27,20 +27,19 @@ class AnswerMetrics:
     """Completes and counts a store's responses. `slots`: RPCs by slot; `details`: RPCs whose responses are open."""
 
     def __init__(
-        self, clock: ServiceClock, metrics: StoreMetrics, slots: Mapping[int, str], details: frozenset[str]
+        self, clock: ServiceClock, metrics: StoreMetrics, slots: Mapping[int, str], details: Collection[str]
     ) -> None:
         self._clock = clock
         self.metrics = metrics
         self._details = details
         self._slots = slots
         self._get_slot = next((slot for slot, rpc in slots.items() if rpc == _GET), -1)
-        self._open_slots = frozenset(slot for slot, rpc in slots.items() if rpc in details)
         self._tails = {
             slot: exec_details.LONE_GET_TAILS if slot == self._get_slot else exec_details.TAILS
-            for slot in self._open_slots
+            for slot, rpc in slots.items()
+            if rpc in details
         }
         self._histograms: dict[int, Histogram] = {slot: metrics.messages[type_of(rpc)] for slot, rpc in slots.items()}
-        self._types = {rpc: self._histograms[slot] for slot, rpc in slots.items()}
         self._invalid = metrics.messages["invalid"]
 
     def finish_together(self, answers: list[Answer], arrived: float) -> bytes:
@@ -64,7 +63,7 @@ class AnswerMetrics:
         # In most messages, all commands have the same type.
         if slots.count(slot) == count:
             self._histograms.get(slot, self._invalid).observe(elapsed, count)
-            if slot in self._open_slots:
+            if slot in self._tails:
                 return envelope.encode(answers, self._tail(slot, elapsed, count))
             return envelope.encode(answers)
         return envelope.encode(self._close_mixed(answers, slots, elapsed))
@@ -73,13 +72,13 @@ class AnswerMetrics:
         kinds = set(slots)
         for slot in kinds:
             self._histograms.get(slot, self._invalid).observe(elapsed, slots.count(slot))
-        tails = {slot: self._tail(slot, elapsed, len(answers)) for slot in kinds & self._open_slots}
+        tails = {slot: self._tail(slot, elapsed, len(answers)) for slot in kinds & self._tails.keys()}
         return [(slot, body + tails[slot] if slot in tails else body, ident) for slot, body, ident in answers]
 
     def finish(self, rpc: str, body: bytes, arrived: float) -> bytes:
         """Complete and count a response that leaves alone."""
         elapsed = self._clock.now() - arrived
-        self._of(rpc).observe(elapsed)
+        self.metrics.messages[type_of(rpc)].observe(elapsed)
         if rpc not in self._details:
             return body
         return body + (exec_details.get_tail(elapsed, 1) if rpc == _GET else exec_details.tail(elapsed))
@@ -91,12 +90,6 @@ class AnswerMetrics:
     def count_failed_command(self, slot: int) -> None:
         """Count a command that ended a BatchCommands stream."""
         self.count_failure(self._slots.get(slot, "invalid"))
-
-    def _of(self, rpc: str) -> Histogram:
-        found = self._types.get(rpc)
-        if found is None:
-            found = self._types[rpc] = self.metrics.messages[type_of(rpc)]
-        return found
 
     def _tail(self, slot: int, elapsed: float, commands: int) -> bytes:
         return exec_details.get_tail(elapsed, commands) if slot == self._get_slot else exec_details.tail(elapsed)

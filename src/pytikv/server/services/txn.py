@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+import operator
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
@@ -56,8 +57,6 @@ Handler = Callable[[bytes], Result]
 class _Rpc:
     """How to handle one RPC."""
 
-    request: type[Message]
-    response: type[Message]
     keys: Callable[[Any], Sequence[bytes]] | None = None
     """Returns the keys of a request. None if the request has no keys."""
     checked_as: str = ""
@@ -75,9 +74,7 @@ class _Rpc:
     """For requests without keys: returns whether the request may take long. None: never."""
 
 
-def _keys(request: Any) -> Sequence[bytes]:
-    keys: Sequence[bytes] = request.keys
-    return keys
+_keys: Final = operator.attrgetter("keys")
 
 
 def _mutated(request: Any) -> Sequence[bytes]:
@@ -91,11 +88,6 @@ def _one(field: str) -> Callable[[Any], Sequence[bytes]]:
 
 def _always(request: Any) -> bool:
     return True
-
-
-def _writes(name: str, keys: Callable[[Any], Sequence[bytes]], checked_as: str = "", **more: Any) -> _Rpc:
-    request, response = getattr(kvrpcpb, f"{name}Request"), getattr(kvrpcpb, f"{name}Response")
-    return _Rpc(request, response, keys, checked_as, is_write=True, **more)
 
 
 def _check_scan(request: kvrpcpb.ScanRequest, region: RegionEntry) -> None:
@@ -123,65 +115,52 @@ def _check_delete_range(request: kvrpcpb.DeleteRangeRequest, region: RegionEntry
 
 
 _RPCS: Final[dict[str, _Rpc]] = {
-    "KvGet": _Rpc(kvrpcpb.GetRequest, kvrpcpb.GetResponse, _one("key"), "get", is_snapshot_read=True),
-    "KvBatchGet": _Rpc(
-        kvrpcpb.BatchGetRequest,
-        kvrpcpb.BatchGetResponse,
-        _keys,
-        "batch_get",
-        answers_each_key=True,
-        is_snapshot_read=True,
-    ),
-    "KvBufferBatchGet": _Rpc(
-        kvrpcpb.BufferBatchGetRequest, kvrpcpb.BufferBatchGetResponse, _keys, "buffer_batch_get", answers_each_key=True
-    ),
+    "KvGet": _Rpc(_one("key"), "get", is_snapshot_read=True),
+    "KvBatchGet": _Rpc(_keys, "batch_get", answers_each_key=True, is_snapshot_read=True),
+    "KvBufferBatchGet": _Rpc(_keys, "buffer_batch_get", answers_each_key=True),
     "KvScan": _Rpc(
-        kvrpcpb.ScanRequest,
-        kvrpcpb.ScanResponse,
         checked_as="scan",
         check_range=_check_scan,
         is_snapshot_read=True,
         is_long=lambda request: request.limit > _MANY_KEYS or request.sample_step > 0,
     ),
-    "KvScanLock": _Rpc(
-        kvrpcpb.ScanLockRequest, kvrpcpb.ScanLockResponse, check_range=_check_scan_lock, is_long=_always
-    ),
-    "KvPrewrite": _writes("Prewrite", _mutated, "prewrite"),
-    "KvFlush": _writes("Flush", _mutated, "flush"),
-    "KvPessimisticLock": _writes("PessimisticLock", _mutated, "acquire_pessimistic_lock"),
-    "KVPessimisticRollback": _writes("PessimisticRollback", _keys),
-    "KvCommit": _writes("Commit", _keys),
-    "KvCleanup": _writes("Cleanup", _one("key")),
-    "KvBatchRollback": _writes("BatchRollback", _keys),
-    "KvTxnHeartBeat": _writes("TxnHeartBeat", _one("primary_lock")),
-    "KvCheckTxnStatus": _writes("CheckTxnStatus", _one("primary_key")),
-    "KvCheckSecondaryLocks": _writes("CheckSecondaryLocks", _keys),
-    "KvResolveLock": _writes("ResolveLock", _keys),
+    "KvScanLock": _Rpc(check_range=_check_scan_lock, is_long=_always),
+    "KvPrewrite": _Rpc(_mutated, "prewrite", is_write=True),
+    "KvFlush": _Rpc(_mutated, "flush", is_write=True),
+    "KvPessimisticLock": _Rpc(_mutated, "acquire_pessimistic_lock", is_write=True),
+    "KVPessimisticRollback": _Rpc(_keys, is_write=True),
+    "KvCommit": _Rpc(_keys, is_write=True),
+    "KvCleanup": _Rpc(_one("key"), is_write=True),
+    "KvBatchRollback": _Rpc(_keys, is_write=True),
+    "KvTxnHeartBeat": _Rpc(_one("primary_lock"), is_write=True),
+    "KvCheckTxnStatus": _Rpc(_one("primary_key"), is_write=True),
+    "KvCheckSecondaryLocks": _Rpc(_keys, is_write=True),
+    "KvResolveLock": _Rpc(_keys, is_write=True),
     "KvDeleteRange": _Rpc(
-        kvrpcpb.DeleteRangeRequest,
-        kvrpcpb.DeleteRangeResponse,
         checked_as="delete_range",
         check_range=_check_delete_range,
         is_blind_write=True,
         is_write=True,
         is_long=_always,
     ),
-    "UnsafeDestroyRange": _Rpc(
-        kvrpcpb.UnsafeDestroyRangeRequest,
-        kvrpcpb.UnsafeDestroyRangeResponse,
-        has_region=False,
-        is_write=True,
-        is_long=_always,
-    ),
-    "MvccGetByKey": _Rpc(kvrpcpb.MvccGetByKeyRequest, kvrpcpb.MvccGetByKeyResponse, _one("key")),
-    "MvccGetByStartTs": _Rpc(kvrpcpb.MvccGetByStartTsRequest, kvrpcpb.MvccGetByStartTsResponse, is_long=_always),
-    "BroadcastTxnStatus": _Rpc(kvrpcpb.BroadcastTxnStatusRequest, kvrpcpb.BroadcastTxnStatusResponse, has_region=False),
-    "GetLockWaitInfo": _Rpc(kvrpcpb.GetLockWaitInfoRequest, kvrpcpb.GetLockWaitInfoResponse, has_region=False),
+    "UnsafeDestroyRange": _Rpc(has_region=False, is_write=True, is_long=_always),
+    "MvccGetByKey": _Rpc(_one("key")),
+    "MvccGetByStartTs": _Rpc(is_long=_always),
+    "BroadcastTxnStatus": _Rpc(has_region=False),
+    "GetLockWaitInfo": _Rpc(has_region=False),
 }
 
 
-DETAILS: Final = frozenset(name for name, rpc in _RPCS.items() if details_field(rpc.response))
-"""The RPCs whose responses contain execution details."""
+def _message(rpc: str, kind: str) -> type[Message]:
+    """Return the type of an RPC's "Request" or "Response": KvGet takes a GetRequest."""
+    stem = rpc.removeprefix("Kv").removeprefix("KV")
+    found: type[Message] = getattr(kvrpcpb, stem + kind)
+    return found
+
+
+_FIELDS: Final = {name: details_field(_message(name, "Response")) for name in _RPCS}
+DETAILS: Final = {name: opened(b"", field, b"", is_get=name == "KvGet") for name, field in _FIELDS.items() if field}
+"""The RPCs whose responses contain execution details, each with the end of a response whose details are empty."""
 
 
 class _Plan:
@@ -192,7 +171,9 @@ class _Plan:
         self.rpc = rpc
         self.command = command_of(name)
         self.counts = metrics.counts_of(self.command) if rpc.is_write else None
-        self.field = details_field(rpc.response)
+        self.request = _message(name, "Request")
+        self.response = _message(name, "Response")
+        self.field = _FIELDS[name]
         self.write_header = write_header(self.field) if rpc.is_write and self.field else b""
 
     def open(self, body: bytes, cost: RequestCost) -> bytes:
@@ -200,6 +181,18 @@ class _Plan:
         if self.write_header:
             return body + self.write_header + write_parts(cost)
         return opened(body, self.field, read_parts(cost), is_get=self.name == "KvGet") if self.field else body
+
+
+@dataclasses.dataclass(slots=True)
+class _Call:
+    """One request on its way through the store."""
+
+    plan: _Plan
+    request: Any
+    keys: Sequence[bytes]
+    size_bytes: int
+    """The size of the encoded request."""
+    cost: RequestCost
 
 
 class TxnCommands:
@@ -224,7 +217,7 @@ class TxnCommands:
         plan, clock, store = _Plan(name, rpc, self._metrics), self._clock, self._store
 
         def handle(data: bytes) -> Result:
-            request: Any = decode(rpc.request, data)
+            request: Any = decode(plan.request, data)
             context = request.context
             check_cluster(store.cluster_id, context)
             cost = RequestCost(clock.now, clock.arrived, context.max_execution_duration_ms)
@@ -235,40 +228,23 @@ class TxnCommands:
                 keys = rpc.keys(request)
                 # A command without keys applies to the whole region.
                 is_long = not 0 < len(keys) <= _MANY_KEYS
+            call = _Call(plan, request, keys, len(data), cost)
             if is_long or (not rpc.is_write and self._must_look(rpc, context, request)):
-                serve = functools.partial(self._serve_off_loop, plan, request, keys, len(data), cost)
+                serve = functools.partial(self._serve_off_loop, call)
                 return Blocking(serve, in_turn=is_long and rpc.is_write)
-            return self._serve(plan, request, keys, len(data), cost)
+            return self._serve(call)
 
         return handle
 
-    def _serve_off_loop(
-        self,
-        plan: _Plan,
-        request: Any,
-        keys: Sequence[bytes],
-        size_bytes: int,
-        cost: RequestCost,
-        queued_s: float | None = None,
-    ) -> Result:
-        if not plan.rpc.is_write:
-            return self._serve(plan, request, keys, size_bytes, cost)
-        with self._pending.off_loop(keys or _ALL_KEYS):
-            return self._serve(plan, request, keys, size_bytes, cost, queued_s)
+    def _serve_off_loop(self, call: _Call, queued_s: float | None = None) -> Result:
+        if not call.plan.rpc.is_write:
+            return self._serve(call)
+        with self._pending.off_loop(call.keys or _ALL_KEYS):
+            return self._serve(call, queued_s)
 
-    def _serve(
-        self,
-        plan: _Plan,
-        request: Any,
-        keys: Sequence[bytes],
-        size_bytes: int,
-        cost: RequestCost,
-        queued_s: float | None = None,
-    ) -> Result:
-        """Check and run one request.
-
-        `size_bytes`: its encoded size. `queued_s`: since when the request has waited for latches.
-        """
+    def _serve(self, call: _Call, queued_s: float | None = None) -> Result:
+        """Check and run one request. `queued_s`: since when the request has waited for latches."""
+        plan, request, keys, cost = call.plan, call.request, call.keys, call.cost
         try:
             if queued_s is None:
                 cost.begin()
@@ -278,34 +254,24 @@ class TxnCommands:
             done = self._txn.execute(plan.name, request, EVERYTHING if region is None else region.bounds, cost)
         except KeysBusy as busy:
             # The thread that releases the latches runs a short command, and only starts a long one.
-            run = functools.partial(self._serve_off_loop, plan, request, keys, size_bytes, cost, cost.now())
+            run = functools.partial(self._serve_off_loop, call, cost.now())
             return Queued(busy.hold, run if 0 < len(keys) <= _MANY_KEYS else lambda: Blocking(run))
         except REFUSALS as error:
             if isinstance(error, DeadlineExceeded):
                 self._metrics.came_too_late(plan.command)
-            return plan.open(refusal_body(plan.rpc.response(), error, request.context.region_id), cost)
+            return plan.open(refusal_body(plan.response(), error, request.context.region_id), cost)
         cost.end()
         if isinstance(done, Waiting):
-            finish = functools.partial(self._finish, plan, keys, size_bytes, cost, region)
-            return Waits(done, functools.partial(self._finish_late, cost, cost.now(), finish))
-        return self._finish(plan, keys, size_bytes, cost, region, done)
+            return Waits(done, functools.partial(self._finish_late, call, region, cost.now()))
+        return self._finish(call, region, done)
 
-    def _finish_late(
-        self, cost: RequestCost, waits_since: float, finish: Callable[[Done], bytes | Durable], done: Done
-    ) -> bytes | Durable:
-        cost.lock_wait_s = cost.now() - waits_since
-        self._metrics.waits.observe(cost.lock_wait_s)
-        return finish(done)
+    def _finish_late(self, call: _Call, region: RegionEntry | None, waits_since: float, done: Done) -> bytes | Durable:
+        call.cost.lock_wait_s = call.cost.now() - waits_since
+        self._metrics.waits.observe(call.cost.lock_wait_s)
+        return self._finish(call, region, done)
 
-    def _finish(
-        self,
-        plan: _Plan,
-        keys: Sequence[bytes],
-        size_bytes: int,
-        cost: RequestCost,
-        region: RegionEntry | None,
-        done: Done,
-    ) -> bytes | Durable:
+    def _finish(self, call: _Call, region: RegionEntry | None, done: Done) -> bytes | Durable:
+        plan, keys, cost = call.plan, call.keys, call.cost
         encoded = encode(done.response)
         body = plan.open(encoded, cost)
         if plan.rpc.is_snapshot_read and region is not None:
@@ -320,7 +286,7 @@ class TxnCommands:
         if not done.ticket:
             return self._pending.gate(keys[0], body) if len(keys) == 1 else self._pending.gate_all(body)
         if region is not None:
-            count(region, size_bytes, len(keys))
+            count(region, call.size_bytes, len(keys))
         if not self._pending.sync:
             return body
         self._pending.note(keys or _ALL_KEYS, done.ticket)
