@@ -6,7 +6,7 @@ import itertools
 import random
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
-from typing import Annotated, NamedTuple
+from typing import Annotated, AnyStr, Generic, NamedTuple
 from zoneinfo import ZoneInfo
 
 import msgspec
@@ -61,6 +61,16 @@ def test_number_keys_come_back_in_ascending_order(db, codec, kind, number):
         found += [row["value"] for index in (None, "all") for row in table.query(db, index=index, fields=["value"])]
         assert [list(find(one)) for one in found] == [sorted(keys)] * 7, hint
         assert table.check(db).is_sound
+
+
+def test_number_keys_are_sorted_in_a_renamed_field_of_a_generic_struct(db):
+    class Box(msgspec.Struct, Generic[AnyStr], rename="camel"):
+        by_size: dict[int, AnyStr]
+
+    cls = class_with("struct", Box[str])
+    table = Table("box", cls, key="id")
+    table.put(db, cls(id=1, value=Box({20: "a", 100: "b"})))
+    assert list(table.get(db, 1).value.by_size) == [20, 100]
 
 
 def test_keys_are_sorted_before_the_class_sees_them_and_not_in_the_stored_bytes(db):

@@ -105,6 +105,22 @@ def test_a_record_of_another_class_inherits_no_members(db, kind):
     assert json.loads(db.snapshot().get(b"owner_1"))["pet"] == {"kind": "dog", "age": 2}
 
 
+def test_a_generic_struct_of_another_class_inherits_no_members(db):
+    T = typing.TypeVar("T")
+
+    class Cat(msgspec.Struct, typing.Generic[T], tag="cat"):
+        age: int
+
+    class Dog(msgspec.Struct, typing.Generic[T], tag="dog"):
+        age: int
+
+    owner = make_class("struct", id=(int, 0), pet=(Cat[int] | Dog[int] | None, None))
+    table = Table("owner", owner, key="id", keys="text")
+    db.run(lambda txn: txn.put(b"owner_1", b'{"id":1,"pet":{"type":"cat","age":1,"lives":9}}'))
+    update(db, table, pet=Dog(age=2))
+    assert json.loads(db.snapshot().get(b"owner_1"))["pet"] == {"type": "dog", "age": 2}
+
+
 def test_other_fields_keep_their_very_bytes(db):
     cls = make_class("dataclass", id=(int, 0), visits=(int, 0), price=(float, 0.0), tags=(set[str] | None, None))
     table = Table("user", cls, key="id", keys="text")

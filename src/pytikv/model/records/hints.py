@@ -24,6 +24,7 @@ __all__ = [
     "per_class",
     "reachable",
     "resolved_hints",
+    "stored_hints",
     "unstored_fields",
 ]
 
@@ -149,6 +150,14 @@ def member_hints(arm: Any, resolve: Callable[[Any], dict[str, Any]] = resolved_h
         # pydantic also finds names that are local to a function.
         hints = {}
     return {name: hints.get(name, Any) for name in names}
+
+
+def stored_hints(arm: Any) -> dict[str, Any]:
+    """Like `member_hints`, by the stored names of the members. A msgspec struct can choose other ones."""
+    hints = member_hints(arm)
+    # A generic class with arguments hides the special attributes of the class.
+    names = getattr(typing.get_origin(arm) or arm, "__struct_encode_fields__", hints)
+    return dict(zip(names, hints.values(), strict=True))
 
 
 def aliases_of(cls: Any) -> dict[str, str]:

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from pytikv.model.records.fields import is_flat
-from pytikv.model.records.hints import class_of, member_hints, reachable
+from pytikv.model.records.hints import class_of, reachable, stored_hints
 
 __all__ = ["Members", "Merger"]
 
@@ -186,14 +186,13 @@ def _is_set_of_containers(arm: Any) -> bool:
 
 def _names_and_tags(arm: Any) -> tuple[list[str], dict[str, Any]]:
     """Return the stored names of a record's fields, and the members that have the same value in all its records."""
-    hints = member_hints(arm)
-    names = list(getattr(arm, "__struct_encode_fields__", hints))
+    hints = stored_hints(arm)
     tags = {
         name: typing.get_args(hint)[0]
-        for name, hint in zip(names, hints.values(), strict=False)
+        for name, hint in hints.items()
         if typing.get_origin(hint) is typing.Literal and len(typing.get_args(hint)) == 1
     }
-    config = getattr(arm, "__struct_config__", None)
+    config = getattr(class_of(arm), "__struct_config__", None)
     if config is not None and config.tag is not None:
         tags[config.tag_field] = config.tag
-    return names, tags
+    return list(hints), tags

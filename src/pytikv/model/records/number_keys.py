@@ -16,7 +16,7 @@ from typing import Any
 
 import msgspec
 
-from pytikv.model.records.hints import arms, class_of, member_hints, reachable
+from pytikv.model.records.hints import arms, class_of, member_hints, reachable, stored_hints
 
 __all__ = ["with_sorted_keys"]
 
@@ -74,8 +74,7 @@ class _Sorter:
     def _members(self) -> dict[str, _Sorter]:
         hints = collections.defaultdict(list)
         for arm in self._arms:
-            members = member_hints(arm)
-            for name, hint in zip(getattr(arm, "__struct_encode_fields__", members), members.values(), strict=False):
+            for name, hint in stored_hints(arm).items():
                 hints[name].append(hint)
         return {name: _Sorter(found, self._library) for name, found in hints.items()}
 
