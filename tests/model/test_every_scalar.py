@@ -16,7 +16,7 @@ from pytikv.model import Desc, Index, SchemaError, Table
 from pytikv.model.bulk import load
 from pytikv.model.export import export
 from pytikv.model.files.text_rows import TextRows
-from pytikv.model.records.scalars import BY_NAME, SCALARS
+from pytikv.model.records.scalars import SCALARS
 from pytikv.model.storage import tuples
 from tests.support.workbooks import write_workbook
 
@@ -62,7 +62,7 @@ def assert_conditions(db, table, rows, **options):
 
 
 def test_the_entry_is_consistent(scalar):
-    assert BY_NAME[scalar.name] is scalar
+    assert [one for one in SCALARS if one.name == scalar.name] == [scalar]
     assert [one for one in SCALARS if one.schema == scalar.schema] == [scalar]
     assert next(one for one in SCALARS if issubclass(scalar.cls, one.cls)) is scalar
     assert VALUES[scalar.name] == sorted(VALUES[scalar.name])

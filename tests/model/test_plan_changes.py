@@ -15,7 +15,7 @@ import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 from pytikv.model import Index, SchemaError, Sequence, Table, UniqueViolation, apply, plan
-from pytikv.model.description.changes import ARGUMENTS, Change
+from pytikv.model.description.changes import Change
 from pytikv.model.description.differences import COMPARED, differences
 from pytikv.model.description.misreads import misreads
 from pytikv.model.description.stored_form import description_key
@@ -82,6 +82,35 @@ def message(*fields):
 
 
 # --- the list ---------------------------------------------------------------------------------------------------------
+
+
+ARGUMENTS = {
+    "Table.name": Change.PLACE_CHANGED,
+    "Table.cls": Change.TYPE_CHANGED,
+    "Table.key": Change.KEY_CHANGED,
+    "Table.unique": Change.INDEX_ADDED,
+    "Table.index": Change.INDEX_ADDED,
+    "Table.codec": Change.CODEC_CHANGED,
+    "Table.groups": Change.FIELD_MOVED,
+    "Table.shards": Change.SHARDS_CHANGED,
+    "Table.keys": Change.PLACE_CHANGED,
+    "Table.version": Change.VERSION_RAISED,
+    "Table.renamed": Change.FIELD_RENAMED,
+    "Table.upgrade": Change.UPGRADE_ADDED,
+    "Table.expires": Change.EXPIRY_CHANGED,
+    "Table.compress": Change.COMPRESSION_CHANGED,
+    "Table.prefix": Change.PLACE_CHANGED,
+    "Table.secret": Change.SECRET_CHANGED,
+    "Table.ids": Change.IDS_CHANGED,
+    "Table.revision": Change.REVISION_ADDED,
+    "Index.parts": Change.INDEX_CHANGED,
+    "Index.unique": Change.INDEX_CHANGED,
+    "Index.covering": Change.INDEX_CHANGED,
+    "Index.where": Change.INDEX_CHANGED,
+    "Index.each": Change.INDEX_CHANGED,
+    "Index.name": Change.INDEX_ADDED,
+}
+"""Each argument of a declaration, with a kind of change that it can cause. A new argument must be judged here."""
 
 
 def test_every_argument_of_a_declaration_is_judged():

@@ -24,10 +24,8 @@ from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
 
 __all__ = [
-    "delete_description",
     "note_repair",
     "note_writer",
-    "read_description",
     "read_stored",
     "run_repeatable",
     "save_description",
@@ -49,15 +47,9 @@ async def run_repeatable(backend: TxnBackend, work: Callable[[AsyncTransaction],
 
 
 async def read_stored(reader: Reader, name: str, prefix: bytes, keys: str) -> Stored | None:
-    """Like `read_description`, with the digests."""
+    """Return the stored description of a table, or None. Raises SchemaError if it cannot be decoded."""
     value = await reader.get(description_key(name, prefix, keys))
     return None if value is None else decode(value, name, prefix, keys)
-
-
-async def read_description(reader: Reader, name: str, prefix: bytes = b"", keys: str = "tuple") -> Description | None:
-    """Return the stored description of a table, or None. Raises SchemaError if it cannot be decoded."""
-    stored = await read_stored(reader, name, prefix, keys)
-    return None if stored is None else stored.description
 
 
 async def write_description(txn: AsyncTransaction, description: Description, stored: Stored | None) -> None:
@@ -125,8 +117,3 @@ async def save_description(backend: TxnBackend, description: Description) -> boo
         return await run_repeatable(backend, save)
     finally:
         Leases.of(backend, catalog_key(*place)).revoke()
-
-
-async def delete_description(txn: AsyncTransaction, name: str, prefix: bytes = b"", keys: str = "tuple") -> None:
-    """Delete the description of a table whose catalog row is deleted in the same transaction."""
-    await txn.delete(description_key(name, prefix, keys))

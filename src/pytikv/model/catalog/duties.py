@@ -21,7 +21,6 @@ from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.renames import stored_renames, to_fields
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.table_schema import IndexSchema
-from pytikv.model.storage.text_layout import check_text
 from pytikv.model.storage.upgrades import Upgrades
 
 __all__ = ["Declaration", "Duty", "IndexStatus"]
@@ -189,7 +188,7 @@ class Declaration:
                 if self.version < version:
                     blocked[name] = f"its version is {self.version}"
             elif name not in self.forms or self.change(row, name):
-                found = self._described(name, row)
+                found = described_index(name, row.forms.get(name), self.schema, self._records, self.renames(row))
                 if isinstance(found, str):
                     blocked[name] = found
                 else:
@@ -198,37 +197,25 @@ class Declaration:
         if indexes != self.schema.indexes:
             layout = type(layout)(dataclasses.replace(self.schema, indexes=indexes), self._records, self._codec)
         ready = frozenset(name for name in indexes if row.indexes.get(name) == READY)
-        unsettled = frozenset(name for name, index in indexes.items() if index.is_unique) - ready
         usable = {name: row.since.get(name, 0) for name in self.forms if self.state(row, name) == READY}
         known = self.stored_names | self.renamed.keys()
         renamed = {old: new for old, new in row.renamed.items() if old not in known}
         renamed |= {new: old for old, new in row.renamed.items() if old in known and new not in known}
-        live = frozenset(indexes.keys() & row.live())
-        leaves_notes = any(self.version < int(version) for version in row.noted)
-        new_groups = groups.unsettled(row.rows, self.groups)
-        other_groups = frozenset(row.rows.get("groups", {}).keys() - self.groups.keys())
-        unchecked = frozenset(name for name, index in self.schema.indexes.items() if index.is_unique).difference(usable)
         return Duty(
-            layout,
-            live,
-            ready,
-            usable,
-            unsettled,
-            blocked,
-            self.moved(row),
-            renamed,
-            leaves_notes,
-            new_groups,
-            other_groups,
-            unchecked,
+            layout=layout,
+            live=frozenset(indexes.keys() & row.live()),
+            ready=ready,
+            usable=usable,
+            unsettled=_unique(indexes) - ready,
+            blocked=blocked,
+            moved=self.moved(row),
+            renamed=renamed,
+            leaves_notes=any(self.version < int(version) for version in row.noted),
+            new_groups=groups.unsettled(row.rows, self.groups),
+            other_groups=frozenset(row.rows.get("groups", {}).keys() - self.groups.keys()),
+            unchecked=_unique(self.schema.indexes).difference(usable),
         )
 
-    def _described(self, name: str, row: CatalogRow) -> IndexSchema | str:
-        """Return the index of a stored form, or the reason why this class cannot maintain it."""
-        found = described_index(name, row.forms.get(name), self.schema, self._records, self.renames(row))
-        if self.schema.is_text and not isinstance(found, str):
-            try:
-                check_text(dataclasses.replace(self.schema, indexes={name: found}), self._records)
-            except SchemaError:
-                return "its fields have no text form in the writer's class"
-        return found
+
+def _unique(indexes: Mapping[str, IndexSchema]) -> frozenset[str]:
+    return frozenset(name for name, index in indexes.items() if index.is_unique)

@@ -11,17 +11,21 @@ unknown here, so only `plan` notices a change of it.
 
 from __future__ import annotations
 
+import dataclasses
 import enum
 import typing
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
+from pytikv.model.description.stored_form import part_texts, parts_of, without_empty
+from pytikv.model.errors import SchemaError
 from pytikv.model.records.classes import Records
 from pytikv.model.records.fields import classes_of, is_flat
 from pytikv.model.records.hints import arms, class_of
 from pytikv.model.records.renames import names_for
 from pytikv.model.records.scalars import SCALARS
 from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema
+from pytikv.model.storage.text_layout import check_text
 
 __all__ = ["Form", "described_index", "difference", "index_form", "names_of", "row_form", "widened"]
 
@@ -35,14 +39,14 @@ _TYPES: Final = {scalar.cls: scalar.key_name for scalar in SCALARS} | {tuple: "t
 def row_form(schema: TableSchema, records: Records[Any], renamed: Mapping[str, str]) -> Form:
     """Return the form of a table's rows. Writers add their groups to it (`groups`)."""
     names = [names_of(field, records, renamed) for field in schema.key_fields]
-    return _given({**_parts(schema, schema.key, records), "shards": schema.shards, "names": names})
+    return without_empty({**_parts(schema, schema.key, records), "shards": schema.shards, "names": names})
 
 
 def index_form(schema: TableSchema, index: IndexSchema, records: Records[Any], renamed: Mapping[str, str]) -> Form:
     """Return the form of an index."""
     is_computed = not records.fields.keys() >= set(index.fields)
     covers = sorted(index.covering)
-    return _given(
+    return without_empty(
         {
             **_parts(schema, index.parts, records),
             "unique": index.is_unique,
@@ -51,7 +55,7 @@ def index_form(schema: TableSchema, index: IndexSchema, records: Records[Any], r
             "each": index.each is not None,
             "partial": index.where is not None,
             "elements": index.each is not None and index.fields.index(index.each) + 1,
-            "element_types": _element_types(schema, index.each, records),
+            "element_types": "|".join(_types(_element_classes(schema, index.each, records))),
             "computed": is_computed,
             "names": not is_computed and [names_of(field, records, renamed) for field in index.fields],
         }
@@ -62,17 +66,8 @@ def names_of(field: str, records: Records[Any], renamed: Mapping[str, str]) -> l
     """Return all names by which a declaration knows a field. For protobuf, one is its number, such as `#3`."""
     names = {records.wire_names.get(field, field), *names_for(field, renamed)}
     if records.kind == "protobuf":
-        names.add(f"#{_message_field(records, field).number}")
+        names.add(f"#{records.cls.DESCRIPTOR.fields_by_name[field].number}")
     return sorted(names)
-
-
-def _message_field(records: Records[Any], name: str) -> Any:
-    return records.cls.DESCRIPTOR.fields_by_name[name]
-
-
-def _element_types(schema: TableSchema, each: str | None, records: Records[Any]) -> str:
-    """Return the types that the elements of a list have in keys. Empty: unknown."""
-    return "|".join(_types(_element_classes(schema, each, records)))
 
 
 def _element_classes(schema: TableSchema, each: str | None, records: Records[Any]) -> list[type]:
@@ -100,7 +95,7 @@ def described_index(
         return "the catalog does not describe it"
     if form.get("partial") or form.get("computed"):
         return "it has a condition or a property"
-    parts = tuple(Part(renamed.get(one.lstrip("-"), one.lstrip("-")), one.startswith("-")) for one in form["fields"])
+    parts = tuple(Part(renamed.get(field, field), is_descending) for field, is_descending in parts_of(form["fields"]))
     covering = tuple(renamed.get(one, one) for one in form.get("covers", ()))
     for field in (*(part.field for part in parts), *covering):
         if field not in records.fields:
@@ -117,6 +112,11 @@ def described_index(
         return f"its types are {_shown(stored)}, and those in the writer's class {_shown(own)}"
     if not _elements_fit(form.get("element_types", ""), _element_classes(schema, each, records)):
         return f"its elements have the type {form['element_types']}, and another one in the writer's class"
+    if schema.is_text:
+        try:
+            check_text(dataclasses.replace(schema, indexes={name: index}), records)
+        except SchemaError:
+            return "its fields have no text form in the writer's class"
     return index
 
 
@@ -127,12 +127,8 @@ def _elements_fit(stored: str, classes: Sequence[type]) -> bool:
     return not set(stored.split("|")).isdisjoint(_types(classes))
 
 
-def _given(form: dict[str, Any]) -> Form:
-    return {name: value for name, value in form.items() if value}
-
-
 def _parts(schema: TableSchema, parts: Sequence[Part], records: Records[Any]) -> dict[str, Any]:
-    fields = [f"-{part.field}" if part.is_descending else part.field for part in parts]
+    fields = part_texts(parts)
     if schema.is_text:
         return {"fields": fields}  # in text keys, values of all types are text
     return {"fields": fields, "types": ["|".join(_types(records.classes_of(part.field))) for part in parts]}

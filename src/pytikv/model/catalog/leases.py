@@ -24,7 +24,7 @@ from pytikv.errors import DeadlineExceeded
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.types import Timestamp
 
-__all__ = ["LEASE_S", "Leases", "View", "is_alone", "lease", "share"]
+__all__ = ["LEASE_S", "LeasedCondition", "Leases", "View", "is_alone", "lease", "share"]
 
 T = TypeVar("T")
 
@@ -46,11 +46,6 @@ class View(NamedTuple):
     row: CatalogRow
     until: int
     generation: int
-
-    @staticmethod
-    def none() -> View:
-        """Return a view that never holds."""
-        return View(None, CatalogRow({}, {}), 0, 0)
 
 
 class _Connection:
@@ -85,7 +80,7 @@ class Leases:
 
     def __init__(self, key: bytes) -> None:
         self._key = key
-        self._view = View.none()
+        self._view = View(None, CatalogRow({}, {}), 0, 0)  # it never holds
         self._read_at_s = -math.inf
         self._waited: tuple[Hashable, int] | None = None
         self.last_value: bytes | None = None
@@ -174,3 +169,26 @@ class Leases:
                 "no row was written, try again"
             )
         await backend.rt.sleep(min(seconds, left_s))
+
+
+class LeasedCondition:
+    """A condition of a commit (see `client.txn.conditions`) that holds while a view does. A subclass adds `renew`."""
+
+    __slots__ = ("_leases", "_view")
+
+    _leases: Leases
+    _view: View
+
+    def begin_commit(self) -> bool:
+        """Note that the commit begins. Return False if the view is revoked."""
+        # In this order, a concurrent `outwait` either sees this commit or has already revoked the view.
+        self._leases.committing.add(self)
+        return self._view.generation == self._leases.generation
+
+    def holds_until(self) -> int:
+        """Return the timestamp below which the view holds."""
+        return self._view.until if self._view.generation == self._leases.generation else 0
+
+    def end_commit(self) -> None:
+        """Note that the commit has ended."""
+        self._leases.committing.discard(self)

@@ -21,6 +21,7 @@ from typing import Any, Final
 
 from pytikv.model.catalog.index_forms import Form
 from pytikv.model.description.memory import Memory
+from pytikv.model.description.stored_form import without_empty
 from pytikv.model.storage import tuples
 
 __all__ = [
@@ -39,6 +40,8 @@ READY: Final = "ready"
 BUILDING: Final = "building"
 LEAVING: Final = "leaving"
 MISSING: Final = "missing"
+_OPTIONAL: Final = ("began", "outdated", "upgraded", "renamed", "noted", "foreign")
+"""The dicts of a row that are stored as they are, unless they are empty."""
 
 
 def catalog_key(name: str, prefix: bytes, keys: str) -> bytes:
@@ -100,8 +103,7 @@ class CatalogRow:
         marks = {version_mark(int(version)): state for version, state in held.pop("versions", {}).items()}
         indexes = held.pop("indexes", {}) | marks
         work = {name: bytes.fromhex(at) for name, at in held.pop("work", {}).items()}
-        names = ("since", "rows", "forms", "began", "outdated", "upgraded", "renamed", "noted", "foreign")
-        others = {name: held.pop(name, {}) for name in names}
+        others = {name: held.pop(name, {}) for name in ("since", "rows", "forms", *_OPTIONAL)}
         description, memory = held.pop("description", ""), Memory.decode(held.pop("memory", {}))
         return CatalogRow(indexes, work, **others, description=description, memory=memory, unknown=held)
 
@@ -117,16 +119,11 @@ class CatalogRow:
         }
         optional: dict[str, Any] = {
             "versions": {str(marked_version(name)): state for name, state in states if marked_version(name)},
-            "began": self.began,
-            "outdated": self.outdated,
-            "upgraded": self.upgraded,
-            "renamed": self.renamed,
-            "noted": self.noted,
-            "foreign": self.foreign,
+            **{name: getattr(self, name) for name in _OPTIONAL},
             "description": self.description,
             "memory": self.memory.encode(),
         }
-        return json.dumps(held | {name: one for name, one in optional.items() if one} | self.unknown).encode()
+        return json.dumps(held | without_empty(optional) | self.unknown).encode()
 
     def live(self) -> list[str]:
         """Return the indexes and marks that every writer must maintain."""

@@ -38,7 +38,7 @@ from pytikv.errors import TransactionAborted
 from pytikv.model.catalog.comparisons import Comparisons
 from pytikv.model.catalog.duties import Declaration, Duty, IndexStatus
 from pytikv.model.catalog.followed import is_followed
-from pytikv.model.catalog.leases import Leases, View
+from pytikv.model.catalog.leases import LeasedCondition, Leases, View
 from pytikv.model.catalog.row import BUILDING, MISSING, READY, CatalogRow, marked_version
 from pytikv.model.catalog.transitions import Transitions, is_empty
 from pytikv.model.catalog.upgrade_proofs import UpgradeProofs
@@ -348,10 +348,10 @@ class Catalog:
         return report
 
 
-class _Guard:
-    """The condition of a writer's commit (see `client.txn.conditions`): its duty has not grown."""
+class _Guard(LeasedCondition):
+    """The condition of a writer's commit: its duty has not grown."""
 
-    __slots__ = ("_backend", "_catalog", "_leases", "_view", "duty")
+    __slots__ = ("_backend", "_catalog", "duty")
 
     def __init__(self, catalog: Catalog, backend: TxnBackend, leases: Leases, view: View, duty: Duty) -> None:
         self._catalog = catalog
@@ -359,14 +359,6 @@ class _Guard:
         self._leases = leases
         self._view = view
         self.duty = duty
-
-    def begin_commit(self) -> bool:
-        # In this order, a concurrent `outwait` either sees this commit or has already revoked the view.
-        self._leases.committing.add(self)
-        return self._view.generation == self._leases.generation
-
-    def holds_until(self) -> int:
-        return self._view.until if self._view.generation == self._leases.generation else 0
 
     async def renew(self) -> None:
         view = await self._leases.view(self._backend, self.holds_until())
@@ -380,6 +372,3 @@ class _Guard:
                 f"the indexes of table {self._catalog.declaration.schema.name!r} changed while the transaction ran, so "
                 "it was rolled back: retry it"
             )
-
-    def end_commit(self) -> None:
-        self._leases.committing.discard(self)

@@ -7,10 +7,9 @@ not listed as safe is unsafe. docs/reference/table-changes.md has the same list.
 from __future__ import annotations
 
 import enum
-from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-__all__ = ["AFTER", "ARGUMENTS", "BEFORE", "LATER", "STOPPED", "TIMES", "Change", "Difference"]
+__all__ = ["AFTER", "BEFORE", "LATER", "STOPPED", "TIMES", "Change", "Difference"]
 
 BEFORE: Final = "before"
 AFTER: Final = "after"
@@ -100,32 +99,3 @@ class Difference(NamedTuple):
     change: Change
     name: str = ""
     reason: str = ""
-
-
-ARGUMENTS: Final[Mapping[str, Change]] = {
-    "Table.name": Change.PLACE_CHANGED,
-    "Table.cls": Change.TYPE_CHANGED,
-    "Table.key": Change.KEY_CHANGED,
-    "Table.unique": Change.INDEX_ADDED,
-    "Table.index": Change.INDEX_ADDED,
-    "Table.codec": Change.CODEC_CHANGED,
-    "Table.groups": Change.FIELD_MOVED,
-    "Table.shards": Change.SHARDS_CHANGED,
-    "Table.keys": Change.PLACE_CHANGED,
-    "Table.version": Change.VERSION_RAISED,
-    "Table.renamed": Change.FIELD_RENAMED,
-    "Table.upgrade": Change.UPGRADE_ADDED,
-    "Table.expires": Change.EXPIRY_CHANGED,
-    "Table.compress": Change.COMPRESSION_CHANGED,
-    "Table.prefix": Change.PLACE_CHANGED,
-    "Table.secret": Change.SECRET_CHANGED,
-    "Table.ids": Change.IDS_CHANGED,
-    "Table.revision": Change.REVISION_ADDED,
-    "Index.parts": Change.INDEX_CHANGED,
-    "Index.unique": Change.INDEX_CHANGED,
-    "Index.covering": Change.INDEX_CHANGED,
-    "Index.where": Change.INDEX_CHANGED,
-    "Index.each": Change.INDEX_CHANGED,
-    "Index.name": Change.INDEX_ADDED,
-}
-"""Each argument of a declaration, with a kind of change that it can cause. A new argument must be judged here."""

@@ -39,7 +39,7 @@ from pytikv.model.records.plain import Plain, has_nan
 from pytikv.model.records.pydantic_values import model_form
 from pytikv.model.records.scalars import scalar_of
 
-__all__ = ["ClassTypes"]
+__all__ = ["described"]
 
 _TEXT_MODULES: Final = ("pathlib", "ipaddress", "zoneinfo")
 _WRAPPERS: Final = (typing.Final, typing.Required, typing.NotRequired)
@@ -55,26 +55,27 @@ class _Within(NamedTuple):
     """The enclosing types up to the next named record. A type that contains itself allows any value there."""
 
 
-class ClassTypes:
-    """Describes the types within one table's class, and collects the `definitions` of the nested records."""
+def described(view: ClassView, properties: abc.Mapping[str, Any]) -> dict[str, Any]:
+    """Return the attributes of a `Description` that come from a class. `properties` has the hints of properties."""
+    return _ClassTypes(view.cls).of_table(view, properties)
+
+
+class _ClassTypes:
+    """Describes the types within one table's class, and collects the definitions of the nested records."""
 
     def __init__(self, cls: type) -> None:
-        self.definitions: dict[str, Schema] = {}
-        self._cls = cls
+        self._definitions: dict[str, Schema] = {}
         self._names: list[tuple[tuple[Any, str], str]] = []
         self._encode = Plain("json", cls).encode
 
-    def of_table(self, view: ClassView) -> tuple[list[FieldDescription], dict[str, Any]]:
-        """Return the fields of the table's class, and the other keywords of its schema."""
-        within = _Within(view.cls, class_traits.extra_setting(view.cls, "ignore"))
+    def of_table(self, view: ClassView, properties: abc.Mapping[str, Any]) -> dict[str, Any]:
         words = _code_words(view.cls)
         if (tag := _tag_field(view.cls)) is not None:
             words["x-tag"] = {tag.name: tag.schema["enum"][0]}
-        return self._fields(view, within), words
-
-    def of_property(self, hint: Any) -> Schema:
-        """Describe the type that a property returns."""
-        return self._schema(hint, _Within(self._cls))
+        within = _Within(view.cls, class_traits.extra_setting(view.cls, "ignore"))
+        fields = {field.name: field for field in self._fields(view, within)}
+        computed = {name: self._schema(hint, _Within(view.cls)) for name, hint in properties.items()}
+        return {"fields": fields, "class_words": words, "properties": computed, "definitions": self._definitions}
 
     # --- records ------------------------------------------------------------------------------------------------------
 
@@ -139,11 +140,11 @@ class ClassTypes:
         name = next((name for key, name in self._names if key == (arm, extra)), None)
         if name is None:
             name = cls.__name__
-            while name in self.definitions:
+            while name in self._definitions:
                 name += "_"
             self._names.append(((arm, extra), name))
-            self.definitions[name] = {}  # takes the name, since the class may contain itself
-            self.definitions[name] = self._definition(view, extra)
+            self._definitions[name] = {}  # takes the name, since the class may contain itself
+            self._definitions[name] = self._definition(view, extra)
         return {"$ref": REFERENCE + name}
 
     def _definition(self, view: ClassView, extra: str) -> Schema:

@@ -27,7 +27,11 @@ def describer(
     ids: str | None,
 ) -> Callable[[], Description]:
     """Return a function that describes a table, from the checked parts of its declaration."""
-    fields = _of_message(schema, records) if records.kind == "protobuf" else _of_class(schema, records)
+    # Tables of protobuf messages work without msgspec. The imports are not later, because a request must not wait.
+    if records.kind == "protobuf":
+        from pytikv.model.description.message_types import described
+    else:
+        from pytikv.model.description.class_types import described
     return lambda: Description(
         name=schema.name,
         prefix=schema.prefix,
@@ -54,7 +58,7 @@ def describer(
             if isinstance(one, Upgrade)
         },
         code=_code(schema, records, upgrades),
-        **fields(),
+        **described(records.view, _properties(schema, records)),
     )
 
 
@@ -77,37 +81,3 @@ def _properties(schema: TableSchema, records: Records[Any]) -> dict[str, Any]:
     """Return the type hints of the properties in a table's indexes."""
     names = sorted({name for index in schema.indexes.values() for name in index.fields} - records.fields.keys())
     return {part.name: part.hint for part in map(records.part, names) if part is not None}
-
-
-def _of_class(schema: TableSchema, records: Records[Any]) -> Callable[[], dict[str, Any]]:
-    # The import is here because tables of protobuf messages work without msgspec. A request must not wait for it.
-    from pytikv.model.description.class_types import ClassTypes
-
-    def members() -> dict[str, Any]:
-        types = ClassTypes(records.cls)
-        fields, class_words = types.of_table(records.view)
-        return {
-            "fields": {field.name: field for field in fields},
-            "class_words": class_words,
-            "properties": {name: types.of_property(hint) for name, hint in _properties(schema, records).items()},
-            "definitions": types.definitions,
-        }
-
-    return members
-
-
-def _of_message(schema: TableSchema, records: Records[Any]) -> Callable[[], dict[str, Any]]:
-    from pytikv.model.description.message_types import MessageTypes, descriptor_set
-
-    def members() -> dict[str, Any]:
-        cls: Any = records.cls
-        types = MessageTypes()
-        return {
-            "fields": {field.name: field for field in types.fields(cls.DESCRIPTOR)},
-            "properties": {name: {} for name in _properties(schema, records)},
-            "definitions": types.definitions,
-            "message": cls.DESCRIPTOR.full_name,
-            "descriptor": descriptor_set(cls.DESCRIPTOR),
-        }
-
-    return members

@@ -7,7 +7,7 @@ they do not know, and replace a description whole.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
 from pytikv.model.description.field_types import MEMBERS, Schema
@@ -15,6 +15,7 @@ from pytikv.model.description.index_code import recoded_indexes
 from pytikv.model.description.matching import TOP, FieldMatch, Matching
 from pytikv.model.description.stored_form import digest_of
 from pytikv.model.description.value import Description, FieldDescription
+from pytikv.model.records.renames import names_for
 
 __all__ = ["Memory", "Names"]
 
@@ -59,38 +60,15 @@ class Memory:
     @staticmethod
     def decode(held: Mapping[str, Any]) -> Memory:
         """Read the memory from its member of the catalog row."""
-        return Memory(
-            _joined(held.get("retired", {}).items()),
-            frozenset(held.get("upgrades", ())),
-            held.get("reshaped"),
-            _joined(held.get("undescribed", {}).items()),
-            bool(held.get("ignores_expiry")),
-            frozenset(held.get("writers", ())),
-            frozenset(held.get("recoded", ())),
-            frozenset(held.get("unrepaired", ())),
-            held.get("members", {}),
-            held.get("former_members", {}),
-            held.get("upgrade_code", {}),
-        )
+        given = {name: read(held[name]) for name, (read, _) in _STORED.items() if name in held}
+        return Memory(**given, reshaped=held.get("reshaped"))
 
     def encode(self) -> dict[str, Any]:
         """Return the member of the catalog row."""
-        held = {
-            "retired": {record: sorted(names) for record, names in sorted(self.retired.items())},
-            "upgrades": sorted(self.upgrades),
-            "undescribed": {record: sorted(names) for record, names in sorted(self.undescribed.items())},
-            "ignores_expiry": self.ignores_expiry,
-            "writers": sorted(self.writers),
-            "recoded": sorted(self.recoded),
-            "unrepaired": sorted(self.unrepaired),
-            "members": self.members,
-            "former_members": self.former_members,
-            "upgrade_code": self.upgrade_code,
-        }
-        given: dict[str, Any] = {name: value for name, value in held.items() if value}
+        held = {name: write(getattr(self, name)) for name, (_, write) in _STORED.items() if getattr(self, name)}
         if self.reshaped is not None:
-            given["reshaped"] = self.reshaped
-        return given
+            held["reshaped"] = self.reshaped
+        return held
 
     def reshaped_at(self, stored: Description) -> int:
         """Return the highest version whose rows may lack a field of the stored description."""
@@ -107,8 +85,9 @@ class Memory:
         """Return the memory after a write by a program whose description differs from the stored one."""
         matching = Matching(stored, writer)
         added = [(one.old_name, [field.identity for field in one.added]) for one in matching.records]
-        new_names = [new.identity for old, new in matching.top.pairs if new.identity not in _names_in(stored, old.name)]
-        expiry = [new.name for old, new in matching.top.pairs if old.name == stored.expires]
+        pairs, renames = matching.top.pairs, stored.renames
+        new_names = [new.identity for old, new in pairs if new.identity not in names_for(old.identity, renames)]
+        expiry = [new.name for old, new in pairs if old.name == stored.expires]
         return Memory(
             _joined([*self.retired.items(), (TOP, writer.renamed)]),
             self.upgrades.union(writer.upgrades),
@@ -212,13 +191,31 @@ def _upgrade_code(description: Description) -> dict[str, str]:
     return {label: one for label, one in description.code.items() if label.startswith("upgrade ")}
 
 
-def _names_in(description: Description, field: str) -> list[str]:
-    old_names = [old for old, new in description.renamed.items() if new == field]
-    return [description.fields[field].identity, *old_names]
-
-
 def _joined(pairs: Iterable[tuple[str, Iterable[str]]]) -> Names:
     joined: dict[str, frozenset[str]] = {}
     for record, names in pairs:
         joined[record] = joined.get(record, frozenset()).union(names)
     return {record: names for record, names in joined.items() if names}
+
+
+def _names_of(held: Mapping[str, list[str]]) -> Names:
+    return _joined(held.items())
+
+
+def _sorted_names(names: Names) -> dict[str, list[str]]:
+    return {record: sorted(held) for record, held in sorted(names.items())}
+
+
+_STORED: Final[Mapping[str, tuple[Callable[[Any], Any], Callable[[Any], Any]]]] = {
+    "retired": (_names_of, _sorted_names),
+    "upgrades": (frozenset, sorted),
+    "undescribed": (_names_of, _sorted_names),
+    "ignores_expiry": (bool, bool),
+    "writers": (frozenset, sorted),
+    "recoded": (frozenset, sorted),
+    "unrepaired": (frozenset, sorted),
+    "members": (dict, dict),
+    "former_members": (dict, dict),
+    "upgrade_code": (dict, dict),
+}
+"""The attributes of a memory in their stored order, each with the functions that read and write its JSON."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
 
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
@@ -9,12 +10,26 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from pytikv.model.description.field_types import MEMBERS, NULL, REFERENCE, Schema, union
 from pytikv.model.description.stored_form import checksum, object_schema
 from pytikv.model.description.value import FieldDescription
+from pytikv.model.records.fields import ClassView, is_repeated, protobuf_class
 from pytikv.model.records.scalars import BY_CLASS
 
-__all__ = ["MessageTypes", "descriptor_set", "message_class"]
+__all__ = ["described", "message_class"]
 
 
-class MessageTypes:
+def described(view: ClassView, properties: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the attributes of a `Description` that come from a message. The types of `properties` stay unknown."""
+    cls: Any = view.cls
+    types = _MessageTypes()
+    return {
+        "fields": {field.name: field for field in types.fields(cls.DESCRIPTOR)},
+        "properties": {name: {} for name in properties},
+        "definitions": types.definitions,
+        "message": cls.DESCRIPTOR.full_name,
+        "descriptor": _descriptor_set(cls.DESCRIPTOR),
+    }
+
+
+class _MessageTypes:
     """Describes the fields of messages, and collects the `definitions` of the nested ones."""
 
     def __init__(self) -> None:
@@ -42,16 +57,14 @@ class MessageTypes:
         if entry is not None and entry.GetOptions().map_entry:
             keys, values = map(self._element, entry.fields)
             return {"type": "object", "additionalProperties": values, "x-keys": keys}
-        if field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED:
+        if is_repeated(field):
             return {"type": "array", "items": self._element(field)}
         return union([self._element(field), NULL]) if field.has_presence else self._element(field)
 
     def _element(self, field: Any) -> Schema:
         if field.message_type is None:
-            classes = {field.TYPE_BYTES: bytes, field.TYPE_STRING: str, field.TYPE_BOOL: bool}
-            classes |= {field.TYPE_DOUBLE: float, field.TYPE_FLOAT: float}
             wire_type = descriptor_pb2.FieldDescriptorProto.Type.Name(field.type).removeprefix("TYPE_").lower()
-            schema: dict[str, Any] = {**BY_CLASS[classes.get(field.type, int)].schema, "x-protobuf": wire_type}
+            schema: dict[str, Any] = {**BY_CLASS[protobuf_class(field)].schema, "x-protobuf": wire_type}
             if field.enum_type is not None:
                 schema[MEMBERS] = {one.name: one.number for one in field.enum_type.values}
             return schema
@@ -62,7 +75,7 @@ class MessageTypes:
         return {"$ref": REFERENCE + name}
 
 
-def descriptor_set(message: Any) -> bytes:
+def _descriptor_set(message: Any) -> bytes:
     """Return the file of a message's descriptor as a `FileDescriptorSet`. Each file follows those that it imports."""
     files: dict[str, descriptor_pb2.FileDescriptorProto] = {}
 
@@ -77,7 +90,7 @@ def descriptor_set(message: Any) -> bytes:
 
 
 def message_class(name: str, descriptor: bytes) -> type:
-    """Return a class for a message in a result of `descriptor_set`. It does not affect the program's own messages."""
+    """Return a class for a message in a result of `_descriptor_set`. It does not affect the program's own messages."""
     pool = descriptor_pool.DescriptorPool()
     for file in descriptor_pb2.FileDescriptorSet.FromString(descriptor).file:
         pool.AddSerializedFile(file.SerializeToString())

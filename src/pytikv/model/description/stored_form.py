@@ -18,8 +18,6 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.storage.table_schema import Part
 from pytikv.model.storage.tuples import encode as encode_tuple
 
-__all__ = ["Stored", "checksum", "decode", "description_key", "digest_of", "encode", "fields_in", "object_schema"]
-
 FORMAT: Final = 1
 
 _DESCRIPTION: Final = 5
@@ -71,7 +69,7 @@ def object_schema(fields: Iterable[FieldDescription]) -> dict[str, Any]:
             member["x-name"] = field.name
         if field.number:
             member["x-number"] = field.number
-        member |= _given({"x-absent": field.may_be_absent, "x-field-code": dict(field.code)})
+        member |= without_empty({"x-absent": field.may_be_absent, "x-field-code": dict(field.code)})
         if field.is_required:
             required.append(field.stored_name)
     return {"type": "object", "properties": members, "required": required}
@@ -99,7 +97,7 @@ def encode(description: Description, earlier: Sequence[str] = ()) -> bytes:
     """Return the value to store. `earlier` has the digests of the descriptions that it replaces."""
     # The digest leaves `meanings` out, so that all versions of pytikv have the same one for a plain class.
     others = {"meanings": description.has_meanings, "digest": digest_of(description), "earlier": earlier}
-    return _json(_members(description) | _given(others))
+    return _json(_members(description) | without_empty(others))
 
 
 def _json(members: dict[str, Any]) -> bytes:
@@ -108,16 +106,16 @@ def _json(members: dict[str, Any]) -> bytes:
 
 def _members(one: Description) -> dict[str, Any]:
     """Return the members of the stored object. Those that are false, 0 or empty are left out."""
-    fields = object_schema(one.fields.values()) | _given({"additionalProperties": one.has_extras})
+    fields = object_schema(one.fields.values()) | without_empty({"additionalProperties": one.has_extras})
     held = {
         "format": FORMAT,
-        "key": _texts(one.key),
+        "key": part_texts(one.key),
         "shards": one.shards,
         "codec": one.codec,
         "compress": one.compress,
         "version": one.version,
         "upgrades": one.upgrades,
-        "fields": fields | dict(one.class_words) | _given({"$defs": dict(one.definitions)}),
+        "fields": fields | dict(one.class_words) | without_empty({"$defs": dict(one.definitions)}),
         "properties": dict(one.properties),
         "indexes": {name: _index_form(index) for name, index in sorted(one.indexes.items())},
         "groups": dict(one.groups),
@@ -130,7 +128,7 @@ def _members(one: Description) -> dict[str, Any]:
         "changes": dict(one.changes),
         "code": dict(sorted(one.code.items())),
     }
-    return _given(held)
+    return without_empty(held)
 
 
 def decode(value: bytes, name: str, prefix: bytes, keys: str) -> Stored:
@@ -149,7 +147,7 @@ def _description(held: Any, name: str, prefix: bytes, keys: str) -> Description:
         name=name,
         prefix=prefix,
         keys=keys,
-        key=_parts(held["key"]),
+        key=parts_of(held["key"]),
         shards=int(held.get("shards", 0)),
         codec=held["codec"],
         compress=bool(held.get("compress")),
@@ -175,23 +173,26 @@ def _description(held: Any, name: str, prefix: bytes, keys: str) -> Description:
 
 
 def _index_form(index: IndexDescription) -> dict[str, Any]:
-    form = {"fields": _texts(index.parts), "unique": index.is_unique, "covers": index.covering, "each": index.each}
-    return _given(form | {"partial": index.is_partial})
+    form = {"fields": part_texts(index.parts), "unique": index.is_unique, "covers": index.covering, "each": index.each}
+    return without_empty(form | {"partial": index.is_partial})
 
 
 def _index(name: str, form: Any) -> IndexDescription:
     is_unique, is_partial = bool(form.get("unique")), bool(form.get("partial"))
     covering = tuple(form.get("covers", ()))
-    return IndexDescription(name, _parts(form["fields"]), is_unique, covering, form.get("each"), is_partial)
+    return IndexDescription(name, parts_of(form["fields"]), is_unique, covering, form.get("each"), is_partial)
 
 
-def _texts(parts: Iterable[Part]) -> list[str]:
+def part_texts(parts: Iterable[Part]) -> list[str]:
+    """Return the parts of a key as the store has them: a descending one begins with `-`."""
     return [f"-{part.field}" if part.is_descending else part.field for part in parts]
 
 
-def _parts(texts: Iterable[str]) -> tuple[Part, ...]:
+def parts_of(texts: Iterable[str]) -> tuple[Part, ...]:
+    """The reverse of `part_texts`."""
     return tuple(Part(text.removeprefix("-"), text.startswith("-")) for text in texts)
 
 
-def _given(members: dict[str, Any]) -> dict[str, Any]:
+def without_empty(members: dict[str, Any]) -> dict[str, Any]:
+    """Leave out the members that are false, 0 or empty."""
     return {name: value for name, value in members.items() if value}

@@ -95,9 +95,9 @@ class _MapBody(Body[R]):
 
         from pytikv.model.records.merging import Merger
         from pytikv.model.records.plain import Plain
-        from pytikv.model.records.pydantic_dataclasses import restored
+        from pytikv.model.records.pydantic_dataclasses import maker_of
 
-        self._restored = restored
+        self._maker_of = maker_of
         self._plain = plain = Plain(codec, records.cls)
         self._merger = Merger(plain.library, records.cls, runs_code=records.runs_code)
         self._records = records
@@ -143,7 +143,7 @@ class _MapBody(Body[R]):
             except ValueError:
                 # A validator may convert an older form of the value. Otherwise pydantic reports it.
                 values[name] = untyped(raw)
-        return cast("R", self._restored(self._records.cls, values))
+        return cast("R", self._maker_of(self._records.cls).restore(values))
 
     def _model_decoders(self) -> _Decoders:
         from pytikv.model.records.plain import to_plain
@@ -183,9 +183,7 @@ class _MapBody(Body[R]):
         return ""
 
     def never_stored(self, field: Field) -> str:
-        from pytikv.model.records.plain import never_stored
-
-        return never_stored(self._records.cls, field.name, field.hint, is_json=self._plain.is_json)
+        return self._plain.never_stored(field.name, field.hint)
 
     def loses_nan(self, value: Any) -> bool:
         from pytikv.model.records.plain import has_nan

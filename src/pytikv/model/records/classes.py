@@ -42,6 +42,8 @@ class Records(ABC, Generic[R]):
     default_codec = "json"
     has_extras = False
     """Whether records may have fields that the class does not declare."""
+    checks_itself = False
+    """Whether the library checks the values: protobuf when they are set, and pydantic when the record is read back."""
     plain_cells: frozenset[str] = frozenset()
     """The fields of an unknown type that CSV has as plain text all the same."""
     class_defaults: frozenset[str] = frozenset()
@@ -59,8 +61,9 @@ class Records(ABC, Generic[R]):
         self._properties: dict[str, tuple[Field, Callable[[Any], Any]]] = {}  # filled by `part`
         self._types: dict[str, ValueType] = {}
         self._only_floats = {one.name for one in fields if float in arms(one.hint) and int not in arms(one.hint)}
-        self._exact = [(one.name, self._exact_classes(one)) for one in fields]
-        self._moments = [one.name for one in fields if {datetime.datetime, datetime.time} & set(one.classes or ())]
+        checked = () if self.checks_itself else fields
+        self._exact = [(one.name, self._exact_classes(one)) for one in checked]
+        self._moments = [one.name for one in checked if {datetime.datetime, datetime.time} & set(one.classes or ())]
 
     def _exact_classes(self, field: Field) -> frozenset[type]:
         """Return the classes of the values that are read back as they were given."""
@@ -266,6 +269,9 @@ class Records(ABC, Generic[R]):
 
     def typed_changes(self, changes: Mapping[str, Any]) -> Mapping[str, Any]:
         """Return the changes of an update with values that are converted as those of conditions are."""
+        # A validator of pydantic must get the value that the program gave.
+        if self.checks_itself and self.runs_code:
+            return changes
         converted = dict(changes)
         for name, value in changes.items():
             if name in self.fields and type(value) not in self.type_of(name).exact:
@@ -274,9 +280,13 @@ class Records(ABC, Generic[R]):
                     converted[name] = self.type_of(name).typed(value)
         return converted
 
-    @abstractmethod
     def values(self, record: Any, names: Iterable[str]) -> dict[str, Any]:
-        """Return fields by name, in the form that codecs need."""
+        """Return fields by name, in the form that codecs need: an int in a float field becomes a float."""
+        values = {name: getattr(record, name) for name in names}
+        for name in self._only_floats & values.keys():
+            if type(values[name]) is int:
+                values[name] = self.type_of(name).typed(values[name])
+        return values
 
     def extras(self, record: Any) -> Mapping[str, Any]:
         """Return the fields of a record that its class does not declare."""
@@ -308,14 +318,6 @@ class Records(ABC, Generic[R]):
             for name in self.class_defaults.difference(vars(record)):
                 record = self.with_field(record, name, getattr(record, name))
         return record
-
-    def _plain_values(self, record: Any, names: Iterable[str]) -> dict[str, Any]:
-        """Return fields as they will be read back: an int in a float field becomes a float."""
-        values = {name: getattr(record, name) for name in names}
-        for name in self._only_floats & values.keys():
-            if type(values[name]) is int:
-                values[name] = self.type_of(name).typed(values[name])
-        return values
 
     def refuse_unknown(self, changes: Mapping[str, Any]) -> None:
         """Raise RowError for an unknown field."""

@@ -18,7 +18,7 @@ import typing
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
-from pytikv.model.records.hints import is_model, is_pydantic_dataclass, member_hints, reachable, unstored_fields
+from pytikv.model.records.hints import arms, is_model, is_pydantic_dataclass, member_hints, reachable, unstored_fields
 from pytikv.model.records.scalars import BY_CLASS, PYDANTIC_TYPES
 
 __all__ = [
@@ -28,8 +28,10 @@ __all__ = [
     "classes_of",
     "has_records",
     "is_flat",
+    "is_repeated",
     "kind_of",
     "property_of",
+    "protobuf_class",
     "view_of",
 ]
 
@@ -198,44 +200,41 @@ def _message_field(declared: Any) -> Field:
 
 def _message_classes(field: Any) -> tuple[type, ...] | None:
     """Return the possible classes of a protobuf field's values. None for repeated fields and messages."""
-    # Protobuf 7 has removed `label`.
-    is_repeated = field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED
-    if is_repeated or field.cpp_type == field.CPPTYPE_MESSAGE:
+    if is_repeated(field) or field.cpp_type == field.CPPTYPE_MESSAGE:
         return None
-    by_type: dict[int, tuple[type, ...]] = {
-        field.TYPE_STRING: (str,),
-        field.TYPE_BYTES: (bytes,),
-        field.TYPE_BOOL: (bool,),
-        field.TYPE_DOUBLE: (float, int),
-        field.TYPE_FLOAT: (float, int),
-    }
-    classes = by_type.get(field.type, (int,))
     if field.has_presence:
-        return (*classes, type(None))
-    return classes
+        return classes_of(protobuf_class(field) | None)
+    return classes_of(protobuf_class(field))
+
+
+def is_repeated(field: Any) -> bool:
+    """Tell whether a protobuf field is a list or a map."""
+    # Protobuf 7 has removed `label`.
+    return bool(field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED)
+
+
+def protobuf_class(field: Any) -> type:
+    """Return the class of the values in a protobuf field that has no messages."""
+    classes: dict[int, type] = {field.TYPE_BYTES: bytes, field.TYPE_STRING: str, field.TYPE_BOOL: bool}
+    classes |= {field.TYPE_DOUBLE: float, field.TYPE_FLOAT: float}
+    return classes.get(field.type, int)
 
 
 def classes_of(hint: Any) -> tuple[type, ...] | None:
     """Return the possible classes of a type's values, or None if unknown."""
-    if hint is None:
-        return (type(None),)
-    if isinstance(hint, type) and not isinstance(hint, types.GenericAlias):
-        return _instances_of(hint)
-    # A NewType has a supertype, and the alias of a `type` statement has a value.
-    alias = getattr(hint, "__supertype__", None) or getattr(hint, "__value__", None)
-    if alias is not None:
-        return classes_of(alias)
+    # `Final[int]` stays unknown, since the catalog has stored that for keys and indexes.
+    parts = [_classes_of_arm(arm) for arm in arms(hint, (typing.Annotated,))]
+    if None in parts:
+        return None
+    return tuple(one for part in parts for one in part or ())
 
-    origin = typing.get_origin(hint)
-    if origin is typing.Annotated:
-        return classes_of(typing.get_args(hint)[0])
-    if origin in (typing.Union, types.UnionType):
-        parts = [classes_of(part) for part in typing.get_args(hint)]
-        if None in parts:
-            return None
-        return tuple(one for part in parts for one in part or ())
+
+def _classes_of_arm(arm: Any) -> tuple[type, ...] | None:
+    origin = typing.get_origin(arm)
     if origin is typing.Literal:
-        return tuple({value.__class__ for value in typing.get_args(hint)})
+        return tuple({value.__class__ for value in typing.get_args(arm)})
+    if isinstance(arm, type):
+        return _instances_of(arm)
     if isinstance(origin, type):
         return (origin,)
     return None

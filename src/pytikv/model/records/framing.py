@@ -81,18 +81,15 @@ class Framing(Generic[R]):
         """Return the schema version of a value, 0 if it is plain. Raises RowError."""
         if self.is_plain:
             return 0
-        try:
-            return _read_varint(value, 1)[0]
-        except (IndexError, ValueError):
-            raise self._truncated() from None
+        return self._read_version(value)[0]
 
     def head_like(self, value: bytes) -> bytes | None:
         """Return how uncompressed values of the same version as this one begin, or None if it has no version."""
         if self.is_plain:
             return None
         try:
-            return self.frame_head[:1] + varint(_read_varint(value, 1)[0])
-        except (IndexError, ValueError):
+            return self.frame_head[:1] + varint(self.version_of(value))
+        except RowError:
             return None
 
     def opened(self, value: bytes) -> bytes:
@@ -101,11 +98,8 @@ class Framing(Generic[R]):
             return value
         if value.startswith(self.frame_head):
             return value[len(self.frame_head) :]
-        try:
-            number = value[0] & ~_COMPRESSED
-            _, at = _read_varint(value, 1)
-        except (IndexError, ValueError):
-            raise self._truncated() from None
+        _, at = self._read_version(value)
+        number = value[0] & ~_COMPRESSED
         if _NAMES.get(number) != self.name:
             raise self._records.error(
                 f"has a stored row of the codec {_NAMES.get(number, f'number {number}')!r}, but declares the codec "
@@ -116,20 +110,15 @@ class Framing(Generic[R]):
             return _decompress(body, self._records)
         return body
 
-    def _truncated(self) -> RowError:
-        return self._records.error("has a stored row that is truncated or was not written by a table")
-
-
-def _read_varint(data: bytes, at: int) -> tuple[int, int]:
-    """Return a varint and its end. Raises IndexError, or ValueError if it has more than five bytes."""
-    number = 0
-    for shift in range(0, 35, 7):
-        byte = data[at]
-        at += 1
-        number |= (byte & 0x7F) << shift
-        if byte < 0x80:
-            return number, at
-    raise ValueError("the varint is too long")
+    def _read_version(self, value: bytes) -> tuple[int, int]:
+        """Return the version of a value, a varint of up to five bytes, and the start of its body. Raises RowError."""
+        version, at = 0, 1
+        for byte in value[1:6]:
+            version |= (byte & 0x7F) << 7 * (at - 1)
+            at += 1
+            if byte < 0x80:
+                return version, at
+        raise self._records.error("has a stored row that is truncated or was not written by a table")
 
 
 @functools.cache

@@ -17,6 +17,7 @@ __all__ = [
     "class_of",
     "init_aliases",
     "input_names",
+    "is_a",
     "is_model",
     "is_pydantic_dataclass",
     "is_record",
@@ -61,21 +62,21 @@ def per_class(make: Callable[..., T]) -> Callable[..., T]:
     return cached
 
 
-def arms(hint: Any) -> list[Any]:
-    """Return the alternatives of a type, without annotations and aliases.
+def arms(hint: Any, wrappers: tuple[Any, ...] = _WRAPPERS) -> list[Any]:
+    """Return the alternatives of a type, without aliases and `wrappers` such as annotations.
 
     >>> arms(typing.Annotated[int | list[str], "a note"])
     [<class 'int'>, list[str]]
     """
     origin = typing.get_origin(hint)
-    if origin in _WRAPPERS:
-        return arms(typing.get_args(hint)[0])
+    if origin in wrappers:
+        return arms(typing.get_args(hint)[0], wrappers)
     if origin in (typing.Union, types.UnionType):
-        return [arm for part in typing.get_args(hint) for arm in arms(part)]
+        return [arm for part in typing.get_args(hint) for arm in arms(part, wrappers)]
     if not isinstance(hint, type):
         alias = getattr(hint, "__supertype__", None) or getattr(hint, "__value__", None)  # NewType; a `type` statement
         if alias is not None:
-            return arms(alias)
+            return arms(alias, wrappers)
     if hint is None:
         return [type(None)]
     return [hint]
@@ -89,6 +90,11 @@ def class_of(arm: Any) -> type | None:
     if _is_typed_dict(cls):
         return dict
     return cls
+
+
+def is_a(arm: Any, base: type | tuple[type, ...]) -> bool:
+    """Tell whether the class of one alternative is known, and is a subclass of `base`."""
+    return issubclass(class_of(arm) or object, base)
 
 
 def is_model(cls: Any) -> bool:
@@ -126,7 +132,7 @@ def resolved_hints(arm: Any) -> dict[str, Any]:
     return hints
 
 
-def member_hints(arm: Any, resolve: Callable[[Any], dict[str, Any]] = resolved_hints) -> dict[str, Any]:
+def member_hints(arm: Any) -> dict[str, Any]:
     """Return the types of the members of a record, typed dict or named tuple. Empty for other types."""
     cls: Any = typing.get_origin(arm) or arm
     if not isinstance(cls, type):
@@ -145,7 +151,7 @@ def member_hints(arm: Any, resolve: Callable[[Any], dict[str, Any]] = resolved_h
     if not names:
         return {}
     try:
-        hints = resolve(arm)
+        hints = resolved_hints(arm)
     except (NameError, TypeError):
         # pydantic also finds names that are local to a function.
         hints = {}

@@ -30,9 +30,6 @@ class _Dataclass(RemadeRecords[R]):
         in_class = {name: inspect.getattr_static(view.cls, name) for name in self.fields if hasattr(view.cls, name)}
         self.class_defaults = frozenset(name for name, found in in_class.items() if not hasattr(type(found), "__get__"))
 
-    def values(self, record: Any, names: Iterable[str]) -> dict[str, Any]:
-        return self._plain_values(record, names)
-
     def create(self, values: dict[str, Any]) -> R:
         late = [name for name in values if not self.fields[name].is_argument]
         if not late:
@@ -46,31 +43,21 @@ class _Dataclass(RemadeRecords[R]):
 
 
 class _PydanticDataclass(_Dataclass[R]):
-    def __init__(self, view: ClassView, table: str) -> None:
-        super().__init__(view, table)
-        # pydantic converts and checks the values when the record is read back.
-        self._exact, self._moments = [], []
+    checks_itself = True
 
     def create(self, values: dict[str, Any]) -> R:
-        from pytikv.model.records.pydantic_dataclasses import constructed
+        from pytikv.model.records.pydantic_dataclasses import maker_of
 
-        return typing.cast("R", constructed(self.cls, values))
+        return typing.cast("R", maker_of(self.cls).construct(values))
 
     def _read_again(self, record: R) -> R:
-        from pytikv.model.records.pydantic_dataclasses import restored
+        from pytikv.model.records.pydantic_dataclasses import maker_of
 
-        return typing.cast("R", restored(self.cls, self.values(record, self.fields)))
-
-    def typed_changes(self, changes: Mapping[str, Any]) -> Mapping[str, Any]:
-        # A validator must get the value that the program gave.
-        return changes
+        return typing.cast("R", maker_of(self.cls).restore(self.values(record, self.fields)))
 
 
 class _Struct(RemadeRecords[R]):
     kind = "struct"
-
-    def values(self, record: Any, names: Iterable[str]) -> dict[str, Any]:
-        return self._plain_values(record, names)
 
     def with_field(self, record: R, name: str, value: object) -> R:
         import msgspec
@@ -87,6 +74,7 @@ class _Struct(RemadeRecords[R]):
 
 class _Pydantic(RemadeRecords[R]):
     kind = "pydantic"
+    checks_itself = True
 
     def __init__(self, view: ClassView, table: str, codec: str) -> None:
         from pytikv.model.records.plain import Plain, to_plain
@@ -94,8 +82,6 @@ class _Pydantic(RemadeRecords[R]):
 
         super().__init__(view, table)
         cls = self.cls
-        # pydantic converts and checks the values when the record is read back.
-        self._exact, self._moments = [], []
         self._form = model_form(cls, False)
         self._to_plain = to_plain
         self._plain = Plain(codec, cls)
@@ -133,12 +119,6 @@ class _Pydantic(RemadeRecords[R]):
         changed = copy.copy(record)
         vars(changed).update(held, **{name: value})
         return changed
-
-    def typed_changes(self, changes: Mapping[str, Any]) -> Mapping[str, Any]:
-        # A validator must get the value that the program gave.
-        if self.runs_code:
-            return changes
-        return super().typed_changes(changes)
 
     def refuse_unknown(self, changes: Mapping[str, Any]) -> None:
         if not self.has_extras:
@@ -213,14 +193,7 @@ def _ignored_keys(given: Any, made: Any) -> Iterator[tuple[type, Any]]:
 class _Protobuf(Records[R]):
     kind = "protobuf"
     default_codec = "protobuf"
-
-    def __init__(self, view: ClassView, table: str) -> None:
-        super().__init__(view, table)
-        self._exact = []
-
-    @property
-    def is_deep(self) -> bool:
-        return False
+    checks_itself = True
 
     def get(self, record: R, name: str) -> Any:
         message: Any = record

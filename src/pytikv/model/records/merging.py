@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from pytikv.model.records.fields import is_flat
-from pytikv.model.records.hints import class_of, reachable, stored_hints
+from pytikv.model.records.hints import class_of, is_a, reachable, stored_hints
 
 __all__ = ["Members", "Merger"]
 
@@ -181,7 +181,7 @@ def _closest(shapes: Collection[_Shape], names: frozenset[Any]) -> list[_Shape]:
 
 def _is_set_of_containers(arm: Any) -> bool:
     """Tell whether a type is a set whose elements may be stored as maps or lists."""
-    return issubclass(class_of(arm) or object, Set) and not all(map(is_flat, typing.get_args(arm) or [Any]))
+    return is_a(arm, Set) and not all(map(is_flat, typing.get_args(arm) or [Any]))
 
 
 def _names_and_tags(arm: Any) -> tuple[list[str], dict[str, Any]]:

@@ -16,7 +16,7 @@ from typing import Any
 
 import msgspec
 
-from pytikv.model.records.hints import arms, class_of, member_hints, reachable, stored_hints
+from pytikv.model.records.hints import arms, is_a, member_hints, reachable, stored_hints
 
 __all__ = ["with_sorted_keys"]
 
@@ -38,7 +38,7 @@ class _Sorter:
         self._library = library
         self._arms = [arm for hint in hints for arm in _stored_arms(hint)]
         self.is_needed = any(_has_number_keys(inner) for arm in self._arms for inner in reachable(arm))
-        self._maps = [arm for arm in self._arms if issubclass(class_of(arm) or object, Mapping)]
+        self._maps = [arm for arm in self._arms if is_a(arm, Mapping)]
         self._is_numbered = bool(self._maps) and all(map(_has_number_keys, self._maps))
         self._split = library.Decoder(dict[Any, msgspec.Raw] | list[msgspec.Raw]).decode
 
@@ -87,8 +87,8 @@ def _stored_arms(hint: Any) -> list[Any]:
 
 
 def _has_number_keys(arm: Any) -> bool:
-    cls, arguments = class_of(arm) or object, typing.get_args(arm)
+    arguments = typing.get_args(arm)
     # The order of an OrderedDict is part of its value.
-    if not issubclass(cls, Mapping) or issubclass(cls, collections.OrderedDict) or not arguments:
+    if not is_a(arm, Mapping) or is_a(arm, collections.OrderedDict) or not arguments:
         return False
-    return all(issubclass(class_of(key) or object, (int, float, decimal.Decimal)) for key in arms(arguments[0]))
+    return all(is_a(key, (int, float, decimal.Decimal)) for key in arms(arguments[0]))

@@ -24,6 +24,7 @@ import msgspec
 
 from pytikv.model.records.hints import (
     class_of,
+    is_a,
     is_model,
     is_pydantic_dataclass,
     is_record,
@@ -35,7 +36,7 @@ from pytikv.model.records.number_keys import with_sorted_keys
 from pytikv.model.records.pydantic_dataclasses import with_validated
 from pytikv.model.records.pydantic_values import model_form, pydantic_reader
 
-__all__ = ["Plain", "has_nan", "never_stored", "to_plain"]
+__all__ = ["Plain", "has_nan", "to_plain"]
 
 _TEXTS: Final = (
     *(pathlib.PurePath, ipaddress.IPv4Address, ipaddress.IPv6Address),
@@ -79,6 +80,7 @@ class Plain:
     def __init__(self, codec: str, cls: type) -> None:
         self.library: Any = msgspec.json if codec == "json" else msgspec.msgpack
         self.is_json = codec == "json"
+        self._cls = cls
         self._has_validators = _has_pydantic_dataclass(cls)
         self._pydantic_reader = functools.cache(functools.partial(pydantic_reader, is_json=self.is_json))
         self.encode_unsorted: Callable[[Any], bytes] = self.library.Encoder(enc_hook=to_plain).encode
@@ -132,6 +134,20 @@ class Plain:
             return with_validated(value)
         return value
 
+    def never_stored(self, name: str, hint: Any) -> str:
+        """Describe the values of a field that the codec can never store. Empty: there are none."""
+        if is_model(self._cls) and model_form(self._cls, False).is_custom(name):
+            return ""
+        for arm in reachable(hint):
+            if self.is_json and is_a(arm, Mapping) and typing.get_args(arm):
+                keys = {class_of(key) for key in reachable(typing.get_args(arm)[0])}
+                if any(key in (bool, type(None), tuple, frozenset) or is_record(key) for key in keys):
+                    return f"the keys of {arm}"
+        found = _foreign(self._cls, name, hint, set())
+        if found:
+            return f"values of type {found}"
+        return ""
+
 
 def _has_pydantic_dataclass(hint: Any) -> bool:
     return any(is_pydantic_dataclass(class_of(arm)) for arm in reachable(hint))
@@ -177,22 +193,6 @@ def has_nan(value: Any) -> bool:
     numbers: list[float] = []
     _rebuilt(value, None, numbers.append)
     return not all(map(math.isfinite, numbers))
-
-
-def never_stored(owner: type, name: str, hint: Any, *, is_json: bool) -> str:
-    """Describe the values of a field that the codec can never store. Empty: there are none."""
-    if is_model(owner) and model_form(owner, False).is_custom(name):
-        return ""
-    for arm in reachable(hint):
-        cls = class_of(arm)
-        if is_json and cls is not None and issubclass(cls, Mapping) and typing.get_args(arm):
-            keys = {class_of(key) for key in reachable(typing.get_args(arm)[0])}
-            if any(key in (bool, type(None), tuple, frozenset) or is_record(key) for key in keys):
-                return f"the keys of {arm}"
-    found = _foreign(owner, name, hint, set())
-    if found:
-        return f"values of type {found}"
-    return ""
 
 
 def _foreign(owner: Any, name: str, hint: Any, seen: set[Any]) -> str:

@@ -22,7 +22,7 @@ from pytikv.model.records.hints import is_model, is_pydantic_dataclass, is_recor
 from pytikv.model.records.pydantic_schemas import field_schemas, traits_of
 from pytikv.model.records.pydantic_values import BY_NAME
 
-__all__ = ["constructed", "restored", "with_validated"]
+__all__ = ["maker_of", "with_validated"]
 
 
 class _Maker:
@@ -39,11 +39,11 @@ class _Maker:
         self._encoded = {name for name, schema in field_schemas(cls).items() if traits_of(schema).is_encoded}
 
     def construct(self, values: Mapping[str, Any]) -> Any:
-        """Return the record of values that the program gives."""
+        """Return the record of values that the program gives, by the names of the fields. Raises ValueError."""
         return self._completed(self._validated(values), values)
 
     def restore(self, values: Mapping[str, Any]) -> Any:
-        """Return the record of stored values, which have the types of their fields if they fit them."""
+        """Return the record of stored values, which have the types of their fields if they fit. Raises ValueError."""
         try:
             record = self._validated(values)
         except (AttributeError, TypeError):
@@ -122,18 +122,8 @@ class _Maker:
         return None
 
 
-_maker_of = per_class(_Maker)
+maker_of = per_class(_Maker)
 _names_of = per_class(member_hints)
-
-
-def constructed(cls: type, values: Mapping[str, Any]) -> Any:
-    """Call the constructor of a pydantic dataclass, with the names of its fields. Raises ValueError."""
-    return _maker_of(cls).construct(values)
-
-
-def restored(cls: type, values: Mapping[str, Any]) -> Any:
-    """Return the record of a pydantic dataclass with these stored values. Raises ValueError."""
-    return _maker_of(cls).restore(values)
 
 
 def with_validated(value: Any) -> Any:
@@ -152,7 +142,7 @@ def with_validated(value: Any) -> Any:
     if is_pydantic_dataclass(kind):
         from pydantic.fields import FieldInfo
 
-        return restored(kind, {name: one for name, one in members.items() if not isinstance(one, FieldInfo)})
+        return maker_of(kind).restore({name: one for name, one in members.items() if not isinstance(one, FieldInfo)})
     for name, member in members.items():
         if isinstance(value, msgspec.Struct):
             msgspec.structs.force_setattr(value, name, member)

@@ -7,7 +7,6 @@ map, or make a subclass of str. A *reviver* converts these parts of a value, and
 
 from __future__ import annotations
 
-import base64
 import contextlib
 import enum
 import functools
@@ -17,7 +16,8 @@ from typing import Any
 
 import msgspec
 
-from pytikv.model.records.hints import arms, class_of, init_aliases, is_model, member_hints, reachable
+from pytikv.model.records.hints import arms, class_of, init_aliases, is_a, is_model, member_hints, reachable
+from pytikv.model.records.scalars import bytes_of_text
 
 __all__ = ["Convert", "reviver", "with_members"]
 
@@ -48,14 +48,10 @@ def _is_bytes(arm: Any) -> bool:
     return cls is not None and (issubclass(cls, (bytes, bytearray)) or cls.__name__ == "SecretBytes")
 
 
-def _is_a(arm: Any, base: type) -> bool:
-    return issubclass(class_of(arm) or object, base)
-
-
 def _is_own_text(arm: Any) -> bool:
     """Tell whether this is a subclass of str that pydantic accepts only as instances."""
-    is_known = arm is str or _is_a(arm, enum.Enum) or hasattr(arm, "__get_pydantic_core_schema__")
-    return _is_a(arm, str) and not is_known
+    is_known = arm is str or is_a(arm, enum.Enum) or hasattr(arm, "__get_pydantic_core_schema__")
+    return is_a(arm, str) and not is_known
 
 
 def _as_own_text(cls: Any, found: Any) -> Any:
@@ -71,7 +67,7 @@ def _choices(arm: Any) -> Collection[Any]:
     """Return the values of a literal or an enum."""
     if typing.get_origin(arm) is typing.Literal:
         return typing.get_args(arm)
-    if _is_a(arm, enum.Enum):
+    if is_a(arm, enum.Enum):
         return list(arm)
     return ()
 
@@ -101,7 +97,7 @@ def _as_member(pairs: list[tuple[Any, Any]], found: Any) -> Any:
 def _is_misread(arm: Any, is_json: bool) -> bool:
     if typing.get_origin(arm) is typing.Literal:
         return any(choice != _stored(choice) for choice in typing.get_args(arm))
-    if is_json and _is_a(arm, Mapping) and typing.get_args(arm):
+    if is_json and is_a(arm, Mapping) and typing.get_args(arm):
         return bool(_numbered_keys(typing.get_args(arm)[0]))
     return (is_json and _is_bytes(arm)) or _is_own_text(arm) or bool(_disguised(arm, is_json) or init_aliases(arm))
 
@@ -114,7 +110,7 @@ def _arm_reviver(arm: Any, is_json: bool, of_model: OfModel) -> Convert:
     cls, args = class_of(arm), typing.get_args(arm)
     if typing.get_origin(arm) is typing.Literal:
         return lambda found: next((one for one in args if _stored(one) == found), found)
-    if _is_a(arm, enum.Enum):
+    if is_a(arm, enum.Enum):
         return functools.partial(_as_member, _disguised(arm, is_json))
     if _is_bytes(arm) and is_json:
         return _from_base64
@@ -127,10 +123,10 @@ def _arm_reviver(arm: Any, is_json: bool, of_model: OfModel) -> Convert:
         return reviver(hint, is_json, of_model) or _unchanged
 
     members = {name: part(hint) for name, hint in member_hints(arm).items()}
-    if members and not _is_a(arm, tuple):
+    if members and not is_a(arm, tuple):
         return functools.partial(with_members, members)
     parts = list(members.values()) or [part(one) for one in args if one is not ...] or [_unchanged]
-    if _is_a(arm, Mapping):
+    if is_a(arm, Mapping):
         keys: dict[str, Any] = {}
         # JSON has all keys as text.
         if args and is_json:
@@ -146,12 +142,9 @@ def _unchanged(found: Any) -> Any:
 
 
 def _from_base64(found: Any) -> Any:
-    try:
-        if isinstance(found, str):
-            return base64.b64decode(found, validate=True)
-        return found
-    except ValueError:
-        raise ValueError("write bytes in base64") from None
+    if isinstance(found, str):
+        return bytes_of_text(found)
+    return found
 
 
 def with_members(revivers: Mapping[str, Convert], found: Any) -> Any:
@@ -193,7 +186,7 @@ def _likeness(arm: Any, found: Any) -> float:
         # Base64 comes in groups of four characters.
         return _is_bytes(arm) and len(found) % 4 == 0
     if isinstance(found, (list, tuple)):
-        return _is_a(arm, Collection) and not _is_a(arm, Mapping) and not _is_a(arm, str) and not _is_bytes(arm)
+        return is_a(arm, Collection) and not is_a(arm, Mapping) and not is_a(arm, str) and not _is_bytes(arm)
     if not isinstance(found, dict):
         return 0
     members = member_hints(arm)
@@ -201,5 +194,5 @@ def _likeness(arm: Any, found: Any) -> float:
         if typing.get_origin(members[name]) is typing.Literal and not _likeness(members[name], found[name]):
             return 0
     if not members:
-        return 0.9 * _is_a(arm, Mapping)
+        return 0.9 * is_a(arm, Mapping)
     return len(members.keys() & found.keys()) / len(members.keys() | found.keys())

@@ -22,14 +22,12 @@ class Traits(NamedTuple):
     """What is special about a field.
 
     Attributes:
-        is_json: It contains the type `Json`.
         has_validator: The program has its own validator for the field.
         has_serializer: The program has its own serializer for the field, and not only for JSON.
         is_encoded: The field's validation may need the result of a serializer.
         foreign_class: The name of a class of which only instances are valid.
     """
 
-    is_json: bool = False
     has_validator: bool = False
     has_serializer: bool = False
     is_encoded: bool = False
@@ -70,7 +68,7 @@ def traits_of(schema: Schema) -> Traits:
     instances = [node for node in nodes if node["type"] in _INSTANCES and not _is_text(node)]
     foreign = [_INSTANCES[node["type"]] or node["cls"].__name__ for node in instances]
     is_encoded = is_json or is_base64 or has_serializer or (has_validator and bool(own))
-    return Traits(is_json, has_validator, has_serializer, is_encoded, next(iter(foreign), ""))
+    return Traits(has_validator, has_serializer, is_encoded, next(iter(foreign), ""))
 
 
 def has_strict_part(cls: Any) -> bool:

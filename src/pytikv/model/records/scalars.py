@@ -17,13 +17,13 @@ from pytikv.errors import InvalidArgument
 
 __all__ = [
     "BY_CLASS",
-    "BY_NAME",
     "DECIMAL_DIGITS",
     "PYDANTIC_TYPES",
     "SCALARS",
     "FixedKey",
     "Scalar",
     "TextKey",
+    "bytes_of_text",
     "scalar_of",
 ]
 
@@ -81,7 +81,8 @@ class Scalar(NamedTuple):
     """The types of pydantic whose values are instances of `cls`."""
 
 
-def _bytes_of_text(text: str) -> bytes:
+def bytes_of_text(text: str) -> bytes:
+    """Decode base64. Raises ValueError."""
     try:
         return base64.b64decode(text, validate=True)
     except ValueError:
@@ -160,7 +161,7 @@ SCALARS: Final = (
         arrow="binary",
         key_name="bytes",
         is_kept_by_keys=True,
-        read_text=_bytes_of_text,
+        read_text=bytes_of_text,
     ),
     Scalar(
         uuid.UUID,
@@ -208,7 +209,6 @@ SCALARS: Final = (
 """A class comes before its base class: bool before int, and datetime before date."""
 
 BY_CLASS: Final[Mapping[type, Scalar]] = {scalar.cls: scalar for scalar in SCALARS}
-BY_NAME: Final[Mapping[str, Scalar]] = {scalar.name: scalar for scalar in SCALARS}
 PYDANTIC_TYPES: Final[Mapping[str, type]] = {name: scalar.cls for scalar in SCALARS for name in scalar.pydantic_names}
 """The class of the values of pydantic's own types, by their names."""
 

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from pytikv.model.errors import RowError, shown
 from pytikv.model.records.fields import classes_of
-from pytikv.model.records.hints import arms, class_of, is_record, member_hints
+from pytikv.model.records.hints import arms, class_of, is_a, is_record, member_hints
 
 __all__ = ["NUMBERS", "Subject", "ValueType", "comparable", "fits", "names_of"]
 
@@ -220,7 +220,7 @@ class ValueType:
     @functools.cached_property
     def _members(self) -> tuple[list[ValueType], bool]:
         """The types of the members of its tuple, and whether one type stands for any number of members."""
-        declared = [arm for arm in self._arms if issubclass(class_of(arm) or object, tuple)]
+        declared = [arm for arm in self._arms if is_a(arm, tuple)]
         if len(declared) != 1:
             return [], False
         hints = tuple(member_hints(declared[0]).values()) or typing.get_args(declared[0])
@@ -289,10 +289,9 @@ def _key_classes(classes: tuple[type, ...] | None) -> frozenset[type] | None:
 
 def _element_hints(arm: object) -> tuple[object, ...]:
     """Return the types of what `in` finds in a collection. `object` stands for an unknown one."""
-    cls = class_of(arm)
     given = tuple(one for one in typing.get_args(arm) if one is not ...)
-    if cls is None or not given or not issubclass(cls, collections.abc.Collection):
+    if not given or not is_a(arm, collections.abc.Collection):
         return (object,)
-    if issubclass(cls, collections.abc.Mapping):
+    if is_a(arm, collections.abc.Mapping):
         return given[:1]
     return given

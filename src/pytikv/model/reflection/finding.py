@@ -11,10 +11,11 @@ import msgspec
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import WrongType
-from pytikv.model.catalog.descriptions import read_description
+from pytikv.model.catalog.descriptions import read_stored
 from pytikv.model.catalog.row import CatalogRow, is_catalog
 from pytikv.model.description.field_types import NULL, Schema, union
 from pytikv.model.description.matching import TOP
+from pytikv.model.description.stored_form import parts_of
 from pytikv.model.description.value import Description, FieldDescription
 from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.records.framing import BODY, codec_of
@@ -51,9 +52,10 @@ async def find(db: AsyncTransactionClient, name: str, prefix: bytes) -> Reflecti
 async def _at(snapshot: AsyncSnapshot, place: Place) -> Reflection | None:
     value = await snapshot.get(place.catalog_key)
     catalog = CatalogRow.decode(value if is_catalog(value) else None)
-    description = await read_description(snapshot, place.name, place.prefix, place.keys)
+    stored = await read_stored(snapshot, place.name, place.prefix, place.keys)
     head = place.head if place.is_text else place.head + encode((0,))
-    if description is not None and _is_current(description, catalog):
+    if stored is not None and _is_current(stored.description, catalog):
+        description = stored.description
         has_others = _remembers_others(description, catalog) or await _shows_others(snapshot, head, description)
         return Reflection(description, catalog, has_others=has_others)
     if place.is_text and not is_catalog(value):
@@ -150,7 +152,7 @@ def _seen_types(rows: Sequence[Row]) -> dict[str, list[str]]:
 
 def _key(catalog: CatalogRow, pairs: Sequence[tuple[bytes, bytes]], *, is_text: bool) -> tuple[Part, ...]:
     if catalog.rows:
-        return tuple(Part(field.removeprefix("-"), field.startswith("-")) for field in catalog.rows["fields"])
+        return parts_of(catalog.rows["fields"])
     # The first release noted nothing about the key. A shard cannot be told from a part of it.
     parts = decode(pairs[0][0]) if pairs and not is_text else (None,)
     names = ["@key"] if len(parts) == 1 else [f"@key{at + 1}" for at in range(len(parts))]

@@ -23,7 +23,7 @@ from pytikv.model.rows.expiring import ExpiringRows
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.stored_rows import StoredRows
 from pytikv.model.storage.table_schema import IndexSchema, TableSchema
-from pytikv.model.storage.text_layout import TextLayout, check_text
+from pytikv.model.storage.text_layout import TextLayout
 
 __all__ = ["Reflection", "key_shape", "reflected_rows"]
 
@@ -100,11 +100,6 @@ def _index(
     plain = {word: value for word, value in form.items() if word not in ("partial", "covers")}
     index = described_index(name, plain, schema, records, renamed)
     if isinstance(index, str):
-        return None
-    try:
-        if schema.is_text:
-            check_text(dataclasses.replace(schema, indexes={name: index}), records)
-    except SchemaError:
         return None
     # Only rows that meet the condition have an entry, so the condition is true for each row that is found by one.
     where = _always if form.get("partial") else None

@@ -54,7 +54,7 @@ class TypedValues:
         arms = alternatives(schema, self._definitions)
         exact = {type(value) for arm in arms for value in arm.get("enum", ())}
         exact |= {scalar.cls for scalar in map(scalar_in, arms) if scalar and scalar.cls in _AS_DECODED}
-        tries = [self._arm(arm, is_key=is_key) for arm in arms]
+        tries = list(filter(None, (self._arm(arm, is_key=is_key) for arm in arms)))
 
         def convert(value: Any) -> Any:
             if value is None or type(value) in exact:
@@ -68,14 +68,14 @@ class TypedValues:
 
         return convert
 
-    def _arm(self, arm: Schema, *, is_key: bool) -> Convert:
-        """Return a converter that raises one of `_MISFITS` for a value of another alternative."""
+    def _arm(self, arm: Schema, *, is_key: bool) -> Convert | None:
+        """Return a converter that raises one of `_MISFITS` for a value of another alternative. None: it needs none."""
         if scalar := scalar_in(arm):
             return functools.partial(msgspec.convert, type=scalar.cls, strict=not is_key)
         if is_key and "enum" in arm:
             return functools.partial(msgspec.convert, type=type(arm["enum"][0]), strict=False)
         if arm.get("type") not in ("array", "object"):
-            return _refuse
+            return None
         if arm["type"] == "array":
             make = self._array
         elif "properties" in arm:
@@ -85,20 +85,27 @@ class TypedValues:
             make = self._map
         # The converter is made at its first use, since a record may contain itself.
         made = functools.cache(functools.partial(make, arm))
-        return lambda value: made()(value)
+        stored_as = (list, tuple) if arm["type"] == "array" else dict
+
+        def convert(value: Any) -> Any:
+            if not isinstance(value, stored_as):
+                raise TypeError("it has another type")
+            return made()(value)
+
+        return convert
 
     def _array(self, arm: Schema) -> Convert:
         if "prefixItems" in arm:
             parts = [self._converter(part) for part in arm["prefixItems"]]
-            return lambda value: tuple([typed(one) for typed, one in zip(parts, _listed(value), strict=True)])
+            return lambda value: tuple([typed(one) for typed, one in zip(parts, value, strict=True)])
         item = self._converter(arm.get("items", {}))
         kind = _as_set if arm.get("uniqueItems") else tuple if arm.get("x-tuple") else list
-        return lambda value: kind([item(one) for one in _listed(value)])
+        return lambda value: kind([item(one) for one in value])
 
     def _map(self, arm: Schema) -> Convert:
         key = self._converter(arm.get("x-keys", {}), is_key=True)
         item = self._converter(arm.get("additionalProperties", {}))
-        return lambda value: {key(name): item(one) for name, one in _mapped(value).items()}
+        return lambda value: {key(name): item(one) for name, one in value.items()}
 
     def _record(self, arm: Schema) -> Convert:
         if id(arm) not in self._records:
@@ -107,9 +114,8 @@ class TypedValues:
         return self._records[id(arm)]
 
 
-def _record(fields: Sequence[FieldDescription], members: Convert, value: Any) -> Any:
+def _record(fields: Sequence[FieldDescription], members: Convert, stored: dict[str, Any]) -> Any:
     """Convert a record. Required fields and tags tell the records of a union apart."""
-    stored = _mapped(value)
     for field in fields:
         tags = field.schema.get("enum", ())
         if field.stored_name not in stored:
@@ -125,22 +131,6 @@ def _as_set(items: list[Any]) -> Any:
         return set(items)
     except TypeError:
         return items  # records have become dicts, which a set cannot hold
-
-
-def _refuse(value: Any) -> Any:
-    raise TypeError("it has another type")
-
-
-def _listed(value: Any) -> Sequence[Any]:
-    if not isinstance(value, (list, tuple)):
-        raise TypeError("it is no list")
-    return value
-
-
-def _mapped(value: Any) -> dict[Any, Any]:
-    if not isinstance(value, dict):
-        raise TypeError("it is no map")
-    return value
 
 
 def hint_of(schema: Schema) -> Any:

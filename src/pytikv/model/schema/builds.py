@@ -86,21 +86,15 @@ class Build:
             rows = [self._stored.at(*pair) for pair in found]
             rows = [row for row in rows if not self._stored.is_old(row.values[0])]  # an upgrade may correct the others
             expired = await self._rows.expired(snapshot.batch_get, rows, await time_of(snapshot))
+            claims = Claims(self._rows, snapshot, self._name)
             for row, entries in zip(rows, await self._entries(snapshot.batch_get, rows), strict=True):
                 for entry in () if row.row_key in expired else entries:
-                    if entry.is_exclusive and await self._has_too(snapshot, owners.get(hash(entry.key)), entry):
+                    if entry.is_exclusive and await claims.is_claimed(entry, owners.get(hash(entry.key))):
                         raise violation(self._rows.schema.name, entry)
                     if entry.is_exclusive and len(owners) < _MAX_TRIED_VALUES:
                         owners[hash(entry.key)] = row.row_key
 
         await Walk(self._db, self._pace).look(self._layout.ranges(None), look)
-
-    async def _has_too(self, snapshot: AsyncSnapshot, row_key: bytes | None, entry: Entry) -> bool:
-        """Tell whether a row that was seen earlier has a unique entry now."""
-        if row_key is None:
-            return False
-        held = await Claims(self._rows, snapshot, self._name).of_rows([row_key])
-        return any(one.key == entry.key for of_row in held.values() for one in of_row.entries)
 
     async def _walk(self, on_progress: OnProgress | None) -> Progress:
         after = (await self._db.run(self._catalog.read)).work.get(self._work)
@@ -132,9 +126,8 @@ class Build:
 
     async def _delete_stale(self, txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
         stale = await Claims(self._rows, txn, self._name).dangling(found, trusts_unknown=False)
-        for key in stale:
-            await txn.delete(key)
         if stale:
+            await txn.batch_delete(stale)
             await self._end_step(txn, None, has_upgraded=False)
         return len(stale)
 

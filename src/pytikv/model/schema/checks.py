@@ -282,7 +282,7 @@ class Check:
             return False  # the entry may belong to the other table
         owners = [claims.owner(problem.key, value) for value in (there, problem.expected) if value is not None]
         if self._rows.can_drift:
-            if not await self._end_drift(txn, owners):
+            if not await self._end_drift(txn, await claims.rows_at(owners)):
                 return False
             there = (await read_to_write(txn, [problem.key])).get(problem.key)
         held = await claims.of_rows(owners)
@@ -295,11 +295,9 @@ class Check:
             await write_all(txn, {problem.key: wanted[0].value} | late_notes(self._rows.layout, txn.start_ts, wanted))
         return True
 
-    async def _end_drift(self, txn: AsyncTransaction, row_keys: Iterable[bytes | None]) -> bool:
+    async def _end_drift(self, txn: AsyncTransaction, found: Sequence[StoredRow]) -> bool:
         """Write those of some rows again that have drifted. Return False if an index refuses one."""
         rows = self._rows
-        wanted = sorted({key for key in row_keys if key is not None})
-        found = [rows.stored.at(*pair) for pair in (await read_to_write(txn, wanted) if wanted else {}).items()]
         whole = await rows.stored.whole(functools.partial(read_to_write, txn), found)
         try:
             await rows.update_rows(txn, [row.encoded_key for row in whole if rows.has_drifted(row)], {})

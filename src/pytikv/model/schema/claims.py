@@ -11,7 +11,7 @@ from pytikv.model.errors import RowError
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.rows.writes import read_to_write
 from pytikv.model.storage.layout import Entry
-from pytikv.model.storage.stored_rows import Held, Read
+from pytikv.model.storage.stored_rows import Held, Read, StoredRow
 from pytikv.model.storage.walk import Found
 
 __all__ = ["Claims"]
@@ -50,19 +50,26 @@ class Claims:
             return False
         return stored == computed
 
-    async def of_rows(self, row_keys: Iterable[bytes | None]) -> dict[bytes, Held]:
-        """Return the entries that the rows with these stored keys should have. Missing rows are left out."""
+    async def rows_at(self, row_keys: Iterable[bytes | None]) -> list[StoredRow]:
+        """Return the rows with these stored keys. Missing rows are left out."""
         wanted = sorted({key for key in row_keys if key is not None})
         found = await self._read(wanted) if wanted else {}
-        rows = [self._stored.at(*pair) for pair in found.items()]
-        return dict(zip(found, await self._stored.held(self._read, self._layout, rows, [self._name]), strict=True))
+        return [self._stored.at(*pair) for pair in found.items()]
+
+    async def of_rows(self, row_keys: Iterable[bytes | None]) -> dict[bytes, Held]:
+        """Like `rows_at`, but return the entries that each row should have."""
+        rows = await self.rows_at(row_keys)
+        held = await self._stored.held(self._read, self._layout, rows, [self._name])
+        return {row.row_key: of_row for row, of_row in zip(rows, held, strict=True)}
+
+    async def is_claimed(self, entry: Entry, row_key: bytes | None) -> bool:
+        """Tell whether the row with this stored key should have an entry with the key of `entry`."""
+        return any(one.key == entry.key for held in (await self.of_rows([row_key])).values() for one in held.entries)
 
     async def is_taken(self, entry: Entry, there: bytes) -> bool:
         """Tell whether the existing value `there` of a unique entry rightly belongs to another row."""
         owner = self.owner(entry.key, there)
-        if owner == self.owner(entry.key, entry.value):
-            return False
-        return any(one.key == entry.key for held in (await self.of_rows([owner])).values() for one in held.entries)
+        return owner != self.owner(entry.key, entry.value) and await self.is_claimed(entry, owner)
 
     async def dangling(self, found: Sequence[Found], *, trusts_unknown: bool) -> list[bytes]:
         """Return the keys of the entries that belong to no row.

@@ -94,8 +94,7 @@ class _Drop:
             )
 
     async def _delete_rows(self, txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
-        for key, _ in found:
-            await txn.delete(key)
+        await txn.batch_delete([key for key, _ in found])
         return len(found)
 
     async def _delete_leftovers(self, txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:

@@ -87,13 +87,11 @@ def footprint(place: Place, catalog: bytes | None) -> Footprint:
     if place.is_text:
         indexes = sorted(name for name in CatalogRow.decode(catalog).indexes if not marked_version(name))
         entries = [prefix_range(place.prefix + f"idx_{name}_".encode()) for name in indexes]
-        return Footprint(
-            place, catalog, [prefix_range(head), *entries], [prefix_range(place.catalog_key + b"_")], sequences
-        )
+        notes = [prefix_range(place.catalog_key + b"_")]
+        return Footprint(place, catalog, [prefix_range(head), *entries], notes, sequences)
     # The names of indexes sort before 0 for rows and 1 for groups. Then come 2 for the catalog, and the notes.
-    return Footprint(
-        place, catalog, [(head, place.catalog_key)], [(place.catalog_key + b"\0", head + b"\xff")], sequences
-    )
+    notes = [(place.catalog_key + b"\0", head + b"\xff")]
+    return Footprint(place, catalog, [(head, place.catalog_key)], notes, sequences)
 
 
 def renamed(table: Footprint, name: str) -> Footprint:

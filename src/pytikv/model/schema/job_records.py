@@ -13,7 +13,7 @@ from pytikv.client.txn.access import backend_of, conditions_of
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TransactionAborted
-from pytikv.model.catalog.leases import Leases, View
+from pytikv.model.catalog.leases import LeasedCondition, Leases
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.table_catalog import Catalog
 
@@ -26,7 +26,7 @@ def note_position(row: CatalogRow, work: str, position: bytes | None) -> None:
         row.work[work] = max(position, row.work.get(work, b""))  # a concurrent walk may be further
 
 
-async def revise(catalog: Catalog, txn: AsyncTransaction, edit: Callable[[CatalogRow], None]) -> bool:
+async def revise(catalog: Catalog, txn: AsyncTransaction, edit: Callable[[CatalogRow], object]) -> bool:
     """Let `edit` change the catalog row, and write the row if it differs. Return whether it was written.
 
     Call this last in a step, because a writer that has locked a row may have to change the catalog before it commits.
@@ -47,10 +47,8 @@ async def require(catalog: Catalog, txn: AsyncTransaction, test: Callable[[Catal
     conditions_of(txn)[condition] = condition
 
 
-class _StillWanted:
-    """The condition of a step's commit (see `client.txn.conditions`)."""
-
-    _view: View
+class _StillWanted(LeasedCondition):
+    """The condition of a step's commit."""
 
     def __init__(self, backend: TxnBackend, key: bytes, test: Callable[[CatalogRow], bool]) -> None:
         self._backend = backend
@@ -64,15 +62,5 @@ class _StillWanted:
             raise TransactionAborted("the indexes of a table changed while a step of a build ran: build again")
         self._view = view
 
-    def begin_commit(self) -> bool:
-        self._leases.committing.add(self)
-        return self.holds_until() > 0
-
-    def holds_until(self) -> int:
-        return self._view.until if self._view.generation == self._leases.generation else 0
-
     async def renew(self) -> None:
         await self.look(self.holds_until())
-
-    def end_commit(self) -> None:
-        self._leases.committing.discard(self)

@@ -14,9 +14,10 @@ Each step of a drop also locks the catalog row, so it conflicts with any change 
 
 from __future__ import annotations
 
+import contextlib
 import functools
 from collections.abc import Callable, Collection, Sequence
-from typing import Final, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 from pytikv.client.arguments import check_count
 from pytikv.client.txn.access import backend_of, write_all
@@ -46,6 +47,7 @@ __all__ = ["CheckReport", "Maintenance", "Problem"]
 
 R = TypeVar("R")
 
+_Fields = dict[str, Any]
 _ATTEMPTS: Final = 20
 
 
@@ -128,10 +130,7 @@ class Maintenance(Generic[R]):
         async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
             old = self._stored.all_at({key: value for key, value in found if self._is_older(key, value)})
             changed = await self._rewrite(txn, old, convert, keeps_unknown)
-            await self._delete_fields(txn, found, removed_names)
-            await self._delete_groups(txn, found, removed_groups)
-            await self._rename_in_rows(txn, found)
-            await self._rename_in_entries(txn, [row_key for row_key, _ in found])
+            await self._tidy(txn, found, removed_names, removed_groups)
 
             def edit(row: CatalogRow) -> None:
                 row.upgraded |= dict.fromkeys(sorted(changed), upgrades_to)
@@ -149,7 +148,8 @@ class Maintenance(Generic[R]):
         if began:
             await transitions.finish(began)  # does nothing if an older release has written meanwhile
         if mark not in began:
-            await repeatable(db, self._forget_work, work, attempts=_ATTEMPTS)
+            forget = functools.partial(revise, self._catalog)
+            await repeatable(db, forget, lambda row: row.work.pop(work, None), attempts=_ATTEMPTS)
         if upgrades_to:
             await transitions.end_notes()
             await self._delete_notes(db, batch)
@@ -161,10 +161,7 @@ class Maintenance(Generic[R]):
         async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
             if not found or (await self._catalog.read(txn)).noted:
                 return 0
-            for key, _ in found:
-                await txn.delete(key)
-            await txn.lock_keys([self._catalog.key])
-            return len(found)
+            return await self._delete(txn, found)
 
         await walk(db, [self._layout.note_range()], step, batch=batch)
 
@@ -203,10 +200,6 @@ class Maintenance(Generic[R]):
             await self._rows.replace(txn, records, are_changed=convert is not None)
         return changed
 
-    async def _of_own_version(self, txn: AsyncTransaction, found: Sequence[Found]) -> Sequence[StoredRow]:
-        own = {key: value for key, value in found if self._rows.codec.version_of(value) == self._declaration.version}
-        return await self._stored.whole(txn.batch_get, self._stored.all_at(own))
-
     async def _removed_names(self, db: AsyncTransactionClient, row: CatalogRow) -> Names:
         """Return the names of the removed fields, if this release has raised the version."""
         stored = await self._catalog.comparisons.stored(backend_of(db), row)
@@ -214,33 +207,36 @@ class Maintenance(Generic[R]):
             return {}
         return row.memory.removed_names(stored, self._catalog.comparisons.declared)
 
-    async def _delete_fields(self, txn: AsyncTransaction, found: Sequence[Found], names: Names) -> None:
-        """Delete removed fields in rows of the present version, since an older release's update keeps the version."""
-        rows = await self._of_own_version(txn, found) if names else ()
-        await self._rewrite(txn, [row for row in rows if self._has_any(row, names)], None, keeps_unknown=False)
+    async def _tidy(self, txn: AsyncTransaction, found: Sequence[Found], names: Names, groups: Collection[str]) -> None:
+        """Delete removed fields and groups, and store the present names, also in rows of the present version."""
+        # The update of an older release keeps the version of a row.
+        if names:
+            await self._rewrite_current(txn, found, functools.partial(self._has_any, names), keeps_unknown=False)
+        await self._delete_groups(txn, found, groups)
+        # A release from before a rename leaves the present names stale.
+        if self._declaration.renamed and not self._rows.schema.is_text:
+            await self._rewrite_current(txn, found, self._has_stale_name, keeps_unknown=True)
+        await self._rename_in_entries(txn, [row_key for row_key, _ in found])
 
-    def _has_any(self, row: StoredRow, names: Names) -> bool:
-        try:
-            fields = plain_fields(self._rows.codec, self._rows.records, row.values)
-        except RowError:
-            return False  # `check` reports such a row
+    async def _rewrite_current(
+        self, txn: AsyncTransaction, found: Sequence[Found], is_due: Callable[[_Fields], bool], keeps_unknown: bool
+    ) -> None:
+        """Write those rows of the present version again whose stored fields pass a test."""
+        codec, due = self._rows.codec, []
+        own = {key: value for key, value in found if codec.version_of(value) == self._declaration.version}
+        for row in await self._stored.whole(txn.batch_get, self._stored.all_at(own)):
+            with contextlib.suppress(RowError):  # `check` reports such a row
+                if is_due(plain_fields(codec, self._rows.records, row.values)):
+                    due.append(row)
+        await self._rewrite(txn, due, None, keeps_unknown)
+
+    def _has_any(self, names: Names, fields: _Fields) -> bool:
         declared, records = self._catalog.comparisons.declared, [(TOP, fields)]
         for field in declared.fields.values():
             records += records_within(declared, field.schema, fields.get(field.stored_name))
         return any(not members.keys().isdisjoint(names.get(record, ())) for record, members in records)
 
-    async def _rename_in_rows(self, txn: AsyncTransaction, found: Sequence[Found]) -> None:
-        """Store the present names again in migrated rows, since a release from before a rename leaves them stale."""
-        if not self._declaration.renamed or self._rows.schema.is_text:
-            return
-        rows = await self._of_own_version(txn, found)
-        await self._rewrite(txn, [row for row in rows if self._has_stale_name(row)], None, keeps_unknown=True)
-
-    def _has_stale_name(self, row: StoredRow) -> bool:
-        try:
-            fields = plain_fields(self._rows.codec, self._rows.records, row.values)
-        except RowError:
-            return False  # `check` reports such a row
+    def _has_stale_name(self, fields: _Fields) -> bool:
         current = resolved(dict(fields), self._declaration.renamed)
         return any(repr(fields.get(name)) != repr(current.get(name)) for name in self._declaration.renamed.values())
 
@@ -275,11 +271,6 @@ class Maintenance(Generic[R]):
         if keys:
             await write_all(txn, dict.fromkeys(await read_to_write(txn, keys)))
 
-    async def _forget_work(self, txn: AsyncTransaction, work: str) -> None:
-        row = await self._catalog.read(txn)
-        if row.work.pop(work, None) is not None:
-            await self._catalog.write(txn, row)
-
     async def needs_migration(self, db: AsyncTransactionClient, jobs: int = 1, rate: float | None = None) -> bool:
         """Tell whether a row has an older version than the class. If none has, this reads all rows."""
         if self._rows.schema.is_text or not self._declaration.version:
@@ -296,6 +287,13 @@ class Maintenance(Generic[R]):
         return False
 
     # --- delete -------------------------------------------------------------------------------------------------------
+
+    async def _delete(self, txn: AsyncTransaction, found: Sequence[Found]) -> int:
+        """Delete some pairs in a step that conflicts with any change of the catalog row."""
+        if found:
+            await txn.batch_delete([key for key, _ in found])
+            await txn.lock_keys([self._catalog.key])
+        return len(found)
 
     async def truncate(
         self, db: AsyncTransactionClient, *, batch: int = BATCH, on_progress: OnProgress | None = None
@@ -329,11 +327,7 @@ class Maintenance(Generic[R]):
         async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
             if name in (await self._catalog.read(txn)).live():
                 raise SchemaError(f"index {name!r} of table {table!r} was not dropped: another program builds it")
-            for key, _ in found:
-                await txn.delete(key)
-            if found:
-                await txn.lock_keys([self._catalog.key])
-            return len(found)
+            return await self._delete(txn, found)
 
         await Transitions(self._declaration, backend_of(db)).remove(name)
         position = self._layout.sweep_key(name)
