@@ -28,8 +28,6 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.stored_rows import StoredRows
 
-__all__ = ["Comparisons"]
-
 
 class Comparisons:
     """What one declaration knows about stored descriptions. Threads and tasks may share it."""

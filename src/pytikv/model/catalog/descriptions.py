@@ -23,15 +23,6 @@ from pytikv.model.description.stored_form import Stored, decode, description_key
 from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
 
-__all__ = [
-    "note_repair",
-    "note_writer",
-    "read_stored",
-    "run_repeatable",
-    "save_description",
-    "write_description",
-]
-
 T = TypeVar("T")
 
 _MAX_EARLIER: Final = 64

@@ -23,8 +23,6 @@ from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.table_schema import IndexSchema
 from pytikv.model.storage.upgrades import Upgrades
 
-__all__ = ["Declaration", "Duty", "IndexStatus"]
-
 
 class IndexStatus(NamedTuple):
     """The state of an index, and the reason if it is not ready.

@@ -15,8 +15,6 @@ from pytikv.client.txn.restores import RECORD_PREFIX, RESERVED_PREFIX
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.errors import SchemaError
 
-__all__ = ["Followed", "is_followed", "refuse_followed"]
-
 
 class Followed(SchemaError):
     """A table was not changed, because a follower copies it from another store."""

@@ -13,8 +13,6 @@ from collections.abc import Collection, Mapping, Set
 
 from pytikv.model.catalog.index_forms import Form
 
-__all__ = ["Groups", "announced", "lacking_group", "settled", "unsettled"]
-
 Groups = Mapping[str, Set[str]]
 """For each group, all names of its fields."""
 

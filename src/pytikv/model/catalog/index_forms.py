@@ -27,8 +27,6 @@ from pytikv.model.records.scalars import SCALARS
 from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema
 from pytikv.model.storage.text_layout import check_text
 
-__all__ = ["Form", "described_index", "difference", "index_form", "names_of", "row_form", "widened"]
-
 Form = Mapping[str, Any]
 """JSON values by name. Those of the default are left out: false, 0 and empty lists."""
 

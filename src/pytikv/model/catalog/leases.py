@@ -24,8 +24,6 @@ from pytikv.errors import DeadlineExceeded
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.types import Timestamp
 
-__all__ = ["LEASE_S", "LeasedCondition", "Leases", "View", "is_alone", "lease", "share"]
-
 T = TypeVar("T")
 
 LEASE_S = 2.0

@@ -19,8 +19,6 @@ from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.stored_rows import StoredRow, StoredRows
 from pytikv.model.storage.walk import read_batch
 
-__all__ = ["MisreadRows"]
-
 FIRST_ROWS = 1000
 """How many rows a request may read for a proof."""
 

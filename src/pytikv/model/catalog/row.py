@@ -24,18 +24,6 @@ from pytikv.model.description.memory import Memory
 from pytikv.model.description.stored_form import without_empty
 from pytikv.model.storage import tuples
 
-__all__ = [
-    "BUILDING",
-    "LEAVING",
-    "MISSING",
-    "READY",
-    "CatalogRow",
-    "catalog_key",
-    "is_catalog",
-    "marked_version",
-    "version_mark",
-]
-
 READY: Final = "ready"
 BUILDING: Final = "building"
 LEAVING: Final = "leaving"

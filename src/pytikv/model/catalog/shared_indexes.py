@@ -15,8 +15,6 @@ from pytikv.model.storage.table_schema import TableSchema
 from pytikv.model.storage.text_layout import overlap
 from pytikv.model.storage.tuples import prefix_range
 
-__all__ = ["claim", "sharers"]
-
 
 async def sharers(reader: Reader, schema: TableSchema, indexes: Collection[str]) -> dict[str, str]:
     """Return those `indexes` whose keys overlap with an index of another stored table, each with that table's name."""

@@ -21,8 +21,6 @@ from pytikv.model.catalog.leases import Leases, is_alone, lease
 from pytikv.model.catalog.row import BUILDING, LEAVING, MISSING, READY, CatalogRow, marked_version
 from pytikv.model.catalog.shared_indexes import claim
 
-__all__ = ["Transitions", "is_empty"]
-
 T = TypeVar("T")
 
 logger: Final = logging.getLogger("pytikv")

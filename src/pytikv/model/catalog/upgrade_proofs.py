@@ -31,8 +31,6 @@ from pytikv.model.errors import RowError
 from pytikv.model.storage.stored_rows import StoredRows
 from pytikv.model.storage.walk import Found, read_batch
 
-__all__ = ["UpgradeProofs"]
-
 logger: Final = logging.getLogger("pytikv")
 
 _PAGE: Final = 256

@@ -9,8 +9,6 @@ from __future__ import annotations
 import enum
 from typing import Final, NamedTuple
 
-__all__ = ["AFTER", "BEFORE", "LATER", "STOPPED", "TIMES", "Change", "Difference"]
-
 BEFORE: Final = "before"
 AFTER: Final = "after"
 LATER: Final = "later"

@@ -15,8 +15,6 @@ from pytikv.model.description.fingerprints import attributes_of, fingerprint, is
 from pytikv.model.records.hints import is_model
 from pytikv.model.records.known import is_read_method, is_read_setting
 
-__all__ = ["class_code", "extra_setting", "field_code", "field_notes", "note_words"]
-
 _LIMITS: Final = (
     *("gt", "ge", "lt", "le", "multiple_of", "min_length", "max_length", "pattern", "tz"),
     *("max_digits", "decimal_places", "allow_inf_nan", "uuid_version"),

@@ -39,8 +39,6 @@ from pytikv.model.records.plain import Plain, has_nan
 from pytikv.model.records.pydantic_values import model_form
 from pytikv.model.records.scalars import scalar_of
 
-__all__ = ["described"]
-
 _TEXT_MODULES: Final = ("pathlib", "ipaddress", "zoneinfo")
 _WRAPPERS: Final = (typing.Final, typing.Required, typing.NotRequired)
 

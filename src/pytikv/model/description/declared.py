@@ -13,8 +13,6 @@ from pytikv.model.records.fields import property_of
 from pytikv.model.storage.table_schema import TableSchema
 from pytikv.model.storage.upgrades import Upgrade, UpgradeFunction
 
-__all__ = ["describer"]
-
 
 def describer(
     schema: TableSchema,

@@ -20,8 +20,6 @@ from pytikv.model.description.functions import UNKNOWN, codes_of, references
 from pytikv.model.records.fields import CONSTANT_FACTORIES, Field, view_of
 from pytikv.model.records.scalars import BY_CLASS
 
-__all__ = ["factory_of", "is_constant"]
-
 _PURE: Final = (
     *CONSTANT_FACTORIES,
     *BY_CLASS,

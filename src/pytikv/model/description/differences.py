@@ -15,8 +15,6 @@ from pytikv.model.description.matching import Matching, NameChange
 from pytikv.model.description.value import Description
 from pytikv.model.storage.table_schema import Part
 
-__all__ = ["COMPARED", "GROUP_MOVE", "differences", "stopped_queries"]
-
 COMPARED: Final = frozenset(
     {
         *("name", "prefix", "keys", "key", "shards", "codec", "compress", "version", "upgrades", "renamed"),

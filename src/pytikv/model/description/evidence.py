@@ -11,8 +11,6 @@ from pytikv.model.description.matching import arms_of, tags_of
 from pytikv.model.description.memory import Memory
 from pytikv.model.description.value import Description
 
-__all__ = ["Evidence", "records_within", "way_to_rewrite"]
-
 Place = tuple[str, str]
 """The name of a declared record, and the stored name of one of its fields."""
 

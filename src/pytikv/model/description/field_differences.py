@@ -14,8 +14,6 @@ from pytikv.model.description.members import member_differences, reused_values
 from pytikv.model.description.misreads import declared_changes, swapped_names
 from pytikv.model.description.value import Description, FieldDescription
 
-__all__ = ["field_differences"]
-
 _OF_DEFAULT: Final = ("default", "factory")
 
 

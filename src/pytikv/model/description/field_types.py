@@ -20,25 +20,6 @@ from typing import Any, Final
 
 from pytikv.model.records.scalars import SCALARS, Scalar
 
-__all__ = [
-    "CLASS",
-    "CODE",
-    "DECLARED",
-    "LIMITS",
-    "MEMBERS",
-    "NULL",
-    "RANK",
-    "REFERENCE",
-    "Schema",
-    "alternatives",
-    "ranked",
-    "record_name",
-    "scalar_in",
-    "type_text",
-    "union",
-    "with_words",
-]
-
 Schema = Mapping[str, Any]
 
 NULL: Final[Schema] = {"type": "null"}

@@ -38,8 +38,6 @@ from pytikv.model.records.fields import kind_of
 from pytikv.model.records.hints import class_of, is_model, reachable
 from pytikv.model.records.scalars import BY_CLASS
 
-__all__ = ["attributes_of", "changed_labels", "fingerprint", "is_data", "is_library"]
-
 _LIBRARIES: Final = frozenset(
     "annotated_types google msgspec pydantic pydantic_core pytikv sqlalchemy sqlmodel typing_extensions".split()  # noqa: SIM905 (shorter)
 )

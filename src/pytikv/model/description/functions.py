@@ -12,8 +12,6 @@ import types
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-__all__ = ["UNKNOWN", "assignment_text", "changed_names", "codes_of", "references", "source_text"]
-
 UNKNOWN: Final = object()
 """The value of a reference that is known only when the function runs."""
 

@@ -7,8 +7,6 @@ from pytikv.model.description.fingerprints import changed_labels
 from pytikv.model.description.matching import TOP, Matching
 from pytikv.model.description.value import Description
 
-__all__ = ["changed_index_code", "recoded_indexes"]
-
 
 def changed_index_code(stored: Description, declared: Description) -> list[str]:
     """Return the indexes whose condition or property differs, or in which a property and a field replace each other."""

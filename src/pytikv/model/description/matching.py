@@ -15,8 +15,6 @@ from pytikv.model.description.stored_form import fields_in
 from pytikv.model.description.value import Description, FieldDescription
 from pytikv.model.records.renames import names_for
 
-__all__ = ["TOP", "FieldMatch", "Matching", "NameChange", "RecordMatch", "arms_of", "has_upgrade", "tags_of"]
-
 FieldPair = tuple[FieldDescription, FieldDescription]
 """One field, as it is stored and as it is declared."""
 

@@ -9,8 +9,6 @@ from typing import Any, NamedTuple
 from pytikv.model.description.changes import Change, Difference
 from pytikv.model.description.field_types import MEMBERS, Schema
 
-__all__ = ["Move", "member_differences", "moves", "reused_values"]
-
 
 class Move(NamedTuple):
     """A stored value or a position that now means another member."""

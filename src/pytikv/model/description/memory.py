@@ -17,8 +17,6 @@ from pytikv.model.description.stored_form import digest_of
 from pytikv.model.description.value import Description, FieldDescription
 from pytikv.model.records.renames import names_for
 
-__all__ = ["Memory", "Names"]
-
 _MAX_WRITERS: Final = 8
 
 Names = Mapping[str, frozenset[str]]

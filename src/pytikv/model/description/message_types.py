@@ -13,8 +13,6 @@ from pytikv.model.description.value import FieldDescription
 from pytikv.model.records.fields import ClassView, is_repeated, protobuf_class
 from pytikv.model.records.scalars import BY_CLASS
 
-__all__ = ["described", "message_class"]
-
 
 def described(view: ClassView, properties: Mapping[str, Any]) -> dict[str, Any]:
     """Return the attributes of a `Description` that come from a message. The types of `properties` stay unknown."""

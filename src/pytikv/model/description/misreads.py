@@ -16,8 +16,6 @@ from pytikv.model.description.members import moves
 from pytikv.model.description.memory import Memory
 from pytikv.model.description.value import Description
 
-__all__ = ["Misread", "declared_changes", "misreads", "other_codec", "swapped_names"]
-
 _COPY: Final = "declare it as before, or give the new table another name or prefix and copy the rows"
 _RAISE: Final = "declare it as before. If the stored values do have the declared types, raise the table's version"
 _CONVERT: Final = "declare it as before, or raise the version and convert the field with Upgrade(..., changes=[...])"

@@ -14,8 +14,6 @@ from pytikv.model.description.field_types import Schema, alternatives, type_text
 from pytikv.model.records.renames import stored_renames
 from pytikv.model.storage.table_schema import Part
 
-__all__ = ["Description", "FieldDescription", "IndexDescription"]
-
 
 class FieldDescription(NamedTuple):
     """One field of a table's class."""

@@ -16,8 +16,6 @@ from pytikv.model.records.hints import is_pydantic_dataclass, member_hints
 from pytikv.model.records.nested_defaults import storing_defaults
 from pytikv.model.records.renames import resolved, stored_renames, with_old_names
 
-__all__ = ["REFUSALS", "Body", "body_of"]
-
 R = TypeVar("R")
 
 _Decoders = tuple[Callable[[bytes], Any], dict[str, Callable[[bytes], Any]]]

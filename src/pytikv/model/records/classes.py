@@ -30,8 +30,6 @@ from pytikv.model.records.hints import aliases_of, arms, class_of, member_hints,
 from pytikv.model.records.known import has_plain_defaults, runs_code
 from pytikv.model.records.values import Subject, ValueType, fits, names_of
 
-__all__ = ["Field", "Records", "require_msgspec"]
-
 R = TypeVar("R")
 
 

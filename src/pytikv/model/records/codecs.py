@@ -31,8 +31,6 @@ from pytikv.model.records.equality import Change, Comparer, comparer_of, is_kept
 from pytikv.model.records.framing import CODECS, Framing
 from pytikv.model.records.hints import reachable
 
-__all__ = ["RowCodec"]
-
 R = TypeVar("R")
 
 

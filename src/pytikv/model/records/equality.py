@@ -34,8 +34,6 @@ from pytikv.model.records.hints import (
     unstored_fields,
 )
 
-__all__ = ["Change", "Comparer", "comparer_of", "is_exact", "is_kept"]
-
 _SEQUENCES: Final = (list, tuple, deque)
 _UNORDERED: Final = (*_SEQUENCES, set, frozenset)
 """The classes that pydantic converts to a set, and a set to."""

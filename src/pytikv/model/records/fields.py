@@ -21,20 +21,6 @@ from typing import Any, Final, NamedTuple
 from pytikv.model.records.hints import arms, is_model, is_pydantic_dataclass, member_hints, reachable, unstored_fields
 from pytikv.model.records.scalars import BY_CLASS, PYDANTIC_TYPES
 
-__all__ = [
-    "CONSTANT_FACTORIES",
-    "ClassView",
-    "Field",
-    "classes_of",
-    "has_records",
-    "is_flat",
-    "is_repeated",
-    "kind_of",
-    "property_of",
-    "protobuf_class",
-    "view_of",
-]
-
 CONSTANT_FACTORIES: Final = (list, dict, set, frozenset, tuple, str, bytes, int, float, bool, collections.deque)
 """The default factories that always return an equal value."""
 

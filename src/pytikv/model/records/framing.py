@@ -20,8 +20,6 @@ from pytikv.errors import ConfigError
 from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.records.classes import Records
 
-__all__ = ["BODY", "CODECS", "MAX_VALUE_BYTES", "VERSION", "Framing", "codec_of"]
-
 R = TypeVar("R")
 
 VERSION: Final = "@version"

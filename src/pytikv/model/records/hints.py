@@ -10,25 +10,6 @@ import typing
 from collections.abc import Callable, Iterator
 from typing import Any, Final, TypeVar
 
-__all__ = [
-    "accepts_aliases",
-    "aliases_of",
-    "arms",
-    "class_of",
-    "init_aliases",
-    "input_names",
-    "is_a",
-    "is_model",
-    "is_pydantic_dataclass",
-    "is_record",
-    "member_hints",
-    "per_class",
-    "reachable",
-    "resolved_hints",
-    "stored_hints",
-    "unstored_fields",
-]
-
 T = TypeVar("T")
 
 _WRAPPERS: Final = (typing.Annotated, typing.Final, typing.Required, typing.NotRequired)

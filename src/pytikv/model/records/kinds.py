@@ -16,8 +16,6 @@ from pytikv.model.records.fields import ClassView, has_records, kind_of, view_of
 from pytikv.model.records.hints import accepts_aliases, input_names, is_model, is_pydantic_dataclass, resolved_hints
 from pytikv.model.records.remaking import RemadeRecords
 
-__all__ = ["records_of"]
-
 R = TypeVar("R")
 
 

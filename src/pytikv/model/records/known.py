@@ -21,8 +21,6 @@ from pytikv.model.records.hints import class_of, is_pydantic_dataclass, is_recor
 from pytikv.model.records.pydantic_schemas import nodes_of
 from pytikv.model.records.scalars import BY_CLASS
 
-__all__ = ["has_plain_defaults", "is_read_method", "is_read_setting", "runs_code"]
-
 
 def _names(text: str) -> frozenset[str]:
     return frozenset(text.split())

@@ -21,8 +21,6 @@ import msgspec
 from pytikv.model.records.fields import is_flat
 from pytikv.model.records.hints import class_of, is_a, reachable, stored_hints
 
-__all__ = ["Members", "Merger"]
-
 Members = dict[Any, msgspec.Raw]
 """The undecoded members of a map."""
 

@@ -13,8 +13,6 @@ from typing import Any, Final
 
 from pytikv.model.records.hints import class_of, is_record, member_hints, reachable
 
-__all__ = ["storing_defaults"]
-
 Encode = Callable[[Any], bytes]
 
 _SEQUENCES: Final = (list, tuple, set, frozenset, collections.deque)

@@ -18,8 +18,6 @@ import msgspec
 
 from pytikv.model.records.hints import arms, is_a, member_hints, reachable, stored_hints
 
-__all__ = ["with_sorted_keys"]
-
 Decode = Callable[[Any], Any]
 
 

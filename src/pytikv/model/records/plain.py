@@ -36,8 +36,6 @@ from pytikv.model.records.number_keys import with_sorted_keys
 from pytikv.model.records.pydantic_dataclasses import with_validated
 from pytikv.model.records.pydantic_values import model_form, pydantic_reader
 
-__all__ = ["Plain", "has_nan", "to_plain"]
-
 _TEXTS: Final = (
     *(pathlib.PurePath, ipaddress.IPv4Address, ipaddress.IPv6Address),
     *(ipaddress.IPv4Network, ipaddress.IPv6Network, zoneinfo.ZoneInfo),

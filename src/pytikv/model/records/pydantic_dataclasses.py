@@ -22,8 +22,6 @@ from pytikv.model.records.hints import is_model, is_pydantic_dataclass, is_recor
 from pytikv.model.records.pydantic_schemas import field_schemas, traits_of
 from pytikv.model.records.pydantic_values import BY_NAME
 
-__all__ = ["maker_of", "with_validated"]
-
 
 class _Maker:
     """Makes the records of one class."""

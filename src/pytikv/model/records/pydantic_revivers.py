@@ -19,8 +19,6 @@ import msgspec
 from pytikv.model.records.hints import arms, class_of, init_aliases, is_a, is_model, member_hints, reachable
 from pytikv.model.records.scalars import bytes_of_text
 
-__all__ = ["Convert", "reviver", "with_members"]
-
 Convert = Callable[[Any], Any]
 OfModel = Callable[[Any, bool], Convert]
 """Returns the reviver of a nested model. The flag says whether the codec is JSON."""

@@ -9,8 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
-__all__ = ["Traits", "field_schemas", "has_strict_part", "nodes_of", "traits_of"]
-
 Schema = Any
 """A core schema of pydantic: a dict whose members depend on its `type`."""
 

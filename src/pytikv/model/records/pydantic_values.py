@@ -30,8 +30,6 @@ from pytikv.model.records.hints import aliases_of, init_aliases, member_hints, p
 from pytikv.model.records.pydantic_revivers import Convert, reviver, with_members
 from pytikv.model.records.pydantic_schemas import Traits, field_schemas, has_strict_part, traits_of
 
-__all__ = ["BY_NAME", "ModelForm", "model_form", "pydantic_reader"]
-
 BY_NAME: Final[Mapping[str, Any]] = {"strict": False, "by_name": True, "by_alias": False}
 """The options of pydantic's validation for stored values."""
 

@@ -19,8 +19,6 @@ from pytikv.model.errors import explained
 from pytikv.model.records.classes import Records
 from pytikv.model.records.equality import is_kept
 
-__all__ = ["REJECTIONS", "RemadeRecords"]
-
 R = TypeVar("R")
 
 REJECTIONS: Final = (TypeError, ValueError, LookupError, AttributeError)

@@ -9,8 +9,6 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Any
 
-__all__ = ["names_for", "resolved", "stored_renames", "to_fields", "with_old_names"]
-
 
 def stored_renames(renamed: Mapping[str, str], stored_names: Mapping[str, str]) -> dict[str, str]:
     """Return a table's `renamed` with the stored name of each field in place of its name in the class."""

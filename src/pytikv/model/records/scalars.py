@@ -15,18 +15,6 @@ from typing import Any, Final, NamedTuple
 
 from pytikv.errors import InvalidArgument
 
-__all__ = [
-    "BY_CLASS",
-    "DECIMAL_DIGITS",
-    "PYDANTIC_TYPES",
-    "SCALARS",
-    "FixedKey",
-    "Scalar",
-    "TextKey",
-    "bytes_of_text",
-    "scalar_of",
-]
-
 DECIMAL_DIGITS: Final = (38, 9)
 """The precision and scale in Arrow of a Decimal whose field declares none."""
 

@@ -20,8 +20,6 @@ from pytikv.model.errors import RowError, shown
 from pytikv.model.records.fields import classes_of
 from pytikv.model.records.hints import arms, class_of, is_a, is_record, member_hints
 
-__all__ = ["NUMBERS", "Subject", "ValueType", "comparable", "fits", "names_of"]
-
 NUMBERS: Final = (bool, int, float, decimal.Decimal)
 """Python compares values of these classes with each other, whereas keys keep them apart."""
 _PLAIN: Final = frozenset({type(None), bool, int, float, str, bytes})

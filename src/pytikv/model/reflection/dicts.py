@@ -18,8 +18,6 @@ from pytikv.model.records.framing import BODY
 from pytikv.model.records.renames import resolved
 from pytikv.model.reflection.typed_values import TypedValues, hint_of
 
-__all__ = ["DictBody", "DictRecords", "Row", "dict_codec"]
-
 Row = dict[str, Any]
 
 

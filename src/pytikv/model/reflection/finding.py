@@ -26,8 +26,6 @@ from pytikv.model.schema.footprint import Place
 from pytikv.model.storage.table_schema import Part, check_name
 from pytikv.model.storage.tuples import Desc, decode, encode, prefix_range
 
-__all__ = ["find"]
-
 _SAMPLE: Final = 256
 _ENDS: Final = 16
 _ADVICE: Final = "A write by its program, or pytikv table apply, stores the description"

@@ -25,8 +25,6 @@ from pytikv.model.storage.stored_rows import StoredRows
 from pytikv.model.storage.table_schema import IndexSchema, TableSchema
 from pytikv.model.storage.text_layout import TextLayout
 
-__all__ = ["Reflection", "key_shape", "reflected_rows"]
-
 
 class Reflection(NamedTuple):
     """What the store says about a table. If it has no description, `missing` says so, and this one is a guess."""

@@ -19,8 +19,6 @@ from pytikv.model.description.field_types import Schema, alternatives, scalar_in
 from pytikv.model.description.stored_form import fields_in
 from pytikv.model.description.value import FieldDescription
 
-__all__ = ["TypedValues", "hint_of"]
-
 Convert = Callable[[Any], Any]
 
 _MISFITS: Final = (ValueError, TypeError, RecursionError)

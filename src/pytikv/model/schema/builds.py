@@ -36,8 +36,6 @@ from pytikv.model.storage.layout import Entry
 from pytikv.model.storage.stored_rows import Read, StoredRow
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Walk
 
-__all__ = ["Build"]
-
 _FAILURES: Final = (InvalidArgument, UniqueViolation, TransactionTooLarge)
 """The errors of a row that does not fit the index (RowError is an InvalidArgument), or the limits of the store."""
 _MAX_TRIED_VALUES: Final = 1_000_000

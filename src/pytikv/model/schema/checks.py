@@ -40,8 +40,6 @@ from pytikv.model.storage.layout import Entry, given_key
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Walk, repeatable
 
-__all__ = ["Check", "CheckReport", "Problem"]
-
 logger: Final = logging.getLogger("pytikv")
 
 _KEPT_PROBLEMS: Final = 100

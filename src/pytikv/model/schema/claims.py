@@ -14,8 +14,6 @@ from pytikv.model.storage.layout import Entry
 from pytikv.model.storage.stored_rows import Held, Read, StoredRow
 from pytikv.model.storage.walk import Found
 
-__all__ = ["Claims"]
-
 
 class Claims:
     """Finds out which rows claim the entries of a declared index. A transaction reads the rows to write."""

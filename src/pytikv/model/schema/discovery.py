@@ -15,8 +15,6 @@ from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.model.catalog.row import CatalogRow, marked_version
 from pytikv.model.storage.tuples import encode, prefix_range
 
-__all__ = ["MAX_OTHER_KEYS", "TEXT_CATALOG", "TUPLE_KEY", "StoredTable", "stored_tables"]
-
 MAX_OTHER_KEYS: Final = 100_000
 """The search ends after this many keys that belong to no table."""
 

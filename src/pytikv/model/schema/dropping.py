@@ -28,8 +28,6 @@ from pytikv.model.rows.by_key import Rows
 from pytikv.model.schema.footprint import Footprint, Place, footprint
 from pytikv.model.storage.walk import Found, OnProgress, repeatable, walk
 
-__all__ = ["drop_table"]
-
 
 async def drop_table(db: AsyncTransactionClient, rows: Rows[Any], on_progress: OnProgress | None = None) -> int | None:
     """Drop a table. Return the number of its rows, or None if the store has no such table.

@@ -17,8 +17,6 @@ from pytikv.model.catalog.leases import LeasedCondition, Leases
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.table_catalog import Catalog
 
-__all__ = ["note_position", "require", "revise"]
-
 
 def note_position(row: CatalogRow, work: str, position: bytes | None) -> None:
     """Note how far a walk is, if the step has a position to store."""

@@ -10,8 +10,6 @@ from pytikv.model.catalog.row import CatalogRow, marked_version
 from pytikv.model.schema.footprint import ROWS, Place
 from pytikv.model.storage.tuples import encode, prefix_range
 
-__all__ = ["Size", "TableSizes", "measure"]
-
 _GROUPS: Final = encode((1,))
 _PAIRS_IN_SNAPSHOT: Final = 20_000
 """Then the count goes on in a new snapshot, so that garbage collection cannot end it."""

@@ -38,8 +38,6 @@ from pytikv.model.storage.layout import Span
 from pytikv.model.storage.walk import BATCH, OnProgress, Progress, Steps, batches, repeatable
 from pytikv.types import Timestamp
 
-__all__ = ["Sweep", "expiry_index"]
-
 _HOUR: Final = Timestamp.compose(3_600_000)
 _MICROSECOND: Final = datetime.timedelta(microseconds=1)
 _NOTES: Final = 64
