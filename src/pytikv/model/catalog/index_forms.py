@@ -44,6 +44,7 @@ def index_form(schema: TableSchema, index: IndexSchema, records: Records[Any], r
     """Return the form of an index."""
     is_computed = not records.fields.keys() >= set(index.fields)
     covers = sorted(index.covering)
+    elements = _element_classes(schema, index.each, records)
     return without_empty(
         {
             **_parts(schema, index.parts, records),
@@ -53,7 +54,7 @@ def index_form(schema: TableSchema, index: IndexSchema, records: Records[Any], r
             "each": index.each is not None,
             "partial": index.where is not None,
             "elements": index.each is not None and index.fields.index(index.each) + 1,
-            "element_types": "|".join(_types(_element_classes(schema, index.each, records))),
+            "element_types": "|".join(_types(elements)),
             "computed": is_computed,
             "names": not is_computed and [names_of(field, records, renamed) for field in index.fields],
         }

@@ -22,6 +22,7 @@ from pytikv.model.description.value import FieldDescription
 Convert = Callable[[Any], Any]
 
 _MISFITS: Final = (ValueError, TypeError, RecursionError)
+_CONTAINERS: Final[Mapping[Any, tuple[type, ...]]] = {"array": (list, tuple), "object": (dict,)}
 _AS_DECODED: Final = (type(None), bool, int, float, str, bytes)
 
 
@@ -52,12 +53,12 @@ class TypedValues:
         arms = alternatives(schema, self._definitions)
         exact = {type(value) for arm in arms for value in arm.get("enum", ())}
         exact |= {scalar.cls for scalar in map(scalar_in, arms) if scalar and scalar.cls in _AS_DECODED}
-        tries = list(filter(None, (self._arm(arm, is_key=is_key) for arm in arms)))
+        tries = [self._arm(arm, is_key=is_key) for arm in arms]
 
         def convert(value: Any) -> Any:
             if value is None or type(value) in exact:
                 return value
-            for typed in tries:
+            for typed in filter(None, tries):
                 try:
                     return typed(value)
                 except _MISFITS:
@@ -72,7 +73,7 @@ class TypedValues:
             return functools.partial(msgspec.convert, type=scalar.cls, strict=not is_key)
         if is_key and "enum" in arm:
             return functools.partial(msgspec.convert, type=type(arm["enum"][0]), strict=False)
-        if arm.get("type") not in ("array", "object"):
+        if arm.get("type") not in _CONTAINERS:
             return None
         if arm["type"] == "array":
             make = self._array
@@ -83,10 +84,9 @@ class TypedValues:
             make = self._map
         # The converter is made at its first use, since a record may contain itself.
         made = functools.cache(functools.partial(make, arm))
-        stored_as = (list, tuple) if arm["type"] == "array" else dict
 
         def convert(value: Any) -> Any:
-            if not isinstance(value, stored_as):
+            if not isinstance(value, _CONTAINERS[arm["type"]]):
                 raise TypeError("it has another type")
             return made()(value)
 

@@ -67,7 +67,9 @@ class Claims:
     async def is_taken(self, entry: Entry, there: bytes) -> bool:
         """Tell whether the existing value `there` of a unique entry rightly belongs to another row."""
         owner = self.owner(entry.key, there)
-        return owner != self.owner(entry.key, entry.value) and await self.is_claimed(entry, owner)
+        if owner == self.owner(entry.key, entry.value):
+            return False
+        return await self.is_claimed(entry, owner)
 
     async def dangling(self, found: Sequence[Found], *, trusts_unknown: bool) -> list[bytes]:
         """Return the keys of the entries that belong to no row.
