@@ -11,7 +11,8 @@ from typing import Any, Final, Generic, TypeVar, cast
 from google.protobuf.message import DecodeError, EncodeError, Message
 
 from pytikv.model.errors import SchemaError, explained
-from pytikv.model.records.classes import Field, Records
+from pytikv.model.records.classes import Records
+from pytikv.model.records.fields import Field
 from pytikv.model.records.hints import is_pydantic_dataclass, member_hints
 from pytikv.model.records.nested_defaults import storing_defaults
 from pytikv.model.records.renames import resolved, stored_renames, with_old_names
