@@ -28,24 +28,43 @@ if TYPE_CHECKING:
 Api = Literal["raw", "txn"]
 Distribution = Literal["zipfian", "uniform", "latest", "hotspot"]
 ApiOption = Annotated[Api, typer.Option(help="The API to measure.")]
-Threads = Annotated[int | None, typer.Option("--threads", "-c", min=1, max=1024, help="Number of threads. Default: 1.")]
-Tasks = Annotated[
-    int | None, typer.Option("--asyncio", min=1, max=65_536, help="Number of asyncio tasks, instead of threads.")
-]
 Duration = Annotated[float | None, typer.Option(min=0.001, help="Seconds to measure. Default: 10, without -n.")]
-Most = Annotated[int | None, typer.Option("--operations", "-n", min=1, help="Stop after this many operations.")]
-Warmup = Annotated[float, typer.Option(min=0.0, help="Seconds to run before the measurement.")]
-Rate = Annotated[
-    float | None, typer.Option(metavar="N", min=0.001, help="Target number of operations per second (open loop).")
-]
-Every = Annotated[float, typer.Option("--interval", min=0.05, help="Length of the report's intervals, in seconds.")]
-Pessimistic = Annotated[bool, typer.Option("--pessimistic", help="Use pessimistic transactions.")]
-ReportFiles = Annotated[
-    list[Path] | None, typer.Option("--report", help="Write a report (.json, .csv or .html). Can be repeated.")
-]
-
 
 _PERCENTILES = ("p50", "p95", "p99", "p99.9", "max")
+
+
+@dataclasses.dataclass(frozen=True)
+class PaceFlags:
+    """How many workers run, how long and how fast."""
+
+    threads: Annotated[
+        int | None, typer.Option("--threads", "-c", min=1, max=1024, help="Number of threads. Default: 1.")
+    ] = None
+    tasks: Annotated[
+        int | None, typer.Option("--asyncio", min=1, max=65_536, help="Number of asyncio tasks, instead of threads.")
+    ] = None
+    duration: Duration = None
+    operations: Annotated[
+        int | None, typer.Option("--operations", "-n", min=1, help="Stop after this many operations.")
+    ] = None
+    warmup: Annotated[float, typer.Option(min=0.0, help="Seconds to run before the measurement.")] = 1.0
+    rate: Annotated[
+        float | None, typer.Option(metavar="N", min=0.001, help="Target number of operations per second (open loop).")
+    ] = None
+
+
+@dataclasses.dataclass(frozen=True)
+class RunFlags:
+    """The options that follow those of the workload."""
+
+    pessimistic: Annotated[bool, typer.Option("--pessimistic", help="Use pessimistic transactions.")] = False
+    interval: Annotated[float, typer.Option(min=0.05, help="Length of the report's intervals, in seconds.")] = 1.0
+    seed: Seed = 1
+    report: Annotated[
+        list[Path] | None, typer.Option("--report", help="Write a report (.json, .csv or .html). Can be repeated.")
+    ] = None
+    url: UrlOption = DEFAULT_URL
+    as_json: JsonOption = False
 
 
 # --- workloads --------------------------------------------------------------------------------------------------------
@@ -57,23 +76,13 @@ def ycsb(
         typer.Argument(metavar="WORKLOAD", help="a, f: 50 % writes; b, d: 5 % writes; c: reads; e: scans."),
     ],
     api: ApiOption = "raw",
-    threads: Threads = None,
-    tasks: Tasks = None,
-    duration: Duration = None,
-    operations: Most = None,
-    warmup: Warmup = 1.0,
-    rate: Rate = None,
+    pace: PaceFlags = PaceFlags(),
     records: Annotated[int, typer.Option(min=1, help="Initial number of records.")] = 10_000,
     fields: Annotated[int, typer.Option(min=0, help="Fields in a record.")] = 10,
     field_bytes: Annotated[int, typer.Option(min=0, help="Size of a field.")] = 100,
     scan_length: Annotated[int, typer.Option(min=1, help="Maximum number of records in a scan.")] = 100,
     distribution: Annotated[Distribution | None, typer.Option(help="Replaces the workload's distribution.")] = None,
-    pessimistic: Pessimistic = False,
-    interval: Every = 1.0,
-    seed: Seed = 1,
-    report: ReportFiles = None,
-    url: UrlOption = DEFAULT_URL,
-    as_json: JsonOption = False,
+    flags: RunFlags = RunFlags(),
 ) -> None:
     """Run one of YCSB's core workloads, a to f.
 
@@ -92,28 +101,17 @@ def ycsb(
         field_bytes=field_bytes,
         scan_length=scan_length,
         distribution=distribution,
-        seed=seed,
+        seed=flags.seed,
     )
-    load = _load(api, threads, tasks, duration, operations, warmup, rate, pessimistic, interval)
-    _run(url, workload, prefix, load, report or [], as_json=as_json)
+    _run(workload, prefix, _load(api, pace, flags), flags)
 
 
 def tpcb(
     api: ApiOption = "txn",
-    threads: Threads = None,
-    tasks: Tasks = None,
-    duration: Duration = None,
-    operations: Most = None,
-    warmup: Warmup = 1.0,
-    rate: Rate = None,
+    pace: PaceFlags = PaceFlags(),
     scale: Annotated[int, typer.Option(metavar="BRANCHES", min=1, help="Number of branches.")] = 1,
     accounts: Annotated[int, typer.Option(min=1, help="Number of accounts in a branch.")] = 10_000,
-    pessimistic: Pessimistic = False,
-    interval: Every = 1.0,
-    seed: Seed = 1,
-    report: ReportFiles = None,
-    url: UrlOption = DEFAULT_URL,
-    as_json: JsonOption = False,
+    flags: RunFlags = RunFlags(),
 ) -> None:
     """Transfer money in a bank like TPC-B's, then check that the books balance.
 
@@ -124,9 +122,8 @@ def tpcb(
     from pytikv.tools.bench.tpcb import TpcB
 
     prefix = new_prefix()
-    workload = TpcB(prefix, scale=scale, accounts_a_branch=accounts, seed=seed)
-    load = _load(api, threads, tasks, duration, operations, warmup, rate, pessimistic, interval)
-    _run(url, workload, prefix, load, report or [], as_json=as_json)
+    workload = TpcB(prefix, scale=scale, accounts_a_branch=accounts, seed=flags.seed)
+    _run(workload, prefix, _load(api, pace, flags), flags)
 
 
 def table(
@@ -134,21 +131,11 @@ def table(
         Literal["point", "unique", "range", "insert", "booking"],
         typer.Argument(help="Read by key, unique index or range; insert; or book seats."),
     ],
-    threads: Threads = None,
-    tasks: Tasks = None,
-    duration: Duration = None,
-    operations: Most = None,
-    warmup: Warmup = 1.0,
-    rate: Rate = None,
+    pace: PaceFlags = PaceFlags(),
     records: Annotated[int, typer.Option(min=1, help="Initial number of rows.")] = 10_000,
     note_bytes: Annotated[int, typer.Option(min=0, help="Size of a row's largest field.")] = 100,
     distribution: Annotated[Distribution, typer.Option(help="How rows are chosen.")] = "zipfian",
-    pessimistic: Pessimistic = False,
-    interval: Every = 1.0,
-    seed: Seed = 1,
-    report: ReportFiles = None,
-    url: UrlOption = DEFAULT_URL,
-    as_json: JsonOption = False,
+    flags: RunFlags = RunFlags(),
 ) -> None:
     """Read, insert or book rows in tables of typed records.
 
@@ -158,56 +145,48 @@ def table(
     from pytikv.tools.bench.tables import TableWorkload
 
     prefix = new_prefix()
-    workload = TableWorkload(kind, prefix, records=records, note_bytes=note_bytes, distribution=distribution, seed=seed)
-    load = _load("txn", threads, tasks, duration, operations, warmup, rate, pessimistic, interval)
-    _run(url, workload, prefix, load, report or [], as_json=as_json)
+    workload = TableWorkload(
+        kind, prefix, records=records, note_bytes=note_bytes, distribution=distribution, seed=flags.seed
+    )
+    _run(workload, prefix, _load("txn", pace, flags), flags)
 
 
-def _load(
-    api: Api,
-    threads: int | None,
-    tasks: int | None,
-    duration_s: float | None,
-    operations: int | None,
-    warmup_s: float,
-    rate: float | None,
-    pessimistic: bool,
-    interval_s: float,
-) -> Load:
+def _load(api: Api, pace: PaceFlags, flags: RunFlags) -> Load:
     from pytikv.tools.bench.pacing import Pace
     from pytikv.tools.bench.running import Load
 
-    if threads is not None and tasks is not None:
+    if pace.threads is not None and pace.tasks is not None:
         raise typer.BadParameter("use either --threads or --asyncio", param_hint="--asyncio")
-    if duration_s is None and operations is None:
+    duration_s = pace.duration
+    if duration_s is None and pace.operations is None:
         duration_s = 10.0
     return Load(
-        Pace(duration_s=duration_s, operations=operations, warmup_s=warmup_s, rate=rate),
-        workers=tasks or threads or 1,
-        use_asyncio=tasks is not None,
+        Pace(duration_s=duration_s, operations=pace.operations, warmup_s=pace.warmup, rate=pace.rate),
+        workers=pace.tasks or pace.threads or 1,
+        use_asyncio=pace.tasks is not None,
         api=api,
-        pessimistic=pessimistic,
-        interval_s=interval_s,
+        pessimistic=flags.pessimistic,
+        interval_s=flags.interval,
     )
 
 
-def _run(url: str, workload: Workload, prefix: bytes, load: Load, files: list[Path], *, as_json: bool) -> None:
+def _run(workload: Workload, prefix: bytes, load: Load, flags: RunFlags) -> None:
     from pytikv.tools.bench.report import to_json
     from pytikv.tools.bench.running import run
 
     # Invalid file names are reported before the run.
-    writers = [(path, _writer(path)) for path in files]
+    writers = [(path, _writer(path)) for path in flags.report or ()]
     pace = load.pace
-    with output.progress(known=pace.duration_s is not None) as bar:
-        task = bar.add_task(workload.name, total=pace.duration_s, detail="loading")
+    with output.task(workload.name, known=pace.duration_s is not None, total=pace.duration_s) as update:
+        update(detail="loading")
 
         def show(interval: Interval) -> None:
-            bar.update(task, completed=interval.end_s, detail=_live(interval))
+            update(completed=interval.end_s, detail=_live(interval))
 
-        report = run(url, workload, prefix, load, show)
+        report = run(flags.url, workload, prefix, load, show)
     for path, write in writers:
         path.write_text(write(report), encoding="utf-8")
-    if as_json:
+    if flags.as_json:
         output.line(to_json(report))
     else:
         _print(report)

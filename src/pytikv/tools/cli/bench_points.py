@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import enum
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -23,16 +23,24 @@ class Work(enum.StrEnum):
     PUT = "put"
 
 
-Operations = Annotated[int, typer.Option("-n", "--operations", min=1, help="Number of operations of each kind.")]
-Concurrency = Annotated[int, typer.Option("-c", "--concurrency", min=1, max=1024, help="Operations at once.")]
-Keys = Annotated[int, typer.Option(min=1, help="Number of different keys.")]
-ValueBytes = Annotated[int, typer.Option(min=0, help="Size of a value.")]
 Seed = Annotated[int, typer.Option(help="Seed for random choices.")]
-UseAsyncio = Annotated[bool, typer.Option("--asyncio", help="Use asyncio tasks instead of threads.")]
 
 
-def _points(load: PointLoad, *, as_json: bool) -> None:
-    found = {kind: _measure_points(load, kind) for kind in load.kinds}
+@dataclasses.dataclass(frozen=True)
+class PointFlags:
+    """The size of a measurement."""
+
+    operations: Annotated[int, typer.Option("-n", "--operations", min=1, help="Number of operations of each kind.")] = (
+        20_000
+    )
+    concurrency: Annotated[int, typer.Option("-c", "--concurrency", min=1, max=1024, help="Operations at once.")] = 1
+    use_asyncio: Annotated[bool, typer.Option("--asyncio", help="Use asyncio tasks instead of threads.")] = False
+    keys: Annotated[int, typer.Option(min=1, help="Number of different keys.")] = 10_000
+    value_bytes: Annotated[int, typer.Option(min=0, help="Size of a value.")] = 100
+
+
+def _points(url: str, kinds: Iterable[Work], load: PointFlags, seed: int, *, as_json: bool) -> None:
+    found = {kind: _measure_points(url, kind, load, seed) for kind in kinds}
     how = "asyncio" if load.use_asyncio else "threads"
     if as_json:
         figures = {kind.value: latencies.summary() for kind, latencies in found.items()}
@@ -45,18 +53,6 @@ def _points(load: PointLoad, *, as_json: bool) -> None:
     ]
     columns = ["operation", "count", "a second", "P50 us", "P95 us", "P99 us", "max us"]
     output.table(columns, rows, title=f"{load.concurrency} at once ({how})", right=1, always=True)
-
-
-@dataclasses.dataclass(frozen=True)
-class PointLoad:
-    url: str
-    kinds: tuple[Work, ...]
-    operations: int
-    concurrency: int
-    use_asyncio: bool
-    keys: int
-    value_bytes: int
-    seed: int
 
 
 class _Sink:
@@ -75,15 +71,15 @@ class _Sink:
         return None
 
 
-def _measure_points(load: PointLoad, kind: Work) -> Latencies:
+def _measure_points(url: str, kind: Work, load: PointFlags, seed: int) -> Latencies:
     from pytikv.tools.bench.pacing import Pace
     from pytikv.tools.bench.running import Load, collect, new_prefix
     from pytikv.tools.bench.workloads import Points
 
     prefix, sink = new_prefix(), _Sink()
-    workload = Points(kind.value, prefix, keys=load.keys, value_bytes=load.value_bytes, seed=load.seed)
+    workload = Points(kind.value, prefix, keys=load.keys, value_bytes=load.value_bytes, seed=seed)
     how = Load(Pace(operations=load.operations), workers=load.concurrency, use_asyncio=load.use_asyncio)
-    done = collect(load.url, workload, prefix, how, sink)
+    done = collect(url, workload, prefix, how, sink)
     if done.interrupted:
         raise KeyboardInterrupt
     sink.latencies.elapsed_seconds = done.seconds
@@ -92,11 +88,7 @@ def _measure_points(load: PointLoad, kind: Work) -> Latencies:
 
 def bench(
     ctx: typer.Context,
-    operations: Operations = 20_000,
-    concurrency: Concurrency = 1,
-    use_asyncio: UseAsyncio = False,
-    keys: Keys = 10_000,
-    value_bytes: ValueBytes = 100,
+    load: PointFlags = PointFlags(),
     work: Annotated[list[Work] | None, typer.Option(help="What to measure. Default: everything.")] = None,
     seed: Seed = 1,
     url: UrlOption = DEFAULT_URL,
@@ -104,24 +96,17 @@ def bench(
 ) -> None:
     """Measure gets and puts of single keys, or run the benchmark of a subcommand."""
     if ctx.invoked_subcommand is None:
-        kinds = tuple(work or Work)
-        load = PointLoad(url, kinds, operations, concurrency, use_asyncio, keys, value_bytes, seed)
-        _points(load, as_json=as_json)
+        _points(url, work or Work, load, seed, as_json=as_json)
 
 
 def point_command(kind: Work) -> Callable[..., None]:
     def command(
-        operations: Operations = 20_000,
-        concurrency: Concurrency = 1,
-        use_asyncio: UseAsyncio = False,
-        keys: Keys = 10_000,
-        value_bytes: ValueBytes = 100,
+        load: PointFlags = PointFlags(),
         seed: Seed = 1,
         url: UrlOption = DEFAULT_URL,
         as_json: JsonOption = False,
     ) -> None:
-        load = PointLoad(url, (kind,), operations, concurrency, use_asyncio, keys, value_bytes, seed)
-        _points(load, as_json=as_json)
+        _points(url, [kind], load, seed, as_json=as_json)
 
     command.__doc__ = f"Measure {kind.value}s of existing keys."
     return command

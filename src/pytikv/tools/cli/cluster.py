@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import itertools
 import sys
 import time
@@ -21,9 +22,6 @@ if TYPE_CHECKING:
 
 __all__ = ["BinariesCommand", "BinariesOption", "register"]
 
-ClusterOption = Annotated[
-    str | None, typer.Option("--cluster", "-c", metavar="NAME", help="Name of the cluster. Default: the running one.")
-]
 NameArgument = Annotated[
     str | None, typer.Argument(help="Name of the cluster. Default: the running one.", show_default=False)
 ]
@@ -39,11 +37,15 @@ _WATCH_S = 1.0
 _DOWN_S = 60.0
 
 
-def _say(text: str, as_json: bool, **record: object) -> None:
-    if as_json:
-        output.print_json(record)
-    else:
-        output.line(text)
+@dataclasses.dataclass(frozen=True)
+class ClusterFlags:
+    """The options of a command for one cluster."""
+
+    cluster: Annotated[
+        str | None,
+        typer.Option("--cluster", "-c", metavar="NAME", help="Name of the cluster. Default: the running one."),
+    ] = None
+    as_json: JsonOption = False
 
 
 # --- start and stop ---------------------------------------------------------------------------------------------------
@@ -98,7 +100,7 @@ def up(
         _check_options(name, config_pd, config_store)
     cluster = LocalCluster(
         stores,
-        None if api_version is None else api_version.value,
+        api_version,
         binaries == "auto" or binaries,
         name=name,
         port_offset=port_offset,
@@ -109,7 +111,11 @@ def up(
         timeout=timeout,
         proxies=proxies,
     )
-    run_cluster(cluster, lambda url: _say(f"ready {url}", as_json, cluster=cluster.name, ready=url), output.note)
+
+    def ready(url: str) -> None:
+        output.result({"cluster": cluster.name, "ready": url}, f"ready {url}", as_json=as_json)
+
+    run_cluster(cluster, ready, output.note)
 
 
 def _check_options(name: str | None, of_pd: Path | None, of_stores: Path | None) -> None:
@@ -184,7 +190,7 @@ def down(
     if delete and name in found and found[name].path.exists():
         found[name].delete()
     state = "deleted" if name in found and not found[name].path.exists() else "stopped"
-    _say(f"{name} is {state}", as_json, cluster=name, state=state)
+    output.result({"cluster": name, "state": state}, f"{name} is {state}", as_json=as_json)
 
 
 def _stop(home: Any, launcher: int, control: str) -> None:
@@ -210,12 +216,9 @@ def ps(as_json: JsonOption = False) -> None:
     from pytikv.cluster.home import clusters
 
     rows = [(one, home.is_running) for home, one in clusters()]
-    if as_json:
-        for one, runs in rows:
-            output.print_json({"name": one.name, "running": runs, "url": one.url, "stores": len(one.stores)})
-        return
+    records = [{"name": one.name, "running": runs, "url": one.url, "stores": len(one.stores)} for one, runs in rows]
     shown = [[one.name, "running" if runs else "stopped", one.url, len(one.stores)] for one, runs in rows]
-    output.table(["cluster", "state", "url", "stores"], shown)
+    output.listing(records, ["cluster", "state", "url", "stores"], shown, as_json=as_json)
 
 
 def status(
@@ -245,8 +248,6 @@ def status(
 
 
 def _show(found: Report, as_json: bool) -> None:
-    import dataclasses
-
     if as_json:
         output.print_json(dataclasses.asdict(found))
         return
@@ -263,8 +264,7 @@ def _show(found: Report, as_json: bool) -> None:
 def logs(
     server: Annotated[str | None, typer.Argument(metavar="STORE|pd", help="The server. Default: all.")] = None,
     lines: Annotated[int, typer.Option("--lines", "-n", min=1, help="Number of lines.")] = 20,
-    cluster: ClusterOption = None,
-    as_json: JsonOption = False,
+    flags: ClusterFlags = ClusterFlags(),
 ) -> None:
     """Print the last lines of the servers' logs."""
     from pytikv.cluster.home import clusters, running_cluster
@@ -273,7 +273,7 @@ def logs(
 
     # Stopped clusters are included.
     known = {description.name: (home, description) for home, description in clusters()}
-    home, description = known[cluster] if cluster in known else running_cluster(cluster)
+    home, description = known[flags.cluster] if flags.cluster in known else running_cluster(flags.cluster)
     names = [member.name for member in description.members]
 
     def ids() -> dict[str, int]:
@@ -283,150 +283,144 @@ def logs(
     wanted = names if server is None else [find_name(server, names, ids)]
     for name in wanted:
         path = home.path / name / "log.txt"
-        if len(wanted) > 1 and not as_json:
+        if len(wanted) > 1 and not flags.as_json:
             output.styled(f"==> {path}", "bold")
         for line in path.read_text("utf-8", "replace").splitlines()[-lines:]:
-            _say(line, as_json, server=name, line=line)
+            output.result({"server": name, "line": line}, line, as_json=flags.as_json)
 
 
 # --- faults and changes -----------------------------------------------------------------------------------------------
 
 
-def _do(cluster: str | None, as_json: bool, command: str, **options: Any) -> None:
+def _do(flags: ClusterFlags, command: str, **options: Any) -> None:
     """Send a command to the launcher and print its response."""
     from pytikv.cluster.control import command as send
     from pytikv.cluster.home import running_cluster
 
-    _, description = running_cluster(cluster)
+    _, description = running_cluster(flags.cluster)
     result = send(description.control, {"command": command, **options})
-    _say(result, as_json, cluster=description.name, result=result)
+    output.result({"cluster": description.name, "result": result}, result, as_json=flags.as_json)
 
 
-def kill(server: ServerArgument, cluster: ClusterOption = None, as_json: JsonOption = False) -> None:
+def kill(server: ServerArgument, flags: ClusterFlags = ClusterFlags()) -> None:
     """Kill a server immediately (SIGKILL)."""
-    _do(cluster, as_json, "kill", server=server)
+    _do(flags, "kill", server=server)
 
 
-def stop(server: ServerArgument, cluster: ClusterOption = None, as_json: JsonOption = False) -> None:
+def stop(server: ServerArgument, flags: ClusterFlags = ClusterFlags()) -> None:
     """Stop a server normally (SIGTERM)."""
-    _do(cluster, as_json, "stop", server=server)
+    _do(flags, "stop", server=server)
 
 
-def restart(server: ServerArgument, cluster: ClusterOption = None, as_json: JsonOption = False) -> None:
+def restart(server: ServerArgument, flags: ClusterFlags = ClusterFlags()) -> None:
     """Restart a server and wait until it has caught up."""
-    _do(cluster, as_json, "restart", server=server)
+    _do(flags, "restart", server=server)
 
 
-def pause(server: ServerArgument, cluster: ClusterOption = None, as_json: JsonOption = False) -> None:
+def pause(server: ServerArgument, flags: ClusterFlags = ClusterFlags()) -> None:
     """Suspend a server (SIGSTOP). Its connections stay open, but it does not respond."""
-    _do(cluster, as_json, "pause", server=server)
+    _do(flags, "pause", server=server)
 
 
-def resume(server: ServerArgument, cluster: ClusterOption = None, as_json: JsonOption = False) -> None:
+def resume(server: ServerArgument, flags: ClusterFlags = ClusterFlags()) -> None:
     """Resume a paused server."""
-    _do(cluster, as_json, "resume", server=server)
+    _do(flags, "resume", server=server)
 
 
 def cut_off(
     server: ServerArgument,
     silently: Annotated[bool, typer.Option("--silently", help="Keep connections open, but let no data pass.")] = False,
-    cluster: ClusterOption = None,
-    as_json: JsonOption = False,
+    flags: ClusterFlags = ClusterFlags(),
 ) -> None:
     """Cut a server off from clients. The other servers can still reach it.
 
     Unless the cluster was started with `--proxies`, the server first restarts behind a proxy.
     """
-    _do(cluster, as_json, "cut_off", server=server, silently=silently)
+    _do(flags, "cut_off", server=server, silently=silently)
 
 
 def delay(
     server: ServerArgument,
     latency: Annotated[float, typer.Option(min=0.0, max=60.0, help="Delay in seconds. 0 ends it.")] = 0.2,
-    cluster: ClusterOption = None,
-    as_json: JsonOption = False,
+    flags: ClusterFlags = ClusterFlags(),
 ) -> None:
     """Delay the responses of a server to clients.
 
     Unless the cluster was started with `--proxies`, the server first restarts behind a proxy.
     """
-    _do(cluster, as_json, "delay", server=server, latency=latency)
+    _do(flags, "delay", server=server, latency=latency)
 
 
-def isolate(store: StoreArgument, cluster: ClusterOption = None, as_json: JsonOption = False) -> None:
+def isolate(store: StoreArgument, flags: ClusterFlags = ClusterFlags()) -> None:
     """Disconnect a store from the other stores. Clients and PD can still reach the store."""
-    _do(cluster, as_json, "isolate", server=store)
+    _do(flags, "isolate", server=store)
 
 
 def partition(
     one: Annotated[str, typer.Argument(metavar="STORE,...", help="The stores of one side.")],
     other: Annotated[str, typer.Argument(metavar="STORE,...", help="The stores of the other side.")],
-    cluster: ClusterOption = None,
-    as_json: JsonOption = False,
+    flags: ClusterFlags = ClusterFlags(),
 ) -> None:
     """Disconnect two groups of stores from each other."""
-    _do(cluster, as_json, "partition", one=one.split(","), other=other.split(","))
+    _do(flags, "partition", one=one.split(","), other=other.split(","))
 
 
-def heal(cluster: ClusterOption = None, as_json: JsonOption = False) -> None:
+def heal(flags: ClusterFlags = ClusterFlags()) -> None:
     """End all faults, and start servers that are paused or down."""
-    _do(cluster, as_json, "heal")
+    _do(flags, "heal")
 
 
 def slow(
     store: StoreArgument,
     latency: Annotated[float, typer.Option(min=0.0, max=60.0, help="Delay in seconds. 0 ends it.")] = 0.05,
-    cluster: ClusterOption = None,
-    as_json: JsonOption = False,
+    flags: ClusterFlags = ClusterFlags(),
 ) -> None:
     """Delay the messages of a store to the other stores."""
-    _do(cluster, as_json, "slow", server=store, latency=latency)
+    _do(flags, "slow", server=store, latency=latency)
 
 
 def fill_disk(
     store: StoreArgument,
     off: Annotated[bool, typer.Option("--off", help="End the fault.")] = False,
-    cluster: ClusterOption = None,
-    as_json: JsonOption = False,
+    flags: ClusterFlags = ClusterFlags(),
 ) -> None:
     """Make the writes of a store fail as if its disk were full."""
-    _do(cluster, as_json, "fill_disk", server=store, full=not off)
+    _do(flags, "fill_disk", server=store, full=not off)
 
 
-def add_store(cluster: ClusterOption = None, as_json: JsonOption = False) -> None:
+def add_store(flags: ClusterFlags = ClusterFlags()) -> None:
     """Add a store."""
-    _do(cluster, as_json, "add_store")
+    _do(flags, "add_store")
 
 
-def remove_store(store: StoreArgument, cluster: ClusterOption = None, as_json: JsonOption = False) -> None:
+def remove_store(store: StoreArgument, flags: ClusterFlags = ClusterFlags()) -> None:
     """Move all data off a store, then stop it. Refused if the remaining stores cannot hold all replicas."""
-    _do(cluster, as_json, "remove_store", server=store)
+    _do(flags, "remove_store", server=store)
 
 
 def transfer_leader(
     region: Annotated[int, typer.Argument(help="Id of the region, from `pytikv regions`.")],
     store: StoreArgument,
-    cluster: ClusterOption = None,
-    as_json: JsonOption = False,
+    flags: ClusterFlags = ClusterFlags(),
 ) -> None:
     """Make a store the leader of a region."""
-    _do(cluster, as_json, "transfer_leader", region=region, server=store)
+    _do(flags, "transfer_leader", region=region, server=store)
 
 
 def split(
     keys: Annotated[list[str], typer.Argument(metavar="KEY", help="Transactional keys (escaped).")],
-    cluster: ClusterOption = None,
-    as_json: JsonOption = False,
+    flags: ClusterFlags = ClusterFlags(),
 ) -> None:
     """Split regions at the given keys."""
     from pytikv.cluster.home import running_cluster
     from pytikv.tools.cli.session import transaction_client
     from pytikv.transfer.escape import unescape
 
-    _, description = running_cluster(cluster)
+    _, description = running_cluster(flags.cluster)
     with transaction_client(description.url) as client:
         made = client.split([unescape(key) for key in keys])
-    _say(f"new regions: {' '.join(map(str, made)) or 'none'}", as_json, cluster=description.name, regions=made)
+    text = f"new regions: {' '.join(map(str, made)) or 'none'}"
+    output.result({"cluster": description.name, "regions": made}, text, as_json=flags.as_json)
 
 
 def register(app: typer.Typer) -> None:

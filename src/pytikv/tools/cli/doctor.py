@@ -35,7 +35,7 @@ def doctor(
     """
     report = _examine(url, timeout)
     if as_json:
-        _print_json(report)
+        output.print_json(report.record())
     else:
         _print(report)
     raise typer.Exit(report.exit_code)
@@ -47,9 +47,8 @@ def _examine(url: str, timeout_s: float) -> Report:
     from pytikv.client.base import client_config
 
     target, config = client_config(url, {})
-    with output.progress(known=False) as bar:
-        task = bar.add_task("Connecting", total=None, detail="")
-        return asyncio.run(_run(target, config, timeout_s, lambda title: bar.update(task, description=title)))
+    with output.task("Connecting") as update:
+        return asyncio.run(_run(target, config, timeout_s, lambda title: update(description=title)))
 
 
 async def _run(target: Target, config: ClientConfig, timeout_s: float, on_check: Callable[[str], None]) -> Report:
@@ -64,17 +63,6 @@ async def _run(target: Target, config: ClientConfig, timeout_s: float, on_check:
 
 
 # --- rendering --------------------------------------------------------------------------------------------------------
-
-
-def _print_json(report: Report) -> None:
-    output.print_json(
-        {
-            "target": report.target,
-            "severity": report.severity.label,
-            "exit_code": report.exit_code,
-            "checks": [check.record() for check in report.checks],
-        }
-    )
 
 
 def _print(report: Report) -> None:
@@ -103,15 +91,11 @@ def _entries(check: CheckResult) -> list[tuple[str, str, list[str]]]:
     """Return (label, title, further lines) for each finding of a check."""
     if check.could_not:
         return [("unknown", f"not checked: {check.could_not}", [])]
-    worst_first = sorted(check.findings, key=lambda finding: -finding.severity)
-    return [
-        (
-            finding.severity.label,
-            finding.title,
-            [*finding.evidence, *([f"-> {finding.advice}"] if finding.advice else [])],
-        )
-        for finding in worst_first
-    ]
+    entries = []
+    for finding in sorted(check.findings, key=lambda finding: -finding.severity):
+        advice = [f"-> {finding.advice}"] if finding.advice else []
+        entries.append((finding.severity.label, finding.title, [*finding.evidence, *advice]))
+    return entries
 
 
 def _summary(report: Report) -> str:

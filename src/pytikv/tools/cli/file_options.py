@@ -2,47 +2,18 @@
 
 from __future__ import annotations
 
-import enum
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Literal
 
 import typer
 
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
 
-
-class Format(enum.StrEnum):
-    CSV = "csv"
-    JSONL = "jsonl"
-
-
-class ImportFormat(enum.StrEnum):
-    CSV = "csv"
-    DUMP = "dump"
-    JSONL = "jsonl"
-    XLSX = "xlsx"
-    XLS = "xls"
-    ODS = "ods"
-    XLSB = "xlsb"
-
-
-class LoadFormat(enum.StrEnum):
-    CSV = "csv"
-    DUMP = "dump"
-    JSONL = "jsonl"
-    PARQUET = "parquet"
-    XLSX = "xlsx"
-    XLS = "xls"
-    ODS = "ods"
-    XLSB = "xlsb"
-
-
-class TableExportFormat(enum.StrEnum):
-    CSV = "csv"
-    JSONL = "jsonl"
-    PARQUET = "parquet"
-
+Format = Literal["csv", "jsonl"]
+ImportFormat = Literal["csv", "dump", "jsonl", "xlsx", "xls", "ods", "xlsb"]
+LoadFormat = Literal["csv", "dump", "jsonl", "parquet", "xlsx", "xls", "ods", "xlsb"]
+TableExportFormat = Literal["csv", "jsonl", "parquet"]
 
 _FORMAT = typer.Option("--format", help="Format of the file. Default: by its name.", show_default=False)
 FormatOption = Annotated[Format | None, _FORMAT]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -13,6 +14,7 @@ import typer
 
 from pytikv.errors import ConnectionFailed, DeadlineExceeded, Outcome
 from pytikv.tools.cli import output
+from pytikv.tools.cli.confirmation import YesOption
 from pytikv.tools.cli.failures import CONNECTION, USAGE, Failure
 from pytikv.tools.cli.options import JsonOption, add_command
 
@@ -23,19 +25,29 @@ if TYPE_CHECKING:
 _EXTRA = {"httpx2", "msgspec", "yaml"}
 
 Name = Annotated[str, typer.Argument(help="Name of the cluster.")]
-NamespaceOption = Annotated[
-    str | None,
-    typer.Option("--namespace", "-n", metavar="NAME", help="Namespace of the cluster. Default: that of the context."),
-]
-ContextOption = Annotated[
-    str | None, typer.Option("--context", metavar="NAME", help="Context in the kubeconfig. Default: the current one.")
-]
 TimeoutOption = Annotated[float, typer.Option(min=0.0, help="Seconds to wait until the cluster is ready.")]
 WaitOption = Annotated[bool, typer.Option("--wait", help="Wait until the cluster is ready.")]
 
 
+@dataclasses.dataclass(frozen=True)
+class Flags:
+    """The options of all commands."""
+
+    namespace: Annotated[
+        str | None,
+        typer.Option(
+            "--namespace", "-n", metavar="NAME", help="Namespace of the cluster. Default: that of the context."
+        ),
+    ] = None
+    context: Annotated[
+        str | None,
+        typer.Option("--context", metavar="NAME", help="Context in the kubeconfig. Default: the current one."),
+    ] = None
+    as_json: JsonOption = False
+
+
 @contextlib.contextmanager
-def _client(context: str | None, namespace: str | None) -> Iterator[OperatorClient]:
+def _client(flags: Flags) -> Iterator[OperatorClient]:
     try:
         from pytikv.k8s import OperatorClient
     except ModuleNotFoundError as error:
@@ -45,7 +57,7 @@ def _client(context: str | None, namespace: str | None) -> Iterator[OperatorClie
             f"k8s commands need {error.name}", advice='run pip install "pytikv[cli,k8s]"', code=USAGE
         ) from None
     try:
-        with OperatorClient(context, namespace) as client:
+        with OperatorClient(flags.context, flags.namespace) as client:
             yield client
     except (ConnectionFailed, DeadlineExceeded) as error:
         if error.outcome is Outcome.UNDETERMINED:
@@ -64,30 +76,23 @@ def _advice(error: Exception) -> str:
 
 def ls(
     all_namespaces: Annotated[bool, typer.Option("--all-namespaces", "-A", help="List all namespaces.")] = False,
-    namespace: NamespaceOption = None,
-    context: ContextOption = None,
-    as_json: JsonOption = False,
+    flags: Flags = Flags(),
 ) -> None:
     """List the clusters."""
-    with _client(context, namespace) as client:
+    with _client(flags) as client:
         found = client.clusters(all_namespaces=all_namespaces)
-    if as_json:
-        for state in found:
-            output.print_json(_record(state))
-        return
     rows = [
         [state.namespace, state.name, state.version, state.pd, state.tikv, _word(state), state.operator]
         for state in found
     ]
-    output.table(["namespace", "name", "version", "pd", "tikv", "state", "operator"], rows)
+    columns = ["namespace", "name", "version", "pd", "tikv", "state", "operator"]
+    output.listing(map(_record, found), columns, rows, as_json=flags.as_json)
 
 
-def status(
-    name: Name, namespace: NamespaceOption = None, context: ContextOption = None, as_json: JsonOption = False
-) -> None:
+def status(name: Name, flags: Flags = Flags()) -> None:
     """Show a cluster, and why it is not ready."""
-    with _client(context, namespace) as client:
-        _show(client.cluster(name), as_json)
+    with _client(flags) as client:
+        _show(client.cluster(name), flags.as_json)
 
 
 def _show(state: ClusterState, as_json: bool, **more: Any) -> None:
@@ -141,16 +146,12 @@ def create(
     ] = None,
     wait: WaitOption = False,
     timeout: TimeoutOption = 600.0,
-    namespace: NamespaceOption = None,
-    context: ContextOption = None,
-    as_json: JsonOption = False,
+    flags: Flags = Flags(),
 ) -> None:
     """Create a cluster of PD and TiKV."""
     options: dict[str, Any] = {"version": version, "operator": operator, "api_version": api_version}
-    options |= {
-        "pd_config": pd_config and pd_config.read_text(),
-        "tikv_config": tikv_config and tikv_config.read_text(),
-    }
+    options["pd_config"] = pd_config and pd_config.read_text()
+    options["tikv_config"] = tikv_config and tikv_config.read_text()
 
     def do(client: OperatorClient) -> ClusterState:
         return client.create_tikv_cluster(
@@ -164,7 +165,7 @@ def create(
             **{option: value for option, value in options.items() if value is not None},
         )
 
-    _change(do, name, wait, timeout, namespace, context, as_json)
+    _change(do, name, wait, timeout, flags)
 
 
 def scale(
@@ -173,12 +174,10 @@ def scale(
     tikv: Annotated[int | None, typer.Option(min=1, help="Number of TiKV stores.")] = None,
     wait: WaitOption = False,
     timeout: TimeoutOption = 3600.0,
-    namespace: NamespaceOption = None,
-    context: ContextOption = None,
-    as_json: JsonOption = False,
+    flags: Flags = Flags(),
 ) -> None:
     """Change the number of PD members or TiKV stores."""
-    _change(lambda client: client.scale(name, pd=pd, tikv=tikv), name, wait, timeout, namespace, context, as_json)
+    _change(lambda client: client.scale(name, pd=pd, tikv=tikv), name, wait, timeout, flags)
 
 
 def upgrade(
@@ -186,39 +185,27 @@ def upgrade(
     version: Annotated[str, typer.Argument(help="The new version, such as v8.5.7.")],
     wait: WaitOption = False,
     timeout: TimeoutOption = 3600.0,
-    namespace: NamespaceOption = None,
-    context: ContextOption = None,
-    as_json: JsonOption = False,
+    flags: Flags = Flags(),
 ) -> None:
     """Upgrade PD and TiKV to another version, one pod at a time."""
-    _change(lambda client: client.upgrade(name, version), name, wait, timeout, namespace, context, as_json)
+    _change(lambda client: client.upgrade(name, version), name, wait, timeout, flags)
 
 
 def wait(
     name: Name,
     timeout: TimeoutOption = 600.0,
-    namespace: NamespaceOption = None,
-    context: ContextOption = None,
-    as_json: JsonOption = False,
+    flags: Flags = Flags(),
 ) -> None:
     """Wait until a cluster matches its specification."""
-    with _client(context, namespace) as client:
-        _show(_wait(client, name, timeout), as_json)
+    with _client(flags) as client:
+        _show(_wait(client, name, timeout), flags.as_json)
 
 
-def _change(
-    do: Callable[[OperatorClient], ClusterState],
-    name: str,
-    waits: bool,
-    timeout: float,
-    namespace: str | None,
-    context: str | None,
-    as_json: bool,
-) -> None:
-    with _client(context, namespace) as client:
-        where = _announce(client, as_json)
+def _change(do: Callable[[OperatorClient], ClusterState], name: str, waits: bool, timeout: float, flags: Flags) -> None:
+    with _client(flags) as client:
+        where = _announce(client, flags.as_json)
         state = do(client)
-        _show(_wait(client, name, timeout) if waits else state, as_json, **where)
+        _show(_wait(client, name, timeout) if waits else state, flags.as_json, **where)
 
 
 def _announce(client: OperatorClient, as_json: bool) -> dict[str, Any]:
@@ -234,13 +221,7 @@ def _place(client: OperatorClient) -> str:
 
 
 def _wait(client: OperatorClient, name: str, timeout: float) -> ClusterState:
-    with _progress(name) as report:
-        return client.wait_ready(name, timeout, on_change=report)
-
-
-@contextlib.contextmanager
-def _progress(name: str) -> Iterator[Callable[[ClusterState], None]]:
-    """Yield a function that shows the state: in place on a terminal, otherwise as lines on standard error."""
+    """Wait for a cluster, and show its state: in place on a terminal, otherwise as lines on standard error."""
     with output.progress(known=False, logs=False) as bar:
         task = bar.add_task(name, total=None, detail="")
 
@@ -250,22 +231,20 @@ def _progress(name: str) -> Iterator[Callable[[ClusterState], None]]:
             if not sys.stderr.isatty():
                 output.note(f"{name}: {text}")
 
-        yield report
+        return client.wait_ready(name, timeout, on_change=report)
 
 
 def delete(
     name: Name,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Delete without confirmation.")] = False,
+    yes: YesOption = False,
     delete_data: Annotated[
         bool, typer.Option("--delete-data", help="Delete the volume claims too, and with them the data.")
     ] = False,
-    namespace: NamespaceOption = None,
-    context: ContextOption = None,
-    as_json: JsonOption = False,
+    flags: Flags = Flags(),
 ) -> None:
     """Delete a cluster. Its volumes are kept, unless --delete-data is given."""
-    with _client(context, namespace) as client:
-        where = _announce(client, as_json)
+    with _client(flags) as client:
+        where = _announce(client, flags.as_json)
         state = client.cluster(name)
         if not yes:
             if not _is_interactive():
@@ -274,7 +253,7 @@ def delete(
             typer.confirm(f"{_fate_of_data(state, delete_data)} {question}", abort=True, err=True)
         client.delete(name, delete_data=delete_data)
         remains = _exists(client, state)
-    if as_json:
+    if flags.as_json:
         output.print_json(
             {"namespace": state.namespace, "name": name, "deleted": not remains, "deleting": remains} | where
         )
@@ -313,19 +292,18 @@ def connect(
         bool, typer.Option("--port-forward", help="Connect through the API server, from outside of Kubernetes.")
     ] = False,
     timeout: Annotated[float, typer.Option(min=0.1, help="Time limit in seconds.")] = 30.0,
-    namespace: NamespaceOption = None,
-    context: ContextOption = None,
-    as_json: JsonOption = False,
+    flags: Flags = Flags(),
 ) -> None:
     """Test the connection to a cluster, and print its URL for --url, PYTIKV_URL and `connect`."""
     from pytikv.tools.cli.topology import find_stores
 
-    with _client(context, namespace) as client:
+    with _client(flags) as client:
         place = f"k8s://{client.namespace}/{name}"
-    options = ([f"context={quote(context, safe=':/@')}"] if context else []) + ["port_forward=1"] * port_forward
+    options = [f"context={quote(flags.context, safe=':/@')}"] if flags.context else []
+    options += ["port_forward=1"] * port_forward
     url = place + ("?" + "&".join(options) if options else "")
     stores = find_stores(url + ("&" if options else "?") + f"timeout={timeout:g}")
-    if as_json:
+    if flags.as_json:
         output.print_json({"url": url, "stores": [store.address for store in stores]})
         return
     output.line(url)

@@ -24,12 +24,8 @@ if TYPE_CHECKING:
 def ls(url: UrlOption = DEFAULT_URL, as_json: JsonOption = False) -> None:
     """List the keyspaces with their ids, states and times of creation in UTC."""
     found = find_keyspaces(url)
-    if as_json:
-        for keyspace in found:
-            output.print_json(_record(keyspace))
-        return
     rows = [[one.name, one.id, one.state, f"{_created(one):%Y-%m-%d %H:%M:%S}"] for one in found]
-    output.table(["keyspace", "id", "state", "created"], rows)
+    output.listing(map(_record, found), ["keyspace", "id", "state", "created"], rows, as_json=as_json)
 
 
 def find_keyspaces(url: str) -> list[Keyspace]:
@@ -65,10 +61,8 @@ def create(
         raise Failure(f"keyspace {name!r} exists, and is {keyspace.state}", advice="choose another name")
     if not is_new and not exist_ok:
         raise Failure(f"keyspace {name!r} exists", advice="choose another name, or add --exist-ok")
-    if as_json:
-        output.print_json(_record(keyspace) | {"url": _url_of(target, name), "is_new": is_new})
-    else:
-        output.line(_url_of(target, name))
+    own_url = _url_of(target, name)
+    output.result(_record(keyspace) | {"url": own_url, "is_new": is_new}, own_url, as_json=as_json)
 
 
 def _url_of(target: Target, name: str) -> str:

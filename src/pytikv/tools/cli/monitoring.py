@@ -118,13 +118,10 @@ def show(as_json: JsonOption = False) -> None:
         {"alert": alert.name, "severity": alert.severity, "for": alert.hold, "expr": alert.expr, "advice": alert.advice}
         for alert in ALERTS
     ]
-    if as_json:
-        for record in [*panels, *alerts]:
-            output.print_json(record)
-        return
     rows = [[record["dashboard"], record["panel"], " ".join(record["metrics"])] for record in panels]
-    output.table(["dashboard", "panel", "metrics"], rows)
-    output.table(["alert", "severity", "for"], [[alert["alert"], alert["severity"], alert["for"]] for alert in alerts])
+    output.listing(panels, ["dashboard", "panel", "metrics"], rows, as_json=as_json)
+    rows = [[alert.name, alert.severity, alert.hold] for alert in ALERTS]
+    output.listing(alerts, ["alert", "severity", "for"], rows, as_json=as_json)
 
 
 def _panels(board: Board) -> list[dict[str, Any]]:

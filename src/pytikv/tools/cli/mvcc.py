@@ -59,10 +59,7 @@ def mvcc(
 
 
 def _show_check(found: Consistency, *, as_json: bool) -> None:
-    if as_json:
-        output.print_json(found)
-    else:
-        output.line(str(found))
+    output.result(found, str(found), as_json=as_json)
     if not found.is_sound:
         raise typer.Exit(FAILED)
 

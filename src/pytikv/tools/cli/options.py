@@ -1,19 +1,25 @@
-"""Options that many commands share."""
+"""Options that many commands share, and how a function becomes a command.
+
+Options that several commands take together are the fields of a frozen dataclass, a *group*. A command takes a group as
+one parameter, whose default is an instance. On the command line, the fields stand in the place of that parameter.
+"""
 
 from __future__ import annotations
 
 import copy
+import dataclasses
 import enum
+import functools
 import inspect
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal, get_args, get_origin, get_type_hints
 
 import typer
 from typer.core import TyperCommand
-from typer.models import ArgumentInfo, ParameterInfo
+from typer.models import ArgumentInfo
 
 from pytikv.client.arguments import refuse_unix_time
 from pytikv.tools.cli.durations import SECONDS, accept_durations
@@ -26,13 +32,6 @@ DEFAULT_URL = "tikv://127.0.0.1:2379"
 _BEFORE_TIKV_MS: Final = 1_420_070_400_000  # 2015
 _VALUES: Final = {bool: "", int: "N", float: SECONDS, str: "TEXT", Path: "FILE"}
 """What the help shows for the value of an option without a `metavar`. Flags have none."""
-
-
-class Encoding(enum.StrEnum):
-    TEXT = "text"
-    ESCAPED = "escaped"
-    HEX = "hex"
-    BASE64 = "base64"
 
 
 def _url(ctx: typer.Context, parameter: typer.CallbackParam, value: str) -> str:
@@ -58,6 +57,7 @@ UrlOption = Annotated[
 ]
 JsonOption = Annotated[bool, typer.Option("--json", help="Print JSON, one object per line.")]
 RawOption = Annotated[bool, typer.Option("--raw", help="Print values unchanged, not escaped.")]
+Encoding = Literal["text", "escaped", "hex", "base64"]
 EncodingOption = Annotated[
     Encoding, typer.Option(help="Format of keys and values: text (UTF-8), escaped, hex or base64.")
 ]
@@ -82,38 +82,58 @@ def add_command(
     cls: type[TyperCommand] | None = None,
 ) -> None:
     """Add a command to `app`. The function's docstring and the examples become its help."""
-    _name_values(function)
-    app.command(name, cls=cls, help=_help(function), epilog=epilog_of(examples), rich_help_panel=panel)(function)
+    add = app.command(name, cls=cls, help=_help(function), epilog=epilog_of(examples), rich_help_panel=panel)
+    add(_for_typer(function))
 
 
 def add_group(
     app: typer.Typer, group: typer.Typer, function: Callable[..., None], *examples: str, panel: str, name: str
 ) -> None:
     """Add a group of commands to `app`. `function` runs if no subcommand is given."""
-    options = {"help": _help(function), "epilog": epilog_of(examples), "invoke_without_command": True}
-    _name_values(function)
-    group.callback(**options, rich_help_panel=panel)(function)  # type: ignore[arg-type]  # the options differ in type
+    add = group.callback(help=_help(function), epilog=epilog_of(examples), invoke_without_command=True)
+    add(_for_typer(function))
     app.add_typer(group, name=name, rich_help_panel=panel)
 
 
-def _name_values(function: Callable[..., None]) -> None:
-    """Set the names of the values in the help, where typer would show types. Let times be durations."""
-    hints = get_type_hints(function, include_extras=True)
-    for name, hint in hints.items():
-        for given in getattr(hint, "__metadata__", ()):
-            if isinstance(given, ParameterInfo):
-                kind = get_args(hint)[0]
-                hints[name] = Annotated[kind, _completed(given, name, kind)]
-    function.__annotations__ = hints
+def _for_typer(function: Callable[..., None]) -> Callable[..., None]:
+    """Return a function that has one parameter for each option, and calls `function` with its groups."""
+    declared = inspect.signature(function).parameters.values()
+    groups = {one.name: one.default for one in declared if dataclasses.is_dataclass(one.default)}
+
+    @functools.wraps(function)
+    def command(**given: Any) -> None:
+        for name, default in groups.items():
+            fields = {field: given.pop(field) for field in vars(default)}
+            given[name] = type(default)(**fields)
+        function(**given)
+
+    parameters = list(_parameters(function))
+    vars(command)["__signature__"] = inspect.Signature(parameters)
+    command.__annotations__ = {one.name: one.annotation for one in parameters}
+    return command
 
 
-def _completed(given: ParameterInfo, name: str, kind: Any) -> ParameterInfo:
+def _parameters(source: Callable[..., Any]) -> Iterator[inspect.Parameter]:
+    """Yield the parameters of a command or a group, with the fields of each group in its place."""
+    hints = get_type_hints(source, include_extras=True)
+    for name, one in inspect.signature(source).parameters.items():
+        if dataclasses.is_dataclass(one.default):
+            yield from _parameters(hints[name])
+        else:
+            yield one.replace(kind=one.KEYWORD_ONLY, annotation=_completed(name, hints[name]))
+
+
+def _completed(name: str, hint: Any) -> Any:
+    """Set the name of the value in the help, where typer would show a type. Let a time be a duration."""
+    if get_origin(hint) is not Annotated:
+        return hint
+    kind, given = get_args(hint)
     info = copy.copy(given)
     if info.metavar is None:
         info.metavar = name.upper() if isinstance(info, ArgumentInfo) else _value_name(kind)
     if info.metavar == SECONDS:
         accept_durations(info, is_whole=int in (kind, *get_args(kind)))
-    return info
+    return Annotated[kind, info]
 
 
 def _value_name(kind: Any) -> str:

@@ -6,11 +6,13 @@ never controls the terminal: all output goes through `printable`, unless the use
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
+import functools
 import json
 import re
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
 from pytikv.tools.cli.failures import USAGE, WANTS_JSON, Failure
@@ -57,6 +59,20 @@ def write_raw(data: bytes) -> None:
 def print_json(record: Any) -> None:
     """Print JSON on one line."""
     line(json_text(record))
+
+
+def result(record: Any, text: str, *, as_json: bool) -> None:
+    """Print the result of a command: the record as JSON, or else the text."""
+    line(json_text(record) if as_json else text)
+
+
+def listing(records: Iterable[Any], columns: Sequence[str], rows: Sequence[Sequence[object]], *, as_json: bool) -> None:
+    """Print each record as JSON, or else the rows as a table."""
+    if not as_json:
+        table(columns, rows)
+        return
+    for record in records:
+        print_json(record)
 
 
 def json_text(record: Any) -> str:
@@ -195,6 +211,13 @@ _BREAKS = re.compile(r"[\t\r\n\v\f\x1c-\x1e\x85\u2028\u2029]")
 def one_line(text: str) -> str:
     """Escape tabs and line breaks, so that a row stays on one line."""
     return _BREAKS.sub(lambda match: repr(match[0])[1:-1], text)
+
+
+@contextlib.contextmanager
+def task(name: str, *, known: bool = False, total: float | None = None) -> Iterator[Callable[..., None]]:
+    """Show the `progress` of one task. Yields rich's `Progress.update` for it, which also takes a `detail`."""
+    with progress(known=known) as bar:
+        yield functools.partial(bar.update, bar.add_task(name, total=total, detail=""))
 
 
 def progress(*, known: bool, logs: bool = True) -> Progress:

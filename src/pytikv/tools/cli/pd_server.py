@@ -8,6 +8,7 @@ import typer
 
 from pytikv.tools.cli import tikv_server
 from pytikv.tools.cli.options import JsonOption, add_command
+from pytikv.tools.cli.serve import CaOption, CertOption, InsecureOption, KeyOption
 
 
 def pd_server(
@@ -33,16 +34,10 @@ def pd_server(
     config: Annotated[
         str | None, typer.Option("--config", metavar="FILE", help="TOML file with options of the real PD.")
     ] = None,
-    cacert: Annotated[
-        str | None, typer.Option(metavar="FILE", help="CA file (PEM) to verify client certificates.")
-    ] = None,
-    cert: Annotated[
-        str | None, typer.Option(metavar="FILE", help="Certificate of the server (PEM). Enables TLS.")
-    ] = None,
-    key: Annotated[str | None, typer.Option(metavar="FILE", help="Private key of the certificate (PEM).")] = None,
-    insecure: Annotated[
-        bool, typer.Option("--insecure", help="Allow unencrypted connections from other machines.")
-    ] = False,
+    cacert: CaOption = None,
+    cert: CertOption = None,
+    key: KeyOption = None,
+    insecure: InsecureOption = False,
     as_json: JsonOption = False,
 ) -> None:
     """Run only a PD, for `pytikv tikv-server` or real TiKV stores.

@@ -17,7 +17,6 @@ from pytikv.tools.cli.failures import FAILED, USAGE, Failure
 from pytikv.tools.cli.omissions import has_transactional_data, note_transactional_data
 from pytikv.tools.cli.options import (
     DEFAULT_URL,
-    Encoding,
     EncodingOption,
     JsonOption,
     RawOption,
@@ -38,7 +37,7 @@ _DELETE_BATCH = 512
 def get(
     keys: Annotated[list[str], typer.Argument(metavar="KEY", help=_KEY_HELP, show_default=False)],
     raw: RawOption = False,
-    encoding: EncodingOption = Encoding.ESCAPED,
+    encoding: EncodingOption = "escaped",
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
 ) -> None:
@@ -169,7 +168,7 @@ def scan(
     reverse: Annotated[bool, typer.Option("--reverse", help="Print in descending order.")] = False,
     keys_only: Annotated[bool, typer.Option("--keys-only", help="Print only keys.")] = False,
     raw: RawOption = False,
-    encoding: EncodingOption = Encoding.ESCAPED,
+    encoding: EncodingOption = "escaped",
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
 ) -> None:

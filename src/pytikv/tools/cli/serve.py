@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
-import enum
-from typing import Annotated
+from typing import Annotated, Literal
 
 import typer
 
 from pytikv.tools.cli.options import add_command
 
-
-class ApiVersion(enum.StrEnum):
-    V1 = "1"
-    V1TTL = "1ttl"
-    V2 = "2"
+ApiVersion = Literal["1", "1ttl", "2"]
+CertOption = Annotated[str | None, typer.Option(metavar="FILE", help="Certificate of the server (PEM). Enables TLS.")]
+KeyOption = Annotated[str | None, typer.Option(metavar="FILE", help="Private key of the certificate (PEM).")]
+CaOption = Annotated[str | None, typer.Option(metavar="FILE", help="CA file (PEM) to verify client certificates.")]
+InsecureOption = Annotated[bool, typer.Option("--insecure", help="Allow unencrypted connections from other machines.")]
+StatusOption = Annotated[
+    str | None, typer.Option(metavar="HOST:PORT", help="Address of the status pages. Default: 127.0.0.1:20180.")
+]
 
 
 def serve(
@@ -24,9 +26,7 @@ def serve(
     pd_addr: Annotated[
         str | None, typer.Option(metavar="HOST:PORT", help="Address of PD. Default: 127.0.0.1:2379.")
     ] = None,
-    status_addr: Annotated[
-        str | None, typer.Option(metavar="HOST:PORT", help="Address of the status pages. Default: 127.0.0.1:20180.")
-    ] = None,
+    status_addr: StatusOption = None,
     advertise_host: Annotated[
         str | None, typer.Option(metavar="HOST", help="Host name for clients. Default: the host of the address.")
     ] = None,
@@ -47,14 +47,10 @@ def serve(
     cdc_min_ts_interval: Annotated[
         float, typer.Option(metavar="SECONDS", help="Time between resolved timestamps, for ordered watches.")
     ] = 1.0,
-    cert: Annotated[
-        str | None, typer.Option(metavar="FILE", help="Certificate of the server (PEM). Enables TLS.")
-    ] = None,
-    key: Annotated[str | None, typer.Option(metavar="FILE", help="Private key of the certificate (PEM).")] = None,
-    ca: Annotated[str | None, typer.Option(metavar="FILE", help="CA file (PEM) to verify client certificates.")] = None,
-    insecure: Annotated[
-        bool, typer.Option("--insecure", help="Allow unencrypted connections from other machines.")
-    ] = False,
+    cert: CertOption = None,
+    key: KeyOption = None,
+    ca: CaOption = None,
+    insecure: InsecureOption = False,
 ) -> None:
     """Run a development server: PD and one TiKV store in one process.
 
@@ -72,7 +68,7 @@ def serve(
         pd_addr=pd_addr,
         status_addr=status_addr,
         advertise_host=advertise_host,
-        api_version=None if api_version is None else api_version.value,
+        api_version=api_version,
         tls=TLS(ca=ca, cert=cert, key=key) if (cert or key or ca) else None,
         insecure=insecure,
         sync=sync,

@@ -7,6 +7,7 @@ from typing import Annotated
 import typer
 
 from pytikv.tools.cli.options import JsonOption, add_command
+from pytikv.tools.cli.serve import InsecureOption, StatusOption
 
 
 def tikv_server(
@@ -27,9 +28,7 @@ def tikv_server(
     advertise_addr: Annotated[
         str | None, typer.Option(metavar="HOST:PORT", help="Address for clients and other stores. Default: --addr.")
     ] = None,
-    status_addr: Annotated[
-        str | None, typer.Option(metavar="HOST:PORT", help="Address of the status pages. Default: 127.0.0.1:20180.")
-    ] = None,
+    status_addr: StatusOption = None,
     advertise_status_addr: Annotated[
         str | None, typer.Option(metavar="HOST:PORT", help="Status address for others. Default: --status-addr.")
     ] = None,
@@ -40,9 +39,7 @@ def tikv_server(
         str | None, typer.Option("--config", "-C", metavar="FILE", help="TOML file with options of the real TiKV.")
     ] = None,
     labels: Annotated[str | None, typer.Option(metavar="KEY=VALUE,...", help="Location labels for PD.")] = None,
-    insecure: Annotated[
-        bool, typer.Option("--insecure", help="Allow unencrypted connections from other machines.")
-    ] = False,
+    insecure: InsecureOption = False,
     as_json: JsonOption = False,
 ) -> None:
     """Run one store of a cluster. Its regions are replicated to the other stores.

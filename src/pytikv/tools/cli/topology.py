@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
-from typing import TYPE_CHECKING, Annotated, Any, Protocol, TypeVar
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Annotated, Any, TypeVar
 
 import typer
 
@@ -12,14 +12,12 @@ from pytikv.tools.cli import output
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, add_command
 from pytikv.tools.cli.session import raw_client
 from pytikv.transfer.escape import escape, unescape
+from pytikv.types import Peer, Region, Store
 
 if TYPE_CHECKING:
     from pytikv.client.pd.client import PdClient
-    from pytikv.settings.client_config import GatheredConfig
+    from pytikv.settings.client_config import ClientConfig
     from pytikv.settings.url import Target
-    from pytikv.types import Region, Store
-
-
 T = TypeVar("T")
 
 _STATES = {0: "Up", 1: "Offline", 2: "Tombstone"}
@@ -36,11 +34,7 @@ def regions(
 ) -> None:
     """List the regions ordered by key. Keys are shown as PD has them (encoded with API v2)."""
     start = unescape(key) if key is not None else b""
-    found = _ask(url, lambda view: view.regions(start, 1 if key is not None else limit))
-    if as_json:
-        for region in found:
-            output.print_json(_region_record(region))
-        return
+    found = _find_regions(url, start, 1 if key is not None else limit)
     rows = [
         [
             region.id,
@@ -52,7 +46,8 @@ def regions(
         ]
         for region in found
     ]
-    output.table(["region", "start key", "end key", "leader", "stores", "epoch"], rows)
+    columns = ["region", "start key", "end key", "leader", "stores", "epoch"]
+    output.listing(map(_region_record, found), columns, rows, as_json=as_json)
 
 
 def _region_record(region: Region) -> dict[str, Any]:
@@ -69,10 +64,6 @@ def _region_record(region: Region) -> dict[str, Any]:
 def stores(url: UrlOption = DEFAULT_URL, as_json: JsonOption = False) -> None:
     """List the stores."""
     found = find_stores(url)
-    if as_json:
-        for store in found:
-            output.print_json(_store_record(store))
-        return
     rows = [
         [
             store.id,
@@ -84,7 +75,8 @@ def stores(url: UrlOption = DEFAULT_URL, as_json: JsonOption = False) -> None:
         ]
         for store in found
     ]
-    output.table(["store", "address", "state", "version", "status address", "labels"], rows)
+    columns = ["store", "address", "state", "version", "status address", "labels"]
+    output.listing(map(_store_record, found), columns, rows, as_json=as_json)
 
 
 def _store_record(store: Store) -> dict[str, Any]:
@@ -103,85 +95,59 @@ def _store_record(store: Store) -> dict[str, Any]:
 
 def find_stores(url: str) -> list[Store]:
     """Return the stores of the cluster at `url`. An embedded store counts as a single store."""
-    return _ask(url, lambda view: view.stores())
+
+    def of_embedded(name: str) -> list[Store]:
+        return [Store(1, name, version=f"pytikv {__version__}")]
+
+    return _ask(url, lambda pd, deadline: pd.get_all_stores(deadline), of_embedded)
 
 
-class _View(Protocol):
-    """The queries that a cluster or an embedded store responds."""
+def _find_regions(url: str, start: bytes, limit: int) -> list[Region]:
+    """Return up to `limit` regions (0: all), beginning with the region that contains `start`."""
 
-    async def stores(self) -> list[Store]: ...
+    async def of_pd(pd: PdClient, deadline: float) -> list[Region]:
+        found: list[Region] = []
+        key = start
+        while not limit or len(found) < limit:
+            page = await pd.scan_regions(key, b"", min(_PAGE, limit or _PAGE), deadline)
+            found += page
+            if not page or not page[-1].end_key:
+                break
+            key = page[-1].end_key
+        return found[: limit or None]
 
-    async def regions(self, start: bytes, limit: int) -> list[Region]: ...
+    peer = Peer(1, 1)
+    whole = Region(1, b"", b"", conf_ver=1, version=1, peers=(peer,), leader=peer)
+    return _ask(url, of_pd, lambda _: [whole])
 
 
-def _ask(url: str, question: Callable[[_View], Coroutine[Any, Any, T]]) -> T:
+def _ask(url: str, of_pd: Callable[[PdClient, float], Awaitable[T]], of_embedded: Callable[[str], T]) -> T:
+    """Call `of_pd` with a cluster's PD and a deadline, or `of_embedded` with the name of an embedded store."""
     import asyncio
 
     from pytikv.client.base import gathered_config
 
-    target, gathered = gathered_config(url, {})
+    target, (config, _) = gathered_config(url, {})
     if target.scheme == "embedded":
         # Connecting raises an error if the store cannot be opened.
         with raw_client(url):
-            return asyncio.run(question(_Embedded(str(target))))
-    return asyncio.run(_ask_cluster(target, gathered, question))
+            return of_embedded(str(target))
+    return asyncio.run(_ask_pd(target, config, of_pd))
 
 
-async def _ask_cluster(
-    target: Target, gathered: GatheredConfig, question: Callable[[_View], Coroutine[Any, Any, T]]
-) -> T:
+async def _ask_pd(target: Target, config: ClientConfig, question: Callable[[PdClient, float], Awaitable[T]]) -> T:
     from pytikv.client.requests.cluster import open_cluster
     from pytikv.rt.aio import AioRuntime
 
     rt = AioRuntime()
     try:
-        cluster = await open_cluster(rt, target, gathered.config)
+        cluster = await open_cluster(rt, target, config)
         try:
-            return await question(_Cluster(cluster.pd, rt.now() + gathered.config.timeout))
+            return await question(cluster.pd, rt.now() + config.timeout)
         finally:
             await cluster.close()
     finally:
         await rt.close()
-
-
-class _Cluster:
-    """Responses from PD, until a deadline."""
-
-    def __init__(self, pd: PdClient, deadline: float) -> None:
-        self._pd = pd
-        self._deadline = deadline
-
-    async def stores(self) -> list[Store]:
-        return await self._pd.get_all_stores(self._deadline)
-
-    async def regions(self, start: bytes, limit: int) -> list[Region]:
-        """Return up to `limit` regions (0: all), beginning with the region that contains `start`."""
-        found: list[Region] = []
-        while not limit or len(found) < limit:
-            page = await self._pd.scan_regions(start, b"", min(_PAGE, limit or _PAGE), self._deadline)
-            found += page
-            if not page or not page[-1].end_key:
-                break
-            start = page[-1].end_key
-        return found[: limit or None]
-
-
-class _Embedded:
-    """An embedded store: one store with one region."""
-
-    def __init__(self, name: str) -> None:
-        self._name = name
-
-    async def stores(self) -> list[Store]:
-        from pytikv.types import Store
-
-        return [Store(1, self._name, version=f"pytikv {__version__}")]
-
-    async def regions(self, start: bytes, limit: int) -> list[Region]:
-        from pytikv.types import Peer, Region
-
-        peer = Peer(1, 1)
-        return [Region(1, b"", b"", conf_ver=1, version=1, peers=(peer,), leader=peer)]
 
 
 def register(app: typer.Typer) -> None:

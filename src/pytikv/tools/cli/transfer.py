@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import enum
 import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 
 import typer
 
@@ -17,7 +16,6 @@ from pytikv.tools.cli.failures import FAILED, INTERRUPTED, USAGE, Failure, fail,
 from pytikv.tools.cli.file_options import (
     ColumnsOption,
     DelimiterOption,
-    Format,
     FormatOption,
     ImportFormatOption,
     ReadDelimiterOption,
@@ -29,7 +27,7 @@ from pytikv.tools.cli.file_options import (
     warn_of_formulas,
 )
 from pytikv.tools.cli.omissions import note_transactional_data, noting_expiry
-from pytikv.tools.cli.options import DEFAULT_URL, Encoding, EncodingOption, JsonOption, UrlOption, add_command
+from pytikv.tools.cli.options import DEFAULT_URL, EncodingOption, JsonOption, UrlOption, add_command
 from pytikv.tools.cli.session import raw_client
 from pytikv.transfer.checkpoint import Checkpoint
 from pytikv.transfer.csv_writer import BY_NAME, CsvWriter, delimiter_for
@@ -48,11 +46,7 @@ __all__ = ["register"]
 _BAD_SHOWN = 10
 
 
-class OnBad(enum.StrEnum):
-    """What to do with a bad row."""
-
-    STOP = "stop"
-    SKIP = "skip"
+OnBad = Literal["stop", "skip"]
 
 
 def import_(
@@ -79,7 +73,7 @@ def import_(
     ] = None,
     columns: ColumnsOption = None,
     delimiter: ReadDelimiterOption = None,
-    on_bad: Annotated[OnBad, typer.Option(help="After a bad row: stop, or report and skip it.")] = OnBad.STOP,
+    on_bad: Annotated[OnBad, typer.Option(help="After a bad row: stop, or report and skip it.")] = "stop",
     max_bad: Annotated[int, typer.Option(min=0, help="Maximum number of bad rows with --on-bad skip.")] = 1000,
     skip: Annotated[
         int, typer.Option(metavar="ROWS", min=0, help="Number of rows to skip, to resume an interrupted import.")
@@ -109,7 +103,7 @@ def import_(
     if checkpoint is not None and skip == 0:
         skip = checkpoint.load()
     options = LoadOptions(
-        batch_rows=batch_rows, jobs=jobs, skip=skip, stop_on_bad_row=on_bad is OnBad.STOP, max_bad=max_bad
+        batch_rows=batch_rows, jobs=jobs, skip=skip, stop_on_bad_row=on_bad == "stop", max_bad=max_bad
     )
     if source.format in WORKBOOKS:
         found = read_sheet(file, source.format, source.wanted(), output.note, sheet=sheet, columns=source.columns)
@@ -149,11 +143,11 @@ def _load(
     url: str,
     checkpoint: Checkpoint | None,
 ) -> LoadReport:
-    with raw_client(url) as client, output.progress(known=bool(size_bytes)) as bar:
-        task = bar.add_task(f"import {Path(file).name}", total=size_bytes, detail="")
+    name = f"import {Path(file).name}"
+    with raw_client(url) as client, output.task(name, known=bool(size_bytes), total=size_bytes) as update:
 
         def progress(report: LoadReport) -> None:
-            bar.update(task, completed=position(), detail=f"{report.rows:,} rows")
+            update(completed=position(), detail=f"{report.rows:,} rows")
             if checkpoint is not None:
                 checkpoint.save(report.acknowledged)
 
@@ -231,7 +225,7 @@ def export(
     ] = "",
     limit: Annotated[int, typer.Option(min=0, help="Maximum number of pairs. 0: all.")] = 0,
     format_: FormatOption = None,
-    encoding: EncodingOption = Encoding.ESCAPED,
+    encoding: EncodingOption = "escaped",
     delimiter: DelimiterOption = None,
     spreadsheet: SpreadsheetOption = False,
     url: UrlOption = DEFAULT_URL,
@@ -243,13 +237,12 @@ def export(
     """
     if prefix and (start or end):
         raise Failure("use either --prefix, or --start and --end", code=USAGE)
-    form = format_ or (Format.CSV if file == "-" else guess_format(file))
-    if spreadsheet and form != Format.CSV:
+    form = format_ or ("csv" if file == "-" else guess_format(file))
+    if spreadsheet and form != "csv":
         raise Failure(f"only CSV can be written for a spreadsheet, not {form}", code=USAGE)
     separator = delimiter_for(file, BY_NAME) if delimiter is None else delimiter_of(delimiter)
     csv = CsvWriter(separator, spreadsheet=spreadsheet)
-    with raw_client(url, reads=True) as client, output.progress(known=False) as bar:
-        task = bar.add_task(f"export {Path(file).name}", total=None, detail="")
+    with raw_client(url, reads=True) as client, output.task(f"export {Path(file).name}") as update:
         pairs = (
             client.scan_prefix(unescape(prefix), limit=limit or None)
             if prefix
@@ -261,7 +254,7 @@ def export(
             format=form,
             encoding=encoding,
             csv=csv,
-            progress=lambda count: bar.update(task, detail=f"{count:,} pairs"),
+            progress=lambda count: update(detail=f"{count:,} pairs"),
         )
         note_transactional_data(client, prefix, start, end)
     warn_of_formulas(csv.formulas)

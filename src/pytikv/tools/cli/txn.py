@@ -25,7 +25,6 @@ from pytikv.tools.cli.confirmation import YesOption, confirm_deletion, keys_text
 from pytikv.tools.cli.failures import FAILED, UNDETERMINED, USAGE, Failure
 from pytikv.tools.cli.options import (
     DEFAULT_URL,
-    Encoding,
     EncodingOption,
     JsonOption,
     RawOption,
@@ -117,7 +116,7 @@ def txn(
     ] = None,
     yes: YesOption = False,
     raw: RawOption = False,
-    encoding: EncodingOption = Encoding.ESCAPED,
+    encoding: EncodingOption = "escaped",
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
 ) -> None:
@@ -138,7 +137,7 @@ def txn(
     check_at(at)
     if deletes_range:
         deleted = _delete_range(url, *_range(operations, url, yes=yes), attempts=attempts, pessimistic=pessimistic)
-        output.print_json({"deleted": deleted}) if as_json else output.line(f"deleted {output.amount(deleted, 'key')}")
+        output.result({"deleted": deleted}, f"deleted {output.amount(deleted, 'key')}", as_json=as_json)
         return
     with transaction_client(url, reads=not any(verb.writes for verb, _ in program)) as client:
         if at is not None:

@@ -17,7 +17,6 @@ from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import (
     DEFAULT_URL,
-    Encoding,
     EncodingOption,
     JsonOption,
     RawOption,
@@ -67,7 +66,7 @@ def watch(
         bool, typer.Option("--any-version", help="Allow the versions of TiKV that a watch can crash.")
     ] = False,
     raw: RawOption = False,
-    encoding: EncodingOption = Encoding.ESCAPED,
+    encoding: EncodingOption = "escaped",
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
 ) -> None:
@@ -78,7 +77,7 @@ def watch(
     part come again from there, and with --unordered those of the last seconds.
     """
     shown = output.Shown(encoding, raw).check(as_json=as_json)
-    if table is not None and ((prefix and tables) or raw or encoding != Encoding.ESCAPED):
+    if table is not None and ((prefix and tables) or raw or encoding != "escaped"):
         raise Failure("--table cannot be combined with a prefix, --raw or --encoding", code=USAGE)
     options: WatchOptions = {
         "start_ts": start_ts,

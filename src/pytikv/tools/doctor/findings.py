@@ -85,3 +85,11 @@ class Report:
 
     def count(self, severity: Severity) -> int:
         return sum(finding.severity is severity for check in self.checks for finding in check.findings)
+
+    def record(self) -> dict[str, Any]:
+        return {
+            "target": self.target,
+            "severity": self.severity.label,
+            "exit_code": self.exit_code,
+            "checks": [check.record() for check in self.checks],
+        }

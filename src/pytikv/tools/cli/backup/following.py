@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 import os
 import signal
 import time
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Annotated, Final, NamedTuple
+from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
@@ -19,72 +20,53 @@ from pytikv.tools.cli.failures import USAGE, WANTS_JSON, Failure
 if TYPE_CHECKING:
     from pytikv.backup import Follow
 
-_PANEL: Final = "Following"
 _ECHO_S: Final = 0.2
 """`timeout` and other wrappers send one signal twice: to the process and to its group."""
 _STOPPING: Final = "catching up to this moment; a second signal leaves at once"
 
-FollowOption = Annotated[
-    bool,
-    typer.Option("--follow", help="Go on with the later commits, until Ctrl-C or SIGTERM.", rich_help_panel=_PANEL),
-]
-HoldGcOption = Annotated[
-    str | None,
-    typer.Option(
-        metavar="TIME",
-        help="Hold garbage collection back for so long after the last progress. Default: 24h.",
-        rich_help_panel=_PANEL,
-    ),
-]
-BufferOption = Annotated[
-    int | None, typer.Option(min=4096, help="Memory for changes. Default: 32 MiB.", rich_help_panel=_PANEL)
-]
-ApiV1Option = Annotated[
-    bool,
-    typer.Option(
-        "--api-v1", help="Allow API v1, where a raw put into a watched region can crash TiKV.", rich_help_panel=_PANEL
-    ),
-]
-AnyVersionOption = Annotated[
-    bool,
-    typer.Option("--any-version", help="Allow the versions of TiKV that a watch can crash.", rich_help_panel=_PANEL),
-]
-HandOverOption = Annotated[
-    bool | None,
-    typer.Option(
-        "--hand-over/--no-hand-over",
-        help="At the stop, end the log for good if a newer one runs in a folder beside it. Default: hand over.",
-        show_default=False,
-        rich_help_panel=_PANEL,
-    ),
-]
-MetricsOption = Annotated[
-    str | None,
-    typer.Option(
-        metavar="[HOST:]PORT",
-        help="Serve metrics for Prometheus. The host defaults to 127.0.0.1.",
-        rich_help_panel=_PANEL,
-    ),
-]
+_option: Final = functools.partial(typer.Option, rich_help_panel="Following")
 
 
-class FollowFlags(NamedTuple):
+@dataclasses.dataclass(frozen=True)
+class FollowFlags:
     """The options of a follower, as they were given."""
 
-    follow: bool
-    hold_gc: str | None
-    buffer_bytes: int | None
-    api_v1: bool
-    any_version: bool
-    metrics: str | None
-    hand_over: bool | None = None
+    follow: Annotated[bool, _option("--follow", help="Go on with the later commits, until Ctrl-C or SIGTERM.")] = False
+    hold_gc: Annotated[
+        str | None,
+        _option(metavar="TIME", help="Hold garbage collection back for so long after the last progress. Default: 24h."),
+    ] = None
+    buffer_bytes: Annotated[int | None, _option(min=4096, help="Memory for changes. Default: 32 MiB.")] = None
+    api_v1: Annotated[
+        bool, _option("--api-v1", help="Allow API v1, where a raw put into a watched region can crash TiKV.")
+    ] = False
+    any_version: Annotated[
+        bool, _option("--any-version", help="Allow the versions of TiKV that a watch can crash.")
+    ] = False
+    metrics: Annotated[
+        str | None, _option(metavar="[HOST:]PORT", help="Serve metrics for Prometheus. The host defaults to 127.0.0.1.")
+    ] = None
+
+
+@dataclasses.dataclass(frozen=True)
+class LogFlags(FollowFlags):
+    """The options of a follower that writes a log."""
+
+    hand_over: Annotated[
+        bool | None,
+        _option(
+            "--hand-over/--no-hand-over",
+            help="At the stop, end the log for good if a newer one runs in a folder beside it. Default: hand over.",
+            show_default=False,
+        ),
+    ] = None
 
 
 @contextlib.contextmanager
 def following(flags: FollowFlags) -> Iterator[Follow | None]:
     """Give the block the request's `follow`. Meanwhile, serve the metrics and turn a signal into `Follow.stop`."""
     if not flags.follow:
-        for name, given in flags._asdict().items():
+        for name, given in vars(flags).items():
             if given:
                 raise Failure(f"--{name.replace('_', '-')} needs --follow", code=USAGE)
         yield None
@@ -97,7 +79,8 @@ def following(flags: FollowFlags) -> Iterator[Follow | None]:
 def _options(flags: FollowFlags) -> Follow:
     from pytikv.backup import Follow
 
-    options = Follow(api_v1=flags.api_v1, any_version=flags.any_version, hand_over=flags.hand_over is not False)
+    keeps_log = isinstance(flags, LogFlags) and flags.hand_over is False
+    options = Follow(api_v1=flags.api_v1, any_version=flags.any_version, hand_over=not keeps_log)
     if flags.buffer_bytes:
         options = dataclasses.replace(options, buffer_bytes=flags.buffer_bytes)
     if flags.hold_gc is None:

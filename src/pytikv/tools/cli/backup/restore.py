@@ -9,34 +9,19 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from pytikv.tools.cli import output
-from pytikv.tools.cli.backup.following import (
-    AnyVersionOption,
-    ApiV1Option,
-    BufferOption,
-    FollowFlags,
-    FollowOption,
-    HoldGcOption,
-    MetricsOption,
-    following,
-)
+from pytikv.tools.cli.backup.following import FollowFlags, following
 from pytikv.tools.cli.backup.runs import (
-    EndOption,
     IdentityOption,
-    JobsOption,
-    KindOption,
-    PrefixOption,
     RangeCommand,
-    RateOption,
+    ScopeFlags,
     SourceArgument,
-    StartOption,
     StartOverOption,
     ToOption,
     log_moment,
     running,
-    scope_of,
     summarize,
 )
-from pytikv.tools.cli.confirmation import YesOption, confirm_deletion, keys_text
+from pytikv.tools.cli.confirmation import YesOption, confirm_deletion
 from pytikv.tools.cli.failures import FAILED, USAGE, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, add_command
 from pytikv.transfer.escape import escape
@@ -67,12 +52,7 @@ def restore(
         bool, typer.Option("--allow-partial", help="Restore a range although it has only a part of a table.")
     ] = False,
     identity: IdentityOption = None,
-    prefix: PrefixOption = None,
-    start: StartOption = None,
-    end: EndOption = None,
-    kind: KindOption = None,
-    rate: RateOption = None,
-    jobs: JobsOption = 4,
+    scope: ScopeFlags = ScopeFlags(),
     start_over: StartOverOption = False,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
@@ -89,7 +69,7 @@ def restore(
     request = RestoreRequest(
         source=source,
         store=url,
-        scope=scope_of(prefix, start, end, kind, rate, jobs),
+        scope=scope.parse(),
         start_over=start_over,
         tables=tables or None,
         rename=_renaming(tables, new_name),
@@ -100,10 +80,10 @@ def restore(
         to=log_moment(to),
     )
     if replace and not request.names:
-        _refuse_empty(prefix)
+        _refuse_empty(scope.prefix)
     if replace and not yes:
         names = [_table_text(name, request.scope.prefix) for name in request.names.values()]
-        confirm_deletion(" and ".join(names) or f"{keys_text(prefix, start, end)} in the backup's range", url)
+        confirm_deletion(" and ".join(names) or f"{scope.keys_text()} in the backup's range", url)
     try:
         with running("restore", as_json=as_json) as on_progress:
             report = run_restore(request, on_progress)
@@ -166,20 +146,10 @@ def copy(
     allow_old: Annotated[
         bool, typer.Option("--allow-old", help="Continue a copy that began more than an hour ago.")
     ] = False,
-    prefix: PrefixOption = None,
-    start: StartOption = None,
-    end: EndOption = None,
-    kind: KindOption = None,
-    rate: RateOption = None,
-    jobs: JobsOption = 4,
+    scope: ScopeFlags = ScopeFlags(),
     start_over: StartOverOption = False,
     as_json: JsonOption = False,
-    follow: FollowOption = False,
-    hold_gc: HoldGcOption = None,
-    buffer_bytes: BufferOption = None,
-    api_v1: ApiV1Option = False,
-    any_version: AnyVersionOption = False,
-    metrics: MetricsOption = None,
+    follower: FollowFlags = FollowFlags(),
 ) -> None:
     """Copy a keyspace into another one, like backup and restore without files.
 
@@ -190,14 +160,14 @@ def copy(
     from pytikv.backup.plan.requests import CopyRequest
 
     if replace:
-        _refuse_empty(prefix)
+        _refuse_empty(scope.prefix)
     if replace and not yes:
-        confirm_deletion(keys_text(prefix, start, end), to_url)
-    with following(FollowFlags(follow, hold_gc, buffer_bytes, api_v1, any_version, metrics)) as how:
+        confirm_deletion(scope.keys_text(), to_url)
+    with following(follower) as how:
         request = CopyRequest(
             source=from_url,
             target=to_url,
-            scope=scope_of(prefix, start, end, kind, rate, jobs),
+            scope=scope.parse(),
             start_over=start_over,
             replace=replace,
             allow_old=allow_old,

@@ -20,13 +20,13 @@ from typer.core import TyperCommand
 from pytikv.errors import Outcome, TikvError
 from pytikv.settings.units import parse_duration, size_text
 from pytikv.tools.cli import output
-from pytikv.tools.cli.failures import USAGE, WANTS_JSON, Failure
+from pytikv.tools.cli.confirmation import keys_text
+from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.transfer.escape import unescape
 
 if TYPE_CHECKING:
     from pytikv.backup import Report
     from pytikv.backup.plan.requests import Scope
-    from pytikv.backup.spans import Kind
 
 _LOG_EVERY_S: Final = 10.0
 _LISTED_TIME: Final = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2} [0-9]{2}:[0-9]{2}:[0-9]{2}")
@@ -38,15 +38,6 @@ _ONCE: Final = {
 
 SourceArgument = Annotated[str, typer.Argument(help="Folder of the backup: a path or a URL.", show_default=False)]
 PrefixOption = Annotated[str | None, typer.Option(metavar="PREFIX", help="Only the keys with this prefix (escaped).")]
-StartOption = Annotated[str | None, typer.Option(metavar="KEY", help="First key (escaped), instead of --prefix.")]
-EndOption = Annotated[str | None, typer.Option(metavar="KEY", help="End of the range (escaped, exclusive).")]
-KindOption = Annotated[
-    Literal["txn", "raw"] | None,
-    typer.Option(help="Only transactional or only raw data. Needed to read a store with API v1."),
-]
-RateOption = Annotated[
-    str | None, typer.Option(metavar="BYTES", help="Limit for keys and values per second, such as 20MB.")
-]
 IdentityOption = Annotated[
     str | None, typer.Option(metavar="FILE", help="File with the age identity that decrypts the backup.")
 ]
@@ -54,10 +45,47 @@ ToOption = Annotated[
     str | None,
     typer.Option(metavar="TIME", help="A moment of the log: a time with a zone, a timestamp, 5m, or latest."),
 ]
-JobsOption = Annotated[int, typer.Option(min=1, max=64, help="Number of regions or parts at once.")]
 StartOverOption = Annotated[
     bool, typer.Option("--start-over", help="Delete what an interrupted run wrote, instead of continuing it.")
 ]
+
+
+@dataclasses.dataclass(frozen=True)
+class SaveScopeFlags:
+    """The options that say which keys `backup` works on, and how fast."""
+
+    prefix: PrefixOption = None
+    start: Annotated[str | None, typer.Option(metavar="KEY", help="First key (escaped), instead of --prefix.")] = None
+    end: Annotated[str | None, typer.Option(metavar="KEY", help="End of the range (escaped, exclusive).")] = None
+    kind: Annotated[
+        Literal["txn", "raw", "auto"] | None,
+        typer.Option(help="Only transactional or only raw data. Needed with API v1; auto takes what is there."),
+    ] = None
+    rate: Annotated[
+        str | None, typer.Option(metavar="BYTES", help="Limit for keys and values per second, such as 20MB.")
+    ] = None
+    jobs: Annotated[int, typer.Option(min=1, max=64, help="Number of regions or parts at once.")] = 4
+
+    def keys_text(self) -> str:
+        return keys_text(self.prefix, self.start, self.end)
+
+    def parse(self) -> Scope:
+        from pytikv.backup.plan.requests import Scope
+
+        rate = None if self.rate is None else _rate(self.rate)
+        kind = None if self.kind == "auto" else self.kind
+        prefix, start, end = map(_key, (self.prefix, self.start, self.end))
+        return Scope(prefix=prefix, start=start, end=end, kind=kind, rate=rate, jobs=self.jobs)
+
+
+@dataclasses.dataclass(frozen=True)
+class ScopeFlags(SaveScopeFlags):
+    """The same for the other commands, which cannot guess the kind."""
+
+    kind: Annotated[
+        Literal["txn", "raw"] | None,
+        typer.Option(help="Only transactional or only raw data. Needed to read a store with API v1."),
+    ] = None
 
 
 class RangeCommand(TyperCommand):
@@ -70,16 +98,6 @@ class RangeCommand(TyperCommand):
             if names.count(name) > 1:
                 ctx.fail(f"--{name} may be given only once: {advice}")
         return super().parse_args(ctx, args)
-
-
-def scope_of(
-    prefix: str | None, start: str | None, end: str | None, kind: Kind | None, rate: str | None, jobs: int
-) -> Scope:
-    """Read the options that all four commands share."""
-    from pytikv.backup.plan.requests import Scope
-
-    limit = None if rate is None else _rate(rate)
-    return Scope(prefix=_key(prefix), start=_key(start), end=_key(end), kind=kind, rate=limit, jobs=jobs)
 
 
 def _key(text: str | None) -> bytes | None:
@@ -107,7 +125,7 @@ def unless_unread() -> Iterator[None]:
 @contextlib.contextmanager
 def running(name: str, *, as_json: bool) -> Iterator[Callable[[Report], None]]:
     """Show warnings during the block, and the progress that it reports to the function that it gets."""
-    with _showing_warnings(as_json=as_json), output.progress(known=False, logs=False) as bar:
+    with _showing_warnings(), output.progress(known=False, logs=False) as bar:
         task = bar.add_task(name, total=None, detail="")
 
         def draw(report: Report) -> None:
@@ -128,14 +146,13 @@ def running(name: str, *, as_json: bool) -> Iterator[Callable[[Report], None]]:
 
 
 @contextlib.contextmanager
-def _showing_warnings(*, as_json: bool) -> Iterator[None]:
+def _showing_warnings() -> Iterator[None]:
     """Print the library's warnings on standard error during the block."""
 
     class Printer(logging.Handler):
         def emit(self, record: logging.LogRecord) -> None:
-            text = record.getMessage()
             with unless_unread():
-                output.note(json.dumps({"warning": text}) if as_json else f"warning: {text}")
+                output.warn(record.getMessage())
 
     logger, printer = logging.getLogger("pytikv.backup"), Printer(logging.WARNING)
     logger.addHandler(printer)
@@ -173,8 +190,7 @@ def log_moment(text: str | None) -> int | datetime.datetime | Literal["latest"] 
         return "latest"
     if _LISTED_TIME.fullmatch(text):
         # A time without a zone is refused in any other form. This one may be a local time too, so say how it is read.
-        warning = f"--to {text} is read as UTC, as `pytikv backups` prints it"
-        output.note(json.dumps({"warning": warning}) if WANTS_JSON.get() else f"warning: {warning}")
+        output.warn(f"--to {text} is read as UTC, as `pytikv backups` prints it")
         text += " UTC"
     return moment("--to", text)
 

@@ -3,37 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Annotated, Literal
+from typing import Annotated
 
 import typer
 
 from pytikv.tools.cli import output
-from pytikv.tools.cli.backup.following import (
-    AnyVersionOption,
-    ApiV1Option,
-    BufferOption,
-    FollowFlags,
-    FollowOption,
-    HandOverOption,
-    HoldGcOption,
-    MetricsOption,
-    following,
-)
+from pytikv.tools.cli.backup.following import LogFlags, following
 from pytikv.tools.cli.backup.runs import (
-    EndOption,
     IdentityOption,
-    JobsOption,
-    KindOption,
-    PrefixOption,
     RangeCommand,
-    RateOption,
-    StartOption,
+    SaveScopeFlags,
+    ScopeFlags,
     StartOverOption,
     ToOption,
     log_moment,
     moment,
     running,
-    scope_of,
     summarize,
 )
 from pytikv.tools.cli.failures import FAILED
@@ -44,15 +29,7 @@ def backup(
     destination: Annotated[
         str, typer.Argument(help="New or empty folder: a path, or a URL such as s3://BUCKET/NAME.", show_default=False)
     ],
-    prefix: PrefixOption = None,
-    start: StartOption = None,
-    end: EndOption = None,
-    kind: Annotated[
-        Literal["txn", "raw", "auto"] | None,
-        typer.Option(help="Only transactional or only raw data. Needed with API v1; auto takes what is there."),
-    ] = None,
-    rate: RateOption = None,
-    jobs: JobsOption = 4,
+    scope: SaveScopeFlags = SaveScopeFlags(),
     start_over: StartOverOption = False,
     at: Annotated[
         str | None,
@@ -66,13 +43,7 @@ def backup(
     ] = None,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
-    follow: FollowOption = False,
-    hold_gc: HoldGcOption = None,
-    buffer_bytes: BufferOption = None,
-    api_v1: ApiV1Option = False,
-    any_version: AnyVersionOption = False,
-    metrics: MetricsOption = None,
-    hand_over: HandOverOption = None,
+    follower: LogFlags = LogFlags(),
 ) -> None:
     """Save a keyspace while programs use it: transactional data at one timestamp, raw data with its expiry times.
 
@@ -82,12 +53,12 @@ def backup(
     from pytikv.backup.commands.save import run_backup
     from pytikv.backup.plan.requests import BackupRequest
 
-    with following(FollowFlags(follow, hold_gc, buffer_bytes, api_v1, any_version, metrics, hand_over)) as how:
+    with following(follower) as how:
         request = BackupRequest(
             store=url,
             destination=destination,
-            scope=scope_of(prefix, start, end, None if kind == "auto" else kind, rate, jobs),
-            guesses_kind=kind == "auto",
+            scope=scope.parse(),
+            guesses_kind=scope.kind == "auto",
             start_over=start_over,
             at=None if at is None else moment("--at", at),
             encrypt_to=encrypt_to,
@@ -107,12 +78,7 @@ def verify(
         bool, typer.Option("--same-ts", help="Compare with the saved store as of the backup's timestamp, or of --to.")
     ] = False,
     identity: IdentityOption = None,
-    prefix: PrefixOption = None,
-    start: StartOption = None,
-    end: EndOption = None,
-    kind: KindOption = None,
-    rate: RateOption = None,
-    jobs: JobsOption = 4,
+    scope: ScopeFlags = ScopeFlags(),
     as_json: JsonOption = False,
     to: ToOption = None,
 ) -> None:
@@ -128,7 +94,7 @@ def verify(
     request = VerifyRequest(
         source=source,
         against=against,
-        scope=scope_of(prefix, start, end, kind, rate, jobs),
+        scope=scope.parse(),
         same_ts=same_ts,
         identity=identity,
         to=log_moment(to),

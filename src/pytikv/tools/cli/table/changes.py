@@ -14,10 +14,9 @@ from pytikv.errors import InvalidArgument
 from pytikv.tools.cli import output
 from pytikv.tools.cli.confirmation import YesOption, confirm_deletion
 from pytikv.tools.cli.failures import USAGE, Failure
-from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
 from pytikv.tools.cli.session import transaction_client
 from pytikv.tools.cli.table.cells import KeyArgument, check_fields, key_of, no_row, show_row, texts_of
-from pytikv.tools.cli.table.modules import NameArgument, TablesOption, find_table, readable_table
+from pytikv.tools.cli.table.modules import NameArgument, TableFlags, find_table, readable_table
 
 if TYPE_CHECKING:
     from pytikv import Transaction
@@ -29,14 +28,12 @@ __all__ = ["delete", "drop", "put", "truncate", "update"]
 def put(
     name: NameArgument,
     row: Annotated[str, typer.Argument(metavar="JSON", help="The whole row, as `table get --json` prints it.")],
-    tables: TablesOption = None,
-    url: UrlOption = DEFAULT_URL,
-    as_json: JsonOption = False,
+    flags: TableFlags = TableFlags(),
 ) -> None:
     """Write a row and its index entries. This replaces the row with the same key, even if that row cannot be read."""
     from pytikv.model.storage.layout import given_key
 
-    table = find_table(tables, name)
+    table = find_table(flags.tables, name)
     record = _record(table, row)
 
     def replace(txn: Transaction) -> bool:
@@ -44,12 +41,10 @@ def put(
         table.put(txn, record)
         return existed
 
-    with transaction_client(url) as db:
+    with transaction_client(flags.url) as db:
         existed = db.run(replace)
-    if as_json:
-        output.print_json({"table": name, "replaced": existed})
-    else:
-        output.line("1 row replaced" if existed else "1 row added")
+    text = "1 row replaced" if existed else "1 row added"
+    output.result({"table": name, "replaced": existed}, text, as_json=flags.as_json)
 
 
 def _record(table: Table[Any], row: str) -> Any:
@@ -93,26 +88,24 @@ def update(
             "--set", metavar="FIELD=VALUE", help="A new value, as in a CSV file. Empty means None. Can be repeated."
         ),
     ],
-    tables: TablesOption = None,
-    url: UrlOption = DEFAULT_URL,
-    as_json: JsonOption = False,
+    flags: TableFlags = TableFlags(),
 ) -> None:
     """Change fields of a row and its index entries, and print the new row.
 
     The exit code is 1 if the row does not exist.
     """
-    table = find_table(tables, name)
+    table = find_table(flags.tables, name)
     texts, given = texts_of(table), _assignments(changes)
     check_fields(table, list(given))
     wanted, values = key_of(table, key), {field: texts.value(field, text) for field, text in given.items()}
     for field, text in given.items():
         with contextlib.suppress(ValueError, RecursionError):  # most texts are not JSON
             _refuse_unknown_members(table, field, json.loads(text))
-    with transaction_client(url, reads=True) as db:
+    with flags.connect() as db:
         row = table.update(db, wanted, **values)
     if row is None:
         raise no_row(table, key)
-    show_row(texts.to_builtins(row), as_json=as_json)
+    show_row(texts.to_builtins(row), as_json=flags.as_json)
 
 
 def _assignments(words: Sequence[str]) -> dict[str, str]:
@@ -130,46 +123,36 @@ def _assignments(words: Sequence[str]) -> dict[str, str]:
 def delete(
     name: NameArgument,
     key: KeyArgument,
-    tables: TablesOption = None,
-    url: UrlOption = DEFAULT_URL,
-    as_json: JsonOption = False,
+    flags: TableFlags = TableFlags(),
 ) -> None:
     """Delete a row and its index entries, even if the row cannot be read.
 
     The exit code is 1 if the row does not exist.
     """
-    table = find_table(tables, name)
+    table = find_table(flags.tables, name)
     wanted = key_of(table, key)
-    with transaction_client(url, reads=True) as db:
+    with flags.connect() as db:
         if not db.run(table.delete, wanted):
             raise no_row(table, key)
-    if as_json:
-        output.print_json({"table": name, "deleted": 1})
-    else:
-        output.line("1 row deleted")
+    output.result({"table": name, "deleted": 1}, "1 row deleted", as_json=flags.as_json)
 
 
 def truncate(
     name: NameArgument,
     yes: YesOption = False,
-    tables: TablesOption = None,
-    url: UrlOption = DEFAULT_URL,
-    as_json: JsonOption = False,
+    flags: TableFlags = TableFlags(),
 ) -> None:
     """Delete all rows of a table and their index entries. The table and its indexes stay usable.
 
     It takes many transactions, so rows that are written meanwhile may remain. After an interruption, run it again.
     """
-    table = find_table(tables, name)
+    table = find_table(flags.tables, name)
     if not yes:
-        confirm_deletion(f"all rows of table {name!r}", url)
-    with transaction_client(url, reads=True) as db, output.progress(known=False) as bar:
-        task = bar.add_task(f"truncate {name}", total=None, detail="")
-        done = table.truncate(db, on_progress=lambda at: bar.update(task, detail=output.amount(at.rows, "row")))
-    if as_json:
-        output.print_json({"table": name, "deleted": done.rows})
-    else:
-        output.line(f"{output.amount(done.rows, 'row')} deleted")
+        confirm_deletion(f"all rows of table {name!r}", flags.url)
+    with flags.connect() as db, output.task(f"truncate {name}") as update:
+        done = table.truncate(db, on_progress=lambda at: update(detail=output.amount(at.rows, "row")))
+    text = f"{output.amount(done.rows, 'row')} deleted"
+    output.result({"table": name, "deleted": done.rows}, text, as_json=flags.as_json)
 
 
 def _table_to_drop(tables: str | None, name: str, url: str, prefix: str | None) -> Table[Any]:
@@ -187,9 +170,7 @@ def _table_to_drop(tables: str | None, name: str, url: str, prefix: str | None) 
 def drop(
     name: NameArgument,
     yes: YesOption = False,
-    tables: TablesOption = None,
-    url: UrlOption = DEFAULT_URL,
-    as_json: JsonOption = False,
+    flags: TableFlags = TableFlags(),
     prefix: Annotated[
         str | None, typer.Option(metavar="BYTES", help="Without --tables: the prefix of the table's keys.")
     ] = None,
@@ -205,19 +186,16 @@ def drop(
     from pytikv.model.schema.dropping import drop_table
     from pytikv.model.storage.walk import Progress
 
-    table = _table_to_drop(tables, name, url, prefix)
+    table = _table_to_drop(flags.tables, name, flags.url, prefix)
     if not yes:
-        confirm_deletion(f"table {name!r} with all its rows", url)
-    with transaction_client(url, reads=True) as db, output.progress(known=False) as bar:
-        task = bar.add_task(f"drop {name}", total=None, detail="")
+        confirm_deletion(f"table {name!r} with all its rows", flags.url)
+    with flags.connect() as db, output.task(f"drop {name}") as update:
 
         def tell(at: Progress) -> None:
-            bar.update(task, detail=output.amount(at.rows, "row"))
+            update(detail=output.amount(at.rows, "row"))
 
         deleted = on_whole_table(table.schema, "drop", db, drop_table, table.rows, tell)
     if deleted is None:
         raise Failure(f"the store has no table {name!r}", advice="`pytikv table ls` without --tables lists its tables")
-    if as_json:
-        output.print_json({"table": name, "deleted": deleted})
-    else:
-        output.line(f"table {name} dropped, {output.amount(deleted, 'row')} deleted")
+    text = f"table {name} dropped, {output.amount(deleted, 'row')} deleted"
+    output.result({"table": name, "deleted": deleted}, text, as_json=flags.as_json)

@@ -10,13 +10,12 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from pytikv.tools.cli import output
-from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, add_command, add_group
-from pytikv.tools.cli.session import transaction_client
+from pytikv.tools.cli.options import add_command, add_group
 from pytikv.tools.cli.table.cells import KeyArgument, cell, check_fields, key_of, no_row, show_row, texts_of
 from pytikv.tools.cli.table.changes import delete, drop, put, truncate, update
 from pytikv.tools.cli.table.files import export, load
 from pytikv.tools.cli.table.listing import ls, show
-from pytikv.tools.cli.table.modules import NameArgument, PrefixOption, TablesOption, readable_table
+from pytikv.tools.cli.table.modules import NameArgument, PrefixOption, TableFlags, readable_table
 from pytikv.tools.cli.table.plan import apply, plan
 from pytikv.tools.cli.table.split import split
 from pytikv.tools.cli.table.upkeep import build_index, check, drop_index, migrate, sweep
@@ -36,19 +35,17 @@ def get(
     key: KeyArgument,
     field: FieldsOption = None,
     prefix: PrefixOption = None,
-    tables: TablesOption = None,
-    url: UrlOption = DEFAULT_URL,
-    as_json: JsonOption = False,
+    flags: TableFlags = TableFlags(),
 ) -> None:
     """Print a row, one field per line. The exit code is 1 if the row does not exist."""
-    table = readable_table(tables, name, url, prefix)
+    table = readable_table(flags.tables, name, flags.url, prefix)
     _check_chosen(table, field)
     wanted = key_of(table, key)
-    with transaction_client(url, reads=True) as db:
+    with flags.connect() as db:
         row = table.get(db.snapshot(), wanted)
     if row is None:
         raise no_row(table, key)
-    show_row(_chosen(texts_of(table).to_builtins(row), field), as_json=as_json)
+    show_row(_chosen(texts_of(table).to_builtins(row), field), as_json=flags.as_json)
 
 
 def _is_open(table: Table[Any]) -> bool:
@@ -92,9 +89,7 @@ def query(
     analyze: Annotated[bool, typer.Option("--analyze", help="Run it, and count the rows read and returned.")] = False,
     field: FieldsOption = None,
     prefix: PrefixOption = None,
-    tables: TablesOption = None,
-    url: UrlOption = DEFAULT_URL,
-    as_json: JsonOption = False,
+    flags: TableFlags = TableFlags(),
 ) -> None:
     """Print the rows that meet all conditions, in the given order or that of the index that is used.
 
@@ -104,7 +99,7 @@ def query(
     from pytikv.model import Desc, QueryWarning
     from pytikv.tools.cli.table.conditions import conditions_of
 
-    table = readable_table(tables, name, url, prefix)
+    table = readable_table(flags.tables, name, flags.url, prefix)
     _check_chosen(table, field)
     texts = texts_of(table)
     wanted = conditions_of(table, texts, conditions or [])
@@ -115,18 +110,18 @@ def query(
     # Here an option cannot be meant for a field of the same name.
     with warnings.catch_warnings(action="ignore", category=QueryWarning):
         if explain:
-            _show_explanation(table.explain(*wanted, **options), as_json=as_json)
+            _show_explanation(table.explain(*wanted, **options), as_json=flags.as_json)
             return
-        with transaction_client(url, reads=True) as db:
+        with flags.connect() as db:
             if analyze:
-                _show_explanation(table.explain(db, *wanted, limit=limit or None, **options), as_json=as_json)
+                _show_explanation(table.explain(db, *wanted, limit=limit or None, **options), as_json=flags.as_json)
             elif count:
                 output.line(str(table.count(db, *wanted, **options)))
             else:
                 # One more row shows whether the output is complete.
                 found = iter(table.query(db, *wanted, limit=limit + 1 if limit else None, **options))
                 rows = (_chosen(texts.to_builtins(row), field) for row in islice(found, limit or None))
-                _show_rows(table, rows, field, as_json=as_json)
+                _show_rows(table, rows, field, as_json=flags.as_json)
                 if limit and next(found, None) is not None:
                     output.note(f"stopped after {output.amount(limit, 'row')}; --limit 0 shows all")
 

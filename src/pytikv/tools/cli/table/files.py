@@ -25,9 +25,15 @@ from pytikv.tools.cli.file_options import (
     delimiter_of,
     warn_of_formulas,
 )
-from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, check_at
+from pytikv.tools.cli.options import check_at
 from pytikv.tools.cli.session import transaction_client
-from pytikv.tools.cli.table.modules import NameArgument, PrefixOption, TablesOption, find_table, readable_table
+from pytikv.tools.cli.table.modules import (
+    NameArgument,
+    PrefixOption,
+    TableFlags,
+    find_table,
+    readable_table,
+)
 
 if TYPE_CHECKING:
     from pytikv.model.bulk import LoadReport
@@ -71,9 +77,7 @@ def load(
         int, typer.Option(metavar="REGIONS", min=0, max=1024, help="Number of regions to create before loading.")
     ] = 0,
     jobs: Annotated[int, typer.Option(min=1, max=1024, help="Number of transactions at once.")] = 8,
-    tables: TablesOption = None,
-    url: UrlOption = DEFAULT_URL,
-    as_json: JsonOption = False,
+    flags: TableFlags = TableFlags(),
 ) -> None:
     """Write the rows of a CSV, JSON or Parquet file or a workbook into a table, with all indexes.
 
@@ -86,23 +90,26 @@ def load(
 
     # The command prints the report itself. Without a handler, Python would print the load's warning as well.
     logging.getLogger("pytikv.load").addHandler(_SILENT)
-    table = find_table(tables, name)
-    with fewer_collections(), transaction_client(url) as db, output.progress(known=file != "-") as bar:
-        task = bar.add_task(f"load {name}", total=None, detail="")
+    table = find_table(flags.tables, name)
+    with (
+        fewer_collections(),
+        transaction_client(flags.url) as db,
+        output.task(f"load {name}", known=file != "-") as update,
+    ):
         written = 0
 
         def tell(report: LoadReport) -> None:
             nonlocal written
             written = report.acknowledged
             detail = f"{report.rows + report.skipped:,} rows"
-            bar.update(task, total=report.size_bytes, completed=report.done_bytes, detail=detail)
+            update(total=report.size_bytes, completed=report.done_bytes, detail=detail)
 
         try:
             report = load_rows(
                 db,
                 table,
                 file,
-                format=format_.value if format_ else None,
+                format=format_,
                 delimiter=delimiter_of(delimiter) if delimiter else None,
                 columns=columns_of(columns),
                 null=null,
@@ -121,7 +128,7 @@ def load(
             how = "run the same command again to resume" if resume else _NOT_RESUMABLE
             output.note(f"interrupted: rows up to {written:,} are safely written; {how}")
             raise typer.Exit(INTERRUPTED) from None
-    _finish(report, resumable=resume is not None, as_json=as_json)
+    _finish(report, resumable=resume is not None, as_json=flags.as_json)
 
 
 def _finish(report: LoadReport, *, resumable: bool, as_json: bool) -> None:
@@ -180,9 +187,7 @@ def export(
     at: Annotated[int | None, typer.Option(metavar="TIMESTAMP", help="Timestamp of the data. Default: now.")] = None,
     jobs: Annotated[int, typer.Option(min=1, max=64, help="Number of parts to read at once.")] = 4,
     prefix: PrefixOption = None,
-    tables: TablesOption = None,
-    url: UrlOption = DEFAULT_URL,
-    as_json: JsonOption = False,
+    flags: TableFlags = TableFlags(),
 ) -> None:
     """Write all rows of a table, as of one timestamp, into a file. The file appears only when it is complete.
 
@@ -192,24 +197,21 @@ def export(
     from pytikv.transfer.csv_writer import BY_NAME
 
     check_at(at)
-    table = readable_table(tables, name, url, prefix)
-    with transaction_client(url, reads=True) as db, output.progress(known=True) as bar:
-        task = bar.add_task(f"export {name}", total=None, detail="")
+    table = readable_table(flags.tables, name, flags.url, prefix)
+    with flags.connect() as db, output.task(f"export {name}", known=True) as update:
         start_ts = db.current_timestamp()
         report = export_rows(
             db,
             table,
             file,
-            format=format_.value if format_ else None,
+            format=format_,
             delimiter=BY_NAME if delimiter is None else delimiter_of(delimiter),
             spreadsheet=spreadsheet,
             null=null,
             types=_types(types or []),
             ts=at,
             concurrency=jobs,
-            on_progress=lambda now: bar.update(
-                task, total=now.parts, completed=now.done_parts, detail=f"{now.rows:,} rows"
-            ),
+            on_progress=lambda now: update(total=now.parts, completed=now.done_parts, detail=f"{now.rows:,} rows"),
         )
     if at is None and report.ts < start_ts:
         output.warn(
@@ -218,7 +220,7 @@ def export(
         )
     warn_of_formulas(report.formulas)
     files = [str(path) for path in report.files]
-    if as_json and file != "-":
+    if flags.as_json and file != "-":
         output.print_json({"rows": report.rows, "ts": report.ts, "files": files})
     else:
         where = "standard output" if file == "-" else file if len(files) == 1 else f"{len(files)} files in {file}"

@@ -10,12 +10,10 @@ import typer
 
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import Failure
-from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
-from pytikv.tools.cli.session import transaction_client
 from pytikv.tools.cli.table.modules import (
     NameArgument,
     PrefixOption,
-    TablesOption,
+    TableFlags,
     find_tables,
     readable_table,
 )
@@ -40,58 +38,50 @@ def ls(
     sizes: Annotated[
         bool, typer.Option("--sizes", help="Count the rows and bytes of each table and index. This reads them all.")
     ] = False,
-    tables: TablesOption = None,
-    url: UrlOption = DEFAULT_URL,
-    as_json: JsonOption = False,
+    flags: TableFlags = TableFlags(),
 ) -> None:
     """List the tables of a module, or without --tables those that the store has.
 
     Sizes are those of the current keys and values, without replicas, older versions and the store's compression.
     """
-    if tables:
-        _list_declared(url, list(find_tables(tables).values()), sizes=sizes, as_json=as_json)
+    if flags.tables:
+        _list_declared(flags, list(find_tables(flags.tables).values()), sizes=sizes)
     else:
-        _list_stored(url, unescape(prefix), sizes=sizes, as_json=as_json)
+        _list_stored(flags, unescape(prefix), sizes=sizes)
 
 
-def _list_declared(url: str, tables: Sequence[Table[Any]], *, sizes: bool, as_json: bool) -> None:
+def _list_declared(flags: TableFlags, tables: Sequence[Table[Any]], *, sizes: bool) -> None:
     if sizes:
         from pytikv.model.schema.footprint import Place
 
-        with transaction_client(url, reads=True) as db:
+        with flags.connect() as db:
             places = [Place(table.name, table.schema.prefix, table.schema.is_text) for table in tables]
             found = [_measure(db, place, table.schema.indexes) for place, table in zip(places, tables, strict=True)]
-        _show_sizes(places, found, list(map(_declaration, tables)), as_json=as_json)
-    elif as_json:
-        for table in tables:
-            output.print_json(_declaration(table))
+        _show_sizes(places, found, list(map(_declaration, tables)), as_json=flags.as_json)
     else:
         rows = [[one.name, one.cls.__name__, _parts(one.schema.key), ", ".join(one.schema.indexes)] for one in tables]
-        output.table(["table", "class", "key", "indexes"], rows)
+        output.listing(map(_declaration, tables), ["table", "class", "key", "indexes"], rows, as_json=flags.as_json)
 
 
-def _list_stored(url: str, prefix: bytes, *, sizes: bool, as_json: bool) -> None:
+def _list_stored(flags: TableFlags, prefix: bytes, *, sizes: bool) -> None:
     from pytikv.model.dispatch import in_client
     from pytikv.model.schema.discovery import MAX_OTHER_KEYS, stored_tables
     from pytikv.model.schema.footprint import Place
 
-    with transaction_client(url, reads=True) as db:
+    with flags.connect() as db:
         found, is_complete = in_client(db, stored_tables, prefix)
         places = [Place(one.name, one.prefix, one.keys == "text") for one in found]
         measured = [_measure(db, place, ()) for place in places if sizes]
-        elsewhere = [] if found else _keyspaces_with_tables(db, url, prefix)
+        elsewhere = [] if found else _keyspaces_with_tables(db, flags.url, prefix)
     objects = [
         {"table": one.name, "prefix": escape(one.prefix), "keys": one.keys, "key": one.key, "indexes": one.indexes}
         for one in found
     ]
     if measured:
-        _show_sizes(places, measured, objects, as_json=as_json)
-    elif as_json:
-        for one in objects:
-            output.print_json(one)
+        _show_sizes(places, measured, objects, as_json=flags.as_json)
     elif found:
         rows = [[one.name, escape(one.prefix), ", ".join(one.key), _states(one.indexes)] for one in found]
-        output.table(["table", "prefix", "key", "indexes"], rows)
+        output.listing(objects, ["table", "prefix", "key", "indexes"], rows, as_json=flags.as_json)
     if not is_complete:
         output.note(f"the search ended after {MAX_OTHER_KEYS:,} keys of no table: use --prefix to find further tables")
     if elsewhere:
@@ -130,12 +120,11 @@ def _measure(db: TransactionClient, place: Place, declared: Iterable[str]) -> Ta
     from pytikv.model.dispatch import in_client
     from pytikv.model.schema.sizes import measure
 
-    with output.progress(known=False) as bar:
-        task = bar.add_task(f"measure {place.name}", total=None, detail="")
+    with output.task(f"measure {place.name}") as update:
 
         def tell(index: str | None, size: Size) -> None:
             what = "rows" if index is None else f"index {index}"
-            bar.update(task, detail=f"{what}: {output.amount(size.pairs, 'key')}, {size.size_bytes:,} bytes")
+            update(detail=f"{what}: {output.amount(size.pairs, 'key')}, {size.size_bytes:,} bytes")
 
         found: TableSizes = in_client(db, measure, place, declared, tell)
     return found
@@ -226,22 +215,20 @@ def _type_name(hint: Any) -> str:
 def show(
     name: NameArgument,
     prefix: PrefixOption = None,
-    tables: TablesOption = None,
-    url: UrlOption = DEFAULT_URL,
-    as_json: JsonOption = False,
+    flags: TableFlags = TableFlags(),
 ) -> None:
     """Show the fields, key and indexes of a table, and the state of the indexes in the store."""
-    table = readable_table(tables, name, url, prefix)
+    table = readable_table(flags.tables, name, flags.url, prefix)
     described = _declaration(table)
-    with transaction_client(url, reads=True) as db:
-        if tables:
+    with flags.connect() as db:
+        if flags.tables:
             states = table.index_states(db)
             described["indexes"] = [index | {"state": states[index["name"]]} for index in described["indexes"]]
         else:
             described["indexes"] = _stored_indexes(db, table)
     if missing := getattr(table, "missing", ""):
         described |= {"version": None, "missing": missing}
-    if as_json:
+    if flags.as_json:
         output.print_json(described)
     else:
         _print_described(described)

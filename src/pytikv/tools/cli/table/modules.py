@@ -8,6 +8,7 @@ is searched first, as with `python -m`.
 from __future__ import annotations
 
 import collections
+import dataclasses
 import importlib
 import importlib.util
 import sys
@@ -19,6 +20,7 @@ import typer
 
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
+from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
 from pytikv.tools.cli.session import transaction_client
 from pytikv.transfer.escape import escape, unescape
 
@@ -49,6 +51,19 @@ PrefixOption = Annotated[
 ]
 
 _ADVICE = "set --tables or PYTIKV_TABLES to a module: shop.tables, shop.tables:users or tables.py"
+
+
+@dataclasses.dataclass(frozen=True)
+class TableFlags:
+    """The options of all commands of `table`."""
+
+    tables: TablesOption = None
+    url: UrlOption = DEFAULT_URL
+    as_json: JsonOption = False
+
+    def connect(self) -> TransactionClient:
+        """Connect to a store that exists."""
+        return transaction_client(self.url, reads=True)
 
 
 def find_tables(spec: str | None) -> dict[str, Table[Any]]:

@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 import dataclasses
-import enum
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import FAILED, Failure, for_commands
-from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
-from pytikv.tools.cli.session import transaction_client
-from pytikv.tools.cli.table.modules import TablesOption, find_tables
+from pytikv.tools.cli.table.modules import TableFlags, find_tables
 from pytikv.tools.cli.table.upkeep import BatchOption, JobsOption, RateOption
 
 if TYPE_CHECKING:
@@ -23,18 +20,7 @@ __all__ = ["apply", "plan"]
 SampleOption = Annotated[int, typer.Option(metavar="ROWS", min=0, help="Rows to read from each table. 0: all.")]
 
 
-class FailOn(enum.StrEnum):
-    """The steps for which `table plan` exits with 1."""
-
-    UNSAFE = "unsafe"
-    NOTE = "note"
-    ANY = "any"
-
-    def fails(self, step: Step) -> bool:
-        """Tell whether a step is one of them."""
-        return self is FailOn.ANY or step.action in ("unsafe", self.value)
-
-
+FailOn = Literal["unsafe", "note", "any"]
 FailOnOption = Annotated[FailOn, typer.Option(help="The steps for which the exit code is 1. note includes unsafe.")]
 AcceptOption = Annotated[
     list[str] | None,
@@ -46,10 +32,8 @@ AcceptOption = Annotated[
 
 def plan(
     sample: SampleOption = 10_000,
-    tables: TablesOption = None,
-    url: UrlOption = DEFAULT_URL,
-    as_json: JsonOption = False,
-    fail_on: FailOnOption = FailOn.ANY,
+    flags: TableFlags = TableFlags(),
+    fail_on: FailOnOption = "any",
     accept: AcceptOption = None,
 ) -> None:
     """List what is due or unsafe if these tables are deployed, and when. Nothing is written.
@@ -58,35 +42,32 @@ def plan(
     """
     from pytikv import model
 
-    declared = find_tables(tables).values()
-    with transaction_client(url, reads=True) as db, output.progress(known=False) as bar:
-        bar.add_task("compare", total=None, detail="")
+    declared = find_tables(flags.tables).values()
+    with flags.connect() as db, output.task("compare"):
         steps = model.plan(db, declared, sample=sample or None)
     accepted = set(accept or ())
     for step in steps:
-        _show(step, is_accepted=step.subject in accepted, as_json=as_json)
+        _show(step, is_accepted=step.subject in accepted, as_json=flags.as_json)
     for name in sorted(accepted - {step.subject for step in steps}):
         output.note(f"no step is about {name}, so --accept {name} has no effect")
-    if any(fail_on.fails(step) and step.subject not in accepted for step in steps):
+    failing = [step for step in steps if fail_on == "any" or step.action in ("unsafe", fail_on)]
+    if any(step.subject not in accepted for step in failing):
         raise typer.Exit(FAILED)
-    if not steps and not as_json:
+    if not steps and not flags.as_json:
         output.line(f"nothing is due or unsafe in {output.amount(len(declared), 'table')}")
 
 
 def _show(step: Step, *, is_accepted: bool, as_json: bool) -> None:
     step = dataclasses.replace(step, reason=for_commands(step.reason))
-    if as_json:
-        output.print_json(dataclasses.asdict(step) | {"accepted": is_accepted})
-    else:
-        output.line(f"{step} (accepted)" if is_accepted else str(step))
+    record = dataclasses.asdict(step) | {"accepted": is_accepted}
+    text = f"{step} (accepted)" if is_accepted else str(step)
+    output.result(record, text, as_json=as_json)
 
 
 def apply(
     sample: SampleOption = 10_000,
     batch: BatchOption = 256,
-    tables: TablesOption = None,
-    url: UrlOption = DEFAULT_URL,
-    as_json: JsonOption = False,
+    flags: TableFlags = TableFlags(),
     jobs: JobsOption = 1,
     rate: RateOption = None,
 ) -> None:
@@ -97,19 +78,17 @@ def apply(
     """
     from pytikv import model
 
-    declared = find_tables(tables).values()
-    with transaction_client(url, reads=True) as db, output.progress(known=False) as bar:
-        task = bar.add_task("compare", total=None, detail="")
+    declared = find_tables(flags.tables).values()
+    with flags.connect() as db, output.task("compare") as update:
 
         def on_progress(step: Step, progress: Progress) -> None:
             what = f"{step.action} {step.subject}"
-            bar.update(task, description=what, detail=f"{progress.rows:,} rows")
+            update(description=what, detail=f"{progress.rows:,} rows")
             if progress.position is not None:
                 return
-            if as_json:
-                output.print_json(dataclasses.asdict(step) | {"rows": progress.rows, "written": progress.changed})
-            else:
-                output.line(f"{what}: {output.amount(progress.rows, 'row')} seen, {progress.changed:,} written")
+            record = dataclasses.asdict(step) | {"rows": progress.rows, "written": progress.changed}
+            text = f"{what}: {output.amount(progress.rows, 'row')} seen, {progress.changed:,} written"
+            output.result(record, text, as_json=flags.as_json)
 
         try:
             done = model.apply(
@@ -119,9 +98,8 @@ def apply(
             raise Failure(str(error)) from error
     described = [step for step in done if step.action == "describe"]
     for step in described:
-        if as_json:
-            output.print_json(dataclasses.asdict(step) | {"rows": 0, "written": 0})
-        else:
-            output.line(f"describe {step.subject}: stored")
-    if not done and not as_json:
+        record = dataclasses.asdict(step) | {"rows": 0, "written": 0}
+        text = f"describe {step.subject}: stored"
+        output.result(record, text, as_json=flags.as_json)
+    if not done and not flags.as_json:
         output.line("no migration or build is due")

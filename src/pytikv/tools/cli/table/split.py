@@ -8,9 +8,14 @@ import typer
 
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
-from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
 from pytikv.tools.cli.session import transaction_client
-from pytikv.tools.cli.table.modules import PrefixOption, TablesOption, find_tables, readable_table, reflected_tables
+from pytikv.tools.cli.table.modules import (
+    PrefixOption,
+    TableFlags,
+    find_tables,
+    readable_table,
+    reflected_tables,
+)
 
 if TYPE_CHECKING:
     from pytikv.model import Table
@@ -21,9 +26,7 @@ __all__ = ["split"]
 def split(
     name: Annotated[str | None, typer.Argument(metavar="[TABLE]", help="Name of the table. Default: all.")] = None,
     prefix: PrefixOption = None,
-    tables: TablesOption = None,
-    url: UrlOption = DEFAULT_URL,
-    as_json: JsonOption = False,
+    flags: TableFlags = TableFlags(),
 ) -> None:
     """Split regions so that the rows, each index and each shard of a table have their own, and spread the new ones.
 
@@ -32,14 +35,12 @@ def split(
     """
     from pytikv.tools.heat.parts import split_keys_of
 
-    chosen = _chosen(name, prefix, tables, url)
-    with transaction_client(url, reads=True) as db:
+    chosen = _chosen(name, prefix, flags.tables, flags.url)
+    with flags.connect() as db:
         for label, table in chosen.items():
             made = db.split(split_keys_of(table), scatter=True)
-            if as_json:
-                output.print_json({"table": label, "new_regions": made})
-            else:
-                output.line(f"{label}: {output.amount(len(made), 'new region')}")
+            text = f"{label}: {output.amount(len(made), 'new region')}"
+            output.result({"table": label, "new_regions": made}, text, as_json=flags.as_json)
 
 
 def _chosen(name: str | None, prefix: str | None, module: str | None, url: str) -> dict[str, Table[Any]]:

@@ -13,9 +13,7 @@ import typer
 
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
-from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
-from pytikv.tools.cli.session import transaction_client
-from pytikv.tools.cli.table.modules import NameArgument, TablesOption, find_table, find_tables
+from pytikv.tools.cli.table.modules import NameArgument, TableFlags, find_table, find_tables
 from pytikv.transfer.escape import escape
 
 if TYPE_CHECKING:
@@ -39,22 +37,20 @@ def check(
     after: Annotated[
         str, typer.Option(metavar="POSITION", help="Continue an interrupted check at the position that it printed.")
     ] = "",
-    tables: TablesOption = None,
-    url: UrlOption = DEFAULT_URL,
-    as_json: JsonOption = False,
+    flags: TableFlags = TableFlags(),
 ) -> None:
     """Compare the rows with the entries of all indexes. The exit code is 1 if they differ."""
     if after and name is None:
         raise Failure("--after needs a table", code=USAGE)
-    chosen = find_tables(tables) if name is None else {name: find_table(tables, name)}
+    chosen = find_tables(flags.tables) if name is None else {name: find_table(flags.tables, name)}
     reports: dict[str, CheckReport] = {}
-    with transaction_client(url, reads=True) as db:
+    with flags.connect() as db:
         for label, table in chosen.items():
             with _check_progress(table.name, after) as tell:
                 reports[label] = table.check(
                     db, repair=repair, batch=batch, jobs=jobs, rate=rate, after=_position(after), on_progress=tell
                 )
-            _show_report(label, reports[label], is_named=name is None, as_json=as_json)
+            _show_report(label, reports[label], is_named=name is None, as_json=flags.as_json)
     if unfit := [table for table, report in reports.items() if _has_unreadable(report)]:
         advice = "replace them with `pytikv table put`, or remove them with `pytikv table delete`"
         fault = "have rows that do not fit their class" if unfit[1:] else "has rows that do not fit its class"
@@ -127,53 +123,43 @@ def build_index(
     batch: BatchOption = 256,
     jobs: JobsOption = 1,
     rate: RateOption = None,
-    tables: TablesOption = None,
-    url: UrlOption = DEFAULT_URL,
-    as_json: JsonOption = False,
+    flags: TableFlags = TableFlags(),
 ) -> None:
     """Build an index of a table in use. After an interruption, run the command again to continue."""
-    table = find_table(tables, name)
+    table = find_table(flags.tables, name)
     if index not in table.schema.indexes:
         raise Failure(
             f"table {name!r} has no index {index!r}; it has {', '.join(table.schema.indexes) or 'none'}", code=USAGE
         )
-    with transaction_client(url, reads=True) as db, output.progress(known=False) as bar:
-        task = bar.add_task(f"build {name}.{index}", total=None, detail="")
+    with flags.connect() as db, output.task(f"build {name}.{index}") as update:
         progress = table.build_index(
             db,
             index,
             batch=batch,
             jobs=jobs,
             rate=rate,
-            on_progress=lambda at: bar.update(task, detail=f"{at.rows:,} rows"),
+            on_progress=lambda at: update(detail=f"{at.rows:,} rows"),
         )
-    if as_json:
-        output.print_json({"table": name, "index": index, "rows": progress.rows, "entries": progress.changed})
-    else:
-        output.line(
-            f"index {index} is ready: {output.amount(progress.rows, 'row')} seen, {progress.changed:,} entries written"
-        )
+    record = {"table": name, "index": index, "rows": progress.rows, "entries": progress.changed}
+    text = f"index {index} is ready: {output.amount(progress.rows, 'row')} seen, {progress.changed:,} entries written"
+    output.result(record, text, as_json=flags.as_json)
 
 
 def drop_index(
     name: NameArgument,
     index: Annotated[str, typer.Argument(help="Name of the index.")],
     batch: BatchOption = 256,
-    tables: TablesOption = None,
-    url: UrlOption = DEFAULT_URL,
-    as_json: JsonOption = False,
+    flags: TableFlags = TableFlags(),
 ) -> None:
     """Delete the entries of an index that no program declares any more."""
-    table = find_table(tables, name)
-    with transaction_client(url, reads=True) as db, output.progress(known=False) as bar:
-        task = bar.add_task(f"drop {name}.{index}", total=None, detail="")
+    table = find_table(flags.tables, name)
+    with flags.connect() as db, output.task(f"drop {name}.{index}") as update:
         progress = table.drop_index(
-            db, index, batch=batch, on_progress=lambda at: bar.update(task, detail=f"{at.rows:,} entries")
+            db, index, batch=batch, on_progress=lambda at: update(detail=f"{at.rows:,} entries")
         )
-    if as_json:
-        output.print_json({"table": name, "index": index, "entries": progress.changed})
-    else:
-        output.line(f"index {index} is dropped: {progress.changed:,} entries deleted")
+    record = {"table": name, "index": index, "entries": progress.changed}
+    text = f"index {index} is dropped: {progress.changed:,} entries deleted"
+    output.result(record, text, as_json=flags.as_json)
 
 
 def migrate(
@@ -181,25 +167,21 @@ def migrate(
     batch: BatchOption = 256,
     jobs: JobsOption = 1,
     rate: RateOption = None,
-    tables: TablesOption = None,
-    url: UrlOption = DEFAULT_URL,
-    as_json: JsonOption = False,
+    flags: TableFlags = TableFlags(),
 ) -> None:
     """Rewrite the rows of older versions of the class. After an interruption, run the command again to continue.
 
     Removed fields and groups are deleted, and new fields get their defaults.
     """
-    table = find_table(tables, name)
-    with transaction_client(url, reads=True) as db, output.progress(known=False) as bar:
-        task = bar.add_task(f"migrate {name}", total=None, detail="")
+    table = find_table(flags.tables, name)
+    with flags.connect() as db, output.task(f"migrate {name}") as update:
         progress = table.migrate(
-            db, batch=batch, jobs=jobs, rate=rate, on_progress=lambda at: bar.update(task, detail=f"{at.rows:,} rows")
+            db, batch=batch, jobs=jobs, rate=rate, on_progress=lambda at: update(detail=f"{at.rows:,} rows")
         )
-    if as_json:
-        output.print_json({"table": name, "version": table.version, "rows": progress.rows, "written": progress.changed})
-    else:
-        seen = output.amount(progress.rows, "row")
-        output.line(f"table {name} has version {table.version}: {seen} seen, {progress.changed:,} written")
+    record = {"table": name, "version": table.version, "rows": progress.rows, "written": progress.changed}
+    seen = output.amount(progress.rows, "row")
+    text = f"table {name} has version {table.version}: {seen} seen, {progress.changed:,} written"
+    output.result(record, text, as_json=flags.as_json)
 
 
 def sweep(
@@ -209,9 +191,7 @@ def sweep(
     ] = None,
     full: Annotated[bool, typer.Option("--full", help="Begin at the start of the index on the time.")] = False,
     batch: BatchOption = 256,
-    tables: TablesOption = None,
-    url: UrlOption = DEFAULT_URL,
-    as_json: JsonOption = False,
+    flags: TableFlags = TableFlags(),
 ) -> None:
     """Delete the expired rows of a table.
 
@@ -221,20 +201,17 @@ def sweep(
     from pytikv.model import Sweeper
 
     def show(_: Table[Any], progress: Progress) -> None:
-        if as_json:
-            output.print_json({"table": name, "deleted": progress.changed})
-        else:
-            output.line(f"{output.amount(progress.changed, 'expired row')} deleted")
+        text = f"{output.amount(progress.changed, 'expired row')} deleted"
+        output.result({"table": name, "deleted": progress.changed}, text, as_json=flags.as_json)
         sys.stdout.flush()
 
-    table = find_table(tables, name)
+    table = find_table(flags.tables, name)
     if table.schema.expires is None:
         raise Failure(f"table {name!r} has no rows that expire", advice="declare it with expires='FIELD'", code=USAGE)
-    with transaction_client(url, reads=True) as db:
-        with output.progress(known=False) as bar:
-            task = bar.add_task(f"sweep {name}", total=None, detail="")
+    with flags.connect() as db:
+        with output.task(f"sweep {name}") as update:
             progress = table.sweep(
-                db, full=full, batch=batch, on_progress=lambda at: bar.update(task, detail=f"{at.changed:,} rows")
+                db, full=full, batch=batch, on_progress=lambda at: update(detail=f"{at.changed:,} rows")
             )
         show(table, progress)
         if every is not None:
