@@ -35,7 +35,6 @@ if TYPE_CHECKING:
     from pytikv.testing.sim import SimRuntime
     from pytikv.tools.simulation.disk import Disk
 
-__all__ = ["ClusterJudge", "WatchedStore"]
 
 _REMEMBERED: Final = 64
 _REPEATED: Final = 0.5

@@ -14,8 +14,6 @@ from pytikv.tools.simulation.nemesis import Action, Nemesis
 from pytikv.tools.simulation.raft_cluster import PD, RaftCluster
 from pytikv.tools.simulation.simulated import SimulatedRun
 
-__all__ = ["ClusterNemesis"]
-
 _SHARE_OF_RUNS: Final = 0.3
 _CLOCK_JUMP_S: Final = 2.0
 """Much less than the time for which garbage collection keeps versions."""
@@ -76,12 +74,7 @@ class ClusterNemesis(Nemesis):
         return "store lost"
 
     def _pause(self, here: SimRuntime) -> str:
-        name = self.rng.choice(self._stores)
-        if self.world.process(name).dead or self.world.process(name).paused:
-            return ""
-        self.world.pause(name)
-        self.later(here, lambda: self.world.resume(name))
-        return "pause"
+        return self.pause(here, self.rng.choice(self._stores))
 
     def _cut_off_store(self, here: SimRuntime) -> str:
         alone, *others = self.rng.sample(self._stores, len(self._stores))
@@ -89,9 +82,7 @@ class ClusterNemesis(Nemesis):
             others += sorted(self.run.names)
         if self.rng.random() < 0.2:
             others.append(PD)
-        sides = ([alone], others) if self.rng.random() < 0.5 else (others, [alone])
-        self.world.network.partition(*sides, one_way=self.rng.random() < 0.5)
-        self.later(here, self.world.network.heal)
+        self.partition(here, [alone], others)
         return "partition"
 
     def _split_region(self, here: SimRuntime) -> str:
@@ -121,9 +112,8 @@ class ClusterNemesis(Nemesis):
         return "slow network"
 
     def _turn_clock(self, here: SimRuntime) -> str:
-        self.world.process(self.rng.choice((PD, *self._stores))).clock_skew = self.rng.uniform(
-            -_CLOCK_JUMP_S, _CLOCK_JUMP_S
-        )
+        skew_s = self.rng.uniform(-_CLOCK_JUMP_S, _CLOCK_JUMP_S)
+        self.world.process(self.rng.choice((PD, *self._stores))).clock_skew = skew_s
         return "clock of a server"
 
     def _slow_disk(self, here: SimRuntime) -> str:

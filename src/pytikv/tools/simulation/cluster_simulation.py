@@ -30,8 +30,6 @@ from pytikv.tools.simulation.simulated import FaultInjector
 from pytikv.tools.simulation.store_records import RecordingEngine
 from pytikv.tools.simulation.txn_simulation import TxnOutcome, TxnRun, TxnRunOptions, judge
 
-__all__ = ["ClusterRawRun", "ClusterTxnRun", "milder", "run_cluster_raw", "run_cluster_txn"]
-
 _MAX_DELAY_S: Final = 0.05
 _MAX_DISK_S: Final = 0.02
 _PATIENCE_S: Final = 10.0

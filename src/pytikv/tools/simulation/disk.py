@@ -9,8 +9,6 @@ from pytikv.errors import Outcome, StorageError
 from pytikv.server.engine.interface import DELETE, PUT, Modify, WriteBatch
 from pytikv.server.engine.memory import MemoryEngine
 
-__all__ = ["Disk", "DiskFull"]
-
 
 class DiskFull(StorageError):
     """A simulated disk has no space for a write."""

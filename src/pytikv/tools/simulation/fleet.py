@@ -19,8 +19,8 @@ Clients connect to `URL`. `Fleet.tallies` contains the commands that each store 
 
 from __future__ import annotations
 
+import copy
 import dataclasses
-import functools
 import itertools
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
@@ -174,7 +174,7 @@ class Fleet:
         self._leaders = Leaders()
         self._tables: dict[int, _ReplicaTable] = {}
         self._stations: dict[int, Station] = {}
-        self._pd: PdServer
+        self.pd: PdServer
         self._causal_ts: CausalTs
         self._regions: list[metapb.Region] = []
 
@@ -187,11 +187,11 @@ class Fleet:
         rt = self.world.process(PD)
         url = (f"http://{PD}:{_PD_PORT}",)
         config = PdConfig(client_urls=url, peer_urls=url, schedule=Schedule(max_replicas=len(self.numbers)))
-        self._pd = PdServer(EngineMeta(self.engine), config, time=rt.time, getrandbits=rt.rng.getrandbits)
+        self.pd = PdServer(EngineMeta(self.engine), config, time=rt.time, getrandbits=rt.rng.getrandbits)
         # Shared, so that a new leader does not return older timestamps (TiKV then fetches new ones).
-        self._causal_ts = CausalTs(self._pd.get_ts, _CAUSAL_BLOCK)
+        self._causal_ts = CausalTs(self.pd.get_ts, _CAUSAL_BLOCK)
         self._bootstrap()
-        routes = {path: self._browned(rt, route) for path, route in pd_routes(rt, self._pd).items()}
+        routes = {path: self._browned(rt, route) for path, route in pd_routes(rt, self.pd).items()}
         self._listen(rt, _PD_PORT, routes)
         for number in self.numbers:
             self._start_store(self.world.process(self._hosts[number]), number)
@@ -201,19 +201,19 @@ class Fleet:
         self._regions = [
             metapb.Region(
                 # The ids of regions lie above the ids of the stores.
-                id=self._pd.alloc_id() + 100,
+                id=self.pd.alloc_id() + 100,
                 start_key=start,
                 end_key=end,
                 region_epoch=metapb.RegionEpoch(conf_ver=1, version=1),
-                peers=[metapb.Peer(id=self._pd.alloc_id() + 100, store_id=number) for number in self.numbers],
+                peers=[metapb.Peer(id=self.pd.alloc_id() + 100, store_id=number) for number in self.numbers],
             )
             for start, end in itertools.pairwise(borders)
         ]
         for index, region in enumerate(self._regions):
             self._leaders.by_region[region.id] = self.numbers[index % len(self.numbers)]
-        self._pd.bootstrap(self._meta(self.numbers[0]), _copy(self._regions[0]))
+        self.pd.bootstrap(self._meta(self.numbers[0]), copy.deepcopy(self._regions[0]))
         for number in self.numbers:
-            self._pd.put_store(self._meta(number))
+            self.pd.put_store(self._meta(number))
         self._report()
 
     def _meta(self, number: int) -> metapb.Store:
@@ -222,13 +222,13 @@ class Fleet:
 
     def _report(self) -> None:
         for region in self._regions:
-            self._pd.region_heartbeat(_copy(region), self._leaders.peer(region))
+            self.pd.region_heartbeat(copy.deepcopy(region), self._leaders.peer(region))
 
     def _start_store(self, rt: SimRuntime, number: int) -> None:
-        engine, pd = self.engine, self._pd
+        engine, pd = self.engine, self.pd
         table = self._tables[number] = _ReplicaTable(engine, number, self._regions, self._leaders)
         clocks = Clocks(rt.time, self._causal_ts, lambda: pd.get_ts(1))
-        split = functools.partial(table.split, pd=pd)
+        split = partial(table.split, pd=pd)
         store = make_store(number, pd.cluster_id, engine, self._api, regions=table, clocks=clocks, pd=pd, split=split)
         rng = self.world.rng.child(f"station {number}")
         station = Station(rt, rng, self._capacity, self._troubles[number], self.tallies[number])
@@ -254,10 +254,6 @@ class Fleet:
 
     # --- faults -------------------------------------------------------------------------------------------------------
 
-    @property
-    def pd(self) -> PdServer:
-        return self._pd
-
     def trouble(self, number: int) -> Trouble:
         return self._troubles[number]
 
@@ -280,7 +276,7 @@ class Fleet:
         """Start a dead store on another host. It registers its new address in PD, like TiKV."""
         self._hosts[number] = host
         self._start_store(self.world.process(host), number)
-        self._pd.put_store(self._meta(number))
+        self.pd.put_store(self._meta(number))
 
     def heal(self) -> None:
         """End all faults, start dead stores and resume paused stores."""
@@ -306,8 +302,8 @@ class Fleet:
         region = next(r for r in self._regions if _holds(r, border))
         if region.start_key == border:
             return False
-        left, right = _copy(region), _copy(region)
-        [(left.id, peer_ids)] = self._pd.ask_batch_split(region, 1)
+        left, right = copy.deepcopy(region), copy.deepcopy(region)
+        [(left.id, peer_ids)] = self.pd.ask_batch_split(region, 1)
         left.id += 100
         for peer, ident in zip(left.peers, peer_ids, strict=True):
             peer.id = ident + 100
@@ -322,12 +318,6 @@ class Fleet:
         for table in self._tables.values():
             table.replace(self._regions)
         self._report()
-
-
-def _copy(region: metapb.Region) -> metapb.Region:
-    copy = metapb.Region()
-    copy.CopyFrom(region)
-    return copy
 
 
 def _holds(region: metapb.Region, key: bytes) -> bool:

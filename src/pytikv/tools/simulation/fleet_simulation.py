@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import dataclasses
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Any, Final
 
 from pytikv.testing.sim import SimRuntime
@@ -58,10 +58,8 @@ class _FleetRun(RawRun):
 
     def __init__(self, seed: int, options: FleetOptions) -> None:
         self._guards = dict(options.guards)
+        self._capacity = options.capacity
         super().__init__(seed, options)
-        self.fleet = Fleet(
-            self.world, borders=self.names_of_keys()[1:], capacity=options.capacity, api_version=options.api_version
-        )
 
     def start_servers(self) -> None:
         self.fleet.start()
@@ -73,6 +71,8 @@ class _FleetRun(RawRun):
         await super().finish(here)
 
     def make_nemesis(self) -> FaultInjector:
+        borders, api_version = self.names_of_keys()[1:], self.options.api_version
+        self.fleet = Fleet(self.world, borders=borders, capacity=self._capacity, api_version=api_version)
         return _FleetNemesis(self)
 
     def client_options(self) -> dict[str, Any]:
@@ -85,11 +85,7 @@ class _FleetNemesis(Nemesis):
     def __init__(self, run: _FleetRun) -> None:
         super().__init__(run)
         self._keys = run.names_of_keys()
-        self._run = run
-
-    @property
-    def _fleet(self) -> Fleet:
-        return self._run.fleet
+        self._fleet = run.fleet
 
     def actions(self) -> list[tuple[Action, int]]:
         return [
@@ -121,12 +117,7 @@ class _FleetNemesis(Nemesis):
         return "crash"
 
     def _pause_store(self, here: SimRuntime) -> str:
-        name = store_name(self._store())
-        if self.world.process(name).dead or self.world.process(name).paused:
-            return ""
-        self.world.pause(name)
-        self.later(here, lambda: self.world.resume(name))
-        return "pause"
+        return self.pause(here, store_name(self._store()))
 
     def _slow_store(self, here: SimRuntime) -> str:
         trouble = self._fleet.trouble(self._store())
@@ -141,12 +132,7 @@ class _FleetNemesis(Nemesis):
         return "silent store"
 
     def _cut_off_store(self, here: SimRuntime) -> str:
-        names = sorted(self.run.names)
-        victims = self.rng.sample(names, self.rng.randint(1, len(names)))
-        sides = (victims, [store_name(self._store())])
-        one, other = sides if self.rng.random() < 0.5 else sides[::-1]
-        self.world.network.partition(one, other, one_way=self.rng.random() < 0.5)
-        self.later(here, self.world.network.heal)
+        self.partition(here, self.some_clients(), [store_name(self._store())])
         return "partition"
 
     def _move_leader(self, here: SimRuntime) -> str:
@@ -157,18 +143,12 @@ class _FleetNemesis(Nemesis):
         return "split" if self._fleet.split(self.rng.choice(self._keys) + b"+") else ""
 
     def _brown_out_pd(self, here: SimRuntime) -> str:
-        fleet = self._fleet
-
-        def slow() -> None:
-            fleet.pd_trouble.delay_seconds = 0.5
-
-        def silence() -> None:
-            fleet.pd_trouble.is_silent = True
-
-        def refuse() -> None:
-            fleet.pd_refuses = True
-
-        actions: tuple[Callable[[], None], ...] = (slow, silence, refuse)
-        self.rng.choice(actions)()
-        self.later(here, fleet.heal_pd)
+        kind = self.rng.choice(("slow", "silent", "refusing"))
+        if kind == "slow":
+            self._fleet.pd_trouble.delay_seconds = 0.5
+        elif kind == "silent":
+            self._fleet.pd_trouble.is_silent = True
+        else:
+            self._fleet.pd_refuses = True
+        self.later(here, self._fleet.heal_pd)
         return "PD brown-out"

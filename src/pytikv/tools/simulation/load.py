@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import dataclasses
 import random
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any, Final, TypeVar
 
@@ -212,8 +213,5 @@ def percentile(answers: Iterable[Answer], share: float) -> float:
 
 
 def errors_of(answers: Iterable[Answer]) -> dict[str, int]:
-    found: dict[str, int] = {}
-    for answer in answers:
-        if not answer.is_good:
-            found[answer.error] = found.get(answer.error, 0) + 1
+    found = Counter(answer.error for answer in answers if not answer.is_good)
     return dict(sorted(found.items()))

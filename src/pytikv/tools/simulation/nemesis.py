@@ -56,6 +56,24 @@ class Nemesis:
         """Call `act` after some time, to end a fault."""
         here.call_at(here.now() + self.rng.expovariate(1 / self.run.options.fault_lasts_seconds), act)
 
+    def pause(self, here: SimRuntime, name: str) -> str:
+        """Pause a process for some time, if it is running."""
+        if self.world.process(name).dead or self.world.process(name).paused:
+            return ""
+        self.world.pause(name)
+        self.later(here, lambda: self.world.resume(name))
+        return "pause"
+
+    def partition(self, here: SimRuntime, one: list[str], other: list[str]) -> None:
+        """Drop the packets between two sides for some time, in either direction or in both."""
+        sides = (one, other) if self.rng.random() < 0.5 else (other, one)
+        self.world.network.partition(*sides, one_way=self.rng.random() < 0.5)
+        self.later(here, self.world.network.heal)
+
+    def some_clients(self) -> list[str]:
+        names = sorted(self.run.names)
+        return self.rng.sample(names, self.rng.randint(1, len(names)))
+
     def _crash_server(self, here: SimRuntime) -> str:
         if self.run.server.rt.dead:
             return ""
@@ -64,18 +82,10 @@ class Nemesis:
         return "crash"
 
     def _pause_server(self, here: SimRuntime) -> str:
-        if self.run.server.rt.dead or self.run.server.rt.paused:
-            return ""
-        self.world.pause(SERVER)
-        self.later(here, lambda: self.world.resume(SERVER))
-        return "pause"
+        return self.pause(here, SERVER)
 
     def _cut_off(self, here: SimRuntime) -> str:
-        names = sorted(self.run.names)
-        victims = self.rng.sample(names, self.rng.randint(1, len(names)))
-        sides = (victims, [SERVER]) if self.rng.random() < 0.5 else ([SERVER], victims)
-        self.world.network.partition(*sides, one_way=self.rng.random() < 0.5)
-        self.later(here, self.world.network.heal)
+        self.partition(here, self.some_clients(), [SERVER])
         return "partition"
 
     def _break_connections(self, here: SimRuntime) -> str:

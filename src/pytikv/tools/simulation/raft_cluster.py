@@ -43,7 +43,6 @@ if TYPE_CHECKING:
     from pytikv.testing.sim import SimRuntime
     from pytikv.tools.simulation.simulated import SimulatedRun
 
-__all__ = ["PD", "REPLICAS", "RaftCluster"]
 
 PD: Final = "pd"
 REPLICAS: Final = DEFAULT_SCHEDULE.max_replicas

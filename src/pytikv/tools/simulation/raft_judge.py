@@ -14,8 +14,6 @@ from pytikv.server.raft.messages import Entry, Message, MessageKind
 from pytikv.server.raft.node import RaftNode
 from pytikv.server.raft.state import Role
 
-__all__ = ["BrokenPromise", "Member", "RaftJudge"]
-
 
 class BrokenPromise(AssertionError):
     """A guarantee was violated."""

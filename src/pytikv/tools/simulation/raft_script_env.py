@@ -29,8 +29,6 @@ from pytikv.server.raft.node import RaftNode
 from pytikv.server.raft.state import Settings
 from pytikv.server.raft.step import ProposalDropped
 
-__all__ = ["COMMANDS", "TAKE_INPUT", "Command", "Environment", "Refused", "ScriptError"]
-
 _CONF_CHANGES: Final = {
     "v": ConfChangeKind.ADD_VOTER,
     "l": ConfChangeKind.ADD_LEARNER,

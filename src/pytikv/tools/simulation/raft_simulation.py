@@ -15,7 +15,7 @@ import dataclasses
 import hashlib
 import random
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any, Final
 
 from pytikv.server.raft.memory_log import MemoryLog
@@ -33,8 +33,6 @@ from pytikv.server.raft.state import Role, Settings
 from pytikv.server.raft.step import ProposalDropped
 from pytikv.tools.simulation.raft_judge import BrokenPromise, RaftJudge
 from pytikv.tools.simulation.simulated import Outcome
-
-__all__ = ["BrokenPromise", "RaftOptions", "RaftOutcome", "run_raft"]
 
 _CALM_ROUNDS: Final = 400
 _MAX_MEMBERS: Final = 5
@@ -91,14 +89,6 @@ class RaftOutcome(Outcome):
     def counts(self) -> dict[str, int]:
         """Return the number of events by kind."""
         return self.done
-
-    def judgement(self) -> str:
-        """Return an empty text, because `error` contains the problem."""
-        return ""
-
-    def history_lines(self) -> Iterator[str]:
-        """Yield nothing, because the seed is enough to repeat a run."""
-        return iter(())
 
 
 class _Disk(MemoryLog):

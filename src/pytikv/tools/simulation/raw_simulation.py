@@ -19,7 +19,7 @@ from pytikv.testing.history import History, Status
 from pytikv.testing.linearizability import Report, Verdict, check
 from pytikv.testing.sim import SimRuntime
 from pytikv.tools.simulation.nemesis import Nemesis
-from pytikv.tools.simulation.raw_workload import RawProcess, RawWorkload
+from pytikv.tools.simulation.raw_workload import RawProcess, key_names
 from pytikv.tools.simulation.simulated import FaultInjector, Outcome, SimulatedRun, SimulationOptions
 
 _STEPS: Final = 300_000
@@ -65,15 +65,12 @@ def run_raw(seed: int, options: RawOptions | None = None) -> RawOutcome:
 
 
 class RawRun(SimulatedRun):
+    options: RawOptions
     last_read_s = 2.0
     """The time for each read at the end."""
 
     def __init__(self, seed: int, options: RawOptions) -> None:
         self.history = History()
-        self._retry_lost_writes = options.retry_lost_writes
-        self._workload = RawWorkload(
-            keys=options.keys, operations=options.operations, pause_seconds=options.pause_seconds
-        )
         super().__init__(seed, options)
 
     def outcome(self) -> RawOutcome:
@@ -87,14 +84,14 @@ class RawRun(SimulatedRun):
 
     async def client(self, rt: SimRuntime, number: int, rng: random.Random) -> None:
         client = await self.open(rt)
-        await RawProcess(number, client, rt, self.history, self._workload, rng).run()
+        await RawProcess(number, client, rt, self.history, self.options, rng).run()
         with contextlib.suppress(TikvError):
             await client.close()
 
     async def finish(self, here: SimRuntime) -> None:
         client = await self.open(here)
         patient = client.with_options(timeout=self.last_read_s)
-        await RawProcess(-1, patient, here, self.history, self._workload, self.world.rng.child("last")).read_all()
+        await RawProcess(-1, patient, here, self.history, self.options, self.world.rng.child("last")).read_all()
         await client.close()
 
     def borders(self) -> list[bytes]:
@@ -102,10 +99,10 @@ class RawRun(SimulatedRun):
         return [memcomparable.encode(_KEYSPACE_PREFIX + k) for k in names] if self.options.api_version == "2" else names
 
     def names_of_keys(self) -> list[bytes]:
-        return self._workload.names()
+        return key_names(self.options.keys)
 
     def client_options(self) -> dict[str, Any]:
-        return {"retry_lost_writes": self._retry_lost_writes, "atomic": True}
+        return {"retry_lost_writes": self.options.retry_lost_writes, "atomic": True}
 
     async def open(self, rt: SimRuntime) -> Any:
         return await self.connect(rt, AsyncRawClient, **self.client_options())

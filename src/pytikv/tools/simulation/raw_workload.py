@@ -10,50 +10,37 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import random
+from typing import Final
 
 from pytikv import AsyncRawClient
 from pytikv.client.pages import Paging, drain
 from pytikv.errors import BatchError, Outcome, TikvError
 from pytikv.rt.interface import Runtime
 from pytikv.testing.history import History, Kind, Operation
+from pytikv.tools.simulation.simulated import SimulationOptions
+
+_WEIGHTS: Final = (30, 20, 8, 25, 7, 5, 5, 5)
+"""For get, put, delete, compare-and-swap, put_if_absent, batch_put, batch_get, scan."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class RawWorkload:
-    """The settings of the workload.
-
-    `weights` are for get, put, delete, compare-and-swap, put_if_absent, batch_put, batch_get, scan.
-    """
-
-    keys: int = 3
-    operations: int = 60
-    pause_seconds: float = 0.05
-    weights: tuple[int, ...] = (30, 20, 8, 25, 7, 5, 5, 5)
-
-    def names(self) -> list[bytes]:
-        """Return the keys. Their lengths differ, so that they can be in different regions."""
-        return [b"key-%d" % number for number in range(self.keys)]
+def key_names(count: int) -> list[bytes]:
+    """Return the keys that the clients use."""
+    return [b"key-%d" % number for number in range(count)]
 
 
+@dataclasses.dataclass
 class RawProcess:
     """One client, which runs one operation after the other."""
 
-    def __init__(
-        self,
-        number: int,
-        client: AsyncRawClient,
-        rt: Runtime,
-        history: History,
-        workload: RawWorkload,
-        rng: random.Random,
-    ) -> None:
-        self._number = number
-        self._client = client
-        self._rt = rt
-        self._history = history
-        self._workload = workload
-        self._rng = rng
-        self._names = workload.names()
+    number: int
+    client: AsyncRawClient
+    rt: Runtime
+    history: History
+    options: SimulationOptions
+    rng: random.Random
+
+    def __post_init__(self) -> None:
+        self._names = key_names(self.options.keys)
         self._last_seen: dict[bytes, bytes | None] = {}
         self._written = 0
 
@@ -63,85 +50,85 @@ class RawProcess:
             *(self._get, self._put, self._delete, self._cas, self._put_if_absent),
             *(self._batch_put, self._batch_get, self._scan),
         )
-        for _ in range(self._workload.operations):
-            step = self._rng.choices(steps, self._workload.weights)[0]
+        for _ in range(self.options.operations):
+            step = self.rng.choices(steps, _WEIGHTS)[0]
             # The history has recorded the error, so the next operation can follow.
             with contextlib.suppress(TikvError):
                 await step()
-            await self._rt.sleep(self._rng.expovariate(1 / self._workload.pause_seconds))
+            await self.rt.sleep(self.rng.expovariate(1 / self.options.pause_seconds))
 
     async def read_all(self) -> None:
         """Read every key once. This must succeed, because all faults have ended."""
         for key in self._names:
-            operation = self._history.invoke(self._number, Kind.GET, key)
-            await self._history.call(operation, self._client.get(key))
+            operation = self.history.invoke(self.number, Kind.GET, key)
+            await self.history.call(operation, self.client.get(key))
 
     def _key(self) -> bytes:
-        return self._rng.choice(self._names)
+        return self.rng.choice(self._names)
 
     def _value(self) -> bytes:
         self._written += 1
-        return b"%d.%d" % (self._number, self._written)
+        return b"%d.%d" % (self.number, self._written)
 
     def _invoke(self, kind: Kind, key: bytes, value: bytes | None = None, expected: bytes | None = None) -> Operation:
-        return self._history.invoke(self._number, kind, key, value=value, expected=expected)
+        return self.history.invoke(self.number, kind, key, value=value, expected=expected)
 
     # --- operations ---------------------------------------------------------------------------------------------------
 
     async def _get(self) -> None:
         key = self._key()
-        self._last_seen[key] = await self._history.call(self._invoke(Kind.GET, key), self._client.get(key))
+        self._last_seen[key] = await self.history.call(self._invoke(Kind.GET, key), self.client.get(key))
 
     async def _put(self) -> None:
         key, value = self._key(), self._value()
-        await self._history.call(self._invoke(Kind.PUT, key, value), self._client.put(key, value))
+        await self.history.call(self._invoke(Kind.PUT, key, value), self.client.put(key, value))
 
     async def _delete(self) -> None:
         key = self._key()
-        await self._history.call(self._invoke(Kind.DELETE, key), self._client.delete(key))
+        await self.history.call(self._invoke(Kind.DELETE, key), self.client.delete(key))
 
     async def _cas(self) -> None:
         key, value = self._key(), self._value()
         expected = self._last_seen.get(key)
         operation = self._invoke(Kind.CAS, key, value, expected)
-        answer = await self._history.call(operation, self._client.compare_and_swap(key, expected, value))
+        answer = await self.history.call(operation, self.client.compare_and_swap(key, expected, value))
         self._last_seen[key] = value if answer.swapped else answer.previous
 
     async def _put_if_absent(self) -> None:
         key, value = self._key(), self._value()
-        await self._history.call(self._invoke(Kind.PUT_IF_ABSENT, key, value), self._client.put_if_absent(key, value))
+        await self.history.call(self._invoke(Kind.PUT_IF_ABSENT, key, value), self.client.put_if_absent(key, value))
 
     async def _batch_put(self) -> None:
         pairs = {key: self._value() for key in self._names}
         operations = {key: self._invoke(Kind.PUT, key, value) for key, value in pairs.items()}
         failed: dict[bytes, TikvError] = {}
         try:
-            await self._client.batch_put(pairs)
+            await self.client.batch_put(pairs)
         except BatchError as error:
             failed = error.failed
         except TikvError as error:
             failed = dict.fromkeys(pairs, error)
         for key, operation in operations.items():
             if key not in failed:
-                self._history.ok(operation)
+                self.history.ok(operation)
             elif failed[key].outcome is Outcome.NOT_APPLIED:
-                self._history.failed(operation)
+                self.history.failed(operation)
             # otherwise it stays undetermined
 
     async def _batch_get(self) -> None:
         operations = [self._invoke(Kind.GET, key) for key in self._names]
         try:
-            found = await self._client.batch_get(self._names)
+            found = await self.client.batch_get(self._names)
         except TikvError:
             for operation in operations:
-                self._history.failed(operation)
+                self.history.failed(operation)
             raise
         for operation in operations:
-            self._history.ok(operation, found.get(operation.key))
+            self.history.ok(operation, found.get(operation.key))
 
     async def _scan(self) -> None:
         """Scan from a random key to the end, or in reverse. Each key is recorded as read when its page is."""
-        rng, names = self._rng, sorted(self._names)
+        rng, names = self.rng, sorted(self._names)
         names = names[rng.randrange(len(names)) :]
         reverse, limit = rng.random() < 0.5, rng.choice([None, None, 1, 2])
         operations = [self._invoke(Kind.GET, key) for key in (reversed(names) if reverse else names)]
@@ -149,10 +136,10 @@ class RawProcess:
         # The few keys of a simulation make a long scan only with such pages.
         batch_size = Paging(1, long_after=1, most=2) if size == 1 else size - 1
         try:
-            found = await drain(self._client._scan(names[0], None, limit, reverse, False, batch_size))
+            found = await drain(self.client._scan(names[0], None, limit, reverse, False, batch_size))
         except TikvError:
             for operation in operations:
-                self._history.failed(operation)
+                self.history.failed(operation)
             raise
         left, is_cut = dict(found), len(found) == limit
         if list(left) != [operation.key for operation in operations if operation.key in left] or len(left) < len(found):
@@ -160,6 +147,6 @@ class RawProcess:
         for operation in operations:
             if is_cut and not left:
                 # The key was not read, because the limit was reached before it.
-                self._history.failed(operation)
+                self.history.failed(operation)
             else:
-                self._history.ok(operation, left.pop(operation.key, None))
+                self.history.ok(operation, left.pop(operation.key, None))

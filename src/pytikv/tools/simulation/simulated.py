@@ -106,11 +106,13 @@ class Outcome(ABC):
     @abstractmethod
     def counts(self) -> dict[str, int]: ...
 
-    @abstractmethod
-    def judgement(self) -> str: ...
+    def judgement(self) -> str:
+        """Say what is wrong with the history, if the run keeps one."""
+        return ""
 
-    @abstractmethod
-    def history_lines(self) -> Iterator[str]: ...
+    def history_lines(self) -> Iterator[str]:
+        """Yield the history as JSON lines, if the run keeps one."""
+        return iter(())
 
     @property
     def ok(self) -> bool:

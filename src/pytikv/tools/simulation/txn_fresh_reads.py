@@ -12,17 +12,13 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import random
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
-from pytikv import AsyncTransactionClient
 from pytikv.errors import TikvError
-from pytikv.rt.interface import Runtime
 from pytikv.testing.isolation import Anomaly, Finding, Txn, TxnHistory, TxnStatus
-from pytikv.tools.simulation.late_requests import LateRequests
 from pytikv.tools.simulation.txn_collisions import CollidingProcess
-from pytikv.tools.simulation.txn_workload import Running, TxnWorkload, parse
+from pytikv.tools.simulation.txn_workload import Running, parse
 from pytikv.types import MAX_TIMESTAMP
 
 _KINDS: Final = ("latest", "latest", "RC transaction", "RC snapshot")
@@ -63,42 +59,31 @@ def _commit_ts(txn: Txn) -> int:
     return txn.commit_ts or 0
 
 
+@dataclasses.dataclass
 class FreshReadingProcess(CollidingProcess):
     """Reads around a share of its commits (`TxnWorkload.fresh_share`), and adds the results to `reads`."""
 
-    def __init__(
-        self,
-        number: int,
-        client: AsyncTransactionClient,
-        rt: Runtime,
-        history: TxnHistory,
-        workload: TxnWorkload,
-        rng: random.Random,
-        late: LateRequests,
-        reads: list[FreshRead],
-    ) -> None:
-        super().__init__(number, client, rt, history, workload, rng, late)
-        self._reads = reads
+    reads: list[FreshRead]
 
     async def _commit(self, run: Running) -> None:
-        keys, share = list(run.record.writes()), self._workload.fresh_share
-        if not keys or not share or self._rng.random() >= share:
+        keys, share = list(run.record.writes()), self.workload.fresh_share
+        if not keys or not share or self.rng.random() >= share:
             await super()._commit(run)
             return
-        key, kind = self._rng.choice(keys), self._rng.choice(_KINDS)
-        watcher = self._rt.spawn(self._watch(run, key, kind), name="watcher")
-        self._late.has_slow_status = True
+        key, kind = self.rng.choice(keys), self.rng.choice(_KINDS)
+        watcher = self.rt.spawn(self._watch(run, key, kind), name="watcher")
+        self.late.has_slow_status = True
         try:
             await super()._commit(run)
             await self._read_fresh(key, kind)
         finally:
-            self._late.has_slow_status = False
+            self.late.has_slow_status = False
             while not watcher.done():
-                await self._rt.sleep(_WATCH_EVERY_S)
+                await self.rt.sleep(_WATCH_EVERY_S)
 
     async def _watch(self, run: Running, key: bytes, kind: str) -> None:
         for _ in range(_MAX_WATCHES):
-            await self._rt.sleep(self._rng.expovariate(1 / _WATCH_EVERY_S))
+            await self.rt.sleep(self.rng.expovariate(1 / _WATCH_EVERY_S))
             if not run.source.is_open:
                 return
             with contextlib.suppress(TikvError):
@@ -106,22 +91,22 @@ class FreshReadingProcess(CollidingProcess):
 
     async def _read_fresh(self, key: bytes, kind: str) -> None:
         if kind == "latest":
-            await self._read_from(self._client.snapshot(MAX_TIMESTAMP), key, kind, "get")
+            await self._read_from(self.client.snapshot(MAX_TIMESTAMP), key, kind, "get")
             return
         async with contextlib.AsyncExitStack() as stack:
             if kind == "RC snapshot":
-                source = self._client.snapshot(isolation="RC")
+                source = self.client.snapshot(isolation="RC")
             else:
-                source = await stack.enter_async_context(self._client.begin(isolation="RC"))
-            for each in (key, self._rng.choice(self._workload.names())):
-                await self._read_from(source, each, kind, self._rng.choice(_WAYS))
+                source = await stack.enter_async_context(self.client.begin(isolation="RC"))
+            for each in (key, self.rng.choice(self.workload.names())):
+                await self._read_from(source, each, kind, self.rng.choice(_WAYS))
 
     async def _read_from(self, source: Any, key: bytes, kind: str, way: str) -> None:
-        acknowledged = max(_commits_of(self._history, key), key=_commit_ts, default=None)
+        acknowledged = max(_commits_of(self.history, key), key=_commit_ts, default=None)
         if way == "get":
             value = await source.get(key)
         elif way == "batch_get":
-            value = (await source.batch_get(self._workload.names())).get(key)
+            value = (await source.batch_get(self.workload.names())).get(key)
         else:
             value = dict([pair async for pair in source.scan(key, key + b"\x00")]).get(key)
-        self._reads.append(FreshRead(f"{way} ({kind})", key, parse(key, value), acknowledged))
+        self.reads.append(FreshRead(f"{way} ({kind})", key, parse(key, value), acknowledged))

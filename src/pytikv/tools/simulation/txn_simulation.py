@@ -17,6 +17,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import random
+from collections import Counter
 from collections.abc import Iterator
 from typing import Any, Final
 
@@ -117,10 +118,8 @@ class TxnOutcome(Outcome):
     def counts(self) -> dict[str, int]:
         allowed = () if self.report is None else self.report.allowed
         snapshots = 0 if self.bank is None else self.bank.snapshots
-        found: dict[str, int] = {}
-        for finding in allowed:
-            found[finding.anomaly.title] = found.get(finding.anomaly.title, 0) + 1
-        return self.statuses | {"totals of the bank": snapshots, "fresh reads": self.fresh_reads} | found
+        found = Counter(finding.anomaly.title for finding in allowed)
+        return self.statuses | {"totals of the bank": snapshots, "fresh reads": self.fresh_reads} | dict(found)
 
     def judgement(self) -> str:
         parts = [finding.describe() for finding in (*self.store, *self.missed)]
@@ -203,7 +202,6 @@ class TxnRun(SimulatedRun):
         self.codec = api.v2(api.DEFAULT_KEYSPACE_ID, is_raw=False) if options.api_version == "2" else api.txn_v1()
         shared = {field.name for field in dataclasses.fields(TxnWorkload)}
         self.workload = TxnWorkload(**{n: value for n, value in dataclasses.asdict(options).items() if n in shared})
-        self._with_gc = options.gc
 
     @property
     def engine(self) -> RecordingEngine:
@@ -246,7 +244,7 @@ class TxnRun(SimulatedRun):
         for border in self.borders():
             if self.nemesis.rng.random() < _SPLIT_AT_START:
                 self.split(border)
-        if self._with_gc:
+        if self.options.gc:
             rt = self.world.process("gc")
             self.spawn(rt, self._collect_garbage(rt), name="gc")
 

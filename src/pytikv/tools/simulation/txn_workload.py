@@ -25,7 +25,6 @@ import random
 from collections.abc import AsyncIterator, Sequence
 from typing import Any, Final
 
-from pytikv import AsyncTransactionClient
 from pytikv.calls.current import deadline
 from pytikv.client.pages import Paging, drain
 from pytikv.client.txn.access import use_start_ts_as_id
@@ -129,35 +128,27 @@ class Running:
         self.record.ops = [op for place, op in enumerate(ops) if place < first or op.key != key]
 
 
+@dataclasses.dataclass
 class TxnProcess:
     """One client, which runs one transaction after the other."""
 
-    def __init__(
-        self,
-        number: int,
-        client: AsyncTransactionClient,
-        rt: Runtime,
-        history: TxnHistory,
-        workload: TxnWorkload,
-        rng: random.Random,
-    ) -> None:
-        self._number = number
-        self._client: Any = client
-        self._rt = rt
-        self._history = history
-        self._workload = workload
-        self._rng = rng
+    number: int
+    client: Any
+    rt: Runtime
+    history: TxnHistory
+    workload: TxnWorkload
+    rng: random.Random
 
     async def run(self) -> None:
         """Run all transactions. Errors with a known meaning are recorded, others end the simulation."""
-        for _ in range(self._workload.operations):
+        for _ in range(self.workload.operations):
             # The history has recorded the error, so the next transaction can follow.
             with contextlib.suppress(TikvError):
                 await self._do_next()
-            await self._rt.sleep(self._rng.expovariate(1 / self._workload.pause_seconds))
+            await self.rt.sleep(self.rng.expovariate(1 / self.workload.pause_seconds))
 
     async def _do_next(self) -> None:
-        if self._rng.random() < self._workload.snapshot_share:
+        if self.rng.random() < self.workload.snapshot_share:
             await self._read_snapshot()
         else:
             await self._transact()
@@ -165,13 +156,13 @@ class TxnProcess:
     async def open_accounts(self) -> None:
         """Write the initial balances, and retry until this succeeds."""
         while True:
-            record = self._history.begin(self._number, note="opening")
+            record = self.history.begin(self.number, note="opening")
             with contextlib.suppress(TikvError):
-                run = Running(await self._client.begin(), record)
+                run = Running(await self.client.begin(), record)
                 record.start_ts = int(run.source.start_ts)
-                for key, amount in self._workload.accounts().items():
+                for key, amount in self.workload.accounts().items():
                     if (old := await self._get(run, key)) is None:
-                        await self._write(run, key, f"{amount}#{next(self._workload.elements)}")
+                        await self._write(run, key, f"{amount}#{next(self.workload.elements)}")
                     else:
                         assert balance(old) == amount
                 await self._commit(run)
@@ -180,46 +171,46 @@ class TxnProcess:
 
     async def lock_all(self) -> None:
         """Lock every key once. This resolves all remaining locks, even those that do not block readers."""
-        txn = await self._client.begin(pessimistic=True)
-        await txn.lock_keys(self._workload.names())
+        txn = await self.client.begin(pessimistic=True)
+        await txn.lock_keys(self.workload.names())
         await txn.commit()
 
     async def read_all(self) -> None:
         """Read every key once, by scan and by get. This must succeed, because all faults have ended."""
-        run = Running(self._client.snapshot(), self._history.begin(self._number, note="the last"))
-        await self._scan(run, self._workload.names(), reverse=False, limit=None)
+        run = Running(self.client.snapshot(), self.history.begin(self.number, note="the last"))
+        await self._scan(run, self.workload.names(), reverse=False, limit=None)
         run.record.start_ts = int(run.source.ts)
-        await self._batch_get(run, self._workload.names())
-        self._history.committed(run.record)
+        await self._batch_get(run, self.workload.names())
+        self.history.committed(run.record)
 
     # --- snapshots ----------------------------------------------------------------------------------------------------
 
     async def _read_snapshot(self) -> None:
-        rng = self._rng
+        rng = self.rng
         is_past = rng.random() < 0.3
-        record = self._history.begin(self._number, stale=is_past, note="snapshot")
+        record = self.history.begin(self.number, stale=is_past, note="snapshot")
         ts = None
         if is_past:
-            now = await self._client.current_timestamp()
+            now = await self.client.current_timestamp()
             ts = int(now) - (int(rng.uniform(0, _HISTORY_S) * 1000) << 18)
             record.start_ts = ts
-        run = Running(self._client.snapshot(ts), record)
+        run = Running(self.client.snapshot(ts), record)
         # The snapshot's timestamp is known only after the first read.
         if ts is None:
-            await self._get(run, rng.choice(self._workload.names()))
+            await self._get(run, rng.choice(self.workload.names()))
             record.start_ts = int(run.source.ts)
         for _ in range(rng.randint(1, 3)):
             await self._read_some(run)
-        self._history.committed(record)
+        self.history.committed(record)
 
     async def _read_some(self, run: Running) -> None:
-        rng = self._rng
+        rng = self.rng
         keys: Sequence[bytes] = rng.choice(
             [
-                self._workload.lists(),
-                self._workload.registers(),
-                list(self._workload.accounts()),
-                self._workload.names(),
+                self.workload.lists(),
+                self.workload.registers(),
+                list(self.workload.accounts()),
+                self.workload.names(),
             ]
         )
         how = rng.random()
@@ -252,7 +243,7 @@ class TxnProcess:
     # --- transactions -------------------------------------------------------------------------------------------------
 
     def _draw_options(self) -> dict[str, Any]:
-        rng, workload = self._rng, self._workload
+        rng, workload = self.rng, self.workload
         options: dict[str, Any] = {
             "async_commit": rng.random() < workload.async_commit_share,
             "one_pc": rng.random() < workload.one_pc_share,
@@ -272,26 +263,26 @@ class TxnProcess:
     async def _begin(self, options: dict[str, Any], *, skips: bool = True) -> Running:
         """Begin a transaction. Without `skips` it uses PD's next timestamp, which our client leaves out."""
         note = " ".join(name for name, on in options.items() if on is True and name != "pessimistic")
-        record = self._history.begin(
-            self._number, pessimistic=options["pessimistic"], causal=options["causal"], note=note
+        record = self.history.begin(
+            self.number, pessimistic=options["pessimistic"], causal=options["causal"], note=note
         )
         if not skips:
-            options = options | {"start_ts": await self._client.current_timestamp() - 1}
-        txn = await self._client.begin(**options)
+            options = options | {"start_ts": await self.client.current_timestamp() - 1}
+        txn = await self.client.begin(**options)
         if not skips:
             use_start_ts_as_id(txn)
         record.start_ts = int(txn.start_ts)
         return Running(txn, record, "pipelined" in options)
 
     async def _transact(self) -> None:
-        began = self._rt.now()
+        began = self.rt.now()
         run = await self._begin(self._draw_options())
         async with self._rolled_back_upon_errors(run):
-            for _ in range(self._rng.randint(1, 4)):
+            for _ in range(self.rng.randint(1, 4)):
                 await self._step(run)
-            if self._rng.random() < 0.08 or self._rt.now() - began > _MAX_AGE_S:
+            if self.rng.random() < 0.08 or self.rt.now() - began > _MAX_AGE_S:
                 await run.source.rollback()
-                self._history.aborted(run.record)
+                self.history.aborted(run.record)
                 return
         await self._commit(run)
 
@@ -301,14 +292,14 @@ class TxnProcess:
             yield
         except TikvError as error:
             run.record.note += f"; {error.code}"
-            self._history.aborted(run.record)
+            self.history.aborted(run.record)
             with contextlib.suppress(TikvError):
                 await run.source.rollback()
             raise
 
     async def _step(self, run: Running) -> None:
         """Run one operation. Pipelined transactions do not support scans, locks and savepoints."""
-        rng = self._rng
+        rng = self.rng
         how = rng.random()
         if how < 0.3:
             await self._read_some(run)
@@ -316,7 +307,7 @@ class TxnProcess:
         if how < 0.4 and not run.is_pipelined:
             await (self._undone if rng.random() < 0.5 else self._lock)(run)
             return
-        await rng.choices((self._append, self._change_register, self._transfer), self._workload.weights)[0](run)
+        await rng.choices((self._append, self._change_register, self._transfer), self.workload.weights)[0](run)
 
     async def _read_for_update(self, run: Running, key: bytes) -> Any:
         """Read a key that will be changed. A pessimistic transaction locks the key first."""
@@ -326,13 +317,13 @@ class TxnProcess:
 
     def _encode(self, key: bytes, value: Any) -> bytes:
         text = ",".join(str(element) for element in value) if _is_list(key) else str(value)
-        padding = b"|" + b"." * _LONG_BYTES if self._rng.random() < 0.2 else b""
+        padding = b"|" + b"." * _LONG_BYTES if self.rng.random() < 0.2 else b""
         return text.encode() + padding
 
     async def _append(self, run: Running) -> None:
-        key = self._rng.choice(self._workload.lists())
+        key = self.rng.choice(self.workload.lists())
         seen = await self._read_for_update(run, key)
-        element = next(self._workload.elements)
+        element = next(self.workload.elements)
         await run.source.put(key, self._encode(key, (*seen, element)))
         run.record.append(key, element)
 
@@ -341,7 +332,7 @@ class TxnProcess:
         run.note_write(key, value)
 
     async def _change_register(self, run: Running) -> None:
-        rng, key = self._rng, self._rng.choice(self._workload.registers())
+        rng, key = self.rng, self.rng.choice(self.workload.registers())
         how = rng.random()
         if how < 0.15:
             if run.is_pipelined and any(fact.key == key for fact in run.facts):
@@ -351,47 +342,47 @@ class TxnProcess:
             run.note_deleted(key)
             return
         if how < 0.3 and key not in run.record.writes() and key not in run.hidden:
-            value = next(self._workload.elements)
+            value = next(self.workload.elements)
             await run.source.insert(key, self._encode(key, value))
             run.facts.append(Op(OpKind.READ, key, None, locked=run.record.pessimistic))
             run.note_write(key, value)
             return
         if how < 0.6:
             await self._read_for_update(run, key)
-        await self._write(run, key, next(self._workload.elements))
+        await self._write(run, key, next(self.workload.elements))
 
     async def _transfer(self, run: Running) -> None:
-        rng = self._rng
-        source, target = rng.sample(list(self._workload.accounts()), 2)
+        rng = self.rng
+        source, target = rng.sample(list(self.workload.accounts()), 2)
         have = balance(await self._read_for_update(run, source))
         other = balance(await self._read_for_update(run, target))
         amount = rng.randint(0, have)
-        await self._write(run, source, f"{have - amount}#{next(self._workload.elements)}")
-        await self._write(run, target, f"{other + amount}#{next(self._workload.elements)}")
+        await self._write(run, source, f"{have - amount}#{next(self.workload.elements)}")
+        await self._write(run, target, f"{other + amount}#{next(self.workload.elements)}")
 
     async def _lock(self, run: Running) -> None:
         """Lock some keys, which may be written later or not."""
-        keys = self._rng.sample(self._workload.names(), 2)
-        wait = {"wait": self._rng.choice([None, 0, 0.1])} if run.record.pessimistic else {}
+        keys = self.rng.sample(self.workload.names(), 2)
+        wait = {"wait": self.rng.choice([None, 0, 0.1])} if run.record.pessimistic else {}
         await run.source.lock_keys(keys, **wait)
 
     async def _undone(self, run: Running) -> None:
         """Write within a savepoint that is rolled back. Nobody may ever see these writes."""
         with contextlib.suppress(_Undo):
             async with run.source.savepoint():
-                key = self._rng.choice(self._workload.registers())
-                await run.source.put(key, self._encode(key, next(self._workload.elements)))
+                key = self.rng.choice(self.workload.registers())
+                await run.source.put(key, self._encode(key, next(self.workload.elements)))
                 raise _Undo
 
     # --- commit -------------------------------------------------------------------------------------------------------
 
     async def _commit(self, run: Running) -> None:
         txn = run.source
-        self._history.committing(run.record)
-        how = self._rng.random() / (self._workload.cancel_share or 1e-9)
+        self.history.committing(run.record)
+        how = self.rng.random() / (self.workload.cancel_share or 1e-9)
         try:
             if how < 0.5:
-                with deadline(self._rng.expovariate(1 / 0.05)):
+                with deadline(self.rng.expovariate(1 / 0.05)):
                     await txn.commit()
             elif how < 1:
                 await self._commit_cancelled(txn)
@@ -412,19 +403,19 @@ class TxnProcess:
             with contextlib.suppress(TikvError):
                 await txn.commit()
 
-        task = self._rt.spawn(commit(), name="commit")
-        await self._rt.sleep(self._rng.expovariate(1 / 0.02))
+        task = self.rt.spawn(commit(), name="commit")
+        await self.rt.sleep(self.rng.expovariate(1 / 0.02))
         task.cancel()
         while not task.done():
-            await self._rt.sleep(0.001)
+            await self.rt.sleep(0.001)
 
     def _record_outcome(self, run: Running) -> None:
         txn, record = run.source, run.record
         if txn.outcome is Outcome.APPLIED:
             record.ops[:0] = run.facts
-            self._history.committed(record, None if txn.commit_ts is None else int(txn.commit_ts))
+            self.history.committed(record, None if txn.commit_ts is None else int(txn.commit_ts))
         elif txn.outcome is not Outcome.UNDETERMINED:
-            self._history.aborted(record)
+            self.history.aborted(record)
 
 
 class _Undo(Exception):

@@ -18,8 +18,6 @@ from pytikv.errors import SnapshotTooOld, TikvError, WatchBroken
 from pytikv.rt.interface import Runtime
 from pytikv.tools.simulation.watch_judge import Delivery, Versions, differences, gaps, owed_changes
 
-__all__ = ["Consumer", "ConsumerOptions"]
-
 _PROGRESS_S: Final = 0.5
 _RETRY_S: Final = 0.1
 _RANGES: Final = [(b"a", b"c"), (b"a-1", b"b-1"), (b"b-", b"b.")]

@@ -19,8 +19,6 @@ from pytikv.client.watch.options import Plan
 from pytikv.server.mvcc.keys import data_key, split_data_key, wire_key
 from pytikv.server.mvcc.records import WriteType, decode_write
 
-__all__ = ["Delivery", "Fact", "Versions", "differences", "gaps", "owed_changes", "versions_of"]
-
 _FIRST_HIDDEN_SOURCE: Final = 256
 
 Versions = dict[tuple[bytes, int], tuple[int, bytes | None, int]]

@@ -28,8 +28,6 @@ from pytikv.tools.simulation.txn_simulation import TxnOutcome, TxnRun, TxnRunOpt
 from pytikv.tools.simulation.watch_consumer import Consumer, ConsumerOptions
 from pytikv.tools.simulation.watch_judge import Versions, versions_of
 
-__all__ = ["WatchOutcome", "draw_watch_options", "run_cluster_watch", "run_watch"]
-
 _CATCH_UP_S: Final = 90.0
 """A lock lives for 20 s, a silent scan is given up after 30 s, and a small buffer needs many passes."""
 _OUTAGES_S: Final = (0.0, 0.0, 1.0, 5.0, 25.0)

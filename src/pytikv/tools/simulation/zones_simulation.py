@@ -24,8 +24,6 @@ from pytikv.tools.simulation.raft_judge import BrokenPromise
 from pytikv.tools.simulation.raw_simulation import RawOptions, RawOutcome
 from pytikv.tools.simulation.txn_simulation import TxnOutcome, TxnRunOptions, judge
 
-__all__ = ["run_zones_raw", "run_zones_txn"]
-
 _CHOICES: Final[dict[str, Sequence[Any]]] = {
     "forwarding": (True,),
     "replica_read": ("prefer_leader", "prefer_leader", "mixed", "leader"),
@@ -75,10 +73,7 @@ class _ZonesNemesis(ClusterNemesis):
 
     def _drop_link(self, here: SimRuntime) -> str:
         """Drop the packets between the clients and a store, in one direction or both."""
-        sides = sorted(self.run.names), [self.rng.choice(self._stores)]
-        one, other = sides if self.rng.random() < 0.5 else sides[::-1]
-        self.world.network.partition(one, other, one_way=self.rng.random() < 0.5)
-        self.later(here, self.world.network.heal)
+        self.partition(here, sorted(self.run.names), [self.rng.choice(self._stores)])
         return "link dropped"
 
     def _refuse_link(self, here: SimRuntime) -> str:
