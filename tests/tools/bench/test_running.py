@@ -89,7 +89,7 @@ def test_inconsistent_totals_are_found() -> None:
         drive(store.load(bank.pairs()))
         worker = bank.worker(0, store)
         for _ in range(5):
-            drive(worker.next()[1])
+            drive(worker()[1])
         check = drive(bank.check(store))
         assert check is not None
         assert check.is_sound
@@ -107,7 +107,7 @@ def test_remote_accounts_belong_to_other_branches() -> None:
         worker = bank.worker(0, RawStore(kv, list))
         remote = 0
         for _ in range(400):
-            name, steps = worker.next()
+            name, steps = worker()
             drive(steps)
             assert name == "transfer"
         for key, _ in kv.scan_prefix(b"bank/account/"):
@@ -168,7 +168,7 @@ def test_an_error_not_from_the_store_ends_the_run(url: str, use_asyncio: bool) -
         def worker(self, number: int, store: Any) -> Any:
             worker = super().worker(number, store)
             if number == 1:
-                worker.next = lambda: 1 / 0
+                return lambda: 1 / 0
             return worker
 
     prefix = new_prefix()
@@ -236,7 +236,7 @@ def test_seeded(url: str) -> None:
             drive(store.load(workload.pairs()))
             worker = workload.worker(0, store)
             for _ in range(200):
-                drive(worker.next()[1])
+                drive(worker()[1])
             states.append(list(kv.scan()))
     assert states[0] == states[1] != states[2]
     assert len(states[0]) > 20

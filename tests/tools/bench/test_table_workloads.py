@@ -62,7 +62,7 @@ def test_a_lost_booking_is_found(db: pytikv.TransactionClient) -> None:
     drive(store.load(workload.pairs()))
     worker = workload.worker(0, store)
     for _ in range(5):
-        drive(worker.next()[1])
+        drive(worker()[1])
     checked = drive(workload.check(store))
     assert checked is not None
     assert checked.is_sound
@@ -84,7 +84,7 @@ def test_loaded_tables_pass_the_check(db: pytikv.TransactionClient) -> None:
     drive(store.load(workload.pairs()))
     worker = workload.worker(0, store)
     for _ in range(10):
-        drive(worker.next()[1])
+        drive(worker()[1])
     report = workload.people.check(db)
     assert (report.is_sound, report.rows, report.entries) == (True, 60, 120)
     assert workload.people.index_states(db) == {"email": "ready", "age": "ready"}

@@ -95,24 +95,18 @@ class ZipfianRank:
         self._eta = (1.0 - (2.0 / count) ** (1.0 - ZIPFIAN_EXPONENT)) / rest if rest > 0 else 1.0
 
 
-class Zipfian:
+class Zipfian(ZipfianRank):
     """Zipfian popularity, spread over all records."""
 
-    def __init__(self) -> None:
-        self._ranks = ZipfianRank()
-
     def choose(self, rng: RandomSource, count: int) -> int:
-        return scattered(self._ranks.choose(rng, count)) % count
+        return scattered(super().choose(rng, count)) % count
 
 
-class Latest:
+class Latest(ZipfianRank):
     """Newer records are more popular."""
 
-    def __init__(self) -> None:
-        self._ranks = ZipfianRank()
-
     def choose(self, rng: RandomSource, count: int) -> int:
-        return count - 1 - self._ranks.choose(rng, count)
+        return count - 1 - super().choose(rng, count)
 
 
 class Hotspot:

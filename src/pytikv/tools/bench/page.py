@@ -67,12 +67,11 @@ def _warnings(report: Report) -> list[str]:
         found.append("The run was interrupted.")
     if report.missed:
         found.append(f"{report.missed:,} operations were due but did not begin: the rate was not reached.")
+    paragraphs = [f'<p class="bad">{_text(text)}</p>' for text in found]
     if report.check is not None:
         kind = "note" if report.check["is_sound"] else "bad"
-        return [f'<p class="bad">{_text(text)}</p>' for text in found] + [
-            f'<p class="{kind}">{_text(report.check["text"])}</p>'
-        ]
-    return [f'<p class="bad">{_text(text)}</p>' for text in found]
+        paragraphs.append(f'<p class="{kind}">{_text(report.check["text"])}</p>')
+    return paragraphs
 
 
 def _by_percentile(report: Report) -> str:

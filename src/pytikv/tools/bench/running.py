@@ -177,7 +177,7 @@ def _work(
         if done % _FAIR_TURN == 0:
             yield sleep(clock, 0.0)
         done += 1
-        name, steps = worker.next()
+        name, steps = worker()
         intended_s = ticket.intended_s
         if intended_s is not None and (early_s := intended_s - elapsed_s()) > 0:
             yield sleep(clock, early_s)

@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable, Generator, Iterable, Iterator, 
 from itertools import islice
 from typing import Any, Final, TypeVar
 
+from pytikv.client.arguments import prefix_end
 from pytikv.errors import ServerError, TikvError
 
 T = TypeVar("T")
@@ -54,11 +55,6 @@ async def drive_async(steps: Steps[T]) -> T:
     except StopIteration as stop:
         result: T = stop.value
         return result
-
-
-def prefix_end(prefix: bytes) -> bytes:
-    """Return the end of the range of keys that begin with `prefix`, whose last byte must not be 0xff."""
-    return prefix[:-1] + bytes([prefix[-1] + 1])
 
 
 class Store(ABC):

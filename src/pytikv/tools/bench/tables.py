@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import dataclasses
 import random
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from pytikv.errors import ConfigError
@@ -80,30 +80,19 @@ class TableWorkload:
         self.tickets = Table("ticket", Ticket, key=("worker", "number"), index=["flight"], prefix=prefix)
         self._records = records
         self._note = "n" * note_bytes
-
-    @property
-    def operations(self) -> tuple[str, ...]:
-        return (self.kind,)
-
-    @property
-    def options(self) -> Mapping[str, object]:
-        return {
-            "records": self._records,
-            "note_bytes": len(self._note),
-            "distribution": self.distribution,
-            "seed": self.seed,
-        }
+        self.operations = (kind,)
+        self.options = {"records": records, "note_bytes": note_bytes, "distribution": distribution, "seed": seed}
 
     def person(self, number: int) -> Person:
         return Person(number, f"person-{number}@example.org", number % self.ages, self._note)
 
     def pairs(self) -> Iterator[tuple[bytes, bytes]]:
         if self.kind == "booking":
-            yield from _complete(self.tickets)
+            yield _complete(self.tickets)
             for number in range(self._records):
                 yield from _stored(self.flights, Flight(number, _SEATS))
             return
-        yield from _complete(self.people)
+        yield _complete(self.people)
         for number in range(self._records):
             yield from _stored(self.people, self.person(number))
 
@@ -111,7 +100,7 @@ class TableWorkload:
         """Raises ConfigError for the raw API."""
         if not isinstance(store, TxnStore):
             raise ConfigError("tables need transactions: use the API txn")
-        return _TableWorker(self, number, store)
+        return _TableWorker(self, number, store).next
 
     def check(self, store: Store) -> Steps[Check | None]:
         """Compares sold seats with tickets."""
@@ -126,8 +115,8 @@ class TableWorkload:
         return Check(is_sound, f"seats and tickets {agree}: {gone} seats sold, {len(tickets)} tickets")
 
 
-def _complete(table: Table[Any]) -> Iterator[tuple[bytes, bytes]]:
-    yield table.rows.catalog.key, CatalogRow(dict.fromkeys(table.schema.indexes, READY), {}).encode()
+def _complete(table: Table[Any]) -> tuple[bytes, bytes]:
+    return table.rows.catalog.key, CatalogRow(dict.fromkeys(table.schema.indexes, READY), {}).encode()
 
 
 def _stored(table: Table[Any], record: Any) -> Iterator[tuple[bytes, bytes]]:

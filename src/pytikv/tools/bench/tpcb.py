@@ -14,12 +14,14 @@ Source: TPC Benchmark B, standard specification 2.0, clauses 1 and 3 (transactio
 from __future__ import annotations
 
 import dataclasses
+import itertools
 import random
 from collections.abc import Iterator, Mapping
-from typing import Final
+from typing import ClassVar, Final
 
+from pytikv.client.arguments import prefix_end
 from pytikv.errors import ConfigError
-from pytikv.tools.bench.stores import Change, Codes, Steps, Store, prefix_end
+from pytikv.tools.bench.stores import Change, Steps, Store
 from pytikv.tools.bench.workloads import Check, Operation, Worker
 
 TELLERS_A_BRANCH: Final = 10
@@ -44,6 +46,9 @@ def balance(value: bytes) -> int:
 class TpcB:
     """A bank of `scale` branches."""
 
+    name: ClassVar = "tpcb"
+    operations: ClassVar = ("transfer",)
+
     prefix: bytes
     scale: int = 1
     accounts_a_branch: int = 10_000
@@ -52,14 +57,6 @@ class TpcB:
     def __post_init__(self) -> None:
         if self.scale < 1 or self.accounts_a_branch < 1:
             raise ConfigError("scale and accounts_a_branch must be at least 1")
-
-    @property
-    def name(self) -> str:
-        return "tpcb"
-
-    @property
-    def operations(self) -> tuple[str, ...]:
-        return ("transfer",)
 
     @property
     def options(self) -> Mapping[str, object]:
@@ -75,7 +72,25 @@ class TpcB:
                 yield self.key(table, number), row(0)
 
     def worker(self, number: int, store: Store) -> Worker:
-        return _TellerWorker(self, store, number)
+        rng, lines = random.Random(f"{self.seed}/{number}"), itertools.count(1)
+
+        def transfer() -> Operation:
+            rows = self._draw_rows(rng)
+            amount = rng.randrange(-AMOUNT_MAX, AMOUNT_MAX + 1)
+            add: Change = lambda value: row(balance(value or b"") + amount)  # noqa: E731
+            line = b"%shistory/%06d-%010d" % (self.prefix, number, next(lines))
+            return "transfer", store.change(dict.fromkeys(rows, add), {line: row(amount, _HISTORY_BYTES)})
+
+        return transfer
+
+    def _draw_rows(self, rng: random.Random) -> list[bytes]:
+        """Return the keys of an account, a teller and the teller's branch."""
+        teller = rng.randrange(self.scale * TELLERS_A_BRANCH)
+        branch = home = teller // TELLERS_A_BRANCH
+        if self.scale > 1 and rng.random() >= _OWN_BRANCH_SHARE:
+            home = (branch + 1 + rng.randrange(self.scale - 1)) % self.scale
+        account = home * self.accounts_a_branch + rng.randrange(self.accounts_a_branch)
+        return [self.key("account", account), self.key("teller", teller), self.key("branch", branch)]
 
     def check(self, store: Store) -> Steps[Check | None]:
         """Compares the four sums."""
@@ -87,29 +102,3 @@ class TpcB:
         text = ", ".join(f"{table} {amount}" for table, amount in sums.items())
         is_sound = len(set(sums.values())) == 1
         return Check(is_sound, f"the books {'balance' if is_sound else 'DO NOT BALANCE'}: {text}")
-
-
-class _TellerWorker:
-    def __init__(self, bank: TpcB, store: Store, number: int) -> None:
-        self._bank = bank
-        self._store = store
-        self._number = number
-        self._lines = 0
-        self._rng = random.Random(f"{bank.seed}/{number}")
-
-    def next(self) -> Operation:
-        bank, rng = self._bank, self._rng
-        teller = rng.randrange(bank.scale * TELLERS_A_BRANCH)
-        branch = home = teller // TELLERS_A_BRANCH
-        if bank.scale > 1 and rng.random() >= _OWN_BRANCH_SHARE:
-            home = (branch + 1 + rng.randrange(bank.scale - 1)) % bank.scale
-        account = home * bank.accounts_a_branch + rng.randrange(bank.accounts_a_branch)
-        amount = rng.randrange(-AMOUNT_MAX, AMOUNT_MAX + 1)
-        return "transfer", self._transfer({"account": account, "teller": teller, "branch": branch}, amount)
-
-    def _transfer(self, rows: Mapping[str, int], amount: int) -> Steps[Codes]:
-        add: Change = lambda value: row(balance(value or b"") + amount)  # noqa: E731
-        self._lines += 1
-        line = b"%shistory/%06d-%010d" % (self._bank.prefix, self._number, self._lines)
-        changes = {self._bank.key(table, number): add for table, number in rows.items()}
-        return self._store.change(changes, {line: row(amount, _HISTORY_BYTES)})

@@ -17,11 +17,14 @@ import threading
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final, Protocol
 
+from pytikv.client.arguments import prefix_end
 from pytikv.errors import ConfigError
 from pytikv.tools.bench.choosers import make_chooser, scattered
-from pytikv.tools.bench.stores import Change, Codes, Steps, Store, prefix_end
+from pytikv.tools.bench.stores import Change, Codes, Steps, Store
 
 Operation = tuple[str, Steps[Codes]]
+Worker = Callable[[], Operation]
+"""Returns the name and the steps of the next operation of one thread or task."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -30,14 +33,6 @@ class Check:
 
     is_sound: bool
     text: str
-
-
-class Worker(Protocol):
-    """The operations of one thread or task."""
-
-    def next(self) -> Operation:
-        """Return the name and the steps of the next operation."""
-        ...
 
 
 class Workload(Protocol):
@@ -149,7 +144,7 @@ class Ycsb:
         return ((self.key(number), rng.randbytes(self.value_bytes)) for number in range(self.records))
 
     def worker(self, number: int, store: Store) -> Worker:
-        return _YcsbWorker(self, store, random.Random(f"{self.seed}/{number}"))
+        return _YcsbWorker(self, store, random.Random(f"{self.seed}/{number}")).next
 
     def check(self, store: Store) -> Steps[Check | None]:
         """Nothing to check."""
@@ -214,36 +209,22 @@ class Points:
         self._keys = keys
         self._value = random.Random(seed).randbytes(value_bytes)
         self._seed = seed
-
-    @property
-    def operations(self) -> tuple[str, ...]:
-        return (self.name,)
-
-    @property
-    def options(self) -> Mapping[str, object]:
-        return {"keys": self._keys, "value_bytes": len(self._value), "seed": self._seed}
+        self.operations = (kind,)
+        self.options = {"keys": keys, "value_bytes": value_bytes, "seed": seed}
 
     def pairs(self) -> Iterator[tuple[bytes, bytes]]:
         return ((b"%s%08d" % (self._prefix, number), self._value) for number in range(self._keys))
 
     def worker(self, number: int, store: Store) -> Worker:
-        return _PointsWorker(self, store, random.Random(f"{self._seed}/{number}"))
+        rng = random.Random(f"{self._seed}/{number}")
 
-    def operation(self, store: Store, rng: random.Random) -> Operation:
-        key = b"%s%08d" % (self._prefix, rng.randrange(self._keys))
-        return self.name, store.read(key) if self.name == "get" else store.write(key, self._value)
+        def operation() -> Operation:
+            key = b"%s%08d" % (self._prefix, rng.randrange(self._keys))
+            return self.name, store.read(key) if self.name == "get" else store.write(key, self._value)
+
+        return operation
 
     def check(self, store: Store) -> Steps[Check | None]:
         """Nothing to check."""
         return None
         yield
-
-
-class _PointsWorker:
-    def __init__(self, workload: Points, store: Store, rng: random.Random) -> None:
-        self._workload = workload
-        self._store = store
-        self._rng = rng
-
-    def next(self) -> Operation:
-        return self._workload.operation(self._store, self._rng)

@@ -20,7 +20,6 @@ from pytikv.tools.cli.serve import ApiVersion
 if TYPE_CHECKING:
     from pytikv.cluster.report import Report
 
-__all__ = ["BinariesCommand", "BinariesOption", "register"]
 
 NameArgument = Annotated[
     str | None, typer.Argument(help="Name of the cluster. Default: the running one.", show_default=False)

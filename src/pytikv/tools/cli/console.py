@@ -9,8 +9,6 @@ from rich.segment import Segment
 
 from pytikv.transfer.escape import printable
 
-__all__ = ["SafeConsole"]
-
 
 class SafeConsole(Console):
     """A console on which only rich itself controls the terminal, and no text that it is given."""

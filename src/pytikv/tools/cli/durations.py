@@ -11,8 +11,6 @@ from typer.models import ParameterInfo
 
 from pytikv.settings.units import parse_duration
 
-__all__ = ["SECONDS", "accept_durations"]
-
 SECONDS: Final = "SECONDS"
 """The `metavar` that marks such an option. A float has it by default."""
 

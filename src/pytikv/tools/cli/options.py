@@ -98,7 +98,7 @@ def add_group(
 def _for_typer(function: Callable[..., None]) -> Callable[..., None]:
     """Return a function that has one parameter for each option, and calls `function` with its groups."""
     declared = inspect.signature(function).parameters.values()
-    groups = {one.name: one.default for one in declared if dataclasses.is_dataclass(one.default)}
+    groups: dict[str, Any] = {one.name: one.default for one in declared if dataclasses.is_dataclass(one.default)}
 
     @functools.wraps(function)
     def command(**given: Any) -> None:

@@ -12,8 +12,6 @@ from rich.progress import Progress, Task
 
 from pytikv.transfer.escape import printable
 
-__all__ = ["ProgressLines"]
-
 _EVERY_S: Final = 10.0
 
 

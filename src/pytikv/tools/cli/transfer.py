@@ -41,8 +41,6 @@ from pytikv.transfer.readers import BadRow, Row, RowSource, Source, guess_format
 from pytikv.transfer.template import ENCODINGS
 from pytikv.transfer.workbooks import read_sheet
 
-__all__ = ["register"]
-
 _BAD_SHOWN = 10
 
 

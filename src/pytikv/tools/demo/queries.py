@@ -68,24 +68,16 @@ class Source:
             self.by_carrier_and_day[flight.carrier, flight.day].append(flight)
 
 
+@dataclasses.dataclass
 class Questions:
     """Runs the queries. `stage` and `step` report the progress."""
 
-    def __init__(
-        self,
-        db: TransactionClient,
-        source: Source,
-        answers: Answers,
-        rng: random.Random,
-        stage: Callable[[str, int | None], None],
-        step: Callable[[int], None],
-    ) -> None:
-        self._db = db
-        self._source = source
-        self._answers = answers
-        self._rng = rng
-        self._stage = stage
-        self._step = step
+    db: TransactionClient
+    source: Source
+    answers: Answers
+    rng: random.Random
+    stage: Callable[[str, int | None], None]
+    step: Callable[[int], None]
 
     def ask(self, times: int) -> None:
         """Run cheap queries `times` times, and expensive queries less often."""
@@ -99,15 +91,15 @@ class Questions:
 
     def _timed(self, name: str, total: int) -> Iterator[tuple[Latencies, Snapshot]]:
         """Yield until the number of operations or the time limit is reached."""
-        self._stage(name, total)
-        latencies = self._answers.operations[name] = Latencies()
+        self.stage(name, total)
+        latencies = self.answers.operations[name] = Latencies()
         # The cache is off, so that the store is measured.
-        snapshot = self._db.snapshot(cache=False)
+        snapshot = self.db.snapshot(cache=False)
         end = time.perf_counter() + STAGE_SECONDS
         while len(latencies) < total:
             yield latencies, snapshot
             if len(latencies) % 64 == 0 or time.perf_counter() > end:
-                self._step(len(latencies))
+                self.step(len(latencies))
                 if time.perf_counter() > end:
                     break
 
@@ -115,33 +107,33 @@ class Questions:
 
     def _get(self, times: int) -> None:
         for latencies, snapshot in self._timed("get", times):
-            wanted = self._rng.choice(self._source.flights)
-            self._answers.compare(wanted, latencies.measure(flights.get, snapshot, flight_key(wanted)), wanted)
+            wanted = self.rng.choice(self.source.flights)
+            self.answers.compare(wanted, latencies.measure(flights.get, snapshot, flight_key(wanted)), wanted)
 
     def _by_iata(self, times: int) -> None:
-        for latencies, snapshot in self._timed("by_iata", times if self._source.with_iata else 0):
-            wanted = self._rng.choice(self._source.with_iata)
+        for latencies, snapshot in self._timed("by_iata", times if self.source.with_iata else 0):
+            wanted = self.rng.choice(self.source.with_iata)
             found = latencies.measure(airports.by, snapshot, iata=wanted.iata)
-            self._answers.compare(wanted, found, wanted)
+            self.answers.compare(wanted, found, wanted)
 
     def _by_country(self, times: int) -> None:
-        countries = list(self._source.by_country)
+        countries = list(self.source.by_country)
         for latencies, snapshot in self._timed("by_country", times):
-            country = self._rng.choice(countries)
+            country = self.rng.choice(countries)
             found = latencies.measure(_listed, airports.query, snapshot, country=country, limit=COUNTRY_ROWS)
-            self._answers.compare_all(f"country {country}", found, self._source.by_country[country][:COUNTRY_ROWS])
+            self.answers.compare_all(f"country {country}", found, self.source.by_country[country][:COUNTRY_ROWS])
 
     # --- flights ------------------------------------------------------------------------------------------------------
 
     def _get_many(self, times: int) -> None:
-        size = min(GET_MANY_KEYS, len(self._source.flights))
+        size = min(GET_MANY_KEYS, len(self.source.flights))
         for latencies, snapshot in self._timed("get_many", times):
-            wanted = self._rng.sample(self._source.flights, size)
+            wanted = self.rng.sample(self.source.flights, size)
             found = latencies.measure(flights.get_many, snapshot, [flight_key(one) for one in wanted])
-            self._answers.compare_all("get_many", found, wanted)
+            self.answers.compare_all("get_many", found, wanted)
 
     def _carrier_day(self) -> tuple[str, datetime.date]:
-        flight = self._rng.choice(self._source.flights)
+        flight = self.rng.choice(self.source.flights)
         return flight.carrier, flight.day
 
     def _pages(self, times: int) -> None:
@@ -149,37 +141,37 @@ class Questions:
         by_index, covered = Latencies(), Latencies()
         for by_key, snapshot in self._timed("page", times):
             carrier, day = self._carrier_day()
-            what, expected = f"{carrier} on {day}", self._source.by_carrier_and_day[carrier, day]
-            self._answers.compare_all(what, list(_pages(by_key, snapshot, carrier, day)), expected)
-            self._answers.compare_all(what, list(_pages(by_index, snapshot, carrier, day, index=BY_CARRIER)), expected)
+            what, expected = f"{carrier} on {day}", self.source.by_carrier_and_day[carrier, day]
+            self.answers.compare_all(what, list(_pages(by_key, snapshot, carrier, day)), expected)
+            self.answers.compare_all(what, list(_pages(by_index, snapshot, carrier, day, index=BY_CARRIER)), expected)
             found = list(_pages(covered, snapshot, carrier, day, fields=COVERED, index=BY_CARRIER))
-            self._answers.compare_all(f"{what}, from the index", found, list(map(_fields, expected)))
-        self._answers.operations |= {"page_by_index": by_index, "covered": covered}
+            self.answers.compare_all(f"{what}, from the index", found, list(map(_fields, expected)))
+        self.answers.operations |= {"page_by_index": by_index, "covered": covered}
 
     def _counts(self, times: int) -> None:
         for latencies, snapshot in self._timed("count", times):
             carrier, day = self._carrier_day()
             found = latencies.measure(flights.count, snapshot, carrier=carrier, day=day)
-            self._answers.compare(f"{carrier} on {day}", found, len(self._source.by_carrier_and_day[carrier, day]))
+            self.answers.compare(f"{carrier} on {day}", found, len(self.source.by_carrier_and_day[carrier, day]))
 
     def _inserts(self, times: int) -> None:
         """Insert flights of a fictitious carrier, each in a transaction, and delete them again."""
         written: list[Flight] = []
         for latencies, _ in self._timed("insert", times):
-            like = self._rng.choice(self._source.flights)
+            like = self.rng.choice(self.source.flights)
             flight = dataclasses.replace(like, carrier=_NEW_CARRIER, day=_NEW_DAY, number=len(written))
             latencies.measure(self._insert, flight)
             written.append(flight)
-        found = list(flights.query(self._db.snapshot(), carrier=_NEW_CARRIER, day=_NEW_DAY))
-        self._answers.compare_all("inserted", found, written)
-        with self._db.batch() as writer:
+        found = list(flights.query(self.db.snapshot(), carrier=_NEW_CARRIER, day=_NEW_DAY))
+        self.answers.compare_all("inserted", found, written)
+        with self.db.batch() as writer:
             for flight in written:
                 writer.delete(flights, flight_key(flight))
-        left = flights.count(self._db.snapshot(), carrier=_NEW_CARRIER, day=_NEW_DAY)
-        self._answers.compare("deleted", left, 0)
+        left = flights.count(self.db.snapshot(), carrier=_NEW_CARRIER, day=_NEW_DAY)
+        self.answers.compare("deleted", left, 0)
 
     def _insert(self, flight: Flight) -> None:
-        with self._db.begin() as txn:
+        with self.db.begin() as txn:
             flights.insert(txn, flight)
 
 

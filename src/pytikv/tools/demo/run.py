@@ -96,10 +96,8 @@ class Demo:
         source = Source(self._load(dataset.AIRPORTS), self._load(dataset.FLIGHTS))
         if self._plan.questions:
             self.report.examples += examples(self._db.snapshot(), source)
-            listener = self._listener
-            asked = Questions(
-                self._db, source, self.report.answers, self._random, stage=listener.stage, step=listener.step
-            )
+            stage, step = self._listener.stage, self._listener.step
+            asked = Questions(self._db, source, self.report.answers, self._random, stage, step)
             asked.ask(min(self._plan.questions, len(source.flights)))
         self._read_everything(source)
         self._count_in_indexes(source)

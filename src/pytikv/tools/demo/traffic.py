@@ -20,6 +20,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
+import pytikv
 from pytikv import RawClient, Transaction, TransactionClient
 from pytikv.errors import TikvError
 from pytikv.tools.demo.tables import airports
@@ -115,8 +116,6 @@ class Traffic:
             txn.put(key, b"%d" % _PURSE)
 
     def _work(self, number: int) -> None:
-        import pytikv
-
         rng = random.Random(f"{self._seed} {number}")
         weights = [weight for _, _, weight in self._actions]
         while not self._stop.wait(rng.uniform(0, 2 * self._pause_s)):
@@ -138,8 +137,6 @@ class Traffic:
 
     async def _crowd(self) -> None:
         """Let 50 readers read at the same time, four times a second."""
-        import pytikv
-
         rng = random.Random(self._seed)
         async with pytikv.AsyncRawClient.connect(self._url) as client:
             while not self._stop.is_set():

@@ -22,8 +22,6 @@ from pytikv.tools.demo.run import FIRST_DAY
 from pytikv.tools.demo.tables import PREFIX, airports, flights
 from pytikv.tools.heat.parts import split_keys_of
 
-__all__ = ["travellers"]
-
 _REGIONS: Final = 30
 """For the rows of the flights."""
 _ROUND_S: Final = 60.0

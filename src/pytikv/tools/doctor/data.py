@@ -38,7 +38,7 @@ async def locks(site: Site, deadline: float) -> ev.Locks:
     """List locks, region by region, while there is time."""
     txn = site.need_txn()
     now = await txn.timestamp(deadline)
-    pieces = await _pieces(txn, deadline)
+    pieces = await all_pieces(txn, deadline)
     found: list[ev.Lock] = []
     done = 0
     for piece in pieces[:_LOCK_REGIONS]:
@@ -55,7 +55,7 @@ async def locks(site: Site, deadline: float) -> ev.Locks:
     return ev.Locks(now, tuple(found), done, done == len(pieces))
 
 
-async def _pieces(txn: TxnBackend, deadline: float) -> list[Piece]:
+async def all_pieces(txn: TxnBackend, deadline: float) -> list[Piece]:
     low, high = txn.codec.encode_range(b"", b"")
     return await txn.pieces(low, high, txn.call(deadline))
 
@@ -110,7 +110,7 @@ class _Sample:
 
 async def _sample_txn(sample: _Sample, txn: TxnBackend) -> None:
     version = await txn.timestamp(sample.deadline)
-    pieces = await _pieces(txn, sample.deadline)
+    pieces = await all_pieces(txn, sample.deadline)
     for piece in pieces[:: max(1, len(pieces) // _SAMPLE_REGIONS)]:
         if not sample.wants_more("txn"):
             break

@@ -13,7 +13,6 @@ import ssl
 import sys
 import threading
 import time
-from collections import Counter
 from typing import Any, Final
 
 from pytikv._version import __version__
@@ -35,7 +34,7 @@ from pytikv.proto import resource_manager_pb2 as rmpb
 from pytikv.rt.tls import load_client_tls
 from pytikv.settings.url import is_loopback
 from pytikv.tools.doctor import evidence as ev
-from pytikv.tools.doctor.data import has_transactional_data
+from pytikv.tools.doctor.data import all_pieces, has_transactional_data
 from pytikv.tools.doctor.forwarders import with_forwarder
 from pytikv.tools.doctor.heartbeats import DEFAULT_HEARTBEAT_S, heartbeat_s
 from pytikv.tools.doctor.leaders import find_leaders
@@ -203,8 +202,7 @@ async def latencies(site: Site, deadline: float) -> list[ev.StoreLatency]:
     metas = await cluster.pd.get_all_stores(deadline)
     led: dict[int, Piece] = {}
     if site.txn is not None:
-        low, high = site.txn.codec.encode_range(b"", b"")
-        for piece in await site.txn.pieces(low, high, site.txn.call(deadline)):
+        for piece in await all_pieces(site.txn, deadline):
             led.setdefault(piece.region.leader.store.id, piece)
     probes = [
         _probe_region(site, site.txn, meta, led[meta.id], deadline)
@@ -355,28 +353,21 @@ def _busy_regions(kind: str, page: dict[str, Any], interval_s: float, by_store: 
         rate = min(region["read_bytes" if kind == "read" else "written_bytes"] / interval_s, by_store.get(store_id, 0))
         if rate:
             busy.append(ev.HotRegion(kind, int(region["id"]), store_id, rate, 0.0, 0.0))
-    total = sum(one.bytes_rate for one in busy)
-    return [one._replace(share=one.bytes_rate / total) for one in busy]
+    return _with_shares(busy)
 
 
 def _hot_regions(kind: str, page: dict[str, Any]) -> list[ev.HotRegion]:
-    statistics = [
-        (int(store_id), entry)
-        for store_id, store in (page.get("as_leader") or {}).items()
-        for entry in store.get("statistics") or ()
-    ]
-    total = sum(float(entry.get("flow_bytes", 0)) for _, entry in statistics) or 1.0
-    return [
-        ev.HotRegion(
-            kind,
-            int(entry["region_id"]),
-            store_id,
-            float(entry.get("flow_bytes", 0)),
-            float(entry.get("flow_query", 0)),
-            float(entry.get("flow_bytes", 0)) / total,
-        )
-        for store_id, entry in statistics
-    ]
+    hot = []
+    for store_id, store in (page.get("as_leader") or {}).items():
+        for entry in store.get("statistics") or ():
+            rate, queries = float(entry.get("flow_bytes", 0)), float(entry.get("flow_query", 0))
+            hot.append(ev.HotRegion(kind, int(entry["region_id"]), int(store_id), rate, queries, 0.0))
+    return _with_shares(hot)
+
+
+def _with_shares(regions: list[ev.HotRegion]) -> list[ev.HotRegion]:
+    total = sum(one.bytes_rate for one in regions) or 1.0
+    return [one._replace(share=one.bytes_rate / total) for one in regions]
 
 
 async def groups(site: Site, deadline: float) -> ev.Groups:
@@ -417,19 +408,14 @@ async def process(site: Site, deadline: float) -> ev.Process:
     """Measure how late threads of this process wake up, and count the connections of all its clients."""
     delays, busy = await site.rt.run_blocking(_wake_delays)
     looks = state.look()
-    used: Counter[str] = Counter()
-    for look in looks:
-        used["open"] += sum(one.in_use + one.idle for one in look.connections)
-        used["max"] += look.max_connections
-        used["waiting"] += look.waiting
     return ev.Process(
         tuple(delays),
         threading.active_count(),
         sys.getswitchinterval(),
         busy,
-        used["open"],
-        used["max"],
-        used["waiting"],
+        connections_open=sum(one.in_use + one.idle for look in looks for one in look.connections),
+        connections_max=sum(look.max_connections for look in looks),
+        connections_waiting=sum(look.waiting for look in looks),
     )
 
 

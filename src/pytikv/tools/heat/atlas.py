@@ -14,8 +14,6 @@ from pytikv.model.storage.tuples import Desc, decode
 from pytikv.tools.heat.parts import CATALOG, END, Part
 from pytikv.transfer.escape import escape
 
-__all__ = ["Atlas", "Label", "listed", "printable"]
-
 _LISTED: Final = 3
 _MAX_TEXT: Final = 64
 _KEYSPACE_BYTES: Final = 4

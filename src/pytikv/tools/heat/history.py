@@ -11,8 +11,6 @@ from typing import Final, NamedTuple
 from pytikv.tools.heat.atlas import Atlas
 from pytikv.tools.heat.spans import Span, add_up, choose_borders, widen
 
-__all__ = ["MAX_BORDERS", "MAX_COLUMNS", "Column", "History"]
-
 MAX_BORDERS: Final = 200
 MAX_COLUMNS: Final = 180
 

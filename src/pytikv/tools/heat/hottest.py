@@ -21,8 +21,6 @@ from pytikv.tools.heat.parts import CATALOG, Part
 from pytikv.tools.heat.spans import KINDS, Kind, Span
 from pytikv.transfer.escape import escape
 
-__all__ = ["HotRange", "Shape", "hottest"]
-
 _SHOWN: Final = 3
 _LEAST_SHARE: Final = 0.05
 _CONCENTRATED: Final = 0.5

@@ -25,8 +25,6 @@ from pytikv.tools.heat.parts import END, Part, table_parts
 from pytikv.tools.heat.spans import Span
 from pytikv.transfer.escape import escape
 
-__all__ = ["Namer", "keyspace_ranges"]
-
 _SEARCH_S: Final = 30.0
 _AGAIN_S: Final = 30.0
 _PAUSE_FACTOR: Final = 100

@@ -22,8 +22,6 @@ from pytikv.tools.heat.recording import Recording
 from pytikv.tools.heat.spans import Span
 from pytikv.transfer.escape import escape
 
-__all__ = ["html", "record"]
-
 _NAMED_PARTS: Final = 100
 
 

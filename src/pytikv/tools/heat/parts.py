@@ -14,8 +14,6 @@ from pytikv.model.schema.footprint import ROWS, Place
 from pytikv.model.storage.layout import FIRST_SHARD
 from pytikv.model.storage.tuples import encode, prefix_range
 
-__all__ = ["CATALOG", "END", "Part", "split_keys_of", "table_parts"]
-
 END: Final = ABOVE_ALL
 """Stands for the open end of the last region."""
 CATALOG: Final = "catalog"

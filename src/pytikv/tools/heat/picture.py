@@ -18,8 +18,6 @@ from pytikv.tools.heat.history import Column
 from pytikv.tools.heat.recording import Recording
 from pytikv.tools.heat.spans import KINDS, Kind, Span, add_up, choose_borders, widen
 
-__all__ = ["PALETTE", "RANGE", "Band", "Cell", "Picture", "clock", "heat", "lay_out", "summary", "without_traffic"]
-
 PALETTE: Final = ("#1b1540", "#4a1a7a", "#8c2981", "#cf4070", "#f7705c", "#feb078", "#fff3b8")
 """From cool to hot. The brightness rises steadily, so the order is clear without colour vision too."""
 RANGE: Final = 1000

@@ -28,8 +28,6 @@ from pytikv.tools.heat.naming import Namer, keyspace_ranges
 from pytikv.tools.heat.parts import END
 from pytikv.tools.heat.repeats import Repeats
 
-__all__ = ["Recording", "record"]
-
 _EVERY_S: Final = 10.0
 """The regions of TiKV report at different moments of a minute, and buckets every 10 s."""
 _MANY_REGIONS: Final = 10_000

@@ -13,8 +13,6 @@ from typing import Final
 
 from pytikv.tools.heat.spans import Span
 
-__all__ = ["Repeats"]
-
 _HEARTBEATS: Final = 2.5
 
 

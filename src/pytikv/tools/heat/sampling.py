@@ -18,8 +18,6 @@ from pytikv.tools.heat.parts import END
 from pytikv.tools.heat.repeats import Repeats
 from pytikv.tools.heat.spans import Span
 
-__all__ = ["Get", "Sample", "sample"]
-
 Get = Callable[[str], Awaitable[Any]]
 """Returns the JSON at a path of PD."""
 

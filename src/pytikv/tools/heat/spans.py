@@ -15,8 +15,6 @@ from typing import Final, Literal, NamedTuple
 
 from pytikv.tools.heat.atlas import Atlas
 
-__all__ = ["KINDS", "Kind", "Span", "add_up", "choose_borders", "widen"]
-
 Kind = Literal["written", "read"]
 KINDS: Final[tuple[Kind, ...]] = ("written", "read")
 

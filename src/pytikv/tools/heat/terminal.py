@@ -15,8 +15,6 @@ from pytikv.tools.heat.picture import PALETTE, Picture, clock, heat, lay_out, su
 from pytikv.tools.heat.recording import Recording
 from pytikv.tools.heat.spans import KINDS, Kind
 
-__all__ = ["draw"]
-
 _SHADES: Final = ".:-=*#@"
 """The palette for output without colours."""
 _MAX_ROWS: Final = 40

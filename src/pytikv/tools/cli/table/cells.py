@@ -15,7 +15,6 @@ if TYPE_CHECKING:
     from pytikv.model import Table
     from pytikv.model.files.text_rows import TextRows
 
-__all__ = ["KeyArgument", "cell", "check_fields", "key_of", "no_row", "show_row", "texts_of"]
 
 KeyArgument = Annotated[list[str], typer.Argument(metavar="KEY", help="One value for each field of the key.")]
 

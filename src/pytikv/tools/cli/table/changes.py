@@ -22,8 +22,6 @@ if TYPE_CHECKING:
     from pytikv import Transaction
     from pytikv.model import Table
 
-__all__ = ["delete", "drop", "put", "truncate", "update"]
-
 
 def put(
     name: NameArgument,

@@ -23,7 +23,6 @@ from pytikv.tools.cli.table.upkeep import build_index, check, drop_index, migrat
 if TYPE_CHECKING:
     from pytikv.model import Explanation, Table
 
-__all__ = ["register"]
 
 FieldsOption = Annotated[
     list[str] | None, typer.Option("--field", metavar="NAME", help="Print only this field. Can be repeated.")

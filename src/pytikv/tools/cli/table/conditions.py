@@ -15,8 +15,6 @@ from pytikv.model.queries.keywords import keyword_condition
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
 
-__all__ = ["conditions_of"]
-
 R = TypeVar("R")
 
 # Spaces after the operator belong to the value, unless there are some before it too.

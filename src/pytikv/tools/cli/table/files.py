@@ -38,7 +38,6 @@ from pytikv.tools.cli.table.modules import (
 if TYPE_CHECKING:
     from pytikv.model.bulk import LoadReport
 
-__all__ = ["export", "load"]
 
 _ERRORS_SHOWN = 10
 _NOT_RESUMABLE = "with --resume FILE, a load can be resumed, unless the table gives the rows their ids"

@@ -26,7 +26,6 @@ if TYPE_CHECKING:
     from pytikv.model.schema.footprint import Place
     from pytikv.model.schema.sizes import Size, TableSizes
 
-__all__ = ["ls", "show"]
 
 _LOOK_S: Final = 10.0
 

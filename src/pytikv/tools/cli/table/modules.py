@@ -28,15 +28,6 @@ if TYPE_CHECKING:
     from pytikv import TransactionClient
     from pytikv.model import ReflectedTable, Table
 
-__all__ = [
-    "NameArgument",
-    "PrefixOption",
-    "TablesOption",
-    "find_table",
-    "find_tables",
-    "readable_table",
-    "reflected_tables",
-]
 
 TablesOption = Annotated[
     str | None,

@@ -15,7 +15,6 @@ from pytikv.tools.cli.table.upkeep import BatchOption, JobsOption, RateOption
 if TYPE_CHECKING:
     from pytikv.model import Progress, Step
 
-__all__ = ["apply", "plan"]
 
 SampleOption = Annotated[int, typer.Option(metavar="ROWS", min=0, help="Rows to read from each table. 0: all.")]
 

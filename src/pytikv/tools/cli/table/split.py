@@ -20,8 +20,6 @@ from pytikv.tools.cli.table.modules import (
 if TYPE_CHECKING:
     from pytikv.model import Table
 
-__all__ = ["split"]
-
 
 def split(
     name: Annotated[str | None, typer.Argument(metavar="[TABLE]", help="Name of the table. Default: all.")] = None,

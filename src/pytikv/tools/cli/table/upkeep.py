@@ -19,7 +19,6 @@ from pytikv.transfer.escape import escape
 if TYPE_CHECKING:
     from pytikv.model import CheckReport, Problem, Progress, Table
 
-__all__ = ["build_index", "check", "drop_index", "migrate", "sweep"]
 
 _PROBLEMS_SHOWN = 10
 
