@@ -97,7 +97,7 @@ class WireGuard:
         before(ClientConnection, "connection_lost", lambda client, error: self._on_loss(client, error or "closed"))
         before(ClientConnection, "_protocol_error", lambda client, error, _: self._on_loss(client, error))
         before(ClientConnection, "_check_alive", self._on_keepalive)
-        before(BatchStream, "__init__", lambda _, client, __: self._on_reopen(getattr(client, "address", "")))
+        before(BatchStream, "__init__", lambda _, client, *__: self._on_reopen(getattr(client, "address", "")))
         before(BatchStream, "fail_all", self._on_stream_end)
 
     def findings(self, marks: set[str], *, tests_the_server: bool = False) -> list[str]:

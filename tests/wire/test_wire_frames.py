@@ -18,6 +18,7 @@ from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import tikvpb_pb2 as tikvpb
 from pytikv.rt.tasks import LoopFuture
 from pytikv.wire.batch_commands import BATCH_COMMANDS_PATH, BatchStream
+from pytikv.wire.config import ChannelConfig
 from pytikv.wire.http2.connection import Connection
 from pytikv.wire.request_headers import RequestHeaders
 
@@ -40,9 +41,8 @@ class Link:
         self.engine = Connection(client=True, handler=SimpleNamespace(on_settings=lambda: None))
         self.engine.start()
         owner = SimpleNamespace(engine=self.engine)
-        self.batch = BatchStream(
-            owner, self._write, max_message_bytes=1 << 20, max_requests=4, max_bytes=20_000, on_feedback=None
-        )
+        config = ChannelConfig(max_message_bytes=1 << 20, batch_max_requests=4, batch_max_bytes=20_000)
+        self.batch = BatchStream(owner, self._write, config)
         self.batch.stream = self.engine.open_stream(self.batch, RequestHeaders("a", "b").encode(BATCH_COMMANDS_PATH))
         self.batch._next, self.batch._high = first_id, envelope.varint(first_id >> 7)
         self.exchange()

@@ -17,8 +17,6 @@ from typing import Any, overload
 
 from google.protobuf.message import DecodeError
 
-__all__ = ["Columns", "Pairs", "decode_batch", "decode_columns", "values_of"]
-
 
 class Columns:
     """Wire keys, their values, and their approximate `size` in bytes. If every value is empty, `values` is `[]`."""

@@ -18,21 +18,7 @@ from functools import lru_cache
 from itertools import chain
 from typing import Final
 
-from pytikv.codec.envelope import varint
-
-__all__ = [
-    "KEY_HEADS",
-    "UNUSUAL",
-    "Unusual",
-    "context_field",
-    "decode_get",
-    "encode_delete",
-    "encode_get",
-    "encode_pairs",
-    "encode_put",
-    "read_length",
-    "varint",
-]
+from pytikv.codec.envelope import varint as varint
 
 
 class Unusual(enum.Enum):

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Final, Protocol
 
-__all__ = ["RUNNING", "Followed"]
-
 
 class Followed(Protocol):
     """What the metrics read from a follower, in any thread."""

@@ -5,7 +5,7 @@ error itself, not an ExceptionGroup. `wait` does not cancel the future when its 
 that is already there even after the deadline. Times are those of `time.monotonic()`, as in both event loops.
 
 A runtime belongs to the loop that first uses it. Connecting, listening or spawning from another one raises
-InvalidArgument. `run_blocking` uses up to `blocking_threads` threads, started when needed.
+InvalidArgument. `run_blocking` uses up to `_BLOCKING_THREADS` threads, started when needed.
 """
 
 from __future__ import annotations
@@ -26,8 +26,6 @@ from pytikv.rt.aio_sockets import AioListener, AioTransport, listen, open_connec
 from pytikv.rt.forks import FORKED, in_child, is_same_process, notice_fork
 from pytikv.rt.interface import Extend, Future, SharedFutureLike, StreamProtocol
 from pytikv.rt.tls import TlsContext
-
-__all__ = ["AioListener", "AioRuntime", "AioTransport"]
 
 T = TypeVar("T")
 
@@ -120,9 +118,7 @@ class AioRuntime:
     exclusive_connections = False
     Cancelled: type[BaseException] = asyncio.CancelledError
 
-    def __init__(
-        self, loop: asyncio.AbstractEventLoop | None = None, *, blocking_threads: int = _BLOCKING_THREADS
-    ) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop | None = None) -> None:
         self.rng = random.Random()
         self.now = time.monotonic
         self.time = time.time
@@ -132,7 +128,6 @@ class AioRuntime:
         self._own_loop = loop
         self._is_forked = False
         self._spawned: set[asyncio.Task[Any]] = set()
-        self._blocking_threads = blocking_threads
         self._executor: futures.Executor | None = None
         self._connected: weakref.WeakSet[AioTransport] = weakref.WeakSet()
         _keep_reads_on_the_heap()
@@ -331,7 +326,7 @@ class AioRuntime:
         """Start `work` in another thread. Return None if Python refuses that because the main thread has ended."""
         try:
             if self._executor is None:
-                self._executor = futures.ThreadPoolExecutor(self._blocking_threads, "pytikv-blocking")
+                self._executor = futures.ThreadPoolExecutor(_BLOCKING_THREADS, "pytikv-blocking")
             return self._loop.run_in_executor(self._executor, work)
         except RuntimeError as error:
             # After other errors, such as "can't start new thread", the work is queued and must not run twice.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import logging
 import socket
 from collections.abc import Callable
@@ -15,8 +16,6 @@ from pytikv.rt.names import connect_to_name
 from pytikv.rt.sockets import reset_on_close
 from pytikv.rt.tls import TlsContext
 
-__all__ = ["AioListener", "AioTransport", "listen", "open_connection"]
-
 logger: Final = logging.getLogger("pytikv")
 
 _HIGH_WATER_BYTES: Final = 1 << 20
@@ -26,20 +25,20 @@ _ACCEPT_PAUSE_S: Final = 0.1
 
 
 class AioTransport(asyncio.BaseProtocol):
-    """Both sides of a connection: a protocol for asyncio, and a `Transport` for our protocol."""
+    """Both sides of a connection: a protocol for asyncio, and a `Transport` for our protocol.
+
+    Nobody gets it as a `Transport` before `connection_made`.
+    """
+
+    _transport: asyncio.Transport
 
     def __init__(self, protocol: StreamProtocol) -> None:
         self._protocol = protocol
         self._full = False
-        self._lost = False
-        self._transport: asyncio.Transport | None = None
+        self.is_lost = False
+        """Whether the connection has ended."""
         # An attribute of the instance, so that asyncio and uvloop call our protocol directly.
         self.data_received = protocol.data_received
-
-    @property
-    def is_lost(self) -> bool:
-        """Whether the connection has ended or was never made."""
-        return self._lost or self._transport is None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Called by asyncio when the connection, including TLS, is established."""
@@ -53,7 +52,7 @@ class AioTransport(asyncio.BaseProtocol):
 
     def connection_lost(self, exc: BaseException | None) -> None:
         """Called by asyncio when the connection has ended."""
-        self._lost = True
+        self.is_lost = True
         self._protocol.connection_lost(exc)
 
     def eof_received(self) -> bool:
@@ -71,63 +70,58 @@ class AioTransport(asyncio.BaseProtocol):
 
     def write(self, data: bytes) -> bool:
         """See `Transport.write`."""
-        if not self._lost:
+        if not self.is_lost:
             self._write(data)
         return not self._full
 
     def close(self) -> None:
         """See `Transport.close`."""
-        if self._transport is not None:
-            self._transport.close()
+        self._transport.close()
 
     def abort(self) -> None:
         """See `Transport.abort`."""
-        if self._transport is not None:
-            # RuntimeError means that the loop is closed, which has closed the socket too.
-            with contextlib.suppress(RuntimeError):
-                self._transport.abort()
+        # RuntimeError means that the loop is closed, which has closed the socket too.
+        with contextlib.suppress(RuntimeError):
+            self._transport.abort()
 
     def discard(self) -> None:
         """See `Transport.discard`."""
-        if self._transport is not None and not self._lost:
+        if not self.is_lost:
             reset_on_close(self._transport.get_extra_info("socket"))
         self.abort()
 
     def pause_reading(self) -> None:
         """See `Transport.pause_reading`."""
-        if self._transport is not None and not self._lost and self._transport.is_reading():
+        if not self.is_lost and self._transport.is_reading():
             self._transport.pause_reading()
 
     def resume_reading(self) -> None:
         """See `Transport.resume_reading`."""
-        if self._transport is not None and not self._transport.is_closing():
+        if not self._transport.is_closing():
             self._transport.resume_reading()
 
     @property
     def peer_name(self) -> str:
         """See `Transport.peer_name`."""
-        name = None if self._transport is None else self._transport.get_extra_info("peername")
-        return _format_peer(name)
+        name = self._transport.get_extra_info("peername")
+        if isinstance(name, tuple) and len(name) >= 2:
+            return join_address(str(name[0]), name[1])
+        return str(name) if name else "?"
 
     @property
     def alpn(self) -> str | None:
         """See `Transport.alpn`."""
-        tls = None if self._transport is None else self._transport.get_extra_info("ssl_object")
+        tls = self._transport.get_extra_info("ssl_object")
         return None if tls is None else cast("str | None", tls.selected_alpn_protocol())
 
 
+@dataclasses.dataclass(eq=False)
 class AioListener:
     """A listening socket: an asyncio server, or for TLS a task that accepts, so that certificates are reloaded."""
 
-    def __init__(self, port: int, server: asyncio.Server | None, task: asyncio.Task[None] | None) -> None:
-        self._port = port
-        self._server = server
-        self._task = task
-
-    @property
-    def port(self) -> int:
-        """See `Listener.port`."""
-        return self._port
+    port: int
+    _server: asyncio.Server | None
+    _task: asyncio.Task[None] | None
 
     async def close(self) -> None:
         """See `Listener.close`."""
@@ -214,12 +208,6 @@ async def _do_handshake(connection: socket.socket, factory: Callable[[], StreamP
         # SSLError and TimeoutError are OSErrors.
         connection.close()
         logger.info("a TLS handshake failed: %s", str(error) or "the other side closed the connection")
-
-
-def _format_peer(name: object) -> str:
-    if isinstance(name, tuple) and len(name) >= 2:
-        return join_address(str(name[0]), name[1])
-    return str(name) if name else "?"
 
 
 def _family(host: str) -> socket.AddressFamily:

@@ -45,9 +45,7 @@ from pytikv.rt.polling import CallScope, SocketLoop
 from pytikv.rt.sockets import SocketTransport
 from pytikv.rt.tasks import Cancelled, LoopFuture, LoopTask, LoopTimer
 from pytikv.rt.tls import TlsContext
-from pytikv.rt.waits import gather, wait_shared, with_deadline
-
-__all__ = ["CallerRuntime", "before_exit"]
+from pytikv.rt.waits import gather, with_deadline
 
 T = TypeVar("T")
 
@@ -306,7 +304,7 @@ class CallerRuntime:
             return value
         if awaitable.done():
             return awaitable.result()
-        return await self._wait_shared(cast("SharedFutureLike[T]", awaitable), deadline)
+        return await self._loop().wait_outside(cast("SharedFutureLike[T]", awaitable), deadline)
 
     def receive(self, transport: Any, deadline: float) -> bytes:
         """See `Runtime.receive`."""
@@ -316,14 +314,6 @@ class CallerRuntime:
             return b""
         data: bytes = loop.receive_from(transport, deadline)
         return data
-
-    async def _wait_shared(self, shared: SharedFutureLike[T], deadline: float | None) -> T:
-        loop = self._loop()
-        loop.begin_outside_wait()
-        try:
-            return await wait_shared(shared, deadline, loop.post)
-        finally:
-            loop.end_outside_wait()
 
     async def sleep(self, seconds: float) -> None:
         """See `Runtime.sleep`."""

@@ -11,7 +11,5 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Final
 
-__all__ = ["ambient_clock"]
-
 ambient_clock: Final[ContextVar[Callable[[], float]]] = ContextVar("pytikv_clock", default=time.monotonic)
 """Returns the current time. Only simulations set this variable, in the context of their tasks."""

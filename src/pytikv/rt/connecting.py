@@ -14,16 +14,13 @@ from pytikv.rt.forks import in_child
 from pytikv.rt.interface import StreamProtocol
 from pytikv.rt.names import connect_to_name
 from pytikv.rt.polling import Connecting, SocketLoop
-from pytikv.rt.shared import SharedFuture
 from pytikv.rt.sockets import SocketTransport
 from pytikv.rt.tasks import LoopFuture
 from pytikv.rt.tls import TlsContext
-from pytikv.rt.waits import wait_shared
 
 if TYPE_CHECKING:
     from pytikv.rt.tls_sockets import TlsSocketTransport
 
-__all__ = ["open_connection"]
 
 _monotonic: Final = time.monotonic
 _IN_PROGRESS: Final = (errno.EINPROGRESS, errno.EWOULDBLOCK)
@@ -35,7 +32,7 @@ async def open_connection(
     """Connect and attach the transport to `loop`. Raises OSError, ssl.SSLError or TimeoutError."""
     if deadline <= _monotonic():
         raise TimeoutError
-    raw = await _connect_any(loop, host, port, deadline)
+    raw = await connect_to_name(host, port, deadline, loop.wait_outside, partial(_connect, loop))
     peer_name = join_address(host, port)
     if tls is None:
         transport = SocketTransport(raw, protocol, peer_name)
@@ -52,17 +49,6 @@ async def open_connection(
         raise
     await _do_handshake(loop, encrypted, deadline)
     return encrypted
-
-
-async def _connect_any(loop: SocketLoop, host: str, port: int, deadline: float) -> socket.socket:
-    async def wait(shared: SharedFuture[Any], until: float) -> Any:
-        loop.begin_outside_wait()
-        try:
-            return await wait_shared(shared, until, loop.post)
-        finally:
-            loop.end_outside_wait()
-
-    return await connect_to_name(host, port, deadline, wait, partial(_connect, loop))
 
 
 async def _connect(loop: SocketLoop, family: int, address: Any, until: float) -> socket.socket:

@@ -10,8 +10,6 @@ import os
 
 from pytikv.rt.forks import in_every_child, notice_fork
 
-__all__ = ["close_own", "own"]
-
 _own: dict[int, None] = {}  # in the order in which a child closes them
 
 

@@ -15,8 +15,6 @@ from typing import Final, TypeVar
 
 from pytikv.rt.forks import in_every_child, notice_fork
 
-__all__ = ["guarded"]
-
 T = TypeVar("T")
 
 _LONGEST_WAIT_S: Final = 10.0

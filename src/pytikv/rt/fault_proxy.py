@@ -21,11 +21,10 @@ import contextlib
 import threading
 from collections import deque
 from collections.abc import Callable, Iterable
-from typing import Literal, TypeVar
+from typing import Literal
 
 from pytikv.rt.sockets import reset_on_close
 
-T = TypeVar("T")
 Direction = Literal["up", "down"]
 _CHUNK_BYTES = 64 << 10
 _DELAYED_CHUNKS = 1024

@@ -25,8 +25,6 @@ from typing import Any, Final, TypeVar
 from pytikv._interrupts import pass_interrupt
 from pytikv.rt import unfinished_imports
 
-__all__ = ["FORKED", "depth", "in_child", "in_every_child", "is_same_process", "notice_fork"]
-
 T = TypeVar("T")
 
 FORKED: Final = (

@@ -15,8 +15,6 @@ from typing import Final
 
 from pytikv.rt.descriptors import close_own, own
 
-__all__ = ["Guard"]
-
 _COMMAND: Final = ("/bin/sh", "-c", "read _; kill -9 0")
 
 

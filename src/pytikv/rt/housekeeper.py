@@ -18,7 +18,6 @@ from __future__ import annotations
 import logging
 import sys
 import threading
-import time
 from collections import deque
 from collections.abc import Callable, Coroutine
 from contextvars import Context, copy_context
@@ -32,14 +31,11 @@ from pytikv.rt.polling import CallScope, Pollable, SocketLoop, Waker
 from pytikv.rt.sockets import SocketTransport
 from pytikv.rt.tasks import Cancelled, LoopTask
 
-__all__ = ["BackgroundTask", "Housekeeper", "HousekeeperLoop"]
-
 logger: Final = logging.getLogger("pytikv")
 
 PARK_AFTER_S: Final = 1.0
 _READ_AFTER_S: Final = 0.02
 _GRACE_S: Final = 1.0
-_monotonic: Final = time.monotonic
 
 
 class BackgroundTask:

@@ -28,7 +28,6 @@ from pytikv.rt.tls import TlsContext
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
 
-__all__ = ["Extend", "Future", "Listener", "Runtime", "StreamProtocol", "Task", "Timer", "Transport"]
 
 Extend = Callable[[], float | None] | None
 """See `Runtime.with_deadline`."""

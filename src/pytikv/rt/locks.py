@@ -11,8 +11,6 @@ from typing import Any
 
 from pytikv.rt.forks import in_child
 
-__all__ = ["mutex"]
-
 
 def mutex() -> threading.RLock:
     """Return a new reentrant lock."""

@@ -11,28 +11,16 @@ import logging
 import signal
 import sys
 from collections.abc import Callable, Coroutine
-from typing import Any, Protocol
+from typing import Any
 
 from pytikv.rt.aio import AioRuntime
-
-__all__ = ["StopRequest", "log_to_stderr", "run_main", "unless_stopped"]
 
 _log = logging.getLogger("pytikv")
 _ENDS_SOON_S = 1.0
 
 
-class StopRequest(Protocol):
-    """An event that is set when the program should stop."""
-
-    def is_set(self) -> bool:
-        """Return whether the program should stop."""
-        ...
-
-    def set(self) -> None:
-        """Ask the program to stop."""
-
-    async def wait(self) -> object:
-        """Wait until the program should stop."""
+StopRequest = asyncio.Event
+"""An event that is set when the program should stop."""
 
 
 def log_to_stderr() -> None:

@@ -23,8 +23,6 @@ from pytikv._interrupts import pass_interrupt
 from pytikv.rt.forks import in_every_child
 from pytikv.rt.shared import SharedFuture
 
-__all__ = ["connect_to_name"]
-
 T = TypeVar("T")
 Found = list[tuple[Any, ...]]
 Lookup = SharedFuture[Found | OSError]

@@ -5,8 +5,6 @@ from __future__ import annotations
 import os
 import sys
 
-__all__ = ["own_command"]
-
 
 def own_command(module: str = "pytikv") -> tuple[str, ...]:
     """Return the command that runs `pytikv`, or another of its modules, with this Python. Append its arguments.

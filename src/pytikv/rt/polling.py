@@ -21,15 +21,17 @@ import socket
 import time
 from collections import deque
 from collections.abc import Callable
-from typing import Any, Final, Protocol
+from typing import Any, Final, Literal, Protocol, TypeVar
 
 from pytikv._interrupts import pass_interrupt
 from pytikv.errors import ClientClosed
 from pytikv.rt.forks import FORKED
+from pytikv.rt.interface import SharedFutureLike
 from pytikv.rt.sockets import DIRECT_FROM_S, SocketTransport
 from pytikv.rt.tasks import Loop, LoopFuture
+from pytikv.rt.waits import wait_shared
 
-__all__ = ["CallScope", "Connecting", "Pollable", "SocketLoop", "Waker"]
+T = TypeVar("T")
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -84,67 +86,26 @@ class Waker:
             os.close(self.fd)
 
 
-class Pollable(Protocol):
-    """What a `SocketLoop` waits for: a transport, or a socket that is connecting."""
-
-    fd: int
-    closed: bool
-    direct: bool
-    """Whether the loop may wait in `take` if nothing else is pending."""
-
-    @property
-    def wants_read(self) -> bool:
-        """Whether to wait until the socket is readable."""
-        ...
-
-    @property
-    def wants_write(self) -> bool:
-        """Whether to wait until the socket is writable."""
-        ...
-
-    def receive(self) -> bool:
-        """Called when the socket is readable or has failed."""
-        ...
-
-    def take(self, timeout: float) -> bytes:
-        """Wait at most about `timeout` seconds for data and return it. Only called if `direct`."""
-        ...
-
-    def deliver(self, data: bytes) -> None:
-        """Process data from `take`."""
-
-    def flush(self) -> None:
-        """Called when the socket is writable or has failed."""
-        ...
-
-
 class Connecting:
     """A socket that is connecting. `done` completes when it is connected or has failed."""
 
     closed = False
-    wants_read = False
+    wants_read: Literal[False] = False
     wants_write = True
-    direct = False
+    direct: Literal[False] = False
 
     def __init__(self, raw: socket.socket) -> None:
         self.fd = raw.fileno()
         self.done: LoopFuture[None] = LoopFuture()
 
-    def receive(self) -> bool:
-        """Never called, because `wants_read` is False."""
-        return False
-
-    def take(self, timeout: float) -> bytes:
-        """Never called, because `direct` is False."""
-        raise NotImplementedError
-
-    def deliver(self, data: bytes) -> None:
-        """Never called."""
-
     def flush(self) -> None:
         """Complete `done`: the socket is connected or has failed."""
         if not self.done.done():
             self.done.set_result(None)
+
+
+Pollable = SocketTransport | Connecting
+"""What a `SocketLoop` waits for."""
 
 
 class CallScope:
@@ -290,6 +251,14 @@ class SocketLoop(Loop):
             self.waker = None
         self._stale = True
 
+    async def wait_outside(self, shared: SharedFutureLike[T], deadline: float | None) -> T:
+        """Wait for a future that another thread completes."""
+        self.begin_outside_wait()
+        try:
+            return await wait_shared(shared, deadline, self.post)
+        finally:
+            self.end_outside_wait()
+
     def wait_once(self) -> None:
         """Wait for a socket, a timer, the root task's deadline or another thread, and queue the callbacks."""
         when = self.root.expires if self.root is not None else None
@@ -317,7 +286,7 @@ class SocketLoop(Loop):
             sole.deliver(data)
         return True
 
-    def receive_from(self, source: Pollable, deadline: float) -> bytes:
+    def receive_from(self, source: SocketTransport, deadline: float) -> bytes:
         """Wait for data on `source` and return it, if the call waits for nothing else.
 
         This is the usual case, and without this shortcut each response would take the long way through the loop. Empty:

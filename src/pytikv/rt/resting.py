@@ -18,8 +18,6 @@ from typing import Any, Final
 from pytikv.rt.housekeeper import Housekeeper
 from pytikv.rt.locks import mutex
 
-__all__ = ["Rest", "is_needed"]
-
 _PATIENCE_S: Final = 5.0
 
 

@@ -34,8 +34,6 @@ from pytikv.rt.interface import Runtime
 from pytikv.rt.timers import LazyTimer
 from pytikv.rt.tracebacks import to_keep
 
-__all__ = ["Combiner", "SharedFuture", "SingleFlight"]
-
 T = TypeVar("T")
 Item = TypeVar("Item")
 Result = TypeVar("Result")

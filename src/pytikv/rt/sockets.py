@@ -29,8 +29,6 @@ from typing import Any, Final, Protocol
 from pytikv._interrupts import pass_interrupt
 from pytikv.rt.interface import StreamProtocol
 
-__all__ = ["DIRECT_FROM_S", "READ_BYTES", "SocketTransport", "TransportOwner", "reset_on_close"]
-
 logger: Final = logging.getLogger("pytikv")
 
 _HIGH_WATER_BYTES: Final = 1 << 20
@@ -80,13 +78,15 @@ class SocketTransport:
         self.protocol = protocol
         self._recv = raw.recv
         self._send = raw.send
-        self._peer_name = peer_name
+        self.peer_name = peer_name
+        self.alpn: str | None = None
         self._queue: deque[bytes | memoryview] = deque()
         self._queued_bytes = 0
         self._full = False
         self._paused = False
         self._closing = False
-        self.direct = self._is_plain  # see `Pollable.direct`
+        self.direct = self._is_plain
+        """Whether the loop may wait in `take` if nothing else is pending."""
         self._slice_s = 0.0
         self._read_bytes = READ_BYTES
 
@@ -132,16 +132,6 @@ class SocketTransport:
         """See `Transport.resume_reading`."""
         self._paused = False
         self._interest_changed()
-
-    @property
-    def peer_name(self) -> str:
-        """See `Transport.peer_name`."""
-        return self._peer_name
-
-    @property
-    def alpn(self) -> str | None:
-        """See `Transport.alpn`."""
-        return None
 
     # --- for the loop ---
 
@@ -238,7 +228,7 @@ class SocketTransport:
             self._failed(error)
 
     def _failed(self, error: Exception) -> None:
-        logger.exception("the protocol of %s raised an exception; closing the connection", self._peer_name)
+        logger.exception("the protocol of %s raised an exception; closing the connection", self.peer_name)
         self._lose(error)
 
     def _enqueue(self, data: bytes | memoryview) -> bool:
@@ -288,7 +278,7 @@ class SocketTransport:
             self.protocol.connection_lost(error)
         except Exception:
             pass_interrupt()
-            logger.exception("the protocol of %s raised an exception in connection_lost", self._peer_name)
+            logger.exception("the protocol of %s raised an exception in connection_lost", self.peer_name)
 
     def _interest_changed(self) -> None:
         self.direct = self._is_plain and not (self._paused or self._queue or self.closed)

@@ -25,15 +25,6 @@ from typing import Any, Final, Generic, TypeVar
 
 from pytikv._interrupts import pass_interrupt
 
-__all__ = [
-    "Cancelled",
-    "InvalidState",
-    "Loop",
-    "LoopFuture",
-    "LoopTask",
-    "LoopTimer",
-]
-
 T = TypeVar("T")
 
 logger: Final = logging.getLogger("pytikv")

@@ -11,8 +11,6 @@ from collections.abc import Callable
 
 from pytikv.rt.interface import Runtime, Timer
 
-__all__ = ["LazyTimer"]
-
 
 class LazyTimer:
     """Calls `fire(now)` at the earliest requested time. `fire` returns the next time, or None."""

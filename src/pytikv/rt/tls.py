@@ -24,7 +24,6 @@ from pytikv.errors import ConfigError
 if TYPE_CHECKING:
     import ssl
 
-__all__ = ["TLS", "FileTlsContext", "TlsContext", "load_client_tls", "load_server_tls"]
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -62,16 +61,12 @@ class FileTlsContext:
         self._files = files
         self._server_side = server_side
         self._require_client_cert = require_client_cert
-        self._server_name = server_name
+        self.server_name = server_name
+        """The name to verify, or None for the host connected to."""
         self._lock = threading.Lock()
         self._seen = self._fingerprint()
         self._refused: Fingerprint | None = None  # the state of the files for which a warning was logged
         self._context = self._build()
-
-    @property
-    def server_name(self) -> str | None:
-        """The name to verify, or None for the host connected to."""
-        return self._server_name
 
     def context(self) -> ssl.SSLContext:
         """Return the context for a new connection. Reloads changed files."""

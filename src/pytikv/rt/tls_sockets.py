@@ -10,8 +10,6 @@ from pytikv._interrupts import pass_interrupt
 from pytikv.rt.interface import StreamProtocol
 from pytikv.rt.sockets import READ_BYTES, SocketTransport
 
-__all__ = ["TlsSocketTransport"]
-
 
 class TlsSocketTransport(SocketTransport):
     """A TLS connection. Call `do_handshake` first; the protocol gets nothing until the handshake has ended.
@@ -29,11 +27,6 @@ class TlsSocketTransport(SocketTransport):
         self._established = False
         self.on_handshake: Callable[[BaseException | None], None] | None = None
 
-    @property
-    def alpn(self) -> str | None:
-        """See `Transport.alpn`."""
-        return self._tls.selected_alpn_protocol()
-
     def do_handshake(self) -> None:
         """Continue the handshake as far as the received bytes allow."""
         try:
@@ -49,6 +42,7 @@ class TlsSocketTransport(SocketTransport):
             return
         self._pump()
         self._established = True
+        self.alpn = self._tls.selected_alpn_protocol()
         self._handshake_over(None)
 
     def write(self, data: bytes) -> bool:

@@ -9,8 +9,6 @@ from __future__ import annotations
 import copy
 from typing import TypeVar
 
-__all__ = ["to_keep", "to_raise"]
-
 E = TypeVar("E", bound=BaseException)
 
 

@@ -10,8 +10,6 @@ from pytikv.rt.interface import Runtime
 from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
 
-__all__ = ["Turn", "Turns"]
-
 _MAX_STALL_S: Final = 1.0  # as long as TiKV lets a transaction wait for a lock
 
 

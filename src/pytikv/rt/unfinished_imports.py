@@ -20,8 +20,6 @@ import time
 from types import BuiltinFunctionType
 from typing import Any, Final
 
-__all__ = ["remove", "wait"]
-
 _LIBRARIES: Final = frozenset(
     {
         "pytikv",

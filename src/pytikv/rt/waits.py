@@ -17,8 +17,6 @@ from pytikv._interrupts import pass_interrupt
 from pytikv.rt.interface import Extend, SharedFutureLike
 from pytikv.rt.tasks import Cancelled, Loop, LoopFuture, LoopTask
 
-__all__ = ["gather", "wait_shared", "with_deadline"]
-
 T = TypeVar("T")
 
 

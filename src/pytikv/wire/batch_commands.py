@@ -22,13 +22,12 @@ from typing import Final
 from pytikv.codec import envelope
 from pytikv.rt.interface import Future
 from pytikv.wire import grpc
-from pytikv.wire.calls import CallOwner, ResponseHead, is_whole_message, reset_error
+from pytikv.wire.calls import CallOwner, is_whole_message, read_head, reset_error
+from pytikv.wire.config import ChannelConfig
 from pytikv.wire.errors import ConnectionLost, RpcError, Status
 from pytikv.wire.http2.frames import ErrorCode, StreamError
 from pytikv.wire.http2.headers import Header
-from pytikv.wire.http2.streams import State, Stream
-
-__all__ = ["BATCH_COMMANDS_PATH", "BatchStream", "watch_frames"]
+from pytikv.wire.http2.streams import State, Stream, StreamSink
 
 BATCH_COMMANDS_PATH: Final = b"/tikvpb.Tikv/BatchCommands"
 
@@ -77,7 +76,7 @@ def watch_frames(watcher: Callable[[int], None] | None) -> None:
     _on_frame = watcher
 
 
-class BatchStream:
+class BatchStream(StreamSink):
     """One BatchCommands stream. `ClientChannel` creates it, opens the HTTP/2 stream and sets `stream`."""
 
     __slots__ = (
@@ -101,23 +100,14 @@ class BatchStream:
 
     stream: Stream
 
-    def __init__(
-        self,
-        owner: CallOwner,
-        write: Callable[[bytes], bool],
-        *,
-        max_message_bytes: int,
-        max_requests: int,
-        max_bytes: int,
-        on_feedback: Callable[[bytes], None] | None,
-    ) -> None:
+    def __init__(self, owner: CallOwner, write: Callable[[bytes], bool], config: ChannelConfig) -> None:
         self._owner = owner
         self._engine = owner.engine
         self._write = write
-        self._max_requests = max_requests
-        self._max_bytes = max_bytes
-        self._feedback = on_feedback
-        self._deframer = grpc.Deframer(max_message_bytes)
+        self._max_requests = config.batch_max_requests
+        self._max_bytes = config.batch_max_bytes
+        self._feedback = config.on_health_feedback
+        self._deframer = grpc.Deframer(config.max_message_bytes)
         self._head_seen = False
         # Ids start at 128, so that each is a low byte with the continuation bit and a high part that rarely changes.
         self._next = 128
@@ -314,10 +304,9 @@ class BatchStream:
         """Process the response's headers, or its trailers, which end the stream."""
         if not self._head_seen:
             self._head_seen = True
-            head = ResponseHead(headers)
-            self._deframer.encoding = head.encoding
-            if head.error is not None and not (end_stream and grpc.status_from_trailers(headers)):
-                self._break(head.error)
+            error = read_head(headers, end_stream, self._deframer)
+            if error is not None:
+                self._break(error)
                 return
         if end_stream:
             status, text = grpc.status_from_trailers(headers) or (Status.INTERNAL, "no grpc-status")
@@ -329,9 +318,6 @@ class BatchStream:
     def on_reset(self, code: int, not_processed: bool, reason: str) -> None:
         """Fail all commands: the stream was reset."""
         self.fail_all(reset_error(code, not_processed, reason))
-
-    def on_drained(self) -> None:
-        """Nothing to do: commands do not wait for the window."""
 
     # --- the end ----------------------------------------------------------------------------------------------------
 

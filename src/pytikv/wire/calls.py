@@ -22,9 +22,7 @@ from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.http2.connection import Connection
 from pytikv.wire.http2.frames import ErrorCode, StreamError
 from pytikv.wire.http2.headers import Header
-from pytikv.wire.http2.streams import State, Stream
-
-__all__ = ["Call", "CallOwner", "ClientStream", "ResponseHead", "UnaryCall", "reset_error"]
+from pytikv.wire.http2.streams import NO_SINK, State, Stream, StreamSink
 
 _RESET_STATUS: Final = {
     ErrorCode.REFUSED_STREAM: Status.UNAVAILABLE,
@@ -102,53 +100,29 @@ def is_whole_message(engine: Connection, stream: Stream, deframer: grpc.Deframer
     return True
 
 
-class ResponseHead:
-    """The headers of a response.
-
-    `error`: why the response is not gRPC; `encoding`: the encoding of compressed messages.
-    """
-
-    __slots__ = ("encoding", "error")
-
-    def __init__(self, headers: list[Header]) -> None:
-        status = content_type = b""
-        self.encoding = b"identity"
-        for name, value in headers:
-            if name == b":status":
-                status = value
-            elif name == b"content-type":
-                content_type = value
-            elif name == b"grpc-encoding":
-                self.encoding = value
-        self.error: RpcError | None = None
-        if status != b"200":
-            text = f"the server answered with HTTP status {status.decode('ascii', 'replace')}"
-            self.error = RpcError(grpc.status_from_http(status), text)
-        elif not grpc.is_grpc_content_type(content_type):
-            shown = content_type[:80].decode("ascii", "replace")
-            self.error = RpcError(Status.UNKNOWN, f"the answer is not gRPC: content type {shown!r}")
+def read_head(headers: list[Header], end_stream: bool, deframer: grpc.Deframer) -> RpcError | None:
+    """Tell `deframer` the encoding in a response's first headers. Return why the response is not gRPC, or None."""
+    status = content_type = b""
+    for name, value in headers:
+        if name == b":status":
+            status = value
+        elif name == b"content-type":
+            content_type = value
+        elif name == b"grpc-encoding":
+            deframer.encoding = value
+    if status == b"200" and grpc.is_grpc_content_type(content_type):
+        return None
+    # A grpc-status says more than the HTTP status.
+    if end_stream and grpc.status_from_trailers(headers):
+        return None
+    if status != b"200":
+        text = f"the server answered with HTTP status {status.decode('ascii', 'replace')}"
+        return RpcError(grpc.status_from_http(status), text)
+    shown = content_type[:80].decode("ascii", "replace")
+    return RpcError(Status.UNKNOWN, f"the answer is not gRPC: content type {shown!r}")
 
 
-class _Ended:
-    """The sink of a stream whose call has finished."""
-
-    def on_headers(self, headers: list[Header], end_stream: bool) -> None:
-        pass
-
-    def on_data(self, data: bytes, end_stream: bool) -> None:
-        pass
-
-    def on_reset(self, code: int, not_processed: bool, reason: str) -> None:
-        pass
-
-    def on_drained(self) -> None:
-        pass
-
-
-_ENDED: Final = _Ended()
-
-
-class Call:
+class Call(StreamSink):
     """Base class of calls. Subclasses process the messages and the end."""
 
     __slots__ = ("_deframer", "_got_message", "_head_seen", "deadline", "done", "owner", "stream")
@@ -182,10 +156,9 @@ class Call:
             return
         if not self._head_seen:
             self._head_seen = True
-            head = ResponseHead(headers)
-            self._deframer.encoding = head.encoding
-            if head.error is not None and not (end_stream and grpc.status_from_trailers(headers)):
-                self.fail(head.error)
+            error = read_head(headers, end_stream, self._deframer)
+            if error is not None:
+                self.fail(error)
                 return
         if end_stream:
             self._end(headers)
@@ -221,9 +194,6 @@ class Call:
         """Fail the call: the stream was reset."""
         self.fail(reset_error(code, not_processed, reason))
 
-    def on_drained(self) -> None:
-        """Nothing to do, except in `ClientStream`."""
-
     # --- called by the channel --------------------------------------------------------------------------------------
 
     def fail(self, error: RpcError) -> None:
@@ -242,7 +212,7 @@ class Call:
         self.owner.call_done(self)
         if stream is not None:
             # Call and stream reference each other, and would keep the response until the cycle collector runs.
-            stream.sink = _ENDED
+            stream.sink = NO_SINK
 
 
 class UnaryCall(Call):

@@ -21,7 +21,8 @@ from pytikv.rt.tracebacks import to_keep
 from pytikv.wire import grpc
 from pytikv.wire.batch_commands import BATCH_COMMANDS_PATH, BatchStream, Tell
 from pytikv.wire.calls import ClientStream, UnaryCall
-from pytikv.wire.client_connection import ChannelConfig, ClientConnection
+from pytikv.wire.client_connection import ClientConnection
+from pytikv.wire.config import ChannelConfig
 from pytikv.wire.errors import ConnectionLost, RpcError, Status
 from pytikv.wire.request_headers import Metadata
 
@@ -230,15 +231,7 @@ class ClientChannel(ClientConnection):
         transport = self._check_usable()
         if not self.engine.can_open():
             raise RpcError(Status.RESOURCE_EXHAUSTED, f"{self.address}: no stream is free", not_processed=True)
-        config = self.config
-        batch = BatchStream(
-            self,
-            transport.write,
-            max_message_bytes=config.max_message_bytes,
-            max_requests=config.batch_max_requests,
-            max_bytes=config.batch_max_bytes,
-            on_feedback=config.on_health_feedback,
-        )
+        batch = BatchStream(self, transport.write, self.config)
         batch.stream = self._open_stream(batch, self._headers.encode(BATCH_COMMANDS_PATH))
         self._batch = batch
         return batch

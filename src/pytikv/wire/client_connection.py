@@ -15,62 +15,31 @@ Nothing waits for the peer's acknowledgement of our SETTINGS, and only `waits_fo
 
 from __future__ import annotations
 
-import dataclasses
 import math
 from collections import deque
-from collections.abc import Callable
 from typing import Final
 
 from pytikv._interrupts import pass_interrupt
-from pytikv._version import __version__
 from pytikv.rt.interface import Future, Runtime, Transport
 from pytikv.rt.timers import LazyTimer
 from pytikv.rt.tls import TlsContext
 from pytikv.wire import grpc
 from pytikv.wire.batch_commands import BatchStream
 from pytikv.wire.calls import Call, UnaryCall
+from pytikv.wire.config import ChannelConfig
 from pytikv.wire.diagnose import explain_connect_error, may_be_http2, tls_alert, what_speaks
 from pytikv.wire.errors import ConnectFailed, ConnectionLost, RpcError, Status
 from pytikv.wire.http2.connection import Connection
 from pytikv.wire.http2.frames import ErrorCode, ProtocolError
-from pytikv.wire.http2.headers import Header
-from pytikv.wire.http2.limits import Http2Config
+from pytikv.wire.http2.input import ConnectionHandler
 from pytikv.wire.http2.streams import Stream, StreamSink
 from pytikv.wire.keepalive import Keepalive
 from pytikv.wire.request_headers import Metadata, RequestHeaders
 
-__all__ = ["ChannelConfig", "ClientConnection"]
-
 _PONG_MARK: Final = b"pytikv\x00\x01"
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class ChannelConfig:
-    """Options of a channel. Sizes in bytes, times in seconds.
-
-    `max_in_flight` limits the commands on the BatchCommands stream, and the unary calls that wait for a stream. Calls
-    over this limit, or with more than `max_queued_bytes` waiting to be sent, fail with RESOURCE_EXHAUSTED (not
-    processed).
-    """
-
-    http2: Http2Config = dataclasses.field(default_factory=Http2Config)
-    max_message_bytes: int = grpc.DEFAULT_MAX_MESSAGE_BYTES
-    keepalive: float = 10.0
-    keepalive_timeout: float = 3.0
-    keepalive_without_calls: bool = False
-    max_in_flight: int = 65_536
-    max_queued_bytes: int = 256 << 20
-    batch_max_requests: int = 128
-    batch_max_bytes: int = 1 << 20
-    user_agent: str = f"pytikv/{__version__}"
-    on_health_feedback: Callable[[bytes], None] | None = None
-    waits_for_settings: bool = False
-    """Whether `connect` succeeds only when the server has responded, which takes one more round trip."""
-    given_up_after: float = math.inf
-    """On an exclusive runtime, the connection ends if a request times out after so long a silence."""
-
-
-class ClientConnection:
+class ClientConnection(ConnectionHandler):
     """One client connection with its HTTP/2 engine and keepalive. `ClientChannel` adds the calls.
 
     `address` appears in errors and as `:authority`. `idle_since`: when the channel was last active. `used_at`: when a
@@ -133,8 +102,6 @@ class ClientConnection:
         self._write_out()
         if self.config.waits_for_settings and not self.engine.settings_seen:
             await self._wait_for_settings(deadline)
-        if self.config.keepalive_without_calls and not self._exclusive:
-            self._arm(math.inf)
 
     async def _wait_for_settings(self, deadline: float) -> None:
         """Wait for the server's first frame. Raises ConnectFailed."""
@@ -410,10 +377,6 @@ class ClientConnection:
 
     # --- called by the engine ---------------------------------------------------------------------------------------
 
-    def on_request(self, stream: Stream, headers: list[Header], end_stream: bool) -> StreamSink:
-        """Never called: the engine refuses PUSH_PROMISE."""
-        raise AssertionError("a client received a request")
-
     def on_goaway(self, last_stream_id: int, code: int, debug: bytes) -> None:
         """Fail the calls that wait for a stream: the server accepts no more."""
         self.goaway = (code, debug[:256].decode("utf-8", "replace"))
@@ -422,9 +385,6 @@ class ClientConnection:
         text = f"{self.address}: the server is shutting down ({ErrorCode.name_of(code)})"
         for call, _, _ in waiting:
             call.fail(ConnectionLost(text, not_processed=True))
-
-    def on_pong(self, opaque: bytes) -> None:
-        """Nothing to do: `data_received` has noted that the server is alive."""
 
     def on_settings(self) -> None:
         """Start waiting calls: the server may allow more streams now."""
@@ -451,21 +411,19 @@ class ClientConnection:
 
     def _tick(self, now: float) -> float | None:
         following: list[float] = []
-        if self._batch is not None:
-            next_deadline = self._batch.expire(now)
-            if next_deadline is not None:
-                following.append(next_deadline)
-        if self._retired:
-            expiries = [batch.expire(now) for batch in self._retired]
-            following += [at for at in expiries if at is not None]
-            self._end_retired()
+        for batch in (self._batch, *self._retired):
+            if batch is not None:
+                at = batch.expire(now)
+                if at is not None:
+                    following.append(at)
+        self._end_retired()
         for call in list(self._calls):
             if call.deadline is not None and call.deadline <= now:
                 text = f"{self.address}: no answer within the deadline"
                 call.fail(RpcError(Status.DEADLINE_EXCEEDED, text, not_processed=call.stream is None))
             elif (at := call.expire(now)) is not None:
                 following.append(at)
-        if (self.in_flight or self.config.keepalive_without_calls) and self._error is None:
+        if self.in_flight and self._error is None:
             following.append(self._check_alive(now))
         return min(following) if following and self._error is None else None
 

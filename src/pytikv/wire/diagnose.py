@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from pytikv.wire.errors import ConnectFailed
 
-__all__ = ["explain_connect_error", "is_http1_request", "is_tls_hello", "may_be_http2", "tls_alert", "what_speaks"]
-
 _METHODS = (b"GET ", b"HEAD ", b"POST ", b"PUT ", b"DELETE ", b"OPTIONS ", b"PATCH ", b"CONNECT ", b"TRACE ")
 
 
@@ -38,11 +36,6 @@ def may_be_http2(first: bytes) -> bool:
 def is_http1_request(first: bytes) -> bool:
     """Return whether a client's first bytes are an HTTP/1 request."""
     return first.startswith(_METHODS)
-
-
-def is_tls_hello(first: bytes) -> bool:
-    """Return whether a client's first bytes start a TLS handshake."""
-    return first[:2] == b"\x16\x03"
 
 
 def explain_connect_error(address: str, error: BaseException, tls: bool) -> ConnectFailed:

@@ -9,8 +9,6 @@ from __future__ import annotations
 
 import enum
 
-__all__ = ["ConnectFailed", "ConnectionLost", "MessageTooLarge", "RpcError", "Status"]
-
 
 class Status(enum.IntEnum):
     """gRPC's status codes (grpc, doc/statuscodes.md)."""
@@ -59,7 +57,8 @@ class RpcError(Exception):
         return f"{Status.name_of(self.status)}: {self.details}" if self.details else Status.name_of(self.status)
 
     def __reduce__(self) -> tuple[object, ...]:
-        return (_rebuild, (type(self), self.status, self.details, self.not_processed))
+        # Exception's own way calls the class with `args`, but each subclass has other parameters.
+        return (_rebuild, (type(self), self.args), self.__dict__)
 
 
 class ConnectionLost(RpcError):
@@ -80,15 +79,6 @@ class ConnectFailed(ConnectionLost):
         super().__init__(details, not_processed=True)
         self.reason = reason
 
-    def __reduce__(self) -> tuple[object, ...]:
-        return (_rebuild_connect_failed, (self.details, self.reason))
 
-
-def _rebuild(cls: type[RpcError], status: int, details: str, not_processed: bool) -> RpcError:
-    error = cls.__new__(cls)
-    RpcError.__init__(error, status, details, not_processed=not_processed)
-    return error
-
-
-def _rebuild_connect_failed(details: str, reason: str) -> ConnectFailed:
-    return ConnectFailed(details, reason=reason)
+def _rebuild(cls: type[RpcError], args: tuple[object, ...]) -> RpcError:
+    return cls.__new__(cls, *args)

@@ -19,19 +19,6 @@ from urllib.parse import unquote_to_bytes
 from pytikv.wire.errors import MessageTooLarge, RpcError, Status
 from pytikv.wire.http2.headers import Header
 
-__all__ = [
-    "DEFAULT_MAX_MESSAGE_BYTES",
-    "Deframer",
-    "decode_grpc_message",
-    "encode_grpc_message",
-    "encode_timeout",
-    "is_grpc_content_type",
-    "message_frame",
-    "parse_timeout",
-    "status_from_http",
-    "status_from_trailers",
-]
-
 DEFAULT_MAX_MESSAGE_BYTES: Final = 1 << 31
 """Protobuf's limit for the size of a message."""
 

@@ -1,7 +1,8 @@
-"""Decides when a silent server is pinged, and when its connection is dropped.
+"""Decides when a silent peer is pinged, and when its connection is dropped.
 
 If calls are in flight and nothing arrived for `keepalive` seconds, the channel sends a PING. If nothing arrives within
-`keepalive_timeout` seconds after that, it drops the connection.
+`keepalive_timeout` seconds after that, it drops the connection. A server does the same with its client, also without
+calls.
 
 A firewall may drop a connection without a word. If each call ended earlier than the PING, and the next one began a new
 silence, such a connection would stay in use for ever. So a silence goes on from call to call until something arrives.
@@ -9,11 +10,9 @@ silence, such a connection would stay in use for ever. So a silence goes on from
 
 from __future__ import annotations
 
-__all__ = ["Keepalive"]
-
 
 class Keepalive:
-    """The silence of one server. `heard`: when the server last sent anything. `next_check`: when to ask again."""
+    """The silence of one peer. `heard`: when the peer last sent anything. `next_check`: when to ask again."""
 
     __slots__ = ("_after", "_pinged", "_since", "_timeout", "heard", "next_check")
 
@@ -36,7 +35,7 @@ class Keepalive:
         return self.restart(now) if self.heard >= self._since else self.next_check
 
     def is_lost(self, now: float) -> bool:
-        """Return whether the server has not responded to a ping in time."""
+        """Return whether the peer has not responded to a ping in time."""
         if self._pinged is None or self.heard >= self._pinged:
             self._pinged = None
             return False

@@ -10,8 +10,6 @@ from pytikv.wire import grpc
 from pytikv.wire.http2.headers import Header, encode_headers
 from pytikv.wire.ways import FORWARDED_HOST, split_way
 
-__all__ = ["Metadata", "RequestHeaders"]
-
 Metadata = tuple[tuple[str, str | bytes], ...]
 
 _BLOCKS_KEPT: Final = 256

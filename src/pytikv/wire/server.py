@@ -29,16 +29,26 @@ from typing import Final
 from pytikv.rt.interface import Future, Runtime, Transport
 from pytikv.rt.timers import LazyTimer
 from pytikv.wire import grpc
+from pytikv.wire.config import ServerConfig
 from pytikv.wire.diagnose import is_http1_request
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.http2.connection import Connection
 from pytikv.wire.http2.frames import ErrorCode, ProtocolError
 from pytikv.wire.http2.headers import Header
+from pytikv.wire.http2.input import ConnectionHandler
 from pytikv.wire.http2.streams import Stream, StreamSink
-from pytikv.wire.plain_requests import Page, PlainRequest
+from pytikv.wire.keepalive import Keepalive
 from pytikv.wire.server_call_base import CallInfo, ServerCall
-from pytikv.wire.server_calls import Route, ServerStream, StreamHandler, Streaming, Unary, UnaryServerCall
-from pytikv.wire.server_config import ServerConfig
+from pytikv.wire.server_calls import (
+    Page,
+    PlainRequest,
+    Route,
+    ServerStream,
+    StreamHandler,
+    Streaming,
+    Unary,
+    UnaryServerCall,
+)
 
 __all__ = [
     "CallInfo",
@@ -62,7 +72,7 @@ _HTTP1_ANSWER: Final = (
 _PING: Final = b"pytikv\x00\x02"
 
 
-class ServerConnection:
+class ServerConnection(ConnectionHandler):
     """Dispatches the gRPC calls of one connection to routes.
 
     Create an instance for each accepted connection, in the listener's event loop.
@@ -94,11 +104,10 @@ class ServerConnection:
         self._flush_queued = False
         self._closing = False
         # The order of a set depends on memory addresses, and simulations must be repeatable.
-        self._timed: dict[ServerCall, None] = {}
+        self._timed: dict[ServerCall, float] = {}
         self._parked: dict[ServerCall, None] = {}
         self._timer = LazyTimer(rt, self._tick)
-        self._heard = rt.now()
-        self._pinged: float | None = None
+        self._keepalive = Keepalive(self.config.keepalive, self.config.keepalive_timeout, rt.now())
         self._drained: Future[None] | None = None
 
     # --- called by the transport ------------------------------------------------------------------------------------
@@ -111,12 +120,11 @@ class ServerConnection:
             _log.info("%s did not select HTTP/2 in the TLS handshake (ALPN h2)", self.peer)
             transport.abort()
             return
-        self._heard = self.rt.now()
-        self._timer.want(self._heard + self.config.handshake_timeout)
+        self._timer.want(self.rt.now() + self.config.handshake_timeout)
 
     def data_received(self, data: bytes) -> None:
         """Process received bytes and send the responses."""
-        self._heard = now = self.rt.now()
+        self._keepalive.heard = now = self.rt.now()
         self._receiving = True
         try:
             self.engine.receive_data(data, now)
@@ -135,12 +143,9 @@ class ServerConnection:
     def connection_lost(self, error: BaseException | None) -> None:
         """End all calls."""
         self.engine.closed = True
-        self._closing = True
         self._timer.cancel()
         self._parked.clear()
-        for stream in list(self.engine.streams.values()):
-            stream.sink.on_reset(ErrorCode.CANCEL, False, "the connection was lost")
-        self.engine.streams.clear()
+        self._end_calls()
         self._check_drained()
         if self._on_close is not None:
             self._on_close(self)
@@ -153,12 +158,18 @@ class ServerConnection:
         self._release()
         self._write_out()
 
+    def _end_calls(self) -> None:
+        self._closing = True
+        for stream in list(self.engine.streams.values()):
+            stream.sink.on_reset(ErrorCode.CANCEL, False, "the connection was lost")
+        self.engine.streams.clear()
+
     def _start(self) -> None:
         # Our SETTINGS must be the first frame, before the responses to the first chunk.
         caused, self.engine.out = self.engine.out, []
         self.engine.start()
         self.engine.out += caused
-        self._timer.want(self._heard + self.config.keepalive)
+        self._timer.want(self._keepalive.heard + self.config.keepalive)
 
     def _protocol_error(self, error: ProtocolError) -> None:
         transport = self.transport
@@ -171,10 +182,7 @@ class ServerConnection:
         else:
             self._write_out()
         _log.info("%s broke the protocol: %s", self.peer, error)
-        self._closing = True
-        for stream in list(self.engine.streams.values()):
-            stream.sink.on_reset(ErrorCode.CANCEL, False, "the connection was lost")
-        self.engine.streams.clear()
+        self._end_calls()
         if self._blocked:
             transport.abort()
         else:
@@ -218,13 +226,11 @@ class ServerConnection:
         call: ServerCall
         if isinstance(route, Unary):
             call = UnaryServerCall(self, stream, info, encoding or b"identity", route.handler)
-            if end_stream:
-                call.on_half_close()
-            return call
-        call = ServerStream(self, stream, info, encoding or b"identity")
-        call.open(route.factory)
-        if deadline is not None:
-            self.watch(call)
+        else:
+            call = ServerStream(self, stream, info, encoding or b"identity")
+            call.open(route.factory)
+            if deadline is not None:
+                self.watch(call)
         if end_stream:
             call.on_half_close()
         return call
@@ -241,15 +247,6 @@ class ServerConnection:
         call = ServerCall(self, stream, None, b"identity")
         call.finish_with(error)
         return call
-
-    def on_goaway(self, last_stream_id: int, code: int, debug: bytes) -> None:
-        """Nothing to do: the client opens no more streams and closes the connection."""
-
-    def on_pong(self, opaque: bytes) -> None:
-        """Nothing to do: `data_received` has noted that the client is alive."""
-
-    def on_settings(self) -> None:
-        """Nothing to do: the engine applies the new windows."""
 
     # --- called by calls --------------------------------------------------------------------------------------------
 
@@ -269,7 +266,7 @@ class ServerConnection:
     def watch(self, call: ServerCall) -> None:
         """Watch the deadline of a running call."""
         if call.info is not None and call.info.deadline is not None:
-            self._timed[call] = None
+            self._timed[call] = call.info.deadline
             self._timer.want(call.info.deadline)
 
     def call_done(self, call: ServerCall) -> None:
@@ -318,10 +315,7 @@ class ServerConnection:
                 self.transport.abort()
             return None
         following = self._check_alive(now)
-        for call in list(self._timed):
-            deadline = call.info.deadline if call.info is not None else None
-            if deadline is None:
-                continue
+        for call, deadline in list(self._timed.items()):
             if deadline <= now:
                 call.expire()
             else:
@@ -330,19 +324,14 @@ class ServerConnection:
         return None if self._closing else following
 
     def _check_alive(self, now: float) -> float:
-        config = self.config
-        if self._pinged is not None and self._heard < self._pinged:
-            if now >= self._pinged + config.keepalive_timeout and self.transport is not None:
-                _log.info("%s did not answer a keepalive ping", self.peer)
-                self._closing = True
-                self.transport.abort()
-            return self._pinged + config.keepalive_timeout
-        self._pinged = None
-        if now < self._heard + config.keepalive:
-            return self._heard + config.keepalive
-        self._pinged = now
-        self.engine.ping(_PING)
-        return now + config.keepalive_timeout
+        keepalive = self._keepalive
+        if keepalive.is_lost(now) and self.transport is not None:
+            _log.info("%s did not answer a keepalive ping", self.peer)
+            self._closing = True
+            self.transport.abort()
+        elif keepalive.must_ping(now):
+            self.engine.ping(_PING)
+        return keepalive.next_check
 
     async def shutdown(self, deadline: float) -> None:
         """Accept no more calls, let running calls finish until `deadline`, then close. Tells stream handlers."""

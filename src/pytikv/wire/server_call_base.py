@@ -19,14 +19,12 @@ from typing import Final, Protocol
 
 from pytikv.rt.interface import Runtime
 from pytikv.wire import grpc
+from pytikv.wire.config import ServerConfig
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.http2.connection import Connection
 from pytikv.wire.http2.frames import ErrorCode, StreamError
 from pytikv.wire.http2.headers import Header, encode_headers
-from pytikv.wire.http2.streams import State, Stream
-from pytikv.wire.server_config import ServerConfig
-
-__all__ = ["CallInfo", "ServerCall", "ServerCallOwner"]
+from pytikv.wire.http2.streams import State, Stream, StreamSink
 
 _log = logging.getLogger("pytikv.wire.server")
 
@@ -76,7 +74,7 @@ class ServerCallOwner(Protocol):
         """Send queued data at the end of the loop's turn."""
 
 
-class ServerCall:
+class ServerCall(StreamSink):
     """Base class of calls. Used itself for a call that was refused at once, which ignores messages."""
 
     __slots__ = (
@@ -201,16 +199,18 @@ class ServerCall:
         """Run a method of the handler. An exception finishes the call."""
         try:
             step()
-        except RpcError as error:
-            self.finish_with(error)
         except Exception as error:
-            self.finish_with(self._internal(error))
+            self._handler_failed(error)
 
-    def _internal(self, error: Exception) -> RpcError:
+    def _handler_failed(self, error: Exception) -> None:
+        """Finish the call with the handler's RpcError, or with INTERNAL after any other exception."""
+        if isinstance(error, RpcError):
+            self.finish_with(error)
+            return
         path = self.info.path.decode("ascii", "replace") if self.info is not None else ""
         # Do not log the exception's text: it may quote keys or values.
         _log.error("a handler of %s failed: %s", path, type(error).__name__, exc_info=_log.isEnabledFor(logging.DEBUG))
-        return RpcError(Status.INTERNAL, f"internal error ({type(error).__name__})")
+        self.finish_with(RpcError(Status.INTERNAL, f"internal error ({type(error).__name__})"))
 
     # --- output -----------------------------------------------------------------------------------------------------
 

@@ -1,32 +1,17 @@
-"""The routes of a server, and the unary and streaming calls that run their handlers."""
+"""The routes of a server, the unary and streaming calls that run their handlers, and requests that are not gRPC."""
 
 from __future__ import annotations
 
 import dataclasses
 from collections.abc import Awaitable, Callable
-from typing import Any
+from typing import Any, NamedTuple
 
 from pytikv.rt.interface import Task
 from pytikv.wire import grpc
 from pytikv.wire.errors import RpcError, Status
-from pytikv.wire.http2.headers import Header
-from pytikv.wire.http2.streams import Stream
-from pytikv.wire.plain_requests import Page, PlainRequest
+from pytikv.wire.http2.headers import Header, encode_headers
+from pytikv.wire.http2.streams import Stream, StreamSink
 from pytikv.wire.server_call_base import CallInfo, ServerCall, ServerCallOwner
-
-__all__ = [
-    "CallInfo",
-    "Page",
-    "PlainRequest",
-    "Route",
-    "ServerCall",
-    "ServerCallOwner",
-    "ServerStream",
-    "StreamHandler",
-    "Streaming",
-    "Unary",
-    "UnaryServerCall",
-]
 
 UnaryHandler = Callable[[bytes, CallInfo], "bytes | Awaitable[bytes]"]
 
@@ -107,10 +92,8 @@ class UnaryServerCall(ServerCall):
         self._is_started = True
         try:
             message = await answer
-        except RpcError as error:
-            self.finish_with(error)
         except Exception as error:
-            self.finish_with(self._internal(error))
+            self._handler_failed(error)
         else:
             if not self.done:
                 self._answer(message)
@@ -197,13 +180,54 @@ class ServerStream(ServerCall):
         # `_guard` is not used, because this is the hot path.
         try:
             self._handler.on_message(message)
-        except RpcError as error:
-            self.finish_with(error)
         except Exception as error:
-            self.finish_with(self._internal(error))
+            self._handler_failed(error)
 
     def _half_closed(self) -> None:
         self._handler.on_half_close()
 
     def _cancelled(self) -> None:
         self._guard(self._handler.on_cancel)
+
+
+class Page(NamedTuple):
+    """A plain HTTP response: the status in digits, the content type, the whole body."""
+
+    status: bytes
+    content_type: bytes
+    body: bytes
+
+
+class PlainRequest(StreamSink):
+    """The sink of a request that is not gRPC. Responds from an HTTP endpoint when the request has ended."""
+
+    __slots__ = ("_owner", "_page", "_stream", "_with_body")
+
+    def __init__(
+        self, owner: ServerCallOwner, stream: Stream, page: Page, *, end_stream: bool, with_body: bool
+    ) -> None:
+        self._owner = owner
+        self._stream = stream
+        self._page = page
+        self._with_body = with_body
+        if end_stream:
+            self._answer()
+
+    def _answer(self) -> None:
+        page = self._page
+        size = b"%d" % len(page.body)
+        headers = ((b":status", page.status), (b"content-type", page.content_type), (b"content-length", size))
+        has_body = self._with_body and bool(page.body)
+        self._owner.engine.send_headers(self._stream, encode_headers(headers), end_stream=not has_body)
+        if has_body:
+            self._owner.engine.send_data(self._stream, page.body, end_stream=True)
+        self._owner.flush()
+
+    def on_headers(self, headers: list[Header], end_stream: bool) -> None:
+        """Respond: trailers end the request."""
+        self._answer()
+
+    def on_data(self, data: bytes, end_stream: bool) -> None:
+        """Ignore the body, and respond after its end."""
+        if end_stream:
+            self._answer()

@@ -10,8 +10,6 @@ from __future__ import annotations
 
 from typing import Final
 
-__all__ = ["FORWARDED_HOST", "join_way", "split_way"]
-
 FORWARDED_HOST: Final = b"tikv-forwarded-host"
 _VIA: Final = " via "
 

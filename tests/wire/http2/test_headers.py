@@ -14,9 +14,9 @@ from pytikv.wire.http2.headers import (
     HeaderDecoder,
     content_length,
     encode_headers,
+    plain_fields_problem,
     request_problem,
     response_problem,
-    trailers_problem,
 )
 
 names = st.sampled_from([b":path", b"x-a", b"content-type", b"grpc-timeout", b"grpc-status", b"x" * 200])
@@ -119,7 +119,7 @@ def test_malformed_requests(headers: list[tuple[bytes, bytes]]) -> None:
 def test_valid_header_lists() -> None:
     assert request_problem(GOOD) is None
     assert response_problem([(b":status", b"200"), (b"content-type", b"application/grpc")]) is None
-    assert trailers_problem([(b"grpc-status", b"0")]) is None
+    assert plain_fields_problem([(b"grpc-status", b"0")]) is None
 
 
 @pytest.mark.parametrize(

@@ -47,8 +47,6 @@ from pytikv.observe.telemetry import as_step
 from pytikv.rt.interface import Runtime
 from pytikv.settings.policies import RetryPolicy
 
-__all__ = ["KINDS", "BackoffKind", "Backoffer", "Jitter", "RetryRules"]
-
 _MAX_CAUSES: Final = 3
 
 

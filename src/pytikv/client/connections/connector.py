@@ -33,8 +33,6 @@ from pytikv.wire.channel import ChannelConfig, ClientChannel
 from pytikv.wire.errors import ConnectFailed
 from pytikv.wire.ways import split_way
 
-__all__ = ["Address", "Connector", "PoolSettings"]
-
 _RECONNECT_BASE_S: Final = 0.1
 _RECONNECT_FACTOR: Final = 1.6
 _RECONNECT_CAP_S: Final = 3.0

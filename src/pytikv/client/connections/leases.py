@@ -26,8 +26,6 @@ from pytikv.rt.locks import mutex
 from pytikv.rt.tls import TlsContext
 from pytikv.wire.channel import ClientChannel
 
-__all__ = ["Lease", "LeasedChannels"]
-
 
 class Lease:
     """A channel that can be leased and returned. `since` is when the channel was last returned."""

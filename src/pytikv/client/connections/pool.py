@@ -25,8 +25,6 @@ from pytikv.rt.tls import TlsContext
 from pytikv.wire.channel import ClientChannel, Metadata
 from pytikv.wire.errors import RpcError, Status
 
-__all__ = ["ConnectionPool", "PoolSettings", "PoolStats", "Tokens"]
-
 _HEALTH_CHECK: Final = b"/grpc.health.v1.Health/Check"
 
 

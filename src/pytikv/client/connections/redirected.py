@@ -17,7 +17,6 @@ from pytikv.settings.addresses import Addresses, locate
 if TYPE_CHECKING:
     import ssl
 
-__all__ = ["Locate", "Redirected", "with_addresses"]
 
 Locate = Callable[[str, int], tuple[str, int]]
 """Returns the host and port at which this machine reaches an advertised host and port. Does not block."""

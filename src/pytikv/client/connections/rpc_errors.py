@@ -27,8 +27,6 @@ from pytikv.errors import (
 )
 from pytikv.wire.errors import MessageTooLarge, RpcError, Status
 
-__all__ = ["AnswerTooLarge", "fatal_error", "is_about_size", "is_from_stranger", "is_transient", "lost_write"]
-
 
 class AnswerTooLarge(ConfigError):
     """The response to a read exceeds a size limit or arrives too late. Callers then request fewer keys at once.

@@ -20,8 +20,6 @@ from pytikv.rt.interface import Runtime, Timer
 from pytikv.rt.tls import TlsContext
 from pytikv.wire.channel import ClientChannel
 
-__all__ = ["SharedChannels"]
-
 _DRAIN_S: Final = 5.0
 _QUIET_TURNS: Final = 10
 _NEW_S: Final = 0.01

@@ -18,8 +18,6 @@ from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SingleFlight
 from pytikv.rt.tracebacks import to_raise
 
-__all__ = ["SharedLoads"]
-
 T = TypeVar("T")
 
 _GRACE_S: Final = 0.05  # normally `load` itself ends at the deadline, with a better error

@@ -23,8 +23,6 @@ from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
 from pytikv.wire.channel import ClientChannel
 
-__all__ = ["NoFreeConnection", "Slots", "Waiter"]
-
 _PATIENCE_S: Final = 0.05
 
 

@@ -34,15 +34,14 @@ from typing import Any, Final
 from pytikv._interrupts import pass_interrupt
 from pytikv.calls.context import Secret, bearer, check_token
 from pytikv.calls.current import forget_ambient
-from pytikv.client.connections.pool import ConnectionPool, PoolSettings
+from pytikv.client.connections.connector import PoolSettings
+from pytikv.client.connections.pool import ConnectionPool
 from pytikv.errors import ConfigError, DeadlineExceeded, InvalidArgument
 from pytikv.rt.interface import Runtime
 from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
 from pytikv.rt.tls import TlsContext
 from pytikv.wire.channel import ClientChannel, Metadata
-
-__all__ = ["AuthorizedPool", "Provider", "TokenSource"]
 
 _MARGIN_S: Final = 60.0
 _RECHECK_S: Final = 60.0

@@ -66,8 +66,6 @@ from pytikv.rt.tracebacks import to_keep
 from pytikv.types import Region, Store
 from pytikv.wire.errors import ConnectionLost, RpcError, Status
 
-__all__ = ["PdClient"]
-
 _PD: Final = "/pdpb.PD/"
 _REFRESH_S: Final = 60.0
 _PROBE_S: Final = 1.0

@@ -24,8 +24,6 @@ from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.interface import Future, Runtime
 from pytikv.wire.errors import ConnectFailed, ConnectionLost, RpcError, Status
 
-__all__ = ["Round", "ask_members"]
-
 GET_MEMBERS: Final = b"/pdpb.PD/GetMembers"
 _STAGGER_S: Final = 0.1
 _HOPELESS: Final = ("tls", "protocol")

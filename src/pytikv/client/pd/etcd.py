@@ -11,8 +11,6 @@ from pytikv.proto import etcdserverpb_pb2 as etcd
 from pytikv.proto import keyspacepb_pb2 as keyspacepb
 from pytikv.proto import pdpb_pb2 as pdpb
 
-__all__ = ["call_etcd", "read_range", "stored_keyspace"]
-
 AnswerT = TypeVar("AnswerT")
 
 

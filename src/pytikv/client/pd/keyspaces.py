@@ -9,8 +9,6 @@ from pytikv.client.pd.status import header_error
 from pytikv.errors import ConfigError, ConnectionFailed
 from pytikv.proto import keyspacepb_pb2 as keyspacepb
 
-__all__ = ["LOAD_KEYSPACE", "find_keyspace", "usable_id"]
-
 LOAD_KEYSPACE: Final = "/keyspacepb.Keyspace/LoadKeyspace"
 _TSO_GROUP: Final = "tso_keyspace_group_id"  # in a keyspace's config; pd pkg/keyspace/keyspace.go
 

@@ -25,8 +25,6 @@ from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.settings.url import full_endpoint
 from pytikv.wire.request_headers import Metadata
 
-__all__ = ["Answer", "Members", "Way", "parse_endpoint", "read_answer"]
-
 _FORWARD_KEY: Final = "pd-forwarded-host"
 
 

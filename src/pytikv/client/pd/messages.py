@@ -9,8 +9,6 @@ from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.types import Peer, Region, Store
 
-__all__ = ["HasRegion", "peer_from", "region_from", "regions_from_scan", "store_from"]
-
 
 class HasRegion(Protocol):
     """The common fields of GetRegionResponse, pdpb.Region and RegionResponse."""

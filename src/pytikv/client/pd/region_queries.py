@@ -27,8 +27,6 @@ from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import Combiner
 from pytikv.types import Region
 
-__all__ = ["RegionQueries", "RegionQuery"]
-
 QUERY_PATH: Final = b"/pdpb.PD/QueryRegion"
 _MAX_BATCH: Final = 1000
 

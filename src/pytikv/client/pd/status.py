@@ -20,8 +20,6 @@ from pytikv.errors import ConfigError, ServerError, TikvError, UnsupportedByServ
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.wire.errors import RpcError, Status
 
-__all__ = ["accuses_leader", "check_header", "fatal_status", "header_error", "reason_to_wait"]
-
 _MISMATCH: Final = "mismatch cluster id"
 _RATE_LIMIT: Final = "rate limit exceeded"  # in the header from 7.5 to 8.5; 9.0 uses RESOURCE_EXHAUSTED
 # Final refusals with the status UNKNOWN, which is otherwise retried: of old GC calls, and for missing objects.

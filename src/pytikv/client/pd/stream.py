@@ -31,8 +31,6 @@ from pytikv.wire.calls import ClientStream
 from pytikv.wire.channel import ClientChannel, Metadata
 from pytikv.wire.errors import ConnectionLost, RpcError
 
-__all__ = ["LeaderSource", "PdStream"]
-
 
 class LeaderSource(Protocol):
     """The part of `PdClient` that is used here."""

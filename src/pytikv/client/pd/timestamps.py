@@ -53,8 +53,6 @@ from pytikv.rt.tracebacks import to_keep
 from pytikv.types import LOGICAL_BITS, MAX_TIMESTAMP, Timestamp
 from pytikv.wire.errors import RpcError
 
-__all__ = ["MAX_BATCH", "TsoClient"]
-
 MAX_BATCH: Final = 10_000
 TSO_PATH: Final = b"/pdpb.PD/Tso"
 _CACHED_REQUESTS: Final = 256

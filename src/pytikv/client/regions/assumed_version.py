@@ -18,8 +18,6 @@ from pytikv.client.regions.store_config import Storage, StoreConfigs, agreed_ver
 from pytikv.errors import ConfigError
 from pytikv.settings.client_config import ClientConfig
 
-__all__ = ["AssumedVersion"]
-
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False)
 class AssumedVersion:

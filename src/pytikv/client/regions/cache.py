@@ -40,8 +40,6 @@ from pytikv.client.regions.stores import CachedStore
 from pytikv.rt.locks import mutex
 from pytikv.types import Peer, Region
 
-__all__ = ["CachedRegion", "RegionCache", "Route"]
-
 TTL_S: Final = 600.0
 JITTER_S: Final = 60.0
 RELOAD_S: Final = 60.0

@@ -32,8 +32,6 @@ from pytikv.client.connections.backoff import BackoffKind
 from pytikv.errors import InvalidArgument, Overloaded, RegionUnavailable, ServerError, TikvError
 from pytikv.proto import errorpb_pb2 as errorpb
 
-__all__ = ["NO_TIMESTAMP", "TABLE", "Action", "Rule", "Verdict", "classify"]
-
 
 class Action(enum.Enum):
     """What the request sender does."""

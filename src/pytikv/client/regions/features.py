@@ -24,15 +24,6 @@ from pytikv.errors import UnsupportedByServer
 if TYPE_CHECKING:
     from pytikv.client.regions.stores import CachedStore, StoreCache
 
-__all__ = [
-    "OLDEST_TESTED",
-    "Feature",
-    "is_before",
-    "is_untested",
-    "require_safe_watch",
-    "safe_for_watch_instead",
-    "untested_versions",
-]
 
 OLDEST_TESTED: Final = "6.5"
 """The oldest line of TiKV on which tests have run."""

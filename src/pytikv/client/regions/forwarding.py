@@ -38,8 +38,6 @@ from pytikv.rt.shared import SharedFuture
 from pytikv.wire.errors import RpcError
 from pytikv.wire.ways import join_way
 
-__all__ = ["ForwardingStores", "forwarders_for", "reaches"]
-
 logger: Final = logging.getLogger("pytikv")
 
 _KNOWN_WAY_S: Final = PROBE_TIMEOUT_S / 2

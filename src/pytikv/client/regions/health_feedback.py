@@ -19,8 +19,6 @@ from pytikv.client.regions.stores import StoreCache
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.rt.interface import Runtime
 
-__all__ = ["AVOIDED_S", "SLOW_SCORE", "HealthFeedbacks"]
-
 SLOW_SCORE: Final = 80
 AVOIDED_S: Final = 10.0
 

@@ -16,8 +16,6 @@ from pytikv.rt.interface import Runtime
 from pytikv.types import Peer, Region
 from pytikv.wire.errors import RpcError
 
-__all__ = ["Channel", "probe_leader"]
-
 
 class Channel(Protocol):
     """A connection to a store."""

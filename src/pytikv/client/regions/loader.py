@@ -29,8 +29,6 @@ from pytikv.observe.telemetry import as_step, forget_record
 from pytikv.rt.interface import Runtime
 from pytikv.types import Region
 
-__all__ = ["RegionLoader"]
-
 T = TypeVar("T")
 
 _AHEAD: Final = 128

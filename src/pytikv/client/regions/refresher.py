@@ -19,8 +19,6 @@ from pytikv.observe.telemetry import forget_record
 from pytikv.rt.interface import Runtime
 from pytikv.types import Region
 
-__all__ = ["RegionRefresher"]
-
 _PAUSE_S: Final = 0.05
 _TIMEOUT_S: Final = 3.0
 

@@ -34,8 +34,6 @@ from pytikv.settings.client_config import ReplicaRead
 from pytikv.settings.kinds import Labels
 from pytikv.types import Peer, Region
 
-__all__ = ["MAX_ATTEMPTS", "Choice", "Health", "ReplicaSelector", "StoreView", "is_tiflash"]
-
 MAX_ATTEMPTS: Final = 10
 _MAX_BUSY: Final = 2
 _LEARNER: Final = 1

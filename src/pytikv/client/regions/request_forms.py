@@ -17,8 +17,6 @@ from pytikv.client.regions.features import Feature
 from pytikv.client.regions.stores import StoreCache
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
-__all__ = ["FORMS", "Form", "fit_to_stores"]
-
 
 class Form(NamedTuple):
     """A form of a request that needs a feature."""

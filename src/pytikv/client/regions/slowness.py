@@ -19,8 +19,6 @@ import math
 from collections.abc import Sequence
 from typing import Final
 
-__all__ = ["Pace", "blames_follower", "is_suspicious", "judge", "needs_copy"]
-
 _NOTICEABLE_S: Final = 0.01
 _FACTOR: Final = 3.0
 _SAMPLES: Final = 5

@@ -32,8 +32,6 @@ from pytikv.rt.shared import SharedFuture
 from pytikv.settings.client_config import ClientConfig
 from pytikv.wire.errors import RpcError
 
-__all__ = ["Storage", "StoreConfigs", "agreed_version"]
-
 _QUICK_S: Final = 1.0
 """All stores are asked within this time: the second after half of it, the third after three quarters, and so on."""
 _PATIENCE_S: Final = 5.0

@@ -24,8 +24,6 @@ from pytikv.errors import (
 )
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
-__all__ = ["check_pairs", "check_text", "check_written", "key_refusal", "raw_error"]
-
 _USE_V1: Final = "the store has API v1: add ?api_version=1 to the URL, or pass api_version=1"
 _USE_V2: Final = "the store has API v2: add ?api_version=2 to the URL, or pass api_version=2"
 _RULES: tuple[tuple[str, type[TikvError], str], ...] = (

@@ -42,8 +42,6 @@ from pytikv.rt.shared import SharedFuture
 from pytikv.types import Store
 from pytikv.wire.ways import join_way
 
-__all__ = ["CachedStore", "StoreCache"]
-
 RE_RESOLVE_S: Final = 15.0
 _FAILED_TTL_S: Final = 0.5  # life of an address while the store cannot be reached
 _MAX_WAIT_S: Final = 0.25

@@ -18,8 +18,6 @@ from typing import Final
 from pytikv.client.connections import rpcs
 from pytikv.client.requests.call import Request
 
-__all__ = ["LONG_AND_REPEATABLE", "attempt_deadline", "second_replica_delay_s"]
-
 _OVER_A_RANGE: Final = frozenset(
     rpc.name
     for rpc in (

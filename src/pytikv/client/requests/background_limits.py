@@ -20,8 +20,6 @@ from pytikv.client.connections.backoff import Backoffer
 from pytikv.client.resilience.bulkhead import Bulkhead, QueueTimeout
 from pytikv.rt.interface import Runtime
 
-__all__ = ["BackgroundLimits", "current_limits"]
-
 T = TypeVar("T")
 
 _BUSY_REGIONS: Final = 8

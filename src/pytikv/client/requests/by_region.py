@@ -31,7 +31,6 @@ if TYPE_CHECKING:
     from pytikv.client.regions.loader import RegionLoader
     from pytikv.client.requests.sender import RequestSender
 
-__all__ = ["Batch", "Batches", "Piece", "RegionMap", "halves", "over_range", "run_bounded", "run_by_region"]
 
 ItemT = TypeVar("ItemT")
 PartT = TypeVar("PartT")

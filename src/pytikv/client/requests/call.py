@@ -24,7 +24,6 @@ if TYPE_CHECKING:
     from pytikv.client.requests.contexts import Extra
     from pytikv.wire.channel import Metadata
 
-__all__ = ["Asked", "Call", "RegionStale", "Request", "RpcResult", "response_in"]
 
 RpcResult = bytes | RpcError | ConnectionFailed
 """The result of asking a replica: the response's bytes, or the failure."""

@@ -17,8 +17,9 @@ from typing import TYPE_CHECKING, Final, Protocol
 from pytikv.calls.current import effective
 from pytikv.calls.interceptors import Interceptor
 from pytikv.client.connections.backoff import RetryRules
+from pytikv.client.connections.connector import PoolSettings
 from pytikv.client.connections.middleware import AnyPool, MiddlewarePool
-from pytikv.client.connections.pool import ConnectionPool, PoolSettings
+from pytikv.client.connections.pool import ConnectionPool
 from pytikv.client.connections.redirected import with_addresses
 from pytikv.client.connections.tokens import AuthorizedPool, TokenSource
 from pytikv.client.pd.client import PdClient
@@ -50,7 +51,6 @@ if TYPE_CHECKING:
     from pytikv.client.kubernetes import Route
     from pytikv.client.resource_control.controller import ResourceControl
 
-__all__ = ["Cluster", "PoolUser", "cluster_config", "connect_cluster", "open_cluster"]
 
 logger: Final = logging.getLogger("pytikv")
 

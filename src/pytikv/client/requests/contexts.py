@@ -18,7 +18,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from pytikv.calls.context import CallContext
 from pytikv.codec.api import KeyCodec
-from pytikv.codec.hot_raw import context_field, varint
+from pytikv.codec.envelope import varint
+from pytikv.codec.hot_raw import context_field
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.settings.client_config import ClientConfig, ReplicaRead
 from pytikv.types import Peer, Region
@@ -26,7 +27,6 @@ from pytikv.types import Peer, Region
 if TYPE_CHECKING:
     from pytikv.client.regions.cache import Route
 
-__all__ = ["DEFAULT_REQUEST_SOURCE", "NO_EXTRA", "PRIORITIES", "ContextMaker", "Extra", "ReadAs", "rpc_timeout_s"]
 
 DEFAULT_REQUEST_SOURCE: Final = "external_pytikv"
 _MAX_CONTEXTS: Final = 16

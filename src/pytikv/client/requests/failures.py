@@ -50,8 +50,6 @@ from pytikv.types import Peer
 from pytikv.wire.errors import ConnectFailed, ConnectionLost, RpcError, Status
 from pytikv.wire.ways import split_way
 
-__all__ = ["FailureHandler"]
-
 _MAX_QUICK_RETRIES: Final = 3
 _BUSY_AVOIDED_S: Final = 2.0
 _LATE_AVOIDED_S: Final = 15.0

@@ -22,8 +22,6 @@ from pytikv.observe.telemetry import forget_record
 from pytikv.rt.interface import Runtime
 from pytikv.wire.errors import RpcError
 
-__all__ = ["ReadTimes"]
-
 _MEASURED: Final = frozenset(
     rpc.name for rpc in (rpcs.RAW_GET, rpcs.RAW_BATCH_GET, rpcs.RAW_SCAN, rpcs.KV_GET, rpcs.KV_BATCH_GET, rpcs.KV_SCAN)
 )

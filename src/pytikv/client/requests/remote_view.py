@@ -32,8 +32,6 @@ from pytikv.rt.tracebacks import to_keep
 from pytikv.settings.client_config import ClientConfig
 from pytikv.wire.errors import RpcError
 
-__all__ = ["RemoteView"]
-
 T = TypeVar("T")
 
 _NOTHING: Final = Ambient()

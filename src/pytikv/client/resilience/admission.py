@@ -15,8 +15,6 @@ from pytikv._context_vars import reset_variable
 from pytikv.errors import Overloaded
 from pytikv.rt.interface import Runtime
 
-__all__ = ["Leftover", "LockRequest", "StillQueued", "admitted_at", "gather_parts"]
-
 T = TypeVar("T")
 
 _addresses: Final[ContextVar[set[str] | None]] = ContextVar("pytikv_admitted_at", default=None)

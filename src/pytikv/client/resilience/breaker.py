@@ -33,8 +33,6 @@ from typing import Final, Literal
 
 from pytikv.settings.policies import BreakerPolicy
 
-__all__ = ["REFUSED", "Breaker", "BreakerState"]
-
 BreakerState = Literal["closed", "half_open", "open"]
 
 REFUSED: Final = -1

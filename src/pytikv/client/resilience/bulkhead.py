@@ -26,8 +26,6 @@ from pytikv.rt.interface import Runtime
 from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
 
-__all__ = ["Bulkhead", "QueueFull", "QueueTimeout"]
-
 
 class QueueFull(Exception):
     """The queue is full. Internal."""

@@ -58,8 +58,6 @@ from pytikv.rt.locks import mutex
 from pytikv.settings.policies import BreakerPolicy, BulkheadPolicy, LimitPolicy, RetryBudgetPolicy
 from pytikv.wire.errors import MessageTooLarge, RpcError, Status
 
-__all__ = ["Guard", "GuardState", "Guards", "Refused"]
-
 T = TypeVar("T")
 logger: Final = logging.getLogger("pytikv")
 
@@ -84,9 +82,6 @@ class Refused(RpcError):
     def __init__(self, error: Overloaded) -> None:
         super().__init__(Status.UNAVAILABLE, str(error), not_processed=True)
         self.error = error
-
-    def __reduce__(self) -> tuple[object, ...]:
-        return (Refused, (self.error,))
 
 
 class GuardState(NamedTuple):

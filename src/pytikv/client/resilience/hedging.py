@@ -29,8 +29,6 @@ from pytikv.errors import TikvError
 from pytikv.rt.interface import Runtime
 from pytikv.settings.policies import HedgeAfter
 
-__all__ = ["Hedger", "Percentile", "race"]
-
 T = TypeVar("T")
 
 _SAMPLES: Final = 256

@@ -26,8 +26,6 @@ from typing import Final
 
 from pytikv.settings.policies import LimitPolicy
 
-__all__ = ["Limiter"]
-
 _WINDOW_S: Final = 0.1
 _WINDOW_MAX_S: Final = 1.0
 _WINDOW_OUTCOMES: Final = 10

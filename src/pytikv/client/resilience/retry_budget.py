@@ -16,8 +16,6 @@ from __future__ import annotations
 
 from pytikv.settings.policies import RetryBudgetPolicy
 
-__all__ = ["RetryBudget"]
-
 
 class RetryBudget:
     """The budget of all calls of one client."""

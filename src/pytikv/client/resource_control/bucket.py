@@ -18,8 +18,6 @@ from __future__ import annotations
 
 import math
 
-__all__ = ["Bucket"]
-
 
 class Bucket:
     """This client's request units of one resource group. Not thread-safe."""

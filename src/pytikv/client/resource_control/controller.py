@@ -33,7 +33,8 @@ from pytikv.client.pd.stream import LeaderSource, PdStream
 from pytikv.client.resource_control.costs import Consumption, Costs, read_of_answer, write_bytes
 from pytikv.client.resource_control.group import Group
 from pytikv.codec.api import NULL_KEYSPACE_ID
-from pytikv.codec.hot_raw import context_field, read_length, varint
+from pytikv.codec.envelope import varint
+from pytikv.codec.hot_raw import context_field, read_length
 from pytikv.errors import ConfigError, ConnectionFailed, Overloaded, TikvError
 from pytikv.observe.telemetry import current_record
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
@@ -42,8 +43,6 @@ from pytikv.rt.interface import Runtime
 from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
 from pytikv.wire.errors import RpcError, Status
-
-__all__ = ["ResourceControl"]
 
 _SERVICE: Final = b"/resource_manager.ResourceManager/"
 _MAX_WAIT_S: Final = 30.0

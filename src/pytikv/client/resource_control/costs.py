@@ -17,8 +17,6 @@ from google.protobuf.message import DecodeError, Message
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import resource_manager_pb2 as rmpb
 
-__all__ = ["Consumption", "Costs", "read_of_answer", "write_bytes"]
-
 _BATCH_PROPORTION: Final = 0.7  # average share of one request in the base cost of its batch
 
 

@@ -22,8 +22,6 @@ from pytikv.client.resource_control.bucket import Bucket
 from pytikv.client.resource_control.costs import Consumption
 from pytikv.proto import resource_manager_pb2 as rmpb
 
-__all__ = ["REPORT_S", "Group"]
-
 REPORT_S: Final = 5.0
 REPORT_RU: Final = 100.0
 # This share of the first tokens is kept back, so that the first request asks for more.

@@ -23,20 +23,23 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable
-from typing import Final
 
 from pytikv.wire.http2 import frames
-from pytikv.wire.http2.frames import ErrorCode, Flag, FrameType, ProtocolError, Setting, StreamError
+from pytikv.wire.http2.frames import (
+    HEADER,
+    SETTING,
+    U32,
+    ErrorCode,
+    Flag,
+    FrameType,
+    ProtocolError,
+    Setting,
+    StreamError,
+)
 from pytikv.wire.http2.header_input import HeaderInput, check_dependency
 from pytikv.wire.http2.input import ConnectionHandler
 from pytikv.wire.http2.limits import Http2Config
 from pytikv.wire.http2.streams import Move, Stream, StreamSink
-
-__all__ = ["Connection", "ConnectionHandler"]
-
-_HEADER: Final = struct.Struct(">HBBBI")
-_U32: Final = struct.Struct(">I")
-_SETTING: Final = struct.Struct(">HI")
 
 
 class Connection(HeaderInput):
@@ -140,7 +143,7 @@ class Connection(HeaderInput):
         pos = 0
         end = len(data)
         while end - pos >= 9:
-            high, low, kind, flags, stream_id = _HEADER.unpack_from(data, pos)
+            high, low, kind, flags, stream_id = HEADER.unpack_from(data, pos)
             size = high << 8 | low
             stream_id &= 0x7FFFFFFF
             stop = pos + 9 + size
@@ -202,7 +205,7 @@ class Connection(HeaderInput):
         if stream is None:
             self._take_cheap()
             return
-        code = _U32.unpack(payload)[0]
+        code = U32.unpack(payload)[0]
         stream.move(Move.RECV_RESET)
         self._forget(stream)
         stream.sink.on_reset(code, code == ErrorCode.REFUSED_STREAM, f"reset by the peer: {ErrorCode.name_of(code)}")
@@ -222,7 +225,7 @@ class Connection(HeaderInput):
         if first and self.client:
             # Without this setting the peer has no limit. `assumed_max_streams` applied until now.
             self.max_streams = frames.MAX_STREAM_ID
-        for key, value in _SETTING.iter_unpack(payload):
+        for key, value in SETTING.iter_unpack(payload):
             self._apply_setting(key, value)
         self._count_reply()
         self.out.append(frames.SETTINGS_ACK)
@@ -291,7 +294,7 @@ class Connection(HeaderInput):
     def _on_window_update(self, payload: bytes, _flags: int, stream_id: int) -> None:
         if len(payload) != 4:
             raise ProtocolError(ErrorCode.FRAME_SIZE_ERROR, "WINDOW_UPDATE with a wrong size")
-        increment = _U32.unpack(payload)[0] & 0x7FFFFFFF
+        increment = U32.unpack(payload)[0] & 0x7FFFFFFF
         if not stream_id:
             if not increment:
                 raise ProtocolError(ErrorCode.PROTOCOL_ERROR, "WINDOW_UPDATE by zero")

@@ -12,34 +12,7 @@ import struct
 from collections.abc import Mapping
 from typing import Final
 
-__all__ = [
-    "DEFAULT_MAX_FRAME_SIZE",
-    "DEFAULT_WINDOW",
-    "FRAME_HEADER_LEN",
-    "MAX_STREAM_ID",
-    "MAX_WINDOW",
-    "PREFACE",
-    "SETTINGS_ACK",
-    "ErrorCode",
-    "Flag",
-    "FrameType",
-    "Http2Error",
-    "ProtocolError",
-    "Setting",
-    "StreamError",
-    "data_frame",
-    "frame",
-    "frame_header",
-    "goaway_frame",
-    "headers_frames",
-    "ping_frame",
-    "rst_stream_frame",
-    "settings_frame",
-    "window_update_frame",
-]
-
 PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-FRAME_HEADER_LEN: Final = 9
 DEFAULT_MAX_FRAME_SIZE: Final = 16_384
 LARGEST_MAX_FRAME_SIZE: Final = (1 << 24) - 1
 DEFAULT_WINDOW: Final = 65_535
@@ -129,27 +102,27 @@ class StreamError(Http2Error):
     """The peer broke a rule of one stream. The connection continues."""
 
 
-_HEADER: Final = struct.Struct(">HBBBI")
-_U32: Final = struct.Struct(">I")
-_SETTING: Final = struct.Struct(">HI")
+HEADER: Final = struct.Struct(">HBBBI")
+U32: Final = struct.Struct(">I")
+SETTING: Final = struct.Struct(">HI")
 _GOAWAY: Final = struct.Struct(">II")
 
 
 def frame(kind: int, flags: int, stream_id: int, payload: bytes = b"") -> bytes:
     """Encode a frame of any type. The payload must not exceed the peer's maximum frame size."""
     size = len(payload)
-    return _HEADER.pack(size >> 8, size & 0xFF, kind, flags, stream_id) + payload
+    return HEADER.pack(size >> 8, size & 0xFF, kind, flags, stream_id) + payload
 
 
 def frame_header(size: int, kind: int, flags: int, stream_id: int) -> bytes:
     """Encode the nine bytes before a payload of `size` bytes."""
-    return _HEADER.pack(size >> 8, size & 0xFF, kind, flags, stream_id)
+    return HEADER.pack(size >> 8, size & 0xFF, kind, flags, stream_id)
 
 
 def data_frame(stream_id: int, payload: bytes, end_stream: bool) -> bytes:
     """Encode a DATA frame without padding."""
     size = len(payload)
-    return _HEADER.pack(size >> 8, size & 0xFF, 0, 1 if end_stream else 0, stream_id) + payload
+    return HEADER.pack(size >> 8, size & 0xFF, 0, 1 if end_stream else 0, stream_id) + payload
 
 
 def headers_frames(stream_id: int, block: bytes, end_stream: bool, max_frame_size: int) -> bytes:
@@ -167,7 +140,7 @@ def headers_frames(stream_id: int, block: bytes, end_stream: bool, max_frame_siz
 
 def settings_frame(settings: Mapping[Setting, int]) -> bytes:
     """Encode a SETTINGS frame."""
-    return frame(FrameType.SETTINGS, 0, 0, b"".join(_SETTING.pack(key, value) for key, value in settings.items()))
+    return frame(FrameType.SETTINGS, 0, 0, b"".join(SETTING.pack(key, value) for key, value in settings.items()))
 
 
 def ping_frame(opaque: bytes, ack: bool = False) -> bytes:
@@ -182,9 +155,9 @@ def goaway_frame(last_stream_id: int, code: int, debug: bytes = b"") -> bytes:
 
 def rst_stream_frame(stream_id: int, code: int) -> bytes:
     """Encode a RST_STREAM frame."""
-    return frame(FrameType.RST_STREAM, 0, stream_id, _U32.pack(code))
+    return frame(FrameType.RST_STREAM, 0, stream_id, U32.pack(code))
 
 
 def window_update_frame(stream_id: int, increment: int) -> bytes:
     """Encode a WINDOW_UPDATE frame; stream 0 is the connection."""
-    return frame(FrameType.WINDOW_UPDATE, 0, stream_id, _U32.pack(increment))
+    return frame(FrameType.WINDOW_UPDATE, 0, stream_id, U32.pack(increment))

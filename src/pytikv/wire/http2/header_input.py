@@ -2,25 +2,18 @@
 
 from __future__ import annotations
 
-import struct
-from typing import Final
-
-from pytikv.wire.http2.frames import ErrorCode, Flag, ProtocolError
+from pytikv.wire.http2.frames import U32, ErrorCode, Flag, ProtocolError
 from pytikv.wire.http2.headers import (
     Header,
     HeaderDecoder,
     content_length,
+    plain_fields_problem,
     request_problem,
     response_problem,
-    trailers_problem,
 )
 from pytikv.wire.http2.input import ConnectionHandler, Input
 from pytikv.wire.http2.limits import Http2Config
-from pytikv.wire.http2.streams import MAY_RECEIVE, Move, Stream
-
-__all__ = ["HeaderInput", "check_dependency"]
-
-_U32: Final = struct.Struct(">I")
+from pytikv.wire.http2.streams import MAY_RECEIVE, NO_SINK, Move, Stream
 
 
 class HeaderInput(Input):
@@ -98,7 +91,7 @@ class HeaderInput(Input):
         if problem or length == -1 or (end_stream and length):
             self._stream_error(stream_id, ErrorCode.PROTOCOL_ERROR, problem or "a malformed content-length")
             return
-        stream = Stream(stream_id, _NULL_SINK, self.peer_stream_window, self.config.stream_window)
+        stream = Stream(stream_id, NO_SINK, self.peer_stream_window, self.config.stream_window)
         stream.received_headers = True
         stream.body_left = length
         stream.move(Move.RECV_HEADERS)
@@ -126,7 +119,7 @@ class HeaderInput(Input):
         stream.sink.on_headers(headers, end_stream)
 
     def _on_trailers(self, stream: Stream, headers: list[Header], end_stream: bool) -> None:
-        problem = trailers_problem(headers)
+        problem = plain_fields_problem(headers)
         if problem or not end_stream or stream.body_left:
             reason = problem or "trailers without END_STREAM, or a body shorter than content-length"
             self._stream_error(stream.id, ErrorCode.PROTOCOL_ERROR, reason)
@@ -155,24 +148,5 @@ def _strip(payload: bytes, flags: int, stream_id: int) -> bytes:
 
 def check_dependency(payload: bytes, stream_id: int) -> None:
     """Raise ProtocolError if a PRIORITY field makes the stream depend on itself."""
-    if _U32.unpack_from(payload)[0] & 0x7FFFFFFF == stream_id:
+    if U32.unpack_from(payload)[0] & 0x7FFFFFFF == stream_id:
         raise ProtocolError(ErrorCode.PROTOCOL_ERROR, "a stream depends on itself")
-
-
-class _NullSink:
-    """The sink of a new request until `on_request` returns the real sink."""
-
-    def on_headers(self, headers: list[Header], end_stream: bool) -> None:
-        pass
-
-    def on_data(self, data: bytes, end_stream: bool) -> None:
-        pass
-
-    def on_reset(self, code: int, not_processed: bool, reason: str) -> None:
-        pass
-
-    def on_drained(self) -> None:
-        pass
-
-
-_NULL_SINK: Final = _NullSink()

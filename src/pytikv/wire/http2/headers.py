@@ -21,16 +21,6 @@ from pytikv._interrupts import pass_interrupt
 from pytikv.codec.envelope import varint
 from pytikv.wire.http2.frames import ErrorCode, ProtocolError
 
-__all__ = [
-    "Header",
-    "HeaderDecoder",
-    "content_length",
-    "encode_headers",
-    "request_problem",
-    "response_problem",
-    "trailers_problem",
-]
-
 Header = tuple[bytes, bytes]
 
 _CACHED_BLOCKS: Final = 64
@@ -145,7 +135,8 @@ def _field_problem(name: bytes, value: bytes) -> str | None:
     return None
 
 
-def _plain_fields_problem(headers: Iterable[Header]) -> str | None:
+def plain_fields_problem(headers: Iterable[Header]) -> str | None:
+    """Return why trailers, or the fields after the pseudo-header fields, are malformed, or None."""
     for name, value in headers:
         if name[:1] == b":":
             return "a pseudo-header field after a regular one, or in trailers"
@@ -177,7 +168,7 @@ def request_problem(headers: list[Header]) -> str | None:
         return "an unknown pseudo-header field"
     if not pseudo.get(b":method") or not pseudo.get(b":scheme") or not pseudo.get(b":path"):
         return "no :method, :scheme or :path"
-    return _plain_fields_problem(plain)
+    return plain_fields_problem(plain)
 
 
 def response_problem(headers: list[Header]) -> str | None:
@@ -190,12 +181,7 @@ def response_problem(headers: list[Header]) -> str | None:
         return "an unknown pseudo-header field"
     if len(status) != 3 or not status.isdigit():
         return "no three-digit :status"
-    return _plain_fields_problem(plain)
-
-
-def trailers_problem(headers: list[Header]) -> str | None:
-    """Return why trailers are malformed, or None."""
-    return _plain_fields_problem(headers)
+    return plain_fields_problem(plain)
 
 
 def content_length(headers: Iterable[Header]) -> int | None:

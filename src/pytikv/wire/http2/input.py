@@ -7,8 +7,6 @@ reset are dropped.
 
 from __future__ import annotations
 
-from typing import Protocol
-
 from pytikv.wire.http2 import frames
 from pytikv.wire.http2.frames import ErrorCode, Flag, ProtocolError
 from pytikv.wire.http2.headers import Header
@@ -16,15 +14,16 @@ from pytikv.wire.http2.limits import Bucket, Http2Config
 from pytikv.wire.http2.output import Output
 from pytikv.wire.http2.streams import MAY_RECEIVE, IllegalMove, Move, State, Stream, StreamSink
 
-__all__ = ["ConnectionHandler", "Input"]
 
+class ConnectionHandler:
+    """Receives the events of the whole connection. Called from `receive_data`; must not raise.
 
-class ConnectionHandler(Protocol):
-    """Receives the events of the whole connection. Called from `receive_data`; must not raise."""
+    An event is ignored unless a subclass handles it.
+    """
 
     def on_request(self, stream: Stream, headers: list[Header], end_stream: bool) -> StreamSink:
         """Server: a request arrived. Return the sink of its stream. The owner may respond at once."""
-        ...
+        raise AssertionError("a client received a request")
 
     def on_goaway(self, last_stream_id: int, code: int, debug: bytes) -> None:
         """The peer accepts no more streams. The sinks of streams that the peer will not process were informed."""

@@ -10,8 +10,6 @@ from __future__ import annotations
 
 import dataclasses
 
-__all__ = ["Bucket", "Http2Config"]
-
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Http2Config:

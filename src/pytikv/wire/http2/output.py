@@ -16,8 +16,6 @@ from pytikv.wire.http2.frames import ErrorCode, Flag, FrameType, StreamError
 from pytikv.wire.http2.limits import Http2Config
 from pytikv.wire.http2.streams import MAY_SEND, IllegalMove, Move, State, Stream
 
-__all__ = ["Output"]
-
 
 class Output:
     """The base class of `Connection` that queues frames and sends DATA within the peer's windows."""

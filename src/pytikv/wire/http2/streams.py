@@ -13,11 +13,9 @@ from __future__ import annotations
 
 import enum
 from collections import deque
-from typing import Final, Protocol
+from typing import Final
 
 from pytikv.wire.http2.headers import Header
-
-__all__ = ["MAY_RECEIVE", "MAY_SEND", "TRANSITIONS", "IllegalMove", "Move", "State", "Stream", "StreamSink"]
 
 
 class State(enum.IntEnum):
@@ -68,8 +66,13 @@ MAY_RECEIVE: Final = frozenset((State.OPEN, State.HALF_CLOSED_LOCAL))
 MAY_SEND: Final = frozenset((State.OPEN, State.HALF_CLOSED_REMOTE))
 
 
-class StreamSink(Protocol):
-    """Receives the events of one stream. Called from `Connection.receive_data`; may send, must not raise."""
+class StreamSink:
+    """Receives the events of one stream. Called from `Connection.receive_data`; may send, must not raise.
+
+    An event is ignored unless a subclass handles it.
+    """
+
+    __slots__ = ()
 
     def on_headers(self, headers: list[Header], end_stream: bool) -> None:
         """A response's headers, or trailers, arrived. Do not change `headers`: the list is cached."""
@@ -85,6 +88,10 @@ class StreamSink(Protocol):
 
     def on_drained(self) -> None:
         """All data that waited for the peer's window has been sent."""
+
+
+NO_SINK: Final = StreamSink()
+"""The sink of a new request until `on_request` returns the real sink, and of a stream whose call has finished."""
 
 
 class Stream:
