@@ -181,7 +181,7 @@ def test_a_new_token_opens_new_streams(served, watch) -> None:
         db.current_timestamp()
         db.snapshot(cache=False).get(b"a")
         token = "token-2"
-        source = db._core._backend._cluster.connections._tokens
+        source = db._core._backend._cluster.connections.tokens
         # Pretend that it is time to ask for a new token.
         source._ask_at = 0.0
         for _ in range(3):

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import dataclasses
 import html
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from pytikv.observe.attribution import Part
@@ -74,6 +74,14 @@ def _prune(node: Node, least: float) -> None:
         _prune(child, least)
 
 
+def _placed(node: Node, depth: int = 0, offset: float = 0.0) -> Iterator[tuple[Node, int, float]]:
+    """Yield a bar and all those below it, each with its depth and the seconds before its start."""
+    yield node, depth, offset
+    for child in node.children:
+        yield from _placed(child, depth + 1, offset)
+        offset += child.seconds
+
+
 def duration(seconds: float) -> str:
     """Format a duration with three digits.
 
@@ -98,28 +106,17 @@ def bar(share: float, width: int) -> str:
 
 def bars(root: Node, width: int) -> list[str]:
     """Return one line for each bar: indented name, time, percentage, and the bar at its position."""
-    rows: list[tuple[str, float, float, float]] = []
-    _collect(root, 0, 0.0, rows)
+    rows = [("  " * depth + node.name, offset, node.seconds) for node, depth, offset in _placed(root)]
     names = min(max(len(row[0]) for row in rows), max(20, width // 2))
     room = max(10, width - names - 20)
     whole = root.seconds or 1.0
     lines = []
-    for name, offset, seconds, share_of in rows:
+    for name, offset, seconds in rows:
         start = round(offset / whole * room)
         drawn = bar(seconds / whole, room) or "▏"
-        figures = f"{duration(seconds):>8} {100 * share_of:5.1f} %"
+        figures = f"{duration(seconds):>8} {100 * (seconds / whole):5.1f} %"
         lines.append(f"{_shorten(name, names):<{names}}  {figures}  {' ' * start}{drawn}"[:width].rstrip())
     return lines
-
-
-def _collect(
-    node: Node, depth: int, offset: float, rows: list[tuple[str, float, float, float]], whole: float = 0.0
-) -> None:
-    whole = whole or node.seconds or 1.0
-    rows.append(("  " * depth + node.name, offset, node.seconds, node.seconds / whole))
-    for child in node.children:
-        _collect(child, depth + 1, offset, rows, whole)
-        offset += child.seconds
 
 
 def _shorten(text: str, size: int) -> str:
@@ -144,9 +141,10 @@ rect:hover { opacity: 0.75 } .key { display: inline-block; width: 11px; height: 
 
 def page(root: Node, headline: str, tables: Sequence[tuple[Sequence[Column], Sequence[Sequence[str]]]]) -> str:
     """Return the HTML page: headline, chart, legend, tables."""
-    shapes: list[str] = []
-    depth = _draw(root, 0.0, 0, _WIDTH / root.seconds if root.seconds > 0 else 0.0, root.seconds, shapes)
-    view = f'viewBox="0 0 {_WIDTH} {depth * _ROW}"'
+    placed = list(_placed(root))
+    shapes = [_draw(node, depth, offset, root.seconds) for node, depth, offset in placed]
+    rows = 1 + max(depth for _, depth, _ in placed)
+    view = f'viewBox="0 0 {_WIDTH} {rows * _ROW}"'
     used = {part: colour for part, colour in _COLOURS.items() if any(colour in shape for shape in shapes)}
     key = "".join(f'<span class="key" style="background:{c}"></span>{html.escape(part)}' for part, c in used.items())
     body = f'<svg {view} role="img">{"".join(shapes)}</svg><p>{key}</p>{"".join(map(_html_table, tables))}'
@@ -154,22 +152,19 @@ def page(root: Node, headline: str, tables: Sequence[tuple[Sequence[Column], Seq
     return f"<!doctype html><html><head>{head}</head><body><h1>{html.escape(headline)}</h1>{body}</body></html>\n"
 
 
-def _draw(node: Node, x: float, depth: int, scale: float, whole: float, shapes: list[str]) -> int:
-    """Draw a bar and those below it. Return the number of rows."""
-    width = node.seconds * scale
+def _draw(node: Node, depth: int, offset: float, whole: float) -> str:
+    """Return the SVG of a bar, with its label if there is room."""
+    scale = _WIDTH / whole if whole > 0 else 0.0
+    x, width = offset * scale, node.seconds * scale
     share = node.seconds / whole if whole else 0.0
     title = html.escape(f"{node.name}: {duration(node.seconds)}, {100 * share:.1f} %")
     place = f'x="{x:.2f}" y="{depth * _ROW}" width="{width:.2f}" height="{_ROW - 1}" rx="2"'
-    shapes.append(f'<rect {place} fill="{node.colour}"><title>{title}</title></rect>')
+    shape = f'<rect {place} fill="{node.colour}"><title>{title}</title></rect>'
     fits = int((width - 10) / 6.9)
     if fits >= 3:
         label = _shorten(f"{node.name} · {duration(node.seconds)}", fits)
-        shapes.append(f'<text x="{x + 5:.2f}" y="{depth * _ROW + 16}">{html.escape(label)}</text>')
-    rows = depth + 1
-    for child in node.children:
-        rows = max(rows, _draw(child, x, depth + 1, scale, whole, shapes))
-        x += child.seconds * scale
-    return rows
+        shape += f'<text x="{x + 5:.2f}" y="{depth * _ROW + 16}">{html.escape(label)}</text>'
+    return shape
 
 
 def _html_table(table: tuple[Sequence[Column], Sequence[Sequence[str]]]) -> str:

@@ -132,14 +132,7 @@ class JsonLogging:
         self.close()
 
 
-def install(
-    stream: TextIO | None = None,
-    level: int | str = "INFO",
-    service: str = "",
-    *,
-    root: bool = False,
-    calls: Calls = "none",
-) -> JsonLogging:
+def install(stream: TextIO | None, level: int | str, service: str, *, root: bool, calls: Calls) -> JsonLogging:
     """See `pytikv.logging.json`."""
     if calls not in ("none", "errors", "all"):
         raise ConfigError(f"calls must be 'none', 'errors' or 'all', not {calls!r}")

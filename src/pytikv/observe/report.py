@@ -77,7 +77,7 @@ class Report:
     def table(self, width: int = 100) -> str:
         """Return three text tables of at most `width` columns: parts, methods, stores."""
         blocks = [self._headline()]
-        blocks += ["\n".join(render(columns, rows, width)) for columns, rows in self._tables(width) if rows]
+        blocks += ["\n".join(render(columns, rows, width)) for columns, rows in self._tables(width)]
         return "\n\n".join(blocks)
 
     def flame(self, width: int = 100) -> str:
@@ -90,8 +90,7 @@ class Report:
 
     def to_html(self) -> str:
         """Return the HTML page that `save` writes."""
-        tables = [(columns, rows) for columns, rows in self._tables(100) if rows]
-        return charts.page(self._tree(), self._headline(), tables)
+        return charts.page(self._tree(), self._headline(), self._tables(100))
 
     def to_dict(self) -> dict[str, Any]:
         """Return plain data for JSON: `parts` by name, `methods`, `stores`, and `shares` as a list."""
@@ -119,13 +118,12 @@ class Report:
 
         shown: list[Any] = [Text(self._headline(), style="bold")]
         for columns, rows in self._tables(100):
-            if rows:
-                table = Table(header_style="bold")
-                for column in columns:
-                    table.add_column(column.title, justify="left" if column.is_text else "right")
-                for row in rows:
-                    table.add_row(*(Text(cell) for cell in row))
-                shown.append(table)
+            table = Table(header_style="bold")
+            for column in columns:
+                table.add_column(column.title, justify="left" if column.is_text else "right")
+            for row in rows:
+                table.add_row(*(Text(cell) for cell in row))
+            shown.append(table)
         return Group(*shown)
 
     # --- tables and the tree ------------------------------------------------------------------------------------------
@@ -137,7 +135,9 @@ class Report:
         return f"{charts.duration(self.seconds)} in {calls}; CPU: {thread} of this thread, {process} of the process"
 
     def _tables(self, width: int) -> list[tuple[Sequence[Column], list[list[str]]]]:
-        return [self._parts_table(width), self._methods_table(), self._stores_table()]
+        """Return the tables that have rows."""
+        tables = [self._parts_table(width), self._methods_table(), self._stores_table()]
+        return [(columns, rows) for columns, rows in tables if rows]
 
     def _parts_table(self, width: int) -> tuple[Sequence[Column], list[list[str]]]:
         bar = max(10, min(40, width - 46))

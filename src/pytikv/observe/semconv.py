@@ -19,7 +19,7 @@ Limits: `MAX_LISTED` regions or stores, `MAX_TEXT` characters in a text.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from functools import lru_cache
 from typing import Any, Final
 
@@ -32,7 +32,6 @@ MAX_LISTED: Final = 16
 MAX_TEXT: Final = 256
 
 Value = str | int | float | bool | Sequence[str] | Sequence[int]
-Attributes = Mapping[str, Value]
 
 _FROM_RECORD: Final = ("start_ts", "commit_ts", "mode")
 _OF_TABLES: Final = {

@@ -8,8 +8,8 @@ apart.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable, Mapping
-from typing import Final, NamedTuple, Protocol
+from collections.abc import Callable, Iterable
+from typing import Final, NamedTuple
 
 
 class AddressStats(NamedTuple):
@@ -36,43 +36,24 @@ class StoreStats(NamedTuple):
     """Whether other replicas are preferred because the store was unreachable or is slow."""
 
 
-class GuardStats(Protocol):
-    """The state of the guard of an address (`client.resilience.guard.GuardState`)."""
+class GuardState(NamedTuple):
+    """State of the limits for one address, for metrics and diagnosis."""
 
-    @property
-    def address(self) -> str:
-        """The guarded address."""
-        ...
-
-    @property
-    def breaker(self) -> str:
-        """``closed``, ``half_open`` or ``open``."""
-        ...
-
-    @property
-    def in_flight(self) -> int:
-        """Running requests, if they are counted."""
-        ...
-
-    @property
-    def queued(self) -> int:
-        """Requests that wait for a slot."""
-        ...
-
-    @property
-    def limit(self) -> int | None:
-        """The maximum number of running requests, or None."""
-        ...
-
-    @property
-    def rejected(self) -> Mapping[str, int]:
-        """Rejected requests by reason."""
-        ...
-
-    @property
-    def transitions(self) -> Mapping[str, int]:
-        """The number of changes to each state of the breaker."""
-        ...
+    address: str
+    breaker: str
+    """``closed``, ``half_open`` or ``open``; ``closed`` if there is no breaker."""
+    in_flight: int
+    """Running requests; 0 if neither a bulkhead nor a limit counts them."""
+    queued: int
+    """Requests that wait for a slot."""
+    limit: int | None
+    """Largest number of concurrent requests. None: no limit."""
+    rejected: dict[str, int]
+    """Refused requests by reason: ``open``, ``queue_full``, ``queue_timeout``."""
+    transitions: dict[str, int]
+    """How often the breaker became ``closed``, ``half_open``, ``open``."""
+    reason: str
+    """Why the breaker last opened, or empty."""
 
 
 class ClusterStats(NamedTuple):
@@ -88,7 +69,7 @@ class ClusterStats(NamedTuple):
     regions: int = 0
     """Cached regions."""
     stores: tuple[StoreStats, ...] = ()
-    guards: tuple[GuardStats, ...] = ()
+    guards: tuple[GuardState, ...] = ()
     retry_tokens: float | None = None
     """What remains of the retry budget, or None if there is no budget."""
 

@@ -21,7 +21,7 @@ import socket
 import time
 from collections import deque
 from collections.abc import Callable
-from typing import Any, Final, Literal, Protocol, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 from pytikv._interrupts import pass_interrupt
 from pytikv.errors import ClientClosed
@@ -90,13 +90,24 @@ class Connecting:
     """A socket that is connecting. `done` completes when it is connected or has failed."""
 
     closed = False
-    wants_read: Literal[False] = False
+    wants_read = False
     wants_write = True
-    direct: Literal[False] = False
+    direct = False
 
     def __init__(self, raw: socket.socket) -> None:
         self.fd = raw.fileno()
         self.done: LoopFuture[None] = LoopFuture()
+
+    def receive(self) -> bool:
+        """Never called, because `wants_read` is False."""
+        return False
+
+    def take(self, timeout: float) -> bytes:
+        """Never called, because `direct` is False."""
+        raise NotImplementedError
+
+    def deliver(self, data: bytes) -> None:
+        """Never called."""
 
     def flush(self) -> None:
         """Complete `done`: the socket is connected or has failed."""

@@ -56,7 +56,7 @@ _PROVIDER: Final = kinds.function("a callable that returns the user token")
 
 @loads_older_pickles
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True, repr=False)
-class ClientConfig:
+class ClientConfig(kinds.Checked):
     """All options of a client. Each is a keyword of `connect`, a parameter of the URL and a key of the TOML file.
 
     Raises `ConfigError` for a value of the wrong type or out of range.
@@ -260,12 +260,6 @@ class ClientConfig:
 
     A key is `host:port`, `host` or `*`; a value is `host:port`, or `host` to keep the port. In text
     `tikv0:20160=127.0.0.1:20161,pd0=127.0.0.1`. TLS verifies the advertised name."""
-
-    def __post_init__(self) -> None:
-        for option in dataclasses.fields(self):
-            value = getattr(self, option.name)
-            if value is not None or option.default is not None:
-                object.__setattr__(self, option.name, option.metadata["check"](option.name, value))
 
     def __repr__(self) -> str:
         """Show the options that differ from their defaults. A function may hold a secret, so only its name is shown."""

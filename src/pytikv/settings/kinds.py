@@ -28,18 +28,16 @@ _SECRET: Final = re.compile(
 _SHOWN_CHARACTERS: Final = 32
 
 
+@dataclasses.dataclass(frozen=True, slots=True, eq=False)
 class Kind:
     """Converts an option's value. `allowed` describes the valid values, for messages and for `pytikv config show`.
 
     `is_table`: the option has fields, which may come from different sources (`[breaker]`, `?breaker.window_s=5`).
     """
 
-    __slots__ = ("allowed", "is_table", "read")
-
-    def __init__(self, allowed: str, read: Callable[[str, Any], Any], is_table: bool = False) -> None:
-        self.allowed: Final = allowed
-        self.read: Final = read
-        self.is_table: Final = is_table
+    allowed: str
+    read: Callable[[str, Any], Any]
+    is_table: bool = False
 
     def __call__(self, name: str, value: Any) -> Any:
         """Return the value. Raises ConfigError."""
@@ -52,6 +50,18 @@ def kind(check: Callable[[str, Any], Any], *, view: Literal["all", "raw"] | None
     `view` names the clients whose `with_options` may change the option. None: it is fixed after `connect`.
     """
     return {"check": check, "view": view}
+
+
+class Checked:
+    """Base class of a frozen dataclass that converts and checks each field by its `kind`."""
+
+    __slots__ = ()
+
+    def __post_init__(self) -> None:
+        for one in dataclasses.fields(self):  # type: ignore[arg-type]  # every subclass is a dataclass
+            value = getattr(self, one.name)
+            if value is not None or one.default is not None:
+                object.__setattr__(self, one.name, one.metadata["check"](one.name, value))
 
 
 def option_name(name: str) -> str:

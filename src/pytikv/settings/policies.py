@@ -46,26 +46,14 @@ BACKOFF_KINDS: Final = frozenset(
         "commitTSLag",
     )
 )
-"""The names of `client.connections.backoff.KINDS`."""
+"""The names of the kinds in `client.connections.backoff`."""
 
 _RATIO: Final = options.number(0.001, 1.0)
 _MS: Final = options.number(0.1, 3_600_000.0, "a number of milliseconds")
 
 
-class _Checked:
-    """Checks each field by its kind."""
-
-    __slots__ = ()
-
-    def __post_init__(self) -> None:
-        for one in dataclasses.fields(self):  # type: ignore[arg-type]  # every subclass is a dataclass
-            value = getattr(self, one.name)
-            if value is not None or one.default is not None:
-                object.__setattr__(self, one.name, one.metadata["check"](one.name, value))
-
-
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
-class KindPolicy(_Checked):
+class KindPolicy(options.Checked):
     """Changes the waits for one kind of error. None keeps the default."""
 
     base_ms: float | None = field(default=None, metadata=options.kind(_MS))
@@ -80,7 +68,7 @@ class KindPolicy(_Checked):
     """Random part of a wait: none, half of it, or all of it."""
 
     def __post_init__(self) -> None:
-        _Checked.__post_init__(self)
+        options.Checked.__post_init__(self)
         if self.base_ms is not None and self.cap_ms is not None and self.cap_ms < self.base_ms:
             raise ConfigError(f"cap_ms ({self.cap_ms:g}) must not be below base_ms ({self.base_ms:g})")
 
@@ -102,7 +90,7 @@ _KINDS: Final = options.Kind("a table by kind of back-off", _read_kinds, is_tabl
 
 
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
-class RetryBudgetPolicy(_Checked):
+class RetryBudgetPolicy(options.Checked):
     """How many retries all calls of a client may make together.
 
     Beyond this budget, calls end with the error at hand. The first retry after a broken connection does not count."""
@@ -127,7 +115,7 @@ retry_budget_kind: Final = options.Kind(f"a ratio such as 0.1, or {_BUDGET.allow
 
 
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
-class RetryPolicy(_Checked):
+class RetryPolicy(options.Checked):
     """How a call is retried: how often, for how long, and with which waits."""
 
     max_attempts: int | None = field(default=None, metadata=options.kind(options.integer(1, 1000)))
@@ -150,7 +138,7 @@ retry_kind: Final = options.record(RetryPolicy)
 
 
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
-class BreakerPolicy(_Checked):
+class BreakerPolicy(options.Checked):
     """When requests to an address stop, and when they start again. Each store and PD member has its own breaker."""
 
     window_s: float = field(default=10.0, metadata=options.kind(options.seconds(0.1, 3600.0)))
@@ -180,7 +168,7 @@ class BreakerPolicy(_Checked):
     """Number of test requests at once. If as many succeed, the breaker closes."""
 
     def __post_init__(self) -> None:
-        _Checked.__post_init__(self)
+        options.Checked.__post_init__(self)
         if self.open_cap_s < self.open_s:
             raise ConfigError(f"open_cap_s ({self.open_cap_s:g}) must not be below open_s ({self.open_s:g})")
 
@@ -189,7 +177,7 @@ breaker_kind: Final = options.record(BreakerPolicy)
 
 
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
-class BulkheadPolicy(_Checked):
+class BulkheadPolicy(options.Checked):
     """How many requests may run at one address, and how many may wait."""
 
     max_in_flight: int = field(default=256, metadata=options.kind(options.integer(1, 65_536)))
@@ -214,7 +202,7 @@ bulkhead_kind: Final = options.Kind(f"a number of requests, or {_BULKHEAD.allowe
 
 
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
-class LimitPolicy(_Checked):
+class LimitPolicy(options.Checked):
     """How many requests may run at an address, depending on its latency. They wait as in a bulkhead."""
 
     initial: int = field(default=32, metadata=options.kind(options.integer(1, 65_536)))
@@ -230,7 +218,7 @@ class LimitPolicy(_Checked):
     """Latency at which the limit shrinks, as a multiple of the shortest latency of the address."""
 
     def __post_init__(self) -> None:
-        _Checked.__post_init__(self)
+        options.Checked.__post_init__(self)
         if not self.min <= self.initial <= self.max:
             raise ConfigError(f"min <= initial <= max must hold, not {self.min}, {self.initial}, {self.max}")
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pytikv.client.connections import backoff
-from pytikv.client.connections.backoff import KINDS, Backoffer, Jitter
+from pytikv.client.connections.backoff import Backoffer, Jitter
 from pytikv.errors import (
     ConnectionFailed,
     DeadlineExceeded,
@@ -15,6 +15,8 @@ from pytikv.errors import (
     RegionUnavailable,
     TikvError,
 )
+
+KINDS = [value for value in vars(backoff).values() if isinstance(value, backoff.BackoffKind)]
 
 
 def test_the_backoff_table_is_valid() -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from pytikv import ClientConfig, ConfigError, ConnectionFailed, KindPolicy, Overloaded, RetryBudgetPolicy, RetryPolicy
 from pytikv.client.connections import backoff
-from pytikv.client.connections.backoff import KINDS, Backoffer, RetryRules
+from pytikv.client.connections.backoff import Backoffer, RetryRules
 from pytikv.client.resilience.retry_budget import RetryBudget
 from pytikv.settings.client_config import check_config, gather_config
 from pytikv.settings.policies import BACKOFF_KINDS, BreakerPolicy, BulkheadPolicy, LimitPolicy
@@ -54,7 +54,8 @@ def waits(policy, kind, count, budget=None):
 
 
 def test_the_names_are_those_of_the_table():
-    assert frozenset(kind.name for kind in KINDS) == BACKOFF_KINDS
+    kinds = [value for value in vars(backoff).values() if isinstance(value, backoff.BackoffKind)]
+    assert frozenset(kind.name for kind in kinds) == BACKOFF_KINDS
 
 
 def test_a_kind_can_be_overridden_partly_or_completely():

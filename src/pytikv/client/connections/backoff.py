@@ -102,25 +102,6 @@ TXN_LOCK_FAST: Final = BackoffKind("txnLockFast", 10, 3000, _EQUAL, KeyLocked, "
 TXN_NOT_FOUND: Final = BackoffKind("txnNotFound", 2, 500, _NO, KeyLocked, "a lock's transaction was not found")
 COMMIT_TS_LAG: Final = BackoffKind("commitTSLag", 2, 500, _NO, ServerError, "PD's time is behind")
 
-KINDS: Final[tuple[BackoffKind, ...]] = (
-    TIKV_RPC,
-    PD_RPC,
-    PD_BUSY,
-    PD_NOT_READY,
-    REGION_MISS,
-    REGION_SCHEDULING,
-    SERVER_BUSY,
-    DISK_FULL,
-    RECOVERY_IN_PROGRESS,
-    IS_WITNESS,
-    STALE_COMMAND,
-    MAX_TS_NOT_SYNCED,
-    REGION_NOT_INITIALIZED,
-    TXN_LOCK,
-    TXN_LOCK_FAST,
-    TXN_NOT_FOUND,
-    COMMIT_TS_LAG,
-)
 
 _NOT_RETRIES: Final = frozenset((TXN_LOCK, TXN_LOCK_FAST, TXN_NOT_FOUND, COMMIT_TS_LAG))
 
@@ -128,20 +109,13 @@ _NOT_RETRIES: Final = frozenset((TXN_LOCK, TXN_LOCK_FAST, TXN_NOT_FOUND, COMMIT_
 class RetryRules:
     """The table and limits of one client's retry policy. Thread-safe."""
 
-    __slots__ = ("_max_attempts", "_rows", "_total_ms", "budget")
+    __slots__ = ("_kinds", "_max_attempts", "_total_ms", "budget")
 
     def __init__(self, policy: RetryPolicy, budget: RetryBudget | None = None) -> None:
         self.budget = budget
         self._max_attempts = policy.max_attempts
         self._total_ms = policy.total_ms
-        self._rows: dict[BackoffKind, BackoffKind] = {}
-        for kind in KINDS:
-            other = policy.kinds.get(kind.name)
-            if other is not None:
-                base_ms = kind.base_ms if other.base_ms is None else other.base_ms
-                cap_ms = max(base_ms, kind.cap_ms) if other.cap_ms is None else other.cap_ms
-                jitter = kind.jitter if other.jitter is None else Jitter(other.jitter)
-                self._rows[kind] = kind._replace(base_ms=base_ms, cap_ms=cap_ms, jitter=jitter)
+        self._kinds = policy.kinds
 
     @classmethod
     def of(cls, policy: RetryPolicy | None, budget: RetryBudget | None) -> RetryRules | None:
@@ -150,7 +124,13 @@ class RetryRules:
 
     def row(self, kind: BackoffKind) -> BackoffKind:
         """Return the row for a kind, with the changes of the policy."""
-        return self._rows.get(kind, kind)
+        other = self._kinds.get(kind.name)
+        if other is None:
+            return kind
+        base_ms = kind.base_ms if other.base_ms is None else other.base_ms
+        cap_ms = max(base_ms, kind.cap_ms) if other.cap_ms is None else other.cap_ms
+        jitter = kind.jitter if other.jitter is None else Jitter(other.jitter)
+        return kind._replace(base_ms=base_ms, cap_ms=cap_ms, jitter=jitter)
 
     def refuses(self, kind: BackoffKind, tries: int, slept_ms: float, now: float, *, is_free: bool = False) -> str:
         """Return why a call may not be retried after `tries` retries, or an empty string.
@@ -180,7 +160,7 @@ class Backoffer:
     For one coroutine. Each parallel part of a call uses a `fork()`, and the caller can `merge` the fork.
     """
 
-    __slots__ = ("_causes", "_main_cause", "_rt", "_slept_ms", "_used", "deadline", "rules", "total_slept_s")
+    __slots__ = ("_main_cause", "_rt", "_slept_ms", "_used", "causes", "deadline", "rules", "total_slept_s")
 
     def __init__(self, rt: Runtime, deadline: float, rules: RetryRules | None = None) -> None:
         self._rt = rt
@@ -189,14 +169,10 @@ class Backoffer:
         self.total_slept_s = 0.0
         self._used: dict[BackoffKind, int] | None = None
         self._slept_ms: dict[BackoffKind, float] = {}
-        self._causes: tuple[str, ...] = ()
+        self.causes: tuple[str, ...] = ()
+        """The last three causes, oldest first."""
         self._main_cause = ""
         """The last cause of the kind that has waited longest."""
-
-    @property
-    def causes(self) -> tuple[str, ...]:
-        """The last three causes, oldest first."""
-        return self._causes
 
     def uses(self, kind: BackoffKind) -> int:
         """Return how often there was a wait of `kind`."""
@@ -211,8 +187,8 @@ class Backoffer:
     def note(self, cause: object) -> None:
         """Add a cause for the message without waiting."""
         text = str(cause) or type(cause).__name__
-        if not self._causes or self._causes[-1] != text:
-            self._causes = (*self._causes, text)[-_MAX_CAUSES:]
+        if not self.causes or self.causes[-1] != text:
+            self.causes = (*self.causes, text)[-_MAX_CAUSES:]
 
     async def backoff(
         self,
@@ -254,15 +230,15 @@ class Backoffer:
         self._slept_ms[kind] = slept_ms + seconds * 1000
         self.total_slept_s += seconds
         if kind is self._longest():
-            self._main_cause = self._causes[-1]
-        await as_step(rt.now, "backoff", kind.name, rt.sleep(seconds), detail=self._causes[-1])
+            self._main_cause = self.causes[-1]
+        await as_step(rt.now, "backoff", kind.name, rt.sleep(seconds), detail=self.causes[-1])
 
     def _allowed(self, rules: RetryRules, kind: BackoffKind, is_free: bool) -> BackoffKind:
         """Return the row for a kind. Raises its error if the rules allow no further retry."""
         tries = sum(count for one, count in (self._used or {}).items() if one not in _NOT_RETRIES)
         why = rules.refuses(kind, tries, self._retrying_ms(), self._rt.now(), is_free=is_free)
         if why:
-            raise kind.error(f"{kind.text}, and {why}; last causes: {'; '.join(self._causes)}", retryable=True)
+            raise kind.error(f"{kind.text}, and {why}; last causes: {'; '.join(self.causes)}", retryable=True)
         return rules.row(kind)
 
     def _longest(self) -> BackoffKind:
@@ -275,7 +251,7 @@ class Backoffer:
         """Return the error that ends the call: that of the kind that waited longest, or DeadlineExceeded."""
         if cause is not None:
             self.note(cause)
-        told = self._causes
+        told = self.causes
         # The last attempt has little time, and its failures must not displace what the call has waited for.
         if self._main_cause and self._main_cause not in told:
             told = (self._main_cause, *told)
@@ -297,7 +273,7 @@ class Backoffer:
         child.total_slept_s = self.total_slept_s
         if self._used is not None:
             child._used, child._slept_ms = self._used.copy(), self._slept_ms.copy()
-        child._causes, child._main_cause = self._causes, self._main_cause
+        child.causes, child._main_cause = self.causes, self._main_cause
         return child
 
     def merge(self, child: Backoffer) -> None:
@@ -305,4 +281,4 @@ class Backoffer:
         if child.total_slept_s > self.total_slept_s:
             self.total_slept_s = child.total_slept_s
             self._used, self._slept_ms = child._used, child._slept_ms
-            self._causes, self._main_cause = child._causes, child._main_cause
+            self.causes, self._main_cause = child.causes, child._main_cause

@@ -23,6 +23,7 @@ from typing import Any, Final
 
 from pytikv._interrupts import pass_interrupt
 from pytikv.client.connections.slots import NoFreeConnection, Slots, Waiter
+from pytikv.client.connections.tokens import TokenSource
 from pytikv.errors import ClientClosed, ConnectionFailed
 from pytikv.observe.telemetry import as_step
 from pytikv.rt.interface import Runtime
@@ -56,6 +57,8 @@ class PoolSettings:
     channel: ChannelConfig = dataclasses.field(default_factory=ChannelConfig)
     advice: Callable[[str, int], str] | None = None
     """Returns what to add to the error for a host and port that were never reached, or ""."""
+    tokens: TokenSource | None = None
+    """The source of the user token that all channels send, if there is one."""
 
 
 class Address:

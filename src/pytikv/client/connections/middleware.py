@@ -27,7 +27,7 @@ RPCs to PD are limited and recorded, but not intercepted. Streams (timestamps) u
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from pytikv._interrupts import pass_interrupt
 from pytikv.calls.interceptors import Interceptor, Proceed, RpcInfo
@@ -62,16 +62,6 @@ _LEFTOVERS: Final = _ENDING | {KV_FLUSH.slot, KV_RESOLVE_LOCK.slot}
 _HOLDERS: Final[dict[int, type]] = {**dict.fromkeys(_LEFTOVERS, Leftover), KV_PESSIMISTIC_LOCK.slot: LockRequest}
 
 
-class Channels(Protocol):
-    """The part of `ConnectionPool` that is used here."""
-
-    now: Callable[[], float]
-
-    def channel(self, address: str, deadline: float, /) -> Coroutine[Any, Any, ClientChannel]:
-        """Return a channel to an address."""
-        ...
-
-
 class MiddlewareChannel:
     """A channel that passes each request through the middleware. It has `batch` and `unary` like a `ClientChannel`.
 
@@ -81,7 +71,7 @@ class MiddlewareChannel:
 
     __slots__ = ("_channel", "_forwarder", "_guard", "_now", "_outer", "_way", "address", "batch")
 
-    def __init__(self, pool: Channels, way: str, guard: Guard | None, outer: tuple[Interceptor, ...]) -> None:
+    def __init__(self, pool: ConnectionPool, way: str, guard: Guard | None, outer: tuple[Interceptor, ...]) -> None:
         self.address, self._forwarder = split_way(way)
         self._way = way
         self._channel = pool.channel
@@ -294,38 +284,28 @@ def _status_of(error: BaseException) -> str:
     return Status.name_of(error.status) if isinstance(error, RpcError) else status_of(error)
 
 
-class _DedicatedSource:
-    """Opens dedicated connections, and closes them."""
+class DedicatedChannel(MiddlewareChannel):
+    """A channel with a dedicated connection, which is opened on first use."""
 
-    def __init__(self, plain: ConnectionPool) -> None:
-        self.now = plain.now
+    __slots__ = ("_opened", "_plain")
+
+    def __init__(
+        self, plain: ConnectionPool, address: str, guard: Guard | None, outer: tuple[Interceptor, ...]
+    ) -> None:
+        super().__init__(plain, address, guard, outer)
         self._plain = plain
         self._opened: list[ClientChannel] = []
+        self._channel = self._open
 
-    async def channel(self, address: str, deadline: float) -> ClientChannel:
+    async def _open(self, address: str, deadline: float) -> ClientChannel:
         channel = await self._plain.open_dedicated(address, deadline)
         self._opened.append(channel)
         return channel
 
     def close(self) -> None:
+        """Close the connection."""
         while self._opened:
             self._plain.close_dedicated(self._opened.pop())
-
-
-class DedicatedChannel(MiddlewareChannel):
-    """A channel with a dedicated connection, which is opened on first use."""
-
-    __slots__ = ("_source",)
-
-    def __init__(
-        self, plain: ConnectionPool, address: str, guard: Guard | None, outer: tuple[Interceptor, ...]
-    ) -> None:
-        self._source = _DedicatedSource(plain)
-        super().__init__(self._source, address, guard, outer)
-
-    def close(self) -> None:
-        """Close the connection."""
-        self._source.close()
 
 
 class MiddlewarePool:
@@ -344,11 +324,6 @@ class MiddlewarePool:
         self._guards = guards
         self._interceptors = interceptors
         self._channels: dict[str, MiddlewareChannel] = {}
-
-    @property
-    def open_connections(self) -> int:
-        """Number of connections that are open or being opened."""
-        return self.plain.open_connections
 
     async def channel(self, address: str, deadline: float) -> MiddlewareChannel:
         """Return the channel to `address` (`host:port`), which may be kept. Connections are opened on use."""

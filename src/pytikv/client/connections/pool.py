@@ -10,19 +10,21 @@ A channel after a GOAWAY or a fault is never used again. `ConnectionFailed` name
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Iterable
-from typing import Any, Final, NamedTuple, Protocol
+from functools import partial
+from typing import Any, Final, NamedTuple
 
 from google.protobuf.message import DecodeError
 
 from pytikv.client.connections.connector import Address, PoolSettings
 from pytikv.client.connections.leases import LeasedChannels
 from pytikv.client.connections.shared_channels import SharedChannels
+from pytikv.client.connections.tokens import TokenSource
 from pytikv.errors import ConnectionFailed, DeadlineExceeded, Overloaded
 from pytikv.observe.state import AddressStats
 from pytikv.proto import health_pb2 as health
 from pytikv.rt.interface import Runtime
 from pytikv.rt.tls import TlsContext
-from pytikv.wire.channel import ClientChannel, Metadata
+from pytikv.wire.channel import ClientChannel
 from pytikv.wire.errors import RpcError, Status
 
 _HEALTH_CHECK: Final = b"/grpc.health.v1.Health/Check"
@@ -40,27 +42,25 @@ class PoolStats(NamedTuple):
     """Calls that wait for a connection."""
 
 
-class Tokens(Protocol):
-    """The part of `client.connections.tokens.TokenSource` that is used here."""
-
-    @property
-    def metadata(self) -> Metadata:
-        """See `TokenSource`."""
-        ...
-
-    async def ready(self, deadline: float) -> None:
-        """See `TokenSource`."""
+async def _with_token(tokens: TokenSource, get_channel: GetChannel, address: str, deadline: float) -> ClientChannel:
+    """Return a channel that sends the current token."""
+    await tokens.ready(deadline)
+    channel = await get_channel(address, deadline)
+    channel.authorize(tokens.metadata)
+    return channel
 
 
 class ConnectionPool:
     """The pool of one client. Thread-safe for blocking calls; otherwise the pool belongs to one event loop."""
 
-    tokens: Tokens | None = None
-    """The source of user tokens, if there is one. Owners of streams check here whether to reopen them."""
-
     def __init__(self, rt: Runtime, settings: PoolSettings | None = None, tls: TlsContext | None = None) -> None:
         self._settings = settings or PoolSettings()
-        self._tls = tls
+        self.uses_tls = tls is not None
+        """Whether connections are encrypted."""
+        self.idle_timeout_s = self._settings.idle_timeout_s
+        """Seconds after which an unused connection is closed."""
+        self.tokens = self._settings.tokens
+        """Owners of streams check here whether to reopen them."""
         self._channels = (LeasedChannels if rt.exclusive_connections else SharedChannels)(rt, self._settings, tls)
         self._connector = self._channels.connector
         self._addresses = self._connector.addresses
@@ -71,16 +71,8 @@ class ConnectionPool:
         Start the request before you wait for anything else: a blocking call loses its unused channels when it waits.
         Raises ConnectionFailed, Overloaded, ClientClosed, or ConfigError for an invalid address.
         """
-
-    @property
-    def uses_tls(self) -> bool:
-        """Whether connections are encrypted."""
-        return self._tls is not None
-
-    @property
-    def idle_timeout_s(self) -> float:
-        """Seconds after which an unused connection is closed."""
-        return self._settings.idle_timeout_s
+        if self.tokens is not None:
+            self.channel = partial(_with_token, self.tokens, self.channel)
 
     @property
     def open_connections(self) -> int:
@@ -97,6 +89,11 @@ class ConnectionPool:
 
         For a blocking call, the channel starts attached to the current call. Its owner detaches and attaches it.
         """
+        if self.tokens is None:
+            return await self._open_dedicated(address, deadline)
+        return await _with_token(self.tokens, self._open_dedicated, address, deadline)
+
+    async def _open_dedicated(self, address: str, deadline: float) -> ClientChannel:
         channel = await self._connector.connect(self._connector.address(address), deadline)
         self._connector.slots.count_dedicated(1)
         return channel

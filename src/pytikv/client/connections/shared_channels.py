@@ -16,7 +16,8 @@ from typing import Final
 from pytikv.client.connections.connector import Address, Connector, PoolSettings
 from pytikv.client.connections.shared_loads import SharedLoads
 from pytikv.errors import ClientClosed, ConnectionFailed, DeadlineExceeded, Overloaded
-from pytikv.rt.interface import Runtime, Timer
+from pytikv.rt.interface import Runtime
+from pytikv.rt.timers import LazyTimer
 from pytikv.rt.tls import TlsContext
 from pytikv.wire.channel import ClientChannel
 
@@ -37,7 +38,7 @@ class SharedChannels:
         self._addresses = self.connector.addresses
         self._slots = self.connector.slots
         self._loads = SharedLoads(rt, "connecting to a server")
-        self._timer: Timer | None = None
+        self._timer = LazyTimer(rt, self._close_idle)
         self._streams: dict[ClientChannel, int] = {}
         self._unchecked_below = settings.busy_in_flight
         """A channel with fewer calls is used without further checks. 0 while new calls may have to make way."""
@@ -110,7 +111,7 @@ class SharedChannels:
             return
         channel = await self.connector.connect(state, deadline)
         state.channels = [*state.channels, channel]
-        self._arm_timer()
+        self._timer.want(self._rt.now() + self._idle_timeout_s / 2)
 
     def _grow(self, state: Address) -> None:
         settings = self._settings
@@ -130,20 +131,16 @@ class SharedChannels:
         finally:
             state.growing = False
 
-    def _arm_timer(self) -> None:
-        if self._timer is None and not self._slots.is_closed:
-            self._timer = self._rt.call_at(self._rt.now() + self._idle_timeout_s / 2, self._on_timer)
-
-    def _on_timer(self) -> None:
-        """Close channels that were idle for too long. Runs only while there are channels."""
-        self._timer = None
-        before = self._rt.now() - self._idle_timeout_s
+    def _close_idle(self, now: float) -> float | None:
+        """Close channels that were idle for too long. Return when to look again, as long as there are channels."""
+        before = now - self._idle_timeout_s
         for state in self._addresses.values():
             for channel in [c for c in state.channels if not c.in_flight and c.idle_since <= before]:
                 state.channels = [c for c in state.channels if c is not channel]
                 self._rt.spawn(self._close(channel), name="close an idle connection")
-        if any(state.channels for state in self._addresses.values()):
-            self._arm_timer()
+        if self._slots.is_closed or not any(state.channels for state in self._addresses.values()):
+            return None
+        return now + self._idle_timeout_s / 2
 
     def _pop_idle(self) -> ClientChannel | None:
         # A channel that was just opened has no calls yet, because those that waited for it run in a later turn.
@@ -178,9 +175,7 @@ class SharedChannels:
                 await self._drain()
         finally:
             self._slots.close()
-            if self._timer is not None:
-                self._timer.cancel()
-                self._timer = None
+            self._timer.cancel()
             for channel in self._pop_all():
                 await channel.close()
                 self._slots.give_back()

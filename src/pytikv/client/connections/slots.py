@@ -13,6 +13,7 @@ Thread-safe.
 
 from __future__ import annotations
 
+import dataclasses
 from collections import deque
 from typing import Final
 
@@ -32,18 +33,16 @@ class NoFreeConnection(StillQueued):
     code = Overloaded.code
 
 
+@dataclasses.dataclass(slots=True, eq=False)
 class Waiter:
     """A call in the queue.
 
     `turn` gets its slot: with the idle connection that still occupies the slot, or with None.
     """
 
-    __slots__ = ("address", "since", "turn")
-
-    def __init__(self, address: str, since: float) -> None:
-        self.address = address
-        self.since = since
-        self.turn: SharedFuture[ClientChannel | None] = SharedFuture()
+    address: str
+    since: float
+    turn: SharedFuture[ClientChannel | None] = dataclasses.field(default_factory=SharedFuture)
 
 
 class Slots:

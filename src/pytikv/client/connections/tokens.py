@@ -14,9 +14,9 @@ called again after `_RETRY_S`. While the present token is valid, failures are on
 ConfigError with the failure as `__cause__`. Lifetimes use the runtime's clock, so a change of the wall clock has no
 effect.
 
-`AuthorizedPool` replaces the connection pool. Its channels send `authorization: Bearer ...` with every new stream:
-unary calls, BatchCommands, timestamps. After a change of the token, long-lived streams are reopened at their next use,
-and running requests finish on the old streams. `pytikv.context(user_token=...)` around a call has precedence.
+The channels of a `ConnectionPool` with tokens send `authorization: Bearer ...` with every new stream: unary calls,
+BatchCommands, timestamps. After a change of the token, long-lived streams are reopened at their next use, and
+running requests finish on the old streams. `pytikv.context(user_token=...)` around a call has precedence.
 
 The token is a `Secret` and never appears in logs, reprs or messages. Without TLS the token is sent in clear text, like
 everything else. If a server refuses the token (UNAUTHENTICATED), the call fails, and the provider is not called again
@@ -34,14 +34,11 @@ from typing import Any, Final
 from pytikv._interrupts import pass_interrupt
 from pytikv.calls.context import Secret, bearer, check_token
 from pytikv.calls.current import forget_ambient
-from pytikv.client.connections.connector import PoolSettings
-from pytikv.client.connections.pool import ConnectionPool
 from pytikv.errors import ConfigError, DeadlineExceeded, InvalidArgument
 from pytikv.rt.interface import Runtime
 from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
-from pytikv.rt.tls import TlsContext
-from pytikv.wire.channel import ClientChannel, Metadata
+from pytikv.wire.channel import Metadata
 
 _MARGIN_S: Final = 60.0
 _RECHECK_S: Final = 60.0
@@ -180,28 +177,3 @@ def _text(error: Exception) -> str:
     # The text of other exceptions may contain secrets.
     said = f": {error}" if isinstance(error, InvalidArgument | ConfigError) else ""
     return f"token_provider returned no token ({type(error).__name__}){said}"
-
-
-class AuthorizedPool(ConnectionPool):
-    """A connection pool that sends the user's token to the servers."""
-
-    def __init__(
-        self, rt: Runtime, settings: PoolSettings | None = None, tls: TlsContext | None = None, *, tokens: TokenSource
-    ) -> None:
-        super().__init__(rt, settings, tls)
-        self.tokens = self._tokens = tokens
-        self._without_token, self.channel = self.channel, self._with_token
-
-    async def _with_token(self, address: str, deadline: float) -> ClientChannel:
-        """See `ConnectionPool`. The channel sends the current token."""
-        await self._tokens.ready(deadline)
-        channel = await self._without_token(address, deadline)
-        channel.authorize(self._tokens.metadata)
-        return channel
-
-    async def open_dedicated(self, address: str, deadline: float) -> ClientChannel:
-        """See `ConnectionPool`. The channel sends the current token."""
-        await self._tokens.ready(deadline)
-        channel = await super().open_dedicated(address, deadline)
-        channel.authorize(self._tokens.metadata)
-        return channel

@@ -2,36 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import Protocol
-
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.types import Peer, Region, Store
 
-
-class HasRegion(Protocol):
-    """The common fields of GetRegionResponse, pdpb.Region and RegionResponse."""
-
-    @property
-    def region(self) -> metapb.Region:
-        """Range, epoch and peers."""
-        ...
-
-    @property
-    def leader(self) -> metapb.Peer:
-        """The leader, or an empty message."""
-        ...
-
-    @property
-    def down_peers(self) -> Iterable[pdpb.PeerStats]:
-        """Peers that do not respond to their leader."""
-        ...
-
-    @property
-    def pending_peers(self) -> Iterable[metapb.Peer]:
-        """Peers that are behind."""
-        ...
+HasRegion = pdpb.GetRegionResponse | pdpb.Region | pdpb.RegionResponse
+"""The messages with a region, its leader, and the peers that are down or behind."""
 
 
 def peer_from(peer: metapb.Peer) -> Peer:

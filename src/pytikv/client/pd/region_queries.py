@@ -19,8 +19,7 @@ from google.protobuf.message import DecodeError
 from pytikv.client.connections.pool import ConnectionPool
 from pytikv.client.pd.messages import region_from
 from pytikv.client.pd.status import check_header
-from pytikv.client.pd.stream import PdStream
-from pytikv.client.pd.timestamps import PdSource
+from pytikv.client.pd.stream import PdSource, PdStream
 from pytikv.errors import ServerError
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.interface import Runtime

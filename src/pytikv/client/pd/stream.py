@@ -26,18 +26,20 @@ from pytikv.client.pd.status import accuses_leader
 from pytikv.client.resilience.guard import Guards, Refused
 from pytikv.errors import ClientClosed, ConnectionFailed
 from pytikv.observe.telemetry import as_step
+from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.interface import Runtime, Timer
 from pytikv.wire.calls import ClientStream
 from pytikv.wire.channel import ClientChannel, Metadata
 from pytikv.wire.errors import ConnectionLost, RpcError
 
 
-class LeaderSource(Protocol):
-    """The part of `PdClient` that is used here."""
+class PdSource(Protocol):
+    """The part of `PdClient` that its streams and their owners use."""
 
-    async def leader(self, deadline: float) -> str:
+    header: pdpb.RequestHeader
+
+    def check_cluster(self, address: str, header: pdpb.ResponseHeader) -> None:
         """See `PdClient`."""
-        ...
 
     async def way(self, deadline: float) -> Way:
         """See `PdClient`."""
@@ -63,7 +65,7 @@ class PdStream:
         self,
         rt: Runtime,
         pool: ConnectionPool,
-        source: LeaderSource,
+        source: PdSource,
         path: bytes,
         guards: Guards | None = None,
         *,

@@ -24,7 +24,7 @@ from __future__ import annotations
 import copy
 import functools
 from types import CoroutineType
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from google.protobuf.message import DecodeError
 
@@ -33,7 +33,7 @@ from pytikv.client.connections import backoff
 from pytikv.client.connections.backoff import Backoffer, BackoffKind, RetryRules
 from pytikv.client.connections.pool import ConnectionPool
 from pytikv.client.pd.status import check_header, fatal_status, reason_to_wait
-from pytikv.client.pd.stream import LeaderSource, PdStream
+from pytikv.client.pd.stream import PdSource, PdStream
 from pytikv.client.resilience.guard import Guards, Refused
 from pytikv.errors import (
     CircuitOpen,
@@ -58,14 +58,6 @@ TSO_PATH: Final = b"/pdpb.PD/Tso"
 _CACHED_REQUESTS: Final = 256
 _MARGIN_S: Final = 0.01
 _MAX_INT64: Final = (1 << 63) - 1
-
-
-class PdSource(LeaderSource, Protocol):
-    """The part of `PdClient` that is used here."""
-
-    @property
-    def header(self) -> pdpb.RequestHeader: ...
-    def check_cluster(self, address: str, header: pdpb.ResponseHeader) -> None: ...
 
 
 @functools.lru_cache(_CACHED_REQUESTS)

@@ -53,58 +53,40 @@ _MAX_SECONDS: Final = 4096
 _NEVER: Final = float("-inf")
 
 
+@dataclasses.dataclass(slots=True, eq=False, repr=False)
 class Route:
     """One replica of a region: the peer, its store, and the encoded request contexts, by their options."""
 
-    __slots__ = ("contexts", "peer", "store")
-
-    def __init__(self, peer: Peer, store: CachedStore) -> None:
-        self.peer = peer
-        self.store = store
-        self.contexts: dict[Any, bytes] = {}
+    peer: Peer
+    store: CachedStore
+    contexts: dict[Any, bytes] = dataclasses.field(default_factory=dict)
 
     def __repr__(self) -> str:
         return f"Route(peer {self.peer.id} on store {self.store.id} at {self.store.address!r})"
 
 
+@dataclasses.dataclass(slots=True, eq=False, repr=False)
 class CachedRegion:
     """A region in the cache. Its borders and peers do not change; a new epoch is a new object."""
 
-    __slots__ = (
-        "checked_at",
-        "end_key",
-        "expires_at",
-        "guard_until",
-        "id",
-        "leader",
-        "loaded_at",
-        "meta",
-        "named",
-        "renew_at",
-        "routes",
-        "start_key",
-        "valid",
-    )
-
-    def __init__(self, meta: Region, routes: tuple[Route, ...], leader: Route) -> None:
-        self.id = meta.id
-        self.start_key = meta.start_key
-        self.end_key = meta.end_key
-        self.meta = meta
-        """The region as PD or a store described it, with the leader of that time."""
-        self.routes = routes
-        """A route for each peer, in the order of `meta.peers`."""
-        self.leader = leader
-        """The route to the last known leader."""
-        self.valid = True
-        self.loaded_at = _NEVER
-        self.expires_at = _NEVER
-        self.renew_at = _NEVER
-        self.guard_until = _NEVER
-        self.checked_at = _NEVER
-        """When PD was last asked for the leader (`RegionLoader.check_leader_soon`)."""
-        self.named: tuple[float, int] | None = None
-        """The time of the last such question that PD answered with a leader, and that leader's store."""
+    id: int
+    start_key: bytes
+    end_key: bytes
+    meta: Region
+    """The region as PD or a store described it, with the leader of that time."""
+    routes: tuple[Route, ...]
+    """A route for each peer, in the order of `meta.peers`."""
+    leader: Route
+    """The route to the last known leader."""
+    valid: bool = True
+    loaded_at: float = _NEVER
+    expires_at: float = _NEVER
+    renew_at: float = _NEVER
+    guard_until: float = _NEVER
+    checked_at: float = _NEVER
+    """When PD was last asked for the leader (`RegionLoader.check_leader_soon`)."""
+    named: tuple[float, int] | None = None
+    """The time of the last such question that PD answered with a leader, and that leader's store."""
 
     def contains(self, key: bytes) -> bool:
         """Return whether `key` (region form) is in the region."""
@@ -142,19 +124,13 @@ class RegionCache:
     """The regions that the client knows, ordered by start key. Thread-safe."""
 
     def __init__(
-        self,
-        store_of: Callable[[int], CachedStore],
-        rng: random.Random,
-        *,
-        ttl_s: float = TTL_S,
-        max_regions: int = MAX_REGIONS,
+        self, store_of: Callable[[int], CachedStore], rng: random.Random, *, max_regions: int = MAX_REGIONS
     ) -> None:
         self.on_old: Callable[[CachedRegion, float], None] | None = None
         """Gets a region in use that is due for a reload, and the time. It must not wait."""
         self._store_of = store_of
         self._rng = rng
         self._max_regions = max_regions
-        self._ttl_s = ttl_s
         self._lock = mutex()
         self._by_id: dict[int, CachedRegion] = {}
         # Separator i is above all start keys of chunk i - 1, and not above any of chunk i; the first is b"".
@@ -204,13 +180,11 @@ class RegionCache:
         region = self.get(region_id)
         return 1 if region is None else len(region.meta.peers)
 
-    def hint(self, key: bytes, *, reverse: bool = False) -> CachedRegion | None:
+    def hint(self, key: bytes) -> CachedRegion | None:
         """Return the entry that covers `key`, even if it is outdated. Callers with the same entry share one request to
         PD."""
-        region = self._entry_before(key if reverse else key + b"\x00")
-        if region is None:
-            return None
-        return region if (region.contains_end if reverse else region.contains)(key) else None
+        region = self._entry_before(key + b"\x00")
+        return region if region is not None and region.contains(key) else None
 
     def _entry_before(self, key: bytes) -> CachedRegion | None:
         """Return the entry with the largest start key below `key`; `b""` is above all keys."""
@@ -247,7 +221,7 @@ class RegionCache:
         # Not at each use, to save time.
         jitter_s = self._rng.random() * JITTER_S
         since = region.loaded_at if region.meta.down_peer_ids else now
-        region.expires_at = self._shared(since + self._ttl_s + jitter_s)
+        region.expires_at = self._shared(since + TTL_S + jitter_s)
         region.renew_at = min(self._shared(now + jitter_s), region.expires_at)
 
     def _shared(self, when: float) -> float:
@@ -352,7 +326,8 @@ class RegionCache:
             return None
         wanted = meta.leader.store_id if meta.leader is not None else leader_store_id
         leader = next((route for route in routes if route.peer.store_id == wanted), None)
-        return CachedRegion(meta, routes, leader or min(routes, key=lambda route: _unfitness(route, meta)))
+        leader = leader or min(routes, key=lambda route: _unfitness(route, meta))
+        return CachedRegion(meta.id, meta.start_key, meta.end_key, meta, routes, leader)
 
     # --- positions: (chunk, place in it); all with the lock held ------------------------------------------------------
 

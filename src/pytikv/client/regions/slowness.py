@@ -15,6 +15,7 @@ client-go scores a store by the trend of its latency instead (internal/locate/sl
 
 from __future__ import annotations
 
+import dataclasses
 import math
 from collections.abc import Sequence
 from typing import Final
@@ -28,18 +29,16 @@ _FORGOTTEN_S: Final = 15.0
 _COPY_EVERY_S: Final = 0.5
 
 
+@dataclasses.dataclass(slots=True, eq=False)
 class Pace:
     """The last read times of one store."""
 
-    __slots__ = ("copied_at", "is_slow", "latency_s", "measured_at", "times")
-
-    def __init__(self) -> None:
-        self.times: tuple[float, ...] = ()
-        self.latency_s = 0.0
-        self.is_slow = False
-        self.measured_at = -math.inf
-        self.copied_at = -math.inf
-        """When the last copy of a read ended. Infinite while one is under way."""
+    times: tuple[float, ...] = ()
+    latency_s: float = 0.0
+    is_slow: bool = False
+    measured_at: float = -math.inf
+    copied_at: float = -math.inf
+    """When the last copy of a read ended. Infinite while one is under way."""
 
     def add(self, took_s: float, now: float) -> None:
         """Add the time of a read. It is infinite if the client stopped waiting."""

@@ -25,6 +25,8 @@ Sources: client-go internal/locate/store_cache.go for the 15 s and the 1 s.
 
 from __future__ import annotations
 
+import dataclasses
+import math
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
@@ -58,43 +60,38 @@ class _Refresh(NamedTuple):
     done: SharedFuture[None]
 
 
+@dataclasses.dataclass(slots=True, eq=False, repr=False)
 class CachedStore:
     """One store. Only `StoreCache` and these methods change the attributes."""
 
-    __slots__ = (
-        *("_good", "address", "avoid_until", "failures", "forwarder", "git_hash", "id", "is_doubted", "labels", "pace"),
-        *("recheck_at", "resolved_at", "search", "slow_until", "sound_until", "state", "version", "way"),
-    )
-
-    def __init__(self, store_id: int) -> None:
-        self.id = store_id
-        self.address = ""
-        """`host:port`, or empty if unknown or a tombstone."""
-        self.forwarder = ""
-        """The address of the store that passes requests on to this one, or empty."""
-        self.way = ""
-        """What requests for a region use instead of the address (`wire.ways`)."""
-        self.search: SharedFuture[None] | None = None
-        """The running search for a way."""
-        self.recheck_at = float("-inf")
-        """With a forwarder: when the direct way is due for a test."""
-        self.labels: tuple[tuple[str, str], ...] = ()
-        self.state = 0
-        """metapb.StoreState: 0 Up, 1 Offline (being emptied, still serving), 2 Tombstone."""
-        self.version = ""
-        """Such as `8.5.3`; empty if unknown."""
-        self.git_hash = ""
-        """Empty for pytikv's own servers."""
-        self.resolved_at = float("-inf")
-        self.failures = 0
-        """How often in a row the store was unreachable."""
-        self.is_doubted = False
-        self.avoid_until = float("-inf")
-        self.slow_until = float("-inf")
-        self.pace = Pace()
-        self._good = StoreView()
-        self.sound_until = float("-inf")
-        """Until then, requests need no check: the address is new, and no call has failed."""
+    id: int
+    address: str = ""
+    """`host:port`, or empty if unknown or a tombstone."""
+    forwarder: str = ""
+    """The address of the store that passes requests on to this one, or empty."""
+    way: str = ""
+    """What requests for a region use instead of the address (`wire.ways`)."""
+    search: SharedFuture[None] | None = None
+    """The running search for a way."""
+    recheck_at: float = -math.inf
+    """With a forwarder: when the direct way is due for a test."""
+    labels: tuple[tuple[str, str], ...] = ()
+    state: int = 0
+    """metapb.StoreState: 0 Up, 1 Offline (being emptied, still serving), 2 Tombstone."""
+    version: str = ""
+    """Such as `8.5.3`; empty if unknown."""
+    git_hash: str = ""
+    """Empty for pytikv's own servers."""
+    resolved_at: float = -math.inf
+    failures: int = 0
+    """How often in a row the store was unreachable."""
+    is_doubted: bool = False
+    avoid_until: float = -math.inf
+    slow_until: float = -math.inf
+    pace: Pace = dataclasses.field(default_factory=Pace)
+    _good: StoreView = dataclasses.field(default_factory=StoreView)
+    sound_until: float = -math.inf
+    """Until then, requests need no check: the address is new, and no call has failed."""
 
     @property
     def is_tombstone(self) -> bool:

@@ -21,7 +21,7 @@ from pytikv.client.connections.connector import PoolSettings
 from pytikv.client.connections.middleware import AnyPool, MiddlewarePool
 from pytikv.client.connections.pool import ConnectionPool
 from pytikv.client.connections.redirected import with_addresses
-from pytikv.client.connections.tokens import AuthorizedPool, TokenSource
+from pytikv.client.connections.tokens import TokenSource
 from pytikv.client.pd.client import PdClient
 from pytikv.client.regions.assumed_version import AssumedVersion
 from pytikv.client.regions.cache import RegionCache
@@ -124,7 +124,10 @@ class Cluster:
 
     def _replace_pool(self, is_observed: bool) -> None:
         plain = self.connections
-        self.pool = self._with_middleware(plain) if self._needs_middleware(is_observed) else plain
+        if self._needs_middleware(is_observed):
+            self.pool = MiddlewarePool(plain, guards=self.guards, interceptors=self._all_interceptors())
+        else:
+            self.pool = plain
         self.pd.use_pool(self.pool)
         for user in self._users:
             user.use_pool(self.pool)
@@ -143,9 +146,6 @@ class Cluster:
             guards=() if guards is None else tuple(guards.snapshot()),
             retry_tokens=None if budget is None else budget.tokens,
         )
-
-    def _with_middleware(self, plain: ConnectionPool) -> MiddlewarePool:
-        return MiddlewarePool(plain, guards=self.guards, interceptors=self._all_interceptors())
 
     def _all_interceptors(self) -> tuple[Interceptor, ...]:
         return self.interceptors if self.assumed is None else (self.assumed, *self.interceptors)
@@ -187,9 +187,8 @@ def _pool(
         connect_timeout_s=config.connect_timeout,
         channel=channel,
         advice=None if target.port_forward else functools.partial(advice, config.addresses, target.endpoints),
+        tokens=None if config.token_provider is None else TokenSource(rt, config.token_provider),
     )
-    if config.token_provider is not None:
-        return AuthorizedPool(rt, settings, tls, tokens=TokenSource(rt, config.token_provider))
     return ConnectionPool(rt, settings, tls)
 
 

@@ -98,10 +98,9 @@ class ContextMaker:
         """Return the context field of a normal request to the leader, from the route's cache if possible."""
         key = (self.key, extra) if extra else self.key
         context = route.contexts.get(key)
-        return self._keep(region, route, key, extra) if context is None else context
-
-    def _keep(self, region: Region, route: Route, key: object, more: bytes) -> bytes:
-        context = context_field(_encode_place(region, route.peer) + self._options + self._usual + more)
+        if context is not None:
+            return context
+        context = context_field(_encode_place(region, route.peer) + self._options + self._usual + extra)
         return self._put(route, key, context)
 
     @staticmethod

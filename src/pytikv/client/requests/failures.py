@@ -24,7 +24,6 @@ from __future__ import annotations
 from typing import Final
 
 from pytikv.client.connections import backoff
-from pytikv.client.connections.middleware import AnyPool
 from pytikv.client.connections.rpc_errors import (
     AnswerTooLarge,
     fatal_error,
@@ -34,16 +33,15 @@ from pytikv.client.connections.rpc_errors import (
     lost_write,
 )
 from pytikv.client.connections.rpcs import KV_BATCH_GET, KV_COMMIT, KV_PREWRITE, KV_SCAN, RAW_BATCH_GET, RAW_SCAN
-from pytikv.client.pd.messages import region_of
-from pytikv.client.regions.cache import CachedRegion, RegionCache
+from pytikv.client.pd.messages import peer_from, region_of
+from pytikv.client.regions.cache import CachedRegion
 from pytikv.client.regions.errors import NO_TIMESTAMP, Action, Verdict, classify
-from pytikv.client.regions.loader import RegionLoader
-from pytikv.client.regions.stores import CachedStore, StoreCache
+from pytikv.client.regions.stores import CachedStore
 from pytikv.client.requests.call import Call, RegionStale, Request, RpcResult
-from pytikv.client.resilience.guard import Guards, Refused
+from pytikv.client.requests.cluster import Cluster
+from pytikv.client.resilience.guard import Refused
 from pytikv.errors import CircuitOpen, ConnectionFailed, InvalidArgument
 from pytikv.proto import errorpb_pb2 as errorpb
-from pytikv.rt.interface import Runtime
 from pytikv.rt.tracebacks import to_raise
 from pytikv.settings.client_config import ClientConfig
 from pytikv.types import Peer
@@ -62,23 +60,14 @@ _MISMATCH: Final = ("tls", "protocol")
 class FailureHandler:
     """Decides after a failed attempt which replica is next, how long to wait, and when the call ends."""
 
-    def __init__(
-        self,
-        rt: Runtime,
-        config: ClientConfig,
-        pool: AnyPool,
-        regions: RegionCache,
-        stores: StoreCache,
-        loader: RegionLoader,
-        guards: Guards | None,
-    ) -> None:
-        self._rt = rt
+    def __init__(self, cluster: Cluster, config: ClientConfig) -> None:
+        self._rt = cluster.rt
         self._config = config
-        self._pool = pool
-        self._regions = regions
-        self._stores = stores
-        self._loader = loader
-        self._guards = guards
+        self._pool = cluster.pool
+        self._regions = cluster.regions
+        self._stores = cluster.stores
+        self._loader = cluster.locator
+        self._guards = cluster.guards
 
     def on_given_up(self, region: CachedRegion, store: CachedStore) -> None:
         """Note that an attempt has ended without a response, by a timeout or a cancellation.
@@ -307,7 +296,7 @@ class FailureHandler:
             selector.on_not_leader(peer)
             await backoffer.backoff(backoff.REGION_SCHEDULING, "no leader is known")
             return
-        leader = Peer(named.id, named.store_id, named.role, named.is_witness)
+        leader = peer_from(named)
         is_known = self._regions.switch_leader(request.region, leader, self._rt.now()) and selector.on_leader(leader)
         # A replica that does not serve this read would be asked again and again if its store seems the healthiest.
         selector.read_at_leader()

@@ -50,17 +50,7 @@ class RemoteView:
         self._cluster = cluster
         self._codec = codec
         contexts = ContextMaker(config, codec, cluster.cluster_id)
-        self._sender = RequestSender(
-            cluster.rt,
-            config,
-            contexts,
-            cluster.pool,
-            cluster.regions,
-            cluster.stores,
-            cluster.locator,
-            cluster.guards,
-            cluster.hedger,
-        )
+        self._sender = RequestSender(cluster, config, contexts)
         self._map = RegionMap(cluster.rt, codec, cluster.regions, cluster.locator)
         # Direct references for the fast path.
         self._now = cluster.rt.now

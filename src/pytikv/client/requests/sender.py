@@ -26,24 +26,22 @@ from typing import Any, Final
 from pytikv._interrupts import is_interrupt
 from pytikv.calls.current import current_context
 from pytikv.client.connections.backoff import Backoffer, RetryRules
-from pytikv.client.connections.middleware import AnyPool, MiddlewarePool
+from pytikv.client.connections.middleware import AnyPool
 from pytikv.client.connections.rpcs import RAW_COPROCESSOR, Kind, Rpc
-from pytikv.client.regions.cache import CachedRegion, RegionCache, Route
-from pytikv.client.regions.loader import RegionLoader
+from pytikv.client.regions.cache import CachedRegion, Route
 from pytikv.client.regions.replica_selector import Choice, Health, ReplicaSelector, StoreView, is_tiflash
-from pytikv.client.regions.stores import CachedStore, StoreCache
+from pytikv.client.regions.stores import CachedStore
 from pytikv.client.requests.attempt_time import LONG_AND_REPEATABLE, attempt_deadline, second_replica_delay_s
 from pytikv.client.requests.background_limits import current_limits
 from pytikv.client.requests.call import Asked, Call, RegionStale, Request, RpcResult, response_in
+from pytikv.client.requests.cluster import Cluster
 from pytikv.client.requests.contexts import NO_EXTRA, ContextMaker, Extra, ReadAs
 from pytikv.client.requests.failures import FailureHandler
 from pytikv.client.requests.read_times import ReadTimes
 from pytikv.client.resilience.admission import StillQueued
-from pytikv.client.resilience.guard import Guards
 from pytikv.client.resilience.hedging import Hedger, race
 from pytikv.errors import ConnectionFailed, TikvError
 from pytikv.observe.telemetry import CallRecord, current_record
-from pytikv.rt.interface import Runtime
 from pytikv.rt.tracebacks import to_keep
 from pytikv.settings.client_config import ClientConfig, ReplicaRead
 from pytikv.wire.batch_commands import Tell
@@ -62,26 +60,15 @@ _TXN: Final = Kind.TXN
 class RequestSender(FailureHandler):
     """Sends requests to regions with one set of options, and retries until a response arrives or the call ends."""
 
-    def __init__(
-        self,
-        rt: Runtime,
-        config: ClientConfig,
-        contexts: ContextMaker,
-        pool: AnyPool,
-        regions: RegionCache,
-        stores: StoreCache,
-        loader: RegionLoader,
-        guards: Guards | None = None,
-        hedger: Hedger | None = None,
-    ) -> None:
-        super().__init__(rt, config, pool, regions, stores, loader, guards)
-        self._rules = RetryRules.of(config.retry, guards.budget if guards is not None else None)
-        self._hedger = hedger
+    def __init__(self, cluster: Cluster, config: ClientConfig, contexts: ContextMaker) -> None:
+        super().__init__(cluster, config)
+        self._rules = RetryRules.of(config.retry, cluster.guards.budget if cluster.guards is not None else None)
+        self._hedger = cluster.hedger
         # Hedged reads may use another replica while the leader's store has problems.
-        is_hedged = hedger is not None and config.replica_read == "leader"
+        is_hedged = cluster.hedger is not None and config.replica_read == "leader"
         self._usual_policy: ReplicaRead = "prefer_leader" if is_hedged else config.replica_read
         self._contexts = contexts
-        self._times = ReadTimes(rt, pool.plain if isinstance(pool, MiddlewarePool) else pool, contexts)
+        self._times = ReadTimes(cluster.rt, cluster.connections, contexts)
 
     def use_pool(self, pool: AnyPool) -> None:
         """See `PoolUser`."""

@@ -41,7 +41,8 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Coroutine
-from typing import Any, Final, NamedTuple, TypeVar
+from functools import partial
+from typing import Any, Final, TypeVar
 
 from google.protobuf.message import DecodeError
 
@@ -52,6 +53,7 @@ from pytikv.client.resilience.limiter import Limiter
 from pytikv.client.resilience.retry_budget import RetryBudget
 from pytikv.codec.envelope import EnvelopeError, read_varint
 from pytikv.errors import CircuitOpen, ConnectionFailed, Overloaded
+from pytikv.observe.state import GuardState
 from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.rt.interface import Runtime
 from pytikv.rt.locks import mutex
@@ -82,26 +84,6 @@ class Refused(RpcError):
     def __init__(self, error: Overloaded) -> None:
         super().__init__(Status.UNAVAILABLE, str(error), not_processed=True)
         self.error = error
-
-
-class GuardState(NamedTuple):
-    """State of the limits for one address, for metrics and diagnosis."""
-
-    address: str
-    breaker: BreakerState
-    """``closed`` if there is no breaker."""
-    in_flight: int
-    """Running requests; 0 if neither a bulkhead nor a limit counts them."""
-    queued: int
-    """Requests that wait for a slot."""
-    limit: int | None
-    """Largest number of concurrent requests. None: no limit."""
-    rejected: dict[str, int]
-    """Refused requests by reason: ``open``, ``queue_full``, ``queue_timeout``."""
-    transitions: dict[str, int]
-    """How often the breaker became ``closed``, ``half_open``, ``open``."""
-    reason: str
-    """Why the breaker last opened, or empty."""
 
 
 class Guard:
@@ -288,9 +270,7 @@ class Guard:
         elif breaker is not None and took_s >= self._slow_s:
             self._tell(breaker, now, lambda: breaker.on_slow(ticket, now))
             return
-        if breaker is not None:
-            with self._lock:
-                breaker.on_unknown(ticket)
+        self.broke(ticket)
 
     def _count_callers(self, now: float, took_s: float) -> int:
         """Return for how many calls a failure counts."""
@@ -303,7 +283,7 @@ class Guard:
         return max(1, self.waiting()) if now - self._silent_since >= self._slow_s else 1
 
     def broke(self, ticket: int) -> None:
-        """Note that an old connection broke during a request."""
+        """Note an end that says nothing about the address, as when an old connection broke during a request."""
         if self._breaker is not None:
             with self._lock:
                 self._breaker.on_unknown(ticket)
@@ -454,10 +434,7 @@ class Guards:
     ) -> None:
         self.budget = RetryBudget(retry_budget, rt.now()) if retry_budget is not None else None
         """The retry budget of all calls together, or None."""
-        self._rt = rt
-        self._breaker = breaker
-        self._bulkhead = bulkhead
-        self._limit = limit
+        self._new_guard = partial(Guard, rt, breaker=breaker, bulkhead=bulkhead, limit=limit, budget=self.budget)
         self._guards: dict[str, Guard] = {}
         self._looked_up: dict[int, float] = {}
 
@@ -465,10 +442,7 @@ class Guards:
         """Return the guard of an address."""
         guard = self._guards.get(address)
         if guard is None:
-            guard = Guard(
-                self._rt, address, breaker=self._breaker, bulkhead=self._bulkhead, limit=self._limit, budget=self.budget
-            )
-            guard = self._guards.setdefault(address, guard)
+            guard = self._guards.setdefault(address, self._new_guard(address))
         return guard
 
     def is_refusing(self, address: str, now: float) -> bool:

@@ -26,10 +26,11 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._interrupts import ignore_timeout, pass_interrupt
 from pytikv.calls.interceptors import Proceed, RpcInfo
 from pytikv.client.connections.pool import ConnectionPool
-from pytikv.client.pd.stream import LeaderSource, PdStream
+from pytikv.client.pd.client import PdClient
+from pytikv.client.pd.stream import PdStream
 from pytikv.client.resource_control.costs import Consumption, Costs, read_of_answer, write_bytes
 from pytikv.client.resource_control.group import Group
 from pytikv.codec.api import NULL_KEYSPACE_ID
@@ -61,19 +62,12 @@ logger: Final = logging.getLogger("pytikv")
 class ResourceControl:
     """An `Interceptor` that limits requests to their group's request units. `close` ends the reports to PD."""
 
-    def __init__(
-        self,
-        rt: Runtime,
-        pool: ConnectionPool,
-        source: LeaderSource,
-        replicas_of: Callable[[int], int] = lambda region_id: 1,
-        costs: Costs | None = None,
-    ) -> None:
+    def __init__(self, rt: Runtime, pool: ConnectionPool, source: PdClient, replicas_of: Callable[[int], int]) -> None:
         self._rt = rt
         self._pool = pool
         self._source = source
         self._replicas_of = replicas_of
-        self._costs = costs or Costs()
+        self._costs = Costs()
         self._stream = PdStream(rt, pool, source, _SERVICE + b"AcquireTokenBuckets", is_forwarded=False)
         self._lock = mutex()
         self._groups: dict[str, Group] = {}
@@ -155,11 +149,9 @@ class ResourceControl:
         if elsewhere is not None:
             control.penalty.CopyFrom(elsewhere.message())
         data = control.SerializeToString()
-        return (
-            context_field(context + _CONTROL + varint(len(data)) + data) + body
-            if data
-            else context_field(context) + body
-        )
+        if data:
+            context += _CONTROL + varint(len(data)) + data
+        return context_field(context) + body
 
     def _note_at_store(self, name: str, address: str, cost: Consumption) -> None:
         """Add a consumption to the penalty for each *other* store that the group has used."""
@@ -241,11 +233,8 @@ class ResourceControl:
             while not self._is_closed and rt.now() < self._used_at + _IDLE_S:
                 wake_up = self._wake_up = SharedFuture()
                 await self._report()
-                try:
+                with ignore_timeout():
                     await rt.wait(wake_up, rt.now() + _CLOCK_S)
-                except TimeoutError:
-                    pass_interrupt()
-                    continue
         finally:
             self._is_reporting = False
 

@@ -124,25 +124,21 @@ def families_of_state(in_flight: int) -> Iterator[Metric]:
         yield family
 
 
+def _shared_metric(figure: _Figure) -> Counter | Gauge:
+    if figure.is_counter:
+        return Counter(figure.name, figure.text, figure.labels, registry=None)
+    return Gauge(figure.name, figure.text, figure.labels, registry=None, multiprocess_mode=figure.mode)
+
+
 class SharedGauges:
     """Writes the figures of this process to files, for scrapes of other processes."""
 
     def __init__(self, in_flight: Callable[[], int]) -> None:
         """`in_flight` returns the number of running calls."""
         self._in_flight = in_flight
+        self._metrics = {figure: _shared_metric(figure) for figure in _ALL}
         self._is_due = False
-        self._gauges = {
-            figure: Gauge(figure.name, figure.text, figure.labels, registry=None, multiprocess_mode=figure.mode)
-            for figure in _ALL
-            if not figure.is_counter
-        }
-        self._counters = {
-            figure: Counter(figure.name, figure.text, figure.labels, registry=None)
-            for figure in _ALL
-            if figure.is_counter
-        }
-        self._written: Values = {figure: {} for figure in _ALL}
-        self._lock = threading.Lock()
+        self.forget()
 
     def on_end(self) -> None:
         """Schedule `write`. The delay lets a call that has just ended release its resources first."""
@@ -170,19 +166,19 @@ class SharedGauges:
                         written[labels] = value
 
     def _write(self, figure: _Figure, labels: Labels, value: float, before: float) -> None:
-        if not figure.is_counter:
-            gauge = self._gauges[figure]
-            (gauge.labels(*labels) if labels else gauge).set(value)
+        metric = self._metrics[figure]
+        if isinstance(metric, Gauge):
+            (metric.labels(*labels) if labels else metric).set(value)
         elif value > before:
-            self._counters[figure].labels(*labels).inc(value - before)
+            metric.labels(*labels).inc(value - before)
 
     def forget(self) -> None:
-        """Start again, in a forked child."""
+        """Start with nothing written, also in a forked child."""
         self._lock = threading.Lock()
-        self._written = {figure: {} for figure in _ALL}
+        self._written: Values = {figure: {} for figure in _ALL}
         self._is_due = False
 
     def collect(self) -> Iterator[Metric]:
         """Return the written figures of this process."""
-        for metric in (*self._gauges.values(), *self._counters.values()):
+        for metric in self._metrics.values():
             yield from metric.collect()
