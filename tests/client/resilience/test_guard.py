@@ -146,6 +146,15 @@ def test_refused_carries_the_callers_error_and_can_be_pickled(guard):
     assert isinstance(copy.error, Overloaded)
 
 
+@pytest.mark.parametrize("bulkhead", [None, BulkheadPolicy()])
+def test_the_opening_of_a_breaker_is_no_rejected_request(bulkhead):
+    guard = Guard(Still(), "s:1", breaker=POLICY, bulkhead=bulkhead)
+    assert state_after(guard, RpcError(Status.UNAVAILABLE), count=POLICY.min_calls) == "open"
+    assert guard.snapshot().rejected["open"] == 0
+    state_after(guard, count=1)
+    assert guard.snapshot().rejected["open"] == 1
+
+
 def test_changes_of_the_breaker_are_logged(guard, caplog):
     caplog.set_level(logging.INFO, logger="pytikv")
     state_after(guard, RpcError(Status.UNAVAILABLE))

@@ -146,6 +146,7 @@ class Guard:
             ticket = breaker.admit(now)
             self._log(breaker, before)
             if ticket == REFUSED:
+                self._rejected["open"] += 1
                 raise self._refuse_open(breaker, now)
             bulkhead = self._slots_for(holder)
             if bulkhead is not None and not bulkhead.try_enter(holder):
@@ -193,7 +194,6 @@ class Guard:
         return Refused(Overloaded(f"{self.address}: {text}"))
 
     def _refuse_open(self, breaker: Breaker, now: float) -> Refused:
-        self._rejected["open"] += 1
         in_s = breaker.retry_in_s(now)
         when = f"retry in {in_s:.2g} s" if in_s else "it is testing the address"
         text = f"{self.address}: the circuit breaker is {breaker.state.replace('_', '-')} ({breaker.reason}); {when}"
