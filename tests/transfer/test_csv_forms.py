@@ -98,7 +98,10 @@ def test_a_separator_that_fits_one_row_but_splits_fewer_is_not_taken():
 
 def records(text: str, width: int = 3, **options: object) -> list[object]:
     lines = iter(io.StringIO(text, newline=""))
-    return list(CsvRecords(lines, delimiter=",", width=width, **options))  # type: ignore[arg-type]  # as the test says
+    found: list[object] = []
+    for piece in CsvRecords(lines, delimiter=",", width=width, **options).pieces():  # type: ignore[arg-type]  # as the test says
+        found += [piece] if isinstance(piece, BadRow) else zip(*piece, strict=True)
+    return found
 
 
 def test_an_open_quote_is_reported_at_its_line_and_swallows_no_rows() -> None:

@@ -6,8 +6,6 @@ import dataclasses
 import datetime
 from typing import Any, Final
 
-__all__ = ["Code", "LongNumber", "Unreadable", "cell_text", "check_digits", "is_exact_integer", "significant"]
-
 _EXACT: Final = 2.0**53
 """From here on, a float stands for several whole numbers."""
 

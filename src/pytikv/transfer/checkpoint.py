@@ -19,8 +19,6 @@ from pathlib import Path
 from pytikv.errors import InvalidArgument
 from pytikv.transfer.dumper import replace_atomically
 
-__all__ = ["Checkpoint"]
-
 _INTERVAL_SECONDS = 0.5
 
 

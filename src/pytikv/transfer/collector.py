@@ -11,8 +11,6 @@ import gc
 from collections.abc import Iterator
 from typing import Final
 
-__all__ = ["fewer_collections"]
-
 _THRESHOLDS: Final = (50_000, 20, 10)
 
 

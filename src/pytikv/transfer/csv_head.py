@@ -15,8 +15,6 @@ from typing import Final, NamedTuple
 
 from pytikv.errors import InvalidArgument
 
-__all__ = ["DELIMITERS", "MAX_ABOVE", "Head", "Wanted", "find_head", "head_of_columns", "head_of_rows", "match_names"]
-
 DELIMITERS: Final = (",", ";", "\t", "|")
 _SEPARATOR_LINE: Final = re.compile(r'"?sep=(.)"?,*\s*', re.IGNORECASE)
 _QUOTED: Final = re.compile(r'"[^"]*"')
@@ -105,8 +103,7 @@ def head_of_rows(rows: Sequence[tuple[int, Sequence[str]]], wanted: Wanted) -> H
         raise InvalidArgument("the sheet is empty: its first row must name the columns")
     at = next((at for at, (_, cells) in enumerate(rows) if wanted.is_met_by(wanted.columns_of(cells))), 0)
     line, cells = rows[at]
-    names = tuple(cell.strip() for cell in cells)
-    head = Head("", names, wanted.columns_of(names), line, is_padded=names != tuple(cells))
+    head = _named(cells, "", line, wanted)
     _refuse_twice(head)
     return head._replace(notes=_ignored([line for line, _ in rows[:at]]))
 
@@ -128,15 +125,16 @@ def _head(sample: Sequence[str], above: int, delimiter: str, wanted: Wanted) -> 
     """Return the first record with the needed columns, or None."""
     reader = csv.reader(sample[above:], delimiter=delimiter, skipinitialspace=True)
     passed: list[int] = []
-    before = 0
+    start = above
     for cells in itertools.islice(reader, MAX_ABOVE):
         end = above + reader.line_num
-        head = _named(sample[above + before : end], cells, delimiter, end, wanted)
+        head = _named(cells, delimiter, end, wanted)
         if any(head.names) and wanted.is_met_by(head.columns):
-            return head._replace(notes=_ignored(passed))
+            bare = _QUOTED.sub('""', "".join(sample[start:end]))
+            return head._replace(is_padded=head.is_padded or f"{delimiter} " in bare, notes=_ignored(passed))
         if any(head.names):
-            passed.append(above + before + 1)
-        before = reader.line_num
+            passed.append(start + 1)
+        start = end
     return None
 
 
@@ -150,12 +148,9 @@ def _widest(sample: Sequence[str], above: int, delimiters: Sequence[str], wanted
     return best._replace(columns=wanted.columns_of(best.names))
 
 
-def _named(lines: Sequence[str], cells: list[str], delimiter: str, end: int, wanted: Wanted) -> Head:
+def _named(cells: Sequence[str], delimiter: str, end: int, wanted: Wanted) -> Head:
     names = tuple(cell.strip() for cell in cells)
-    text = "".join(lines).strip("\r\n")
-    bare = _QUOTED.sub('""', text)
-    is_padded = f"{delimiter} " in bare or any(name != cell for name, cell in zip(names, cells, strict=True))
-    return Head(delimiter, names, wanted.columns_of(names), end, is_padded)
+    return Head(delimiter, names, wanted.columns_of(names), end, is_padded=names != tuple(cells))
 
 
 def _refuse_twice(head: Head) -> None:

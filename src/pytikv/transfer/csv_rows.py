@@ -10,6 +10,7 @@ as `QuotedText`.
 from __future__ import annotations
 
 import csv
+import dataclasses
 import functools
 import math
 import operator
@@ -18,17 +19,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from pytikv.transfer.lines import MAX_ROW_CHARS, first_lines
-
-__all__ = [
-    "FILE_NULLS",
-    "BadRow",
-    "CsvRecords",
-    "Piece",
-    "QuotedText",
-    "allow_large_cells",
-    "escapes_by_backslash",
-    "null_texts",
-]
 
 _PIECE_LINES: Final = 256
 FILE_NULLS: Final = frozenset(("", "NULL", r"\N"))
@@ -59,10 +49,8 @@ class QuotedText(str):
     __slots__ = ()
 
 
-Record = tuple[int, list[str]]
-"""The line on which a record ends, and its cells."""
 Piece = tuple[Sequence[int], Sequence[list[str]]]
-"""Some records in a row: their lines and their cells."""
+"""Some records in a row: the lines on which they end, and their cells."""
 
 
 class _Reader:
@@ -121,74 +109,59 @@ def _only_quotes_escaped(line: str) -> str:
     return _BACKSLASH.sub(lambda match: match[0] if match[1] else r"\\", line) if "\\" in line else line
 
 
+@dataclasses.dataclass
 class CsvRecords:
-    """The records of CSV. Iterate over `pieces`, or over the object itself for one `Record` or `BadRow` at a time.
+    """The records of CSV.
 
-    `line`: number of lines before them. `width`: number of columns. Each record has that many cells: missing ones are
-    empty, but a record with fewer than `min_width` is bad. Blank records are skipped, unless a cell is quoted.
+    `line`: number of lines before the next record. `width`: number of columns. Each record has that many cells: missing
+    ones are empty, but a record with fewer than `min_width` is bad. Blank records are skipped, unless a cell is quoted.
     `is_pipe`: return each record before the next line is read.
     """
 
-    def __init__(
-        self,
-        lines: Iterator[str],
-        *,
-        delimiter: str,
-        width: int,
-        min_width: int = 0,
-        line: int = 0,
-        by_backslash: bool = False,
-        is_padded: bool = False,
-        nulls: frozenset[str] = frozenset(),
-        is_pipe: bool = False,
-    ) -> None:
-        self._reader = _Reader(lines, delimiter, by_backslash=by_backslash, skips_spaces=is_padded)
-        self._delimiter = delimiter
-        self._width = width
-        self._min_width = min_width
-        self._line = line
-        self._is_usual = not by_backslash and not is_padded
-        self._is_padded = is_padded
-        self._nulls = nulls
-        self._is_pipe = is_pipe
+    lines: Iterator[str]
+    delimiter: str
+    width: int
+    min_width: int = 0
+    line: int = 0
+    by_backslash: bool = False
+    is_padded: bool = False
+    nulls: frozenset[str] = frozenset()
+    is_pipe: bool = False
 
-    def __iter__(self) -> Iterator[Record | BadRow]:
-        for piece in self.pieces():
-            if isinstance(piece, BadRow):
-                yield piece
-            else:
-                yield from zip(*piece, strict=True)
+    def __post_init__(self) -> None:
+        self._reader = _Reader(self.lines, self.delimiter, by_backslash=self.by_backslash, skips_spaces=self.is_padded)
+        self._is_usual = not self.by_backslash and not self.is_padded
 
     def pieces(self) -> Iterator[Piece | BadRow]:
         """Yield records by the hundreds, as long as each is one complete line, and all others one by one."""
-        if self._is_pipe:
+        if self.is_pipe:
             yield from self._one_by_one(math.inf)
             return
         while lines := self._reader.take(_PIECE_LINES):
-            records = self._reader.one_a_line(lines, self._width) if self._is_usual else None
+            records = self._reader.one_a_line(lines, self.width) if self._is_usual else None
             if records is None:
                 self._reader.push_back(lines)
-                yield from self._one_by_one(self._line + len(lines))
+                yield from self._one_by_one(self.line + len(lines))
                 continue
-            if self._nulls and '"' in "".join(lines):
+            if self.nulls and '"' in "".join(lines):
                 records = [self._with_nulls(cells, [line]) for cells, line in zip(records, lines, strict=True)]
-            first = self._line + 1
-            self._line += len(lines)
-            yield range(first, self._line + 1), records
+            first = self.line + 1
+            self.line += len(lines)
+            yield range(first, self.line + 1), records
 
     def _one_by_one(self, end: float) -> Iterator[Piece | BadRow]:
         """Read up to the record that contains the line `end`."""
         reader, kept = self._reader, self._reader.kept
-        while self._line < end:
+        while self.line < end:
             try:
                 for found in reader.records():
-                    cells = _without_empty_end(found, self._width)
+                    cells = _without_empty_end(found, self.width)
                     if self._is_joined(cells, kept):
                         break
-                    self._line += len(kept)
+                    self.line += len(kept)
                     yield from self._record(cells, kept)
                     kept.clear()
-                    if self._line >= end:
+                    if self.line >= end:
                         return
                 else:
                     return
@@ -197,36 +170,36 @@ class CsvRecords:
                 is_open = len(kept) > 1 or str(error) == _END_OF_DATA
                 reason = _OPEN_QUOTE if is_open else str(error)
                 spoiled = _opening_line(kept, to_the_end=str(error) == _END_OF_DATA)
-            self._line += spoiled
-            yield BadRow(self._line, reason)
+            self.line += spoiled
+            yield BadRow(self.line, reason)
             reader.push_back(kept[spoiled:])
             kept.clear()
 
     def _is_joined(self, cells: list[str], lines: Sequence[str]) -> bool:
         """Tell whether an unclosed quote has joined several records: they have more separators than one."""
-        if len(lines) == 1 or len(cells) == self._width:
+        if len(lines) == 1 or len(cells) == self.width:
             return False
-        return "".join(lines).count(self._delimiter) >= self._width
+        return "".join(lines).count(self.delimiter) >= self.width
 
     def _record(self, cells: list[str], lines: Sequence[str]) -> Iterator[Piece | BadRow]:
         """Yield the record that has just ended, unless it is blank."""
-        width = self._width
-        has_quoted_text = '"' in lines[0] and (self._nulls or any(cells))
+        width = self.width
+        has_quoted_text = '"' in lines[0] and (self.nulls or any(cells))
         if not ("".join(cells).strip() or (cells and width == 1) or has_quoted_text):
             return
-        if not self._min_width <= len(cells) <= width:
-            yield BadRow(self._line, f"{len(cells)} fields, but the header has {width}")
+        if not self.min_width <= len(cells) <= width:
+            yield BadRow(self.line, f"{len(cells)} fields, but the header has {width}")
         else:
             cells = self._with_nulls(cells, lines) + [""] * (width - len(cells))
-            yield (self._line,), ([cell.strip() for cell in cells] if self._is_padded else cells,)
+            yield (self.line,), ([cell.strip() for cell in cells] if self.is_padded else cells,)
 
     def _with_nulls(self, cells: list[str], lines: Sequence[str]) -> list[str]:
         """Replace quoted cells that look like null by `QuotedText`."""
-        if not self._nulls or '"' not in lines[0] or self._nulls.isdisjoint(cells):
+        if not self.nulls or '"' not in lines[0] or self.nulls.isdisjoint(cells):
             return cells
-        found = _cell_pattern(self._delimiter).finditer("".join(lines))
+        found = _cell_pattern(self.delimiter).finditer("".join(lines))
         return [
-            QuotedText(cell) if cell in self._nulls and match[1] is not None else cell
+            QuotedText(cell) if cell in self.nulls and match[1] is not None else cell
             for cell, match in zip(cells, found, strict=False)
         ]
 

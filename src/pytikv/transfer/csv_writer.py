@@ -18,8 +18,6 @@ from pytikv.errors import InvalidArgument
 from pytikv.transfer.csv_head import DELIMITERS
 from pytikv.transfer.csv_rows import FILE_NULLS
 
-__all__ = ["BY_NAME", "CsvWriter", "delimiter_for"]
-
 _FORMULA: Final = re.compile(r"\s*[=+\-@]")
 _NUMBER: Final = re.compile(r"[+-](?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][+-]?[0-9]+)?")
 

@@ -21,8 +21,6 @@ from pytikv.errors import InvalidArgument
 from pytikv.transfer.csv_rows import allow_large_cells
 from pytikv.transfer.opening import Source
 
-__all__ = ["csv_lines", "read_dump"]
-
 _NULL: Final = re.compile(r"(?:^|\t)\\N(?=[\t\r\n]|$)")
 _END: Final = re.compile(r"\\\.[\r\n]*")
 """The line with which pg_dump ends the rows of a table."""

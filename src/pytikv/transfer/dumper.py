@@ -11,18 +11,17 @@ import gzip
 import io
 import json
 import os
+import secrets
 import shutil
 import sys
 import zipfile
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import BinaryIO, cast
 
 from pytikv.errors import InvalidArgument
 from pytikv.transfer.csv_writer import CsvWriter
 from pytikv.transfer.template import encode_bytes
-
-__all__ = ["check_target", "dump", "exported_file", "names_folder", "replace_atomically"]
 
 Pair = tuple[bytes, bytes]
 
@@ -42,40 +41,29 @@ def dump(
     if `encoding` cannot represent a pair, and OSError if the file cannot be written. In both cases an existing file
     stays as it was.
     """
-    with _target(name) as out, _text(out, compress=name.lower().endswith(".gz")) as text:
-        return _write(_counted(pairs, progress), text, format, encode_bytes(encoding), csv or CsvWriter())
-
-
-def _counted(pairs: Iterable[Pair], progress: Callable[[int], None] | None) -> Iterator[Pair]:
-    for count, pair in enumerate(pairs, 1):
-        yield pair
-        if progress is not None and count % 1000 == 0:
-            progress(count)
-
-
-def _write(
-    pairs: Iterable[Pair], text: io.TextIOBase, format: str, encode: Callable[[bytes], str], csv: CsvWriter
-) -> int:
-    write = _csv_writer(text, csv) if format == "csv" else _json_writer(text)
     count = 0
-    for key, value in pairs:
-        try:
-            write(encode(key), encode(value))
-        except UnicodeDecodeError:
-            raise InvalidArgument(
-                f"pair {count + 1} is not UTF-8 text: use --encoding escaped, hex or base64"
-            ) from None
-        count += 1
+    with _target(name) as out, _text(out, compress=name.lower().endswith(".gz")) as text:
+        line = _json_line
+        if format == "csv":
+            line = (csv or CsvWriter()).line
+            text.write(line(("key", "value")))
+        for count, cells in enumerate(_encoded(pairs, encode_bytes(encoding)), 1):
+            text.write(line(cells))
+            if progress is not None and count % 1000 == 0:
+                progress(count)
     return count
 
 
-def _csv_writer(text: io.TextIOBase, csv: CsvWriter) -> Callable[[str, str], object]:
-    text.write(csv.line(("key", "value")))
-    return lambda key, value: text.write(csv.line((key, value)))
+def _encoded(pairs: Iterable[Pair], encode: Callable[[bytes], str]) -> Iterator[tuple[str, str]]:
+    for number, (key, value) in enumerate(pairs, 1):
+        try:
+            yield encode(key), encode(value)
+        except UnicodeDecodeError:
+            raise InvalidArgument(f"pair {number} is not UTF-8 text: use --encoding escaped, hex or base64") from None
 
 
-def _json_writer(text: io.TextIOBase) -> Callable[[str, str], object]:
-    return lambda key, value: text.write(json.dumps({"key": key, "value": value}, ensure_ascii=False) + "\n")
+def _json_line(cells: Sequence[str | None]) -> str:
+    return json.dumps({"key": cells[0], "value": cells[1]}, ensure_ascii=False) + "\n"
 
 
 @contextlib.contextmanager
@@ -145,21 +133,26 @@ def exported_file(path: Path) -> Iterator[BinaryIO]:
 
 
 @contextlib.contextmanager
-def replace_atomically(path: Path) -> Iterator[BinaryIO]:
-    """Open a temporary file that replaces `path` at the end of the block, synced. If the block raises, delete it."""
-    # The process id is not unique: a container that starts again after a kill has the same one.
-    temporary = path.with_name(f".{path.name}.{os.urandom(4).hex()}.part")
+def replace_atomically(path: Path, publish: Callable[[Path, Path], object] = Path.replace) -> Iterator[BinaryIO]:
+    """Open a temporary file that replaces `path` at the end of the block, synced. If the block raises, delete it.
+
+    `publish` gives the temporary file its final name.
+    """
+    # The process id is not unique: threads share it, and a container that starts again after a kill has the same one.
+    # All releases know the temporary files in a backup's folder by this name.
+    temporary = path.with_name(f".{path.name}.{secrets.randbits(32)}.part")
     try:
         with temporary.open("xb") as out:
             yield out
             out.flush()
             os.fsync(out.fileno())
-        temporary.replace(path)
-    except BaseException as error:
-        temporary.unlink(missing_ok=True)
-        if isinstance(error, OSError) and error.filename == str(temporary):
+        publish(temporary, path)
+    except OSError as error:
+        if error.filename == str(temporary):
             error.filename = str(path)
         raise
+    finally:
+        temporary.unlink(missing_ok=True)
     sync_directory(path.parent)
 
 

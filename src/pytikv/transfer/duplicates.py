@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-__all__ = ["Duplicates"]
-
 _MAX_KEYS: Final = 1 << 20  # about 70 MB
 
 

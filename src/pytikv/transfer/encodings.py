@@ -13,8 +13,6 @@ from typing import Final, NamedTuple
 
 from pytikv.errors import InvalidArgument
 
-__all__ = ["FoundEncoding", "check_encoding", "find_encoding"]
-
 
 class FoundEncoding(NamedTuple):
     """The name of a codec, and a remark for the user. None for UTF-8."""

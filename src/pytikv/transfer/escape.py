@@ -9,11 +9,9 @@ from __future__ import annotations
 
 import re
 
-__all__ = ["escape", "printable", "unescape"]
-
 _TABLE = {code: f"\\x{code:02x}" for code in (*range(0x20), *range(0x7F, 0x100))} | {0x5C: "\\\\"}
 _SPECIAL = re.compile(rb"[^ -\[\]-~]")
-_ESCAPE = re.compile(r"\\(?:x([0-9a-fA-F]{2})|\\)")
+_ESCAPE = re.compile(rb"\\(?:x([0-9a-fA-F]{2})|\\)")
 _CONTROLS = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
 
 
@@ -42,13 +40,9 @@ def unescape(text: str) -> bytes:
     >>> unescape(r"user\x00\\1")
     b'user\x00\\1'
     """
-    if "\\" not in text:
-        return text.encode("utf-8", "surrogateescape")
-    out = bytearray()
-    end = 0
-    for match in _ESCAPE.finditer(text):
-        out += text[end : match.start()].encode("utf-8", "surrogateescape")
-        end = match.end()
-        out += bytes.fromhex(match[1]) if match[1] else b"\\"
-    out += text[end:].encode("utf-8", "surrogateescape")
-    return bytes(out)
+    data = text.encode("utf-8", "surrogateescape")
+    return _ESCAPE.sub(_byte, data) if "\\" in text else data
+
+
+def _byte(match: re.Match[bytes]) -> bytes:
+    return bytes([int(match[1], 16)]) if match[1] else b"\\"

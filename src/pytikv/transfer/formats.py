@@ -12,8 +12,6 @@ from typing import Final
 from pytikv.errors import InvalidArgument
 from pytikv.transfer.opening import guess_format
 
-__all__ = ["WORKBOOKS", "input_format", "is_parquet", "output_format"]
-
 WORKBOOKS: Final = ("xlsx", "xlsb", "xls", "ods")
 _BINARY: Final = (*WORKBOOKS, "parquet")
 _SUFFIXES: Final = {".xlsm": "xlsx", ".pq": "parquet"} | {f".{name}": name for name in _BINARY}

@@ -7,6 +7,7 @@ reading: after it, nothing tells a row from an object within a row.
 
 from __future__ import annotations
 
+import datetime
 import json
 import re
 from collections.abc import Iterator
@@ -15,8 +16,6 @@ from typing import Any, Final, TextIO
 from pytikv.errors import InvalidArgument
 from pytikv.transfer.csv_rows import BadRow
 from pytikv.transfer.lines import MAX_ROW_CHARS, bounded_lines, too_long
-
-__all__ = ["Digits", "compact_json", "explained", "json_text", "plain_member", "read_json", "read_objects"]
 
 _PIECE_CHARS: Final = 1 << 16
 _TAIL: Final = 12  # an incomplete literal or escape is reported up to this many characters before the end
@@ -188,7 +187,5 @@ def plain_member(value: Any) -> Any:
 
 
 def _date_of(milliseconds: int) -> str:
-    import datetime
-
     epoch = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
     return (epoch + datetime.timedelta(milliseconds=milliseconds)).isoformat().replace("+00:00", "Z")

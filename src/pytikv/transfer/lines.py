@@ -8,8 +8,6 @@ from typing import Final, TextIO
 
 from pytikv.errors import InvalidArgument
 
-__all__ = ["MAX_ROW_CHARS", "bounded_lines", "first_lines", "too_long"]
-
 MAX_ROW_CHARS: Final = 64 << 20
 """The limit for a line, a cell of CSV and an object of JSON, like that for the largest message."""
 _PIECE_CHARS: Final = 1 << 20

@@ -27,8 +27,6 @@ from pytikv.errors import BatchError, InvalidArgument, Outcome, TikvError
 from pytikv.transfer.duplicates import Duplicates
 from pytikv.transfer.readers import BadRow, Row
 
-__all__ = ["LoadOptions", "LoadReport", "Loader"]
-
 BadRows = list[BadRow]
 PutBatch = Callable[[Mapping[bytes, bytes]], None]
 
@@ -113,12 +111,11 @@ class Loader:
         self._stop = _StopSignal()
         self._halted = False  # no further batch is sent
         self._failures: list[TikvError] = []
-        self._gap = False  # a batch failed, so later ones cannot be acknowledged
 
     def run(self, rows: Iterable[Row | BadRow]) -> LoadReport:
         """Write all rows. Return the report, also after Ctrl-C or an error of the store."""
         started = time.perf_counter()
-        with self._stop.listening():
+        with handling(self._stop.heard, signal.SIGINT, signal.SIGTERM):
             pool = ThreadPoolExecutor(self._options.jobs, thread_name_prefix="pytikv-load")
             try:
                 self._send_all(rows, pool)
@@ -255,7 +252,7 @@ class Loader:
         report = self._report
         error = future.exception()
         if error is not None:
-            self._halted = self._gap = True
+            self._halted = True
             if not isinstance(error, TikvError):
                 raise error
             report.error = report.error or error
@@ -267,7 +264,8 @@ class Loader:
         report.payload_bytes += batch.payload_bytes
         for row in refused:
             self._halted |= self._note_bad(row)
-        if not self._gap:
+        # The rows after a batch that failed cannot be acknowledged.
+        if not self._failures:
             report.acknowledged = batch.last
 
 
@@ -278,10 +276,6 @@ class _StopSignal:
         self.seen = False
         self.urgent = False
         self._reading = False
-
-    def listening(self) -> contextlib.AbstractContextManager[None]:
-        """Handle SIGINT and SIGTERM. Only possible in the main thread."""
-        return handling(self._heard, signal.SIGINT, signal.SIGTERM)
 
     @contextlib.contextmanager
     def interruptible(self) -> Iterator[None]:
@@ -294,7 +288,8 @@ class _StopSignal:
         finally:
             self._reading = False
 
-    def _heard(self, number: int, frame: object) -> None:
+    def heard(self, number: int, frame: object) -> None:
+        """Handle a signal."""
         self.urgent = self.seen
         self.seen = True
         if self._reading or self.urgent:

@@ -22,8 +22,6 @@ from pytikv.errors import InvalidArgument
 from pytikv.transfer.encodings import FoundEncoding, check_encoding, find_encoding
 from pytikv.transfer.lines import bounded_lines
 
-__all__ = ["Source", "guess_format", "open_source"]
-
 _FORMATS: Final = {".csv": "csv", ".tsv": "csv", ".jsonl": "jsonl", ".ndjson": "jsonl", ".json": "jsonl"}
 _PIECE_BYTES: Final = 1 << 17
 

@@ -10,6 +10,7 @@ values, not keys.
 
 from __future__ import annotations
 
+import contextlib
 import csv
 import dataclasses
 import itertools
@@ -24,24 +25,10 @@ from pytikv.transfer.csv_rows import BadRow, CsvRecords, Piece, allow_large_cell
 from pytikv.transfer.json_rows import compact_json, explained, json_text, plain_member, read_json, read_objects
 from pytikv.transfer.lines import first_lines
 from pytikv.transfer.opening import Source, guess_format, open_source
-from pytikv.transfer.template import compile_spec, decode_text, decode_texts, json_object, spec_columns
+from pytikv.transfer.template import compile_spec, decode_text, json_object, spec_columns
 from pytikv.transfer.workbooks import Sheet
 
-__all__ = [
-    "BadRow",
-    "CsvFile",
-    "EmptyCells",
-    "Row",
-    "RowSource",
-    "Source",
-    "guess_format",
-    "noting_headers",
-    "open_source",
-    "read_csv",
-    "read_objects",
-    "read_rows",
-    "sheet_rows",
-]
+__all__ = ["BadRow", "Row", "RowSource", "Source", "guess_format", "open_source", "read_rows", "sheet_rows"]
 
 _SAMPLE_LINES: Final = 200
 _BOM: Final = "\ufeff"
@@ -95,19 +82,19 @@ def read_rows(opened: Source, source: RowSource, note: Note = lambda text: None)
     if opened.note:
         note(opened.note)
     if source.format != "csv":
-        return _json_rows(opened.text, source, _empty_cells(source, note))
+        return _json_rows(opened.text, source, note)
     null = opened.null
     nulls = frozenset[str]() if null is None else frozenset((null,))
     file = read_csv(opened, source.wanted(), delimiter=source.delimiter, columns=source.columns, nulls=nulls)
     for line in file.head.notes:
         note(line)
     pieces = noting_headers(file.head, file.records.pieces(), note)
-    return _csv_rows(file.head, pieces, source, null, _empty_cells(source, note))
+    return _csv_rows(file.head, pieces, source, null, note)
 
 
 def sheet_rows(sheet: Sheet, source: RowSource, note: Note) -> Iterator[Row | BadRow]:
     """Like `read_rows`, for a sheet. Its cells become texts; see `cell_text`."""
-    return _csv_rows(sheet.head, _sheet_texts(sheet, source), source, None, _empty_cells(source, note))
+    return _csv_rows(sheet.head, _sheet_texts(sheet, source), source, None, note)
 
 
 def _sheet_texts(sheet: Sheet, source: RowSource) -> Iterator[Piece | BadRow]:
@@ -134,25 +121,24 @@ class EmptyCells:
     """Reports columns that are empty in some rows and a part of the key. Such rows are written all the same."""
 
     def __init__(self, columns: Iterable[str], note: Note) -> None:
-        self.columns = list(dict.fromkeys(columns))
+        self.counts = dict.fromkeys(columns, 0)
         self._note = note
-        self._counts = dict.fromkeys(self.columns, 0)
 
     def found(self, column: str, line: int) -> None:
         """Count an empty cell, and report the first one of its column."""
-        if not self._counts[column]:
+        if not self.counts[column]:
             self._note(f"line {line}: column {column!r} is empty, but is a part of the key")
-        self._counts[column] += 1
+        self.counts[column] += 1
 
     def finish(self) -> None:
         """Report the columns that had several empty cells."""
-        for column, count in self._counts.items():
+        for column, count in self.counts.items():
             if count > 1:
                 self._note(f"column {column!r} of the key is empty in {count:,} rows")
 
     def watched(self, head: Head, pieces: Iterable[Piece | BadRow]) -> Iterator[Piece | BadRow]:
         """Yield the records of a file, and report their empty cells."""
-        columns = [(at, name) for at, name in enumerate(head.columns) if name in self.columns]
+        columns = [(at, name) for at, name in enumerate(head.columns) if name in self.counts]
         for piece in pieces:
             if not isinstance(piece, BadRow):
                 for at, name in columns:
@@ -229,19 +215,30 @@ def _head(
 def _escapes_by_backslash(opened: Source, sample: list[str], head: Head) -> bool:
     if opened.again is None:
         return escapes_by_backslash(sample[head.lines :], head.delimiter, len(head.names))
-    other = opened.again()
-    try:
+    with contextlib.closing(opened.again()) as other:
         return escapes_by_backslash(itertools.islice(other.lines(), head.lines, None), head.delimiter, len(head.names))
-    finally:
-        other.close()
 
 
 def _csv_rows(
-    head: Head, pieces: Iterable[Piece | BadRow], source: RowSource, null: str | None, empty: EmptyCells
+    head: Head, pieces: Iterable[Piece | BadRow], source: RowSource, null: str | None, note: Note
 ) -> Iterator[Row | BadRow]:
+    # This is no generator itself, so that a missing column is refused at once.
     key_of = compile_spec(source.key, head.columns, null)
     value_of = json_object(head.names, null) if source.whole_row else compile_spec(source.value, head.columns, null)
-    return _decoded(empty.watched(head, pieces), key_of, value_of, source)
+    decode = decode_text(source.text_encoding)
+
+    def rows() -> Iterator[Row | BadRow]:
+        for piece in _empty_cells(source, note).watched(head, pieces):
+            if isinstance(piece, BadRow):
+                yield piece
+                continue
+            for line, cells in zip(*piece, strict=True):
+                try:
+                    yield Row(line, decode(key_of(cells)), decode(value_of(cells)))
+                except ValueError as error:
+                    yield BadRow(line, str(error))
+
+    return rows()
 
 
 def noting_headers(head: Head, pieces: Iterable[Piece | BadRow], note: Note) -> Iterator[Piece | BadRow]:
@@ -261,41 +258,12 @@ def noting_headers(head: Head, pieces: Iterable[Piece | BadRow], note: Note) -> 
         yield piece
 
 
-def _decoded(
-    pieces: Iterable[Piece | BadRow],
-    key_of: Callable[[Sequence[str]], str],
-    value_of: Callable[[Sequence[str]], str],
-    source: RowSource,
-) -> Iterator[Row | BadRow]:
-    decode, decode_all = decode_text(source.text_encoding), decode_texts(source.text_encoding)
-
-    def row_of(line: int, cells: Sequence[str]) -> Row | BadRow:
-        try:
-            return Row(line, decode(key_of(cells)), decode(value_of(cells)))
-        except ValueError as error:
-            return BadRow(line, str(error))
-
-    for piece in pieces:
-        if isinstance(piece, BadRow):
-            yield piece
-            continue
-        lines, rows = piece
-        if len(rows) == 1:
-            yield row_of(lines[0], rows[0])
-            continue
-        try:
-            keys, values = (decode_all(list(map(text_of, rows))) for text_of in (key_of, value_of))
-            found: Iterable[Row | BadRow] = list(map(Row, lines, keys, values))
-        except ValueError:
-            found = map(row_of, lines, rows)
-        yield from found
-
-
 # --- JSON -------------------------------------------------------------------------------------------------------------
 
 
-def _json_rows(text: TextIO, source: RowSource, empty: EmptyCells) -> Iterator[Row | BadRow]:
+def _json_rows(text: TextIO, source: RowSource, note: Note) -> Iterator[Row | BadRow]:
     decode = decode_text(source.text_encoding)
+    empty = _empty_cells(source, note)
     key_of = _member_spec(source.key, nested=False)
     value_of = _member_spec(source.value, nested=True)
     for found in read_objects(text):
@@ -306,44 +274,32 @@ def _json_rows(text: TextIO, source: RowSource, empty: EmptyCells) -> Iterator[R
         try:
             row = read_json(record)
             if type(row) is not dict:
-                yield BadRow(line, "not a JSON object")
-                continue
-            for name in empty.columns:
+                raise ValueError("not a JSON object")
+            for name in empty.counts:
                 if not _member_text(row, name, False):
                     empty.found(name, line)
             yield Row(line, decode(key_of(row)), decode(compact_json(record) if source.whole_row else value_of(row)))
-        except _BadMember as error:
-            yield BadRow(line, error.args[0])
         except (ValueError, RecursionError) as error:
             yield BadRow(line, explained(error))
     empty.finish()
-
-
-class _BadMember(Exception):
-    """A member is missing or cannot be converted to text."""
 
 
 def _member_spec(spec: str, *, nested: bool) -> Callable[[dict[str, Any]], str]:
     """Return a function that applies a field spec to a JSON object. `nested` allows an array or object as the value."""
     names = spec_columns(spec)
     compiled = compile_spec(spec, names)
-    alone = nested and spec == names[0] if names else False
-
-    def text_of(row: dict[str, Any]) -> str:
-        return compiled([_member_text(row, name, alone) for name in names])
-
-    return text_of
+    alone = nested and names == [spec]
+    return lambda row: compiled([_member_text(row, name, alone) for name in names])
 
 
 def _member_text(row: dict[str, Any], name: str, nested: bool) -> str:
     if name not in row:
         (name,) = match_names([name], tuple(row))
-    try:
-        member = plain_member(row[name])
-    except KeyError:
-        raise _BadMember(f"no member {name!r}; the members are: {', '.join(row)}") from None
+    if name not in row:
+        raise ValueError(f"no member {name!r}; the members are: {', '.join(row)}")
+    member = plain_member(row[name])
     if isinstance(member, str):
         return member
     if member is None or (not nested and isinstance(member, dict | list)):
-        raise _BadMember(f"member {name!r} is {'null' if member is None else 'an array or object'}")
+        raise ValueError(f"member {name!r} is {'null' if member is None else 'an array or object'}")
     return json_text(member)

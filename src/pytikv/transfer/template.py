@@ -12,17 +12,16 @@ import base64
 import json
 import operator
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 
 from pytikv.errors import InvalidArgument
 from pytikv.transfer.escape import escape, unescape
 
-__all__ = ["ENCODINGS", "compile_spec", "decode_text", "decode_texts", "encode_bytes", "json_object", "spec_columns"]
-
 Fields = Sequence[str]
 ENCODINGS = ("text", "escaped", "hex", "base64")
 
-_PART = re.compile(r"\{\{|\}\}|\{([^{}:]+)(?::0(\d{1,3}))?\}|[{}]")
+_PART = re.compile(r"\{\{|\}\}|\{([^{}:]+)(?::0(\d{1,3}))?\}|[{}%]")
+_LITERALS = {"{{": "{", "}}": "}", "%": "%%"}
 _quote: Callable[[str], str] = json.encoder.encode_basestring  # usually in C; keeps characters beyond ASCII
 
 
@@ -39,20 +38,16 @@ def compile_spec(spec: str, columns: Sequence[str], null: str | None = None) -> 
     It raises ValueError if one of them is `null`. Raises InvalidArgument for an unknown column or an unmatched brace.
     """
     if null is not None:
-        return _without_null(compile_spec(spec, columns), spec_columns(spec), columns, null)
+        return _without_null(spec, columns, null)
     if not _is_template(spec):
         return operator.itemgetter(_index(spec, columns))
     layout, picks = _layout(spec, columns)
-    if all(not width for _, width in picks):
-        indexes = [index for index, _ in picks]
-        return lambda fields: layout % tuple([fields[index] for index in indexes])
     return lambda fields: layout % tuple([fields[index].zfill(width) for index, width in picks])
 
 
-def _without_null(
-    text_of: Callable[[Fields], str], names: Sequence[str], columns: Sequence[str], null: str
-) -> Callable[[Fields], str]:
-    used = [(name, _index(name, columns)) for name in names]
+def _without_null(spec: str, columns: Sequence[str], null: str) -> Callable[[Fields], str]:
+    text_of = compile_spec(spec, columns)
+    used = [(name, _index(name, columns)) for name in spec_columns(spec)]
 
     def checked(fields: Fields) -> str:
         for name, index in used:
@@ -73,24 +68,20 @@ def _is_template(spec: str) -> bool:
 
 def _layout(spec: str, columns: Sequence[str]) -> tuple[str, list[tuple[int, int]]]:
     """Return a %-format, and the column and padding of each placeholder."""
-    out: list[str] = []
     picks: list[tuple[int, int]] = []
-    end = 0
-    for match in _PART.finditer(spec):
-        out.append(spec[end : match.start()].replace("%", "%%"))
-        end = match.end()
-        if match[1]:
-            picks.append((_index(match[1], columns), int(match[2] or 0)))
-            out.append("%s")
-        elif match[0] in ("{{", "}}"):
-            out.append(match[0][0])
-        else:
+
+    def translated(match: re.Match[str]) -> str:
+        if match[0] in _LITERALS:
+            return _LITERALS[match[0]]
+        if not match[1]:
             raise InvalidArgument(
                 f"unmatched {match[0]!r} at position {match.start() + 1} of the template {spec!r}: "
                 "write {column} or {column:0N}, and {{ or }} for a brace"
             )
-    out.append(spec[end:].replace("%", "%%"))
-    return "".join(out), picks
+        picks.append((_index(match[1], columns), int(match[2] or 0)))
+        return "%s"
+
+    return _PART.sub(translated, spec), picks
 
 
 def _index(name: str, columns: Sequence[str]) -> int:
@@ -120,22 +111,13 @@ def json_object(columns: Sequence[str], null: str | None = None) -> Callable[[Fi
 
 def decode_text(encoding: str) -> Callable[[str], bytes]:
     """Return the function that converts text of a file to bytes. It raises ValueError for invalid text."""
-    if encoding == "text":
-        return lambda text: text.encode("utf-8", "surrogateescape")
     decoders: dict[str, Callable[[str], bytes]] = {
+        "text": lambda text: text.encode("utf-8", "surrogateescape"),
         "escaped": unescape,
         "hex": bytes.fromhex,
         "base64": lambda text: base64.b64decode(text, validate=True),
     }
     return decoders[encoding]
-
-
-def decode_texts(encoding: str) -> Callable[[list[str]], Iterator[bytes]]:
-    """Return a faster `decode_text` for many texts. It also raises ValueError for bytes that are not UTF-8."""
-    decode = decode_text(encoding)
-    if encoding not in ("text", "escaped"):
-        return lambda texts: map(decode, texts)
-    return lambda texts: map(decode if "\\" in "".join(texts) else str.encode, texts)
 
 
 def encode_bytes(encoding: str) -> Callable[[bytes], str]:

@@ -2,7 +2,7 @@
 
 The header is found as in CSV. Cells keep their types, and a whole number is an int. A number that the sheet shows with
 other digits than it holds is a `Code` or a `LongNumber`. The line of a record is the number of its row in the sheet.
-The whole sheet is held in memory; `misread.extents` limits that.
+The whole sheet is held in memory; `misread.values.check_extent` limits that.
 """
 
 from __future__ import annotations
@@ -20,7 +20,6 @@ from pytikv.transfer.csv_head import MAX_ABOVE, Head, Wanted, head_of_rows, matc
 if TYPE_CHECKING:
     from pytikv.transfer.misread.corrections import Corrections
 
-__all__ = ["Sheet", "read_sheet"]
 
 _PIECE_ROWS: Final = 256
 _SIXTEEN_DIGITS: Final = 10**15

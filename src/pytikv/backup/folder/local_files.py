@@ -5,11 +5,10 @@ from __future__ import annotations
 import errno
 import os
 import re
-import secrets
 from pathlib import Path
 from typing import Final
 
-from pytikv.transfer.dumper import sync_directory
+from pytikv.transfer.dumper import replace_atomically, sync_directory
 
 TEMPORARY: Final = re.compile(r"\.(.+)\.[0-9]+\.part")
 """The name of a file while it is written. The group is its final name."""
@@ -27,20 +26,8 @@ def create_private(folder: Path) -> None:
 
 def write(path: Path, data: bytes, *, exclusive: bool) -> None:
     """Write a file. With `exclusive`, raises FileExistsError instead of replacing a file."""
-    # A process id would not do, because threads share it, and so do containers.
-    temporary = path.with_name(f".{path.name}.{secrets.randbits(63)}.part")
-    try:
-        with temporary.open("xb") as out:
-            out.write(data)
-            out.flush()
-            os.fsync(out.fileno())
-        if exclusive:
-            _link(temporary, path)
-        else:
-            temporary.replace(path)
-    finally:
-        temporary.unlink(missing_ok=True)
-    sync_directory(path.parent)
+    with replace_atomically(path, _link if exclusive else Path.replace) as out:
+        out.write(data)
 
 
 def _link(temporary: Path, path: Path) -> None:

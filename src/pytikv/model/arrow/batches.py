@@ -16,8 +16,6 @@ from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.rows.expiry import time_of
 from pytikv.model.storage.walk import Found
 
-__all__ = ["BatchFormat", "BatchPages"]
-
 _BATCH_ROWS: Final = 8192
 _BATCH_BYTES: Final = 1 << 20
 

@@ -23,8 +23,6 @@ from pytikv.model.records.classes import Records
 from pytikv.model.records.pydantic_values import model_form
 from pytikv.model.storage.layout import given_key
 
-__all__ = ["Column", "Columns"]
-
 _MISFITS: Final = (pa.ArrowException, ValueError, TypeError, OverflowError, AttributeError)
 _BY_CLASS: Final[dict[str, type]] = {"datetime": datetime.datetime, "Decimal": decimal.Decimal}
 """The classes whose name in `types` stands for all their values, unless a field has that name."""

@@ -15,15 +15,13 @@ from typing import Any, Final
 from pytikv.errors import TikvError
 from pytikv.rt.locks import mutex
 
-__all__ = ["ExportedBatches"]
-
 _STOP_S: Final = 5.0
 """How long the exit waits for the batches that are being read."""
 _LEAVE_S: Final = 0.05
 """A reader calls Python once more to release an error or a stream. Nothing tells when it has done so."""
 
 
-class ExportedBatches:
+class ExportedBatches(Iterator[Any]):
     """An iterator that repeats its error, so that a failed stream never looks complete."""
 
     def __init__(self, batches: Iterator[Any]) -> None:
@@ -31,9 +29,6 @@ class ExportedBatches:
         self._lock = mutex()
         self._failure: str | None = None
         _unfinished[id(self)] = self
-
-    def __iter__(self) -> ExportedBatches:
-        return self
 
     def __next__(self) -> Any:
         with self._lock:

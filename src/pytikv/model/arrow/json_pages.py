@@ -28,8 +28,6 @@ from pytikv.model.records.hints import arms, member_hints
 from pytikv.model.records.scalars import SCALARS
 from pytikv.model.rows.by_key import Rows
 
-__all__ = ["JsonPages", "json_pages"]
-
 # pyarrow creates these functions when it is imported, so type checkers do not know them.
 pc: Any = _compute
 

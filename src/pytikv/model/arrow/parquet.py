@@ -21,8 +21,6 @@ from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.query import Query
 from pytikv.model.rows.by_key import Reader, Rows
 
-__all__ = ["ParquetFiles"]
-
 _GROUP_BYTES: Final = 16 << 20
 
 

@@ -22,8 +22,6 @@ from pytikv.model.records.hints import arms, class_of, is_model, is_record, memb
 from pytikv.model.records.pydantic_values import model_form
 from pytikv.model.records.scalars import DECIMAL_DIGITS, PYDANTIC_TYPES, SCALARS
 
-__all__ = ["INSTANT", "NO_ZONE", "Shape", "arrow_type", "choices_of", "hint_shape", "message_shape", "scalar_shape"]
-
 INSTANT: Final = pa.timestamp("us", "UTC")
 NO_ZONE: Final = "it has no time zone"
 _HAS_ZONE: Final = {"AwareDatetime": True, "NaiveDatetime": False}

@@ -18,8 +18,6 @@ from pytikv.errors import ConfigError, InvalidArgument
 from pytikv.model.records.scalars import DECIMAL_DIGITS
 from pytikv.transfer.cells import Unreadable
 
-__all__ = ["Frame", "is_frame", "open_frame", "open_parquet", "require_pyarrow"]
-
 _PIECE_ROWS: Final = 1024
 _BUFFER_BYTES: Final = 1 << 20
 _NANOSECONDS: Final = "Python's times have no nanoseconds: round the column to microseconds"

@@ -15,8 +15,6 @@ from pytikv.model.files.text_values import has_dates, has_numbers
 from pytikv.model.records.classes import Records
 from pytikv.transfer.csv_rows import BadRow
 
-__all__ = ["ColumnForms"]
-
 T = TypeVar("T")
 
 

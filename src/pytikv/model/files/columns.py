@@ -15,18 +15,6 @@ from pytikv.model.records.classes import Records
 from pytikv.model.records.fields import Field
 from pytikv.transfer.csv_rows import FILE_NULLS, BadRow
 
-__all__ = [
-    "DEFAULT",
-    "Cells",
-    "Column",
-    "Numbered",
-    "Pieces",
-    "RowReader",
-    "UnclearColumn",
-    "read_by_pieces",
-    "read_each",
-]
-
 R = TypeVar("R")
 Numbered = tuple[int, Any]
 """A line number and its record."""
@@ -110,7 +98,7 @@ class Cells:
         return list(map(self._read, texts))
 
 
-class CellReader(Protocol):
+class _CellReader(Protocol):
     """Converts the cells of one field, as `Cells` does for texts."""
 
     def one(self, cell: Any, /) -> Any: ...
@@ -122,7 +110,7 @@ class Column(NamedTuple):
 
     at: int
     name: str
-    cells: CellReader
+    cells: _CellReader
 
 
 class RowReader(Generic[R]):
@@ -138,7 +126,7 @@ class RowReader(Generic[R]):
         """The numbers of the columns that are read."""
         return [column.at for column in self._columns]
 
-    def with_cells(self, cells: Callable[[Column], CellReader]) -> RowReader[R]:
+    def with_cells(self, cells: Callable[[Column], _CellReader]) -> RowReader[R]:
         """Return a reader of the same columns that converts their cells in another way."""
         return RowReader(self._records, [one._replace(cells=cells(one)) for one in self._columns], self._make)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import itertools
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from typing import Any
@@ -16,8 +17,6 @@ from pytikv.model.files.text_rows import AS_JSON, TextRows
 from pytikv.model.files.typed_cells import typed_reader
 from pytikv.transfer.csv_rows import BadRow
 
-__all__ = ["FrameRows", "ParquetRows"]
-
 Note = Callable[[str], None]
 
 
@@ -29,18 +28,12 @@ class FrameRows:
         self.note = note
         self._form = form
         self._has_null_text = has_null_text
-        self._readers: dict[tuple[tuple[str, ...], int], RowReader[Any]] = {}
+        self.reader = functools.cache(self._new_reader)
 
-    def reader(self, names: Sequence[str], constants: Sequence[str] = ()) -> RowReader[Any]:
+    def _new_reader(self, names: tuple[str, ...], constants: tuple[str, ...]) -> RowReader[Any]:
         """Return the reader of a frame's columns and then `constants`. Raises InvalidArgument if they do not fit."""
-        key = (*names, *constants), len(names)
-        if key not in self._readers:
-            self._readers[key] = self._new_reader(*key)
-        return self._readers[key]
-
-    def _new_reader(self, names: Sequence[str], stored: int) -> RowReader[Any]:
         texts, wanted = self.texts, self.texts.wanted
-        columns = wanted.columns_of(names)
+        columns = wanted.columns_of(names + constants)
         if twice := [name for name in wanted.known if columns.count(name) > 1]:
             raise InvalidArgument(f"the source has the column {twice[0]!r} twice")
         texts.note_ignored(columns, self.note)
@@ -50,12 +43,13 @@ class FrameRows:
                 f"table {table!r} needs the column {missing[0]!r}, but the columns are {', '.join(columns)}"
             )
         # Programs write the names of folders, always with a decimal point.
-        forms = dict.fromkeys(columns, self._form) | dict.fromkeys(columns[stored:], self._form._replace(decimal="."))
+        of_folders = dict.fromkeys(columns[len(names) :], self._form._replace(decimal="."))
+        forms = dict.fromkeys(columns, self._form) | of_folders
         return typed_reader(texts, columns, forms, None, has_null_texts=self._has_null_text)
 
     def rows(self, frame: Frame, constants: Mapping[str, Any]) -> Iterator[Numbered | BadRow]:
         """Return the records of a frame, numbered from 1. `constants`: further columns with one value in all rows."""
-        reader = self.reader(frame.names, list(constants))
+        reader = self.reader(tuple(frame.names), tuple(constants))
         return read_by_pieces(_pieces(frame, reader.used, list(constants.values())), reader)
 
 
@@ -99,7 +93,7 @@ class ParquetRows:
             with open_parquet(str(file.path)) as frame, self._naming(file):
                 self._total += frame.rows or 0
                 constants, _ = self._partitions(file, frame)
-                self._frames.reader(frame.names, list(constants))
+                self._frames.reader(tuple(frame.names), tuple(constants))
                 if frame.rows:
                     first_with.setdefault(frozenset(self._wanted.columns_of([*frame.names, *constants])), file.name)
             for name, text in constants.items():

@@ -25,8 +25,6 @@ from pytikv.transfer.csv_head import match_names
 from pytikv.transfer.csv_rows import QuotedText
 from pytikv.transfer.json_rows import json_text, plain_member, read_json
 
-__all__ = ["ObjectReader"]
-
 R = TypeVar("R")
 
 _COMPACT_DATE: Final = re.compile(rb'"\d{8}(?:\d{6})?"')
@@ -59,7 +57,6 @@ class ObjectReader(Generic[R]):
         self._forms = forms
         self._aliases = aliases_of(records.cls)
         self._known = frozenset((*records.fields, *self._aliases))
-        self._members_of = texts.raw_members
         self._release = texts.release
         self._join = msgspec.json.Encoder().encode
         self._dates = [name for name, field in records.fields.items() if has_dates(field)]
@@ -82,7 +79,7 @@ class ObjectReader(Generic[R]):
     def __call__(self, text: str) -> R:
         """Return the record of a JSON object. Raises RowError."""
         try:
-            members = self._members_of(text)
+            members = self._texts.raw_members(text)
         except (ValueError, RecursionError):
             self._refuse_nan(text)
             return self._texts.from_json(text)  # raises the RowError

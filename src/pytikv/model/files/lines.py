@@ -12,8 +12,6 @@ from pytikv.model.records.classes import Records
 from pytikv.transfer.csv_rows import QuotedText
 from pytikv.transfer.csv_writer import CsvWriter
 
-__all__ = ["Lines"]
-
 
 class Lines:
     """Formats the records of one table. `key` has the fields that name a row in an error."""
@@ -22,7 +20,6 @@ class Lines:
         self.format = format
         self.csv = csv
         self._texts = texts = TextRows(records, null=null)
-        self._line = csv.line
         self._read_object = ObjectReader(texts, records, lambda note: None)
         self._read_cells = texts.columns(texts.header).one
         self._read_back = ReadBack(records, key, format)
@@ -40,7 +37,7 @@ class Lines:
             return b"".join([line + b"\n" for line in objects])
         cells = list(map(self._texts.to_cells, rows))
         self._read_back.check(sample, cells, lambda row: self._read_cells([self._as_read(cell) for cell in row]))
-        return "".join(map(self._line, cells)).encode("utf-8", "surrogateescape")
+        return "".join(map(self.csv.line, cells)).encode("utf-8", "surrogateescape")
 
     def _as_read(self, cell: str | None) -> str:
         if cell is None:

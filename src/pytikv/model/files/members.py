@@ -1,14 +1,25 @@
-"""Find the members of a JSON value that a type has no place for, and that its decoder would drop. No I/O."""
+"""The members of a JSON value that the decoder of its type would drop: find them, or rename them. No I/O.
+
+An export without the module has the names of the fields. msgspec would drop these if a nested struct renames them.
+"""
 
 from __future__ import annotations
 
+import functools
+import re
 import typing
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
-from pytikv.model.records.hints import aliases_of, arms, class_of, is_model, is_pydantic_dataclass, member_hints
-
-__all__ = ["unknown_members"]
+from pytikv.model.records.hints import (
+    aliases_of,
+    arms,
+    class_of,
+    is_model,
+    is_pydantic_dataclass,
+    member_hints,
+    reachable,
+)
 
 
 def unknown_members(hints: Sequence[Any], value: Any) -> Iterator[str]:
@@ -17,12 +28,17 @@ def unknown_members(hints: Sequence[Any], value: Any) -> Iterator[str]:
     if not options or any(map(_may_take_any, options)):
         return
     if isinstance(value, list):
-        inner = [hint for arm in options for hint in (*typing.get_args(arm), *member_hints(arm).values())]
+        inner = _item_hints(options)
         for item in value:
             yield from unknown_members(inner, item)
     for name, member in value.items() if isinstance(value, dict) else ():
         inner = [hint for arm in options for hint in _hints_of(arm, name)]
         yield from unknown_members(inner, member) if inner else [name]
+
+
+def _item_hints(options: Sequence[Any]) -> list[Any]:
+    """Return the types that the items of an array may have."""
+    return [hint for arm in options for hint in (*typing.get_args(arm), *member_hints(arm).values())]
 
 
 def _may_take_any(arm: Any) -> bool:
@@ -48,3 +64,63 @@ def _hints_of(arm: Any, name: str) -> Sequence[Any]:
         return []  # msgspec reads only the stored name
     field = aliases.get(name, name)
     return [members[field]] if field in members else []
+
+
+def renamer(hint: Any) -> Callable[[str], str] | None:
+    """Return a function that renames the members in the JSON of a type, or None if no struct needs it."""
+    names = {name for arm in reachable(hint) for name in _stored_names(arm)}
+    if not names:
+        return None
+    # Most files have the stored names, and a search is much quicker than a walk.
+    pattern = re.compile(f'"(?:{"|".join(names)})"')
+    return lambda text: _renamed([hint], text.strip().encode()).decode() if pattern.search(text) else text
+
+
+def _stored_names(arm: Any) -> dict[str, str]:
+    cls = class_of(arm)
+    pairs = zip(getattr(cls, "__struct_fields__", ()), getattr(cls, "__struct_encode_fields__", ()), strict=True)
+    return {name: stored for name, stored in pairs if name != stored}
+
+
+def _renamed(hints: Sequence[Any], whole: bytes) -> bytes:
+    """Return JSON in which all other values keep their text, so that no number is rounded."""
+    import msgspec
+
+    def rename(inner: Sequence[Any], raw: Any) -> Any:
+        return msgspec.Raw(_renamed(inner, bytes(raw)))
+
+    options = [arm for hint in hints for arm in arms(hint) if arm not in (..., Any)]
+    if not options:
+        return whole
+    if whole.startswith(b"["):
+        items = msgspec.json.decode(whole, type=list[msgspec.Raw])
+        return msgspec.json.encode(list(map(functools.partial(rename, _item_hints(options)), items)))
+    if not whole.startswith(b"{"):
+        return whole
+    members, found = msgspec.json.decode(whole, type=dict[str, msgspec.Raw]), {}
+    for name, raw in members.items():
+        places = [place for arm in options if (place := _place(arm, name, members))]
+        # If the alternatives of a union disagree, the name stays.
+        names = {stored for stored, _ in places}
+        found[names.pop() if len(names) == 1 else name] = rename([hint for _, hint in places], raw)
+    return msgspec.json.encode(found)
+
+
+def _place(arm: Any, name: str, members: Mapping[str, Any]) -> tuple[str, Any] | None:
+    """Return the stored name and the type of a member, if one alternative has it."""
+    cls, hints, stored = class_of(arm), member_hints(arm), _stored_names(arm)
+    config = getattr(cls, "__struct_config__", None)
+    if config is not None and config.tag_field in members and not _has_tag(members[config.tag_field], config.tag):
+        return None
+    if not hints:
+        is_map = cls is None or issubclass(cls, Mapping)
+        return (name, (Any, *typing.get_args(arm))[-1]) if is_map else None
+    field = next((field for field in stored if stored[field] == name), name)
+    if field not in hints:
+        return None
+    wanted = stored.get(field, field)
+    return name if wanted in members else wanted, hints[field]
+
+
+def _has_tag(raw: Any, tag: object) -> bool:
+    return bytes(raw).decode().strip('"') == str(tag)

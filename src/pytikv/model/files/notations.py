@@ -13,27 +13,6 @@ import zoneinfo
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Literal, NamedTuple
 
-__all__ = [
-    "ANY_FORM",
-    "TRUTH",
-    "ColumnForm",
-    "Form",
-    "check_iso",
-    "date_order",
-    "decimal_mark",
-    "for_one_value",
-    "in_zone",
-    "orders_of",
-    "read_bool",
-    "read_date",
-    "read_datetime",
-    "read_float",
-    "read_int",
-    "read_number",
-    "read_time",
-    "time_zone",
-]
-
 Mark = Literal[".", ","]
 Order = Literal["dmy", "mdy"]
 

@@ -16,8 +16,6 @@ from typing import Final, NamedTuple
 from pytikv.errors import InvalidArgument
 from pytikv.transfer.formats import is_parquet
 
-__all__ = ["ParquetFile", "Partitions", "fingerprint", "parquet_files", "partitions_above"]
-
 Partitions = dict[str, str | None]
 """The texts of some columns. None is null."""
 

@@ -10,8 +10,6 @@ from pytikv.model.records.classes import Records
 from pytikv.model.records.equality import comparer_of
 from pytikv.model.records.framing import VERSION
 
-__all__ = ["ReadBack"]
-
 
 class ReadBack:
     """Checks the records of one table. `key` has the fields that name a row in an error."""

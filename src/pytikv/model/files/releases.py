@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any
 
 from pytikv.model.records.classes import Records
 from pytikv.model.records.framing import BODY, VERSION
 
-__all__ = ["Release"]
 
-
+@dataclasses.dataclass
 class Release:
     """The release that loads rows.
 
@@ -18,22 +18,15 @@ class Release:
     field that the table sets itself.
     """
 
-    def __init__(
-        self,
-        records: Records[Any],
-        note: Callable[[str], None],
-        renamed: Mapping[str, str],
-        oldest: int,
-        key: Sequence[str],
-        revision: str | None,
-    ) -> None:
-        self.records = records
-        self.note = note
+    records: Records[Any]
+    note: Callable[[str], None]
+    renamed: Mapping[str, str]
+    oldest: int
+    key: Sequence[str]
+    revision: str | None
+
+    def __post_init__(self) -> None:
         self._ignored: set[str] = set()
-        self._oldest = oldest
-        self._key = key
-        self._revision = revision
-        self.renamed = renamed
         self.names = frozenset((VERSION, BODY, *self.renamed))
         """The members that `members` acts on."""
 
@@ -52,7 +45,7 @@ class Release:
     def _check_version(self, version: Any) -> None:
         # A file has lost the stored types and the removed fields that an upgrade function expects.
         text = bytes(version).decode() if type(version).__name__ == "Raw" else str(version)
-        if not text.isdecimal() or int(text) < self._oldest:
+        if not text.isdecimal() or int(text) < self.oldest:
             raise self.records.error(
                 f"cannot load a row of version {text}, because a load runs no upgrade: export the table with "
                 "--tables, or load the row with the release of that version"
@@ -61,11 +54,11 @@ class Release:
     @property
     def text_keys(self) -> list[str]:
         """The fields of the key that take an empty cell for a text."""
-        return [name for name in self._key if str in (self.records.fields[name].classes or ())]
+        return [name for name in self.key if str in (self.records.fields[name].classes or ())]
 
     def note_missing(self, given: Collection[str]) -> None:
         """Report the fields that a source does not give, because a load resets them in stored rows."""
-        known = {*given, *self._key, self._revision}
+        known = {*given, *self.key, self.revision}
         fields = self.records.fields.items()
         missing = [repr(name) for name, one in fields if name not in known and one.is_argument and not one.is_required]
         if missing:

@@ -25,18 +25,12 @@ from pytikv.model.files.typed_cells import allows_none, typed_reader
 from pytikv.model.records.classes import Records
 from pytikv.model.records.hints import reachable
 from pytikv.transfer.checkpoint import Checkpoint
+from pytikv.transfer.csv_rows import BadRow
 from pytikv.transfer.dump_text import read_dump
 from pytikv.transfer.formats import WORKBOOKS, input_format
-from pytikv.transfer.readers import (
-    BadRow,
-    CsvFile,
-    EmptyCells,
-    Source,
-    noting_headers,
-    open_source,
-    read_csv,
-    read_objects,
-)
+from pytikv.transfer.json_rows import read_objects
+from pytikv.transfer.opening import Source, open_source
+from pytikv.transfer.readers import CsvFile, EmptyCells, noting_headers, read_csv
 from pytikv.transfer.workbooks import read_sheet
 
 __all__ = ["Numbered", "OpenedRows", "Reading", "RowStream", "row_source"]
@@ -226,13 +220,12 @@ def _json_rows(texts: TextRows[Any], source: Source, given: Form, note: Note) ->
 
 
 def _iterated(rows: Iterable[Any], release: Release) -> OpenedRows:
-    texts: list[TextRows[Any]] = []
+    # Only mappings need the extra that `TextRows` asks for.
+    texts = functools.cache(lambda: TextRows(release.records, release=release))
 
     def converted(row: Any) -> Any:
-        if not isinstance(row, Mapping):
-            return row
-        if not texts:
-            texts.append(TextRows(release.records, release=release))
-        return texts[0].from_mapping(row)
+        if isinstance(row, Mapping):
+            return texts().from_mapping(row)
+        return row
 
     return OpenedRows(read_each(enumerate(rows, 1), converted), None, lambda: 0)

@@ -28,9 +28,9 @@ from typing import Any, Final, Generic, TypeVar
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError, explained, shown
 from pytikv.model.files.columns import DEFAULT, Cells, Column, RowReader
+from pytikv.model.files.members import renamer
 from pytikv.model.files.notations import ANY_FORM, Form, for_one_value
 from pytikv.model.files.releases import Release
-from pytikv.model.files.stored_names import renamer
 from pytikv.model.files.text_values import (
     chosen,
     column_reader,
@@ -47,8 +47,6 @@ from pytikv.model.records.framing import VERSION
 from pytikv.model.records.hints import aliases_of, arms, class_of, reachable
 from pytikv.transfer.csv_head import Wanted
 from pytikv.transfer.csv_rows import FILE_NULLS, QuotedText, null_texts
-
-__all__ = ["AS_JSON", "EXTRAS", "TextRows", "has_decimals"]
 
 R = TypeVar("R")
 

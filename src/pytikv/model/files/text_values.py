@@ -42,20 +42,6 @@ from pytikv.model.records.hints import arms, class_of, is_record
 from pytikv.model.records.scalars import BY_CLASS, SCALARS
 from pytikv.transfer.csv_rows import FILE_NULLS
 
-__all__ = [
-    "chosen",
-    "column_reader",
-    "has_dates",
-    "has_numbers",
-    "has_texts",
-    "is_ambiguous",
-    "is_nested",
-    "is_wrapper",
-    "message_part",
-    "message_reader",
-    "plain_reader",
-]
-
 Reader = Callable[[str], Any]
 ColumnReader = Callable[[Sequence[str]], list[Any]]
 
@@ -155,8 +141,6 @@ def plain_reader(field: Field, form: Form) -> Reader | None:
     read = _READERS.get(cls)
     if read is None:
         return None
-    if cls is int and form.decimal is None:
-        return _quick_int
     return lambda text: read(text, form)
 
 
@@ -197,10 +181,6 @@ _COLUMN_READERS: Final[dict[type | None, ColumnReader]] = {
 }
 
 
-def _quick_int(text: str) -> int:
-    return int(text) if text.isdecimal() else read_int(text)
-
-
 def _enum_reader(cls: type[enum.Enum]) -> Reader:
     exact = {str(member.value): member for member in cls}
     loose: dict[str, enum.Enum] = {}
@@ -235,10 +215,8 @@ def chosen(text: str, choices: Sequence[object]) -> object:
 def message_reader(cls: Any, field: Field, form: Form) -> Reader:
     """Return a function that converts a text to the value of a protobuf field."""
     described = cls.DESCRIPTOR.fields_by_name[field.name]
-    is_repeated = (
-        described.is_repeated if hasattr(described, "is_repeated") else described.label == described.LABEL_REPEATED
-    )
-    if is_repeated or described.message_type is not None:
+    # Repeated fields and messages have no classes.
+    if field.classes is None:
         return lambda text: message_part(cls, field.name, _as_json(cls, field.name, text, form))
     if described.enum_type is not None:
         numbers = {value.name.casefold(): value.number for value in described.enum_type.values}

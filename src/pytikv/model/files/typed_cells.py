@@ -26,8 +26,6 @@ from pytikv.model.records.values import fits
 from pytikv.transfer.cells import Code, LongNumber, Unreadable, cell_text, check_digits, is_exact_integer, significant
 from pytikv.transfer.csv_rows import QuotedText
 
-__all__ = ["allows_none", "null_is_none", "typed_reader"]
-
 R = TypeVar("R")
 
 _PLAIN: Final = BY_CLASS.keys() - {str, datetime.datetime}

@@ -14,8 +14,6 @@ from typing import Final, NamedTuple
 
 from pytikv.transfer.cells import cell_text, significant
 
-__all__ = ["CodeFormat", "code_format", "code_styles"]
-
 _TOKEN: Final = re.compile(r'"[^"]*"|\[[^\]]*\]|[\\_*].|.', re.DOTALL)
 _CONDITION: Final = re.compile(r"\[(<=|>=|<>|<|>|=) *(-?\d+(?:\.\d+)?)\]")
 _COMPARE: Final[dict[str, Callable[[float, float], bool]]] = {

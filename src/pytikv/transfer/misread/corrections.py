@@ -17,8 +17,6 @@ from pytikv.transfer.cells import Code
 from pytikv.transfer.misread import ods, xls, xlsb, xlsx
 from pytikv.transfer.misread.values import TOO_EARLY
 
-__all__ = ["Corrections"]
-
 _FINDERS: Final = {"xlsx": xlsx.find, "xlsb": xlsb.find, "xls": xls.find, "ods": ods.find}
 
 

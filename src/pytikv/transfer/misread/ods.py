@@ -13,11 +13,8 @@ from typing import IO, Any, BinaryIO, Final
 from xml.etree import ElementTree
 
 from pytikv.transfer.cells import Code, cell_text, significant
-from pytikv.transfer.misread.extents import check_extent
-from pytikv.transfer.misread.values import Found, error
-from pytikv.transfer.misread.xml_parts import attributes, contains, local_name, tags
-
-__all__ = ["check_extents", "find"]
+from pytikv.transfer.misread.package import attributes, contains, local_name, tags
+from pytikv.transfer.misread.values import Found, check_extent, error
 
 _ODD_TIME: Final = r"-PT|PT(?:2[4-9]|[3-9]\d|\d{3,})H|PT\d+H\d+M\d+\.\d{7}"
 """The start of a time that is negative, has 24 hours or more, or has the digits of a rounding error."""

@@ -1,27 +1,28 @@
-"""Find the parts of an `.xlsx` or `.xlsb` file (ECMA-376, part 2).
+"""Read the archive of a workbook: find its parts, and search their XML.
 
-Relationships say where the parts are, and not every program puts them where Excel does. Names have no case, and some
-programs write them with backslashes.
+In `.xlsx` and `.xlsb` (ECMA-376, part 2), relationships say where the parts are, and not every program puts them where
+Excel does. Names have no case, and some programs write them with backslashes.
 """
 
 from __future__ import annotations
 
 import posixpath
+import re
 import zipfile
-from typing import IO
+from collections.abc import Iterator
+from typing import IO, Any, BinaryIO, Final
 from xml.etree import ElementTree
 
-from pytikv.transfer.misread.xml_parts import attributes
-
-__all__ = ["Package"]
+_PIECE_BYTES: Final = 1 << 20
+_LONGEST_MATCH: Final = 512
 
 
 class Package:
-    """The parts in an archive. A missing part raises KeyError."""
+    """The parts in an `.xlsx` or `.xlsb` file, which the caller closes. A missing part raises KeyError."""
 
-    def __init__(self, archive: zipfile.ZipFile) -> None:
-        self._archive = archive
-        self._members = {name.replace("\\", "/").lower().lstrip("/"): name for name in archive.namelist()}
+    def __init__(self, file: BinaryIO) -> None:
+        self._archive = zipfile.ZipFile(file)
+        self._members = {name.replace("\\", "/").lower().lstrip("/"): name for name in self._archive.namelist()}
         self.main = self.related("", "officeDocument") or self._existing("xl/workbook.xml", "xl/workbook.bin") or ""
         """The name of the main part, which lists the sheets of a workbook. Empty if there is none."""
 
@@ -57,3 +58,38 @@ class Package:
 
     def _existing(self, *parts: str) -> str | None:
         return next((part for part in parts if part in self._members), None)
+
+
+def contains(data: IO[bytes], pattern: re.Pattern[bytes]) -> bool:
+    """Search the bytes of a member and close it. That is much faster than parsing them.
+
+    Without a match the whole member is read, which verifies its checksum.
+    """
+    tail = b""
+    with data:
+        while piece := data.read(_PIECE_BYTES):
+            if pattern.search(tail + piece):
+                return True
+            tail = piece[-_LONGEST_MATCH:]
+    return False
+
+
+def tags(data: IO[bytes], pattern: re.Pattern[bytes]) -> Iterator[Any]:
+    """Yield the groups of a pattern that matches within one tag, and close the member. Faster than parsing it."""
+    rest = b""
+    with data:
+        while piece := data.read(_PIECE_BYTES):
+            whole, bracket, cut = (rest + piece).rpartition(b">")
+            yield from pattern.findall(whole + bracket)
+            # A text between tags may be long, and is not needed.
+            rest = cut[cut.rfind(b"<") :][:_PIECE_BYTES]
+
+
+def local_name(name: str) -> str:
+    """Return a name without its namespace."""
+    return name.rpartition("}")[2]
+
+
+def attributes(element: ElementTree.Element) -> dict[str, str]:
+    """Return the attributes of an element by their local names."""
+    return {local_name(name): value for name, value in element.items()}

@@ -7,10 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, BinaryIO, Final
 
 from pytikv.transfer.misread.code_formats import CodeFormat, code_styles
-from pytikv.transfer.misread.extents import check_extent
-from pytikv.transfer.misread.values import ERRORS, Found, error, of_number, rk_number
-
-__all__ = ["check_extents", "find"]
+from pytikv.transfer.misread.values import ERRORS, Found, check_extent, error, of_number, rk_number
 
 _BOUND_SHEET, _FORMAT, _STYLE, _END = 0x85, 0x41E, 0xE0, 0x0A
 _BOOL_ERR, _FORMULA, _NUMBER, _RK, _MUL_RK = 0x205, 0x06, 0x203, 0x27E, 0xBD

@@ -3,16 +3,12 @@
 from __future__ import annotations
 
 import struct
-import zipfile
 from collections.abc import Iterator, Sequence
 from typing import Any, BinaryIO, Final
 
 from pytikv.transfer.misread.code_formats import CodeFormat, code_styles
-from pytikv.transfer.misread.extents import check_extent
 from pytikv.transfer.misread.package import Package
-from pytikv.transfer.misread.values import ERRORS, Found, error, of_number, rk_number
-
-__all__ = ["check_extents", "find"]
+from pytikv.transfer.misread.values import ERRORS, Found, check_extent, error, of_number, rk_number
 
 _ROW, _RK, _ERROR, _REAL, _FORMULA_NUMBER, _FORMULA_ERROR, _RICH_TEXT = 0, 2, 3, 5, 9, 11, 62
 _BLANK: Final = 1
@@ -24,27 +20,25 @@ _SHORT_CELLS: Final = {short: short - 11 for short in range(12, 19)}
 
 def find(file: BinaryIO, sheet: Any) -> Found:
     """Yield the misread cells of a sheet."""
-    with zipfile.ZipFile(file) as archive:
-        package = Package(archive)
-        codes = _code_styles(package)
-        for row, column, kind, body in _cells(_records(package, _sheet_part(package, sheet.name))):
-            if kind in (_ERROR, _FORMULA_ERROR):
-                yield row, column, error(ERRORS.get(body[4]))
-            elif kind == _RICH_TEXT:
-                yield row, column, _text(body, 5)[0]
-            elif kind in (_RK, _REAL, _FORMULA_NUMBER):
-                style, number = struct.unpack_from("<Ii" if kind == _RK else "<Id", body)
-                if held := of_number(rk_number(number) if kind == _RK else number, codes.get(style & 0xFFFFFF)):
-                    yield row, column, held
+    package = Package(file)
+    codes = _code_styles(package)
+    for row, column, kind, body in _cells(_records(package, _sheet_part(package, sheet.name))):
+        if kind in (_ERROR, _FORMULA_ERROR):
+            yield row, column, error(ERRORS.get(body[4]))
+        elif kind == _RICH_TEXT:
+            yield row, column, _text(body, 5)[0]
+        elif kind in (_RK, _REAL, _FORMULA_NUMBER):
+            style, number = struct.unpack_from("<Ii" if kind == _RK else "<Id", body)
+            if held := of_number(rk_number(number) if kind == _RK else number, codes.get(style & 0xFFFFFF)):
+                yield row, column, held
 
 
 def check_extents(file: BinaryIO, sheets: Sequence[str]) -> None:
     """Call `check_extent` for some sheets."""
-    with zipfile.ZipFile(file) as archive:
-        package = Package(archive)
-        for sheet in sheets:
-            cells = _cells(_records(package, _sheet_part(package, sheet)))
-            check_extent(sheet, ((row, column) for row, column, kind, _ in cells if kind != _BLANK))
+    package = Package(file)
+    for sheet in sheets:
+        cells = _cells(_records(package, _sheet_part(package, sheet)))
+        check_extent(sheet, ((row, column) for row, column, kind, _ in cells if kind != _BLANK))
 
 
 def _cells(records: Iterator[tuple[int, bytes]]) -> Iterator[tuple[int, int, int, bytes]]:

@@ -5,18 +5,13 @@ from __future__ import annotations
 import datetime
 import functools
 import re
-import zipfile
 from collections.abc import Iterator, Mapping, Sequence
 from typing import IO, Any, BinaryIO, Final
 from xml.etree import ElementTree
 
 from pytikv.transfer.misread.code_formats import CodeFormat, code_styles
-from pytikv.transfer.misread.extents import check_extent
-from pytikv.transfer.misread.package import Package
-from pytikv.transfer.misread.values import Found, error, of_number
-from pytikv.transfer.misread.xml_parts import attributes, contains, local_name, tags
-
-__all__ = ["check_extents", "find"]
+from pytikv.transfer.misread.package import Package, attributes, contains, local_name, tags
+from pytikv.transfer.misread.values import Found, check_extent, error, of_number
 
 _EMPTY: Final = re.compile(rb'<c r="\w+" s="\d+"(?: t="n")? ?/>(?=<c r=|</row>)')
 """A cell with nothing but a format, unless the next cell names no column and so depends on this one."""
@@ -36,27 +31,25 @@ class _WithoutEmptyCells:
 def find(file: BinaryIO, sheet: Any) -> Found:
     """Yield the misread cells of a sheet."""
     has_times = any(datetime.time in map(type, row) for row in sheet.iter_rows())
-    with zipfile.ZipFile(file) as archive:
-        package = Package(archive)
-        part = _sheet_part(package, sheet.name)
-        codes = _code_styles(package)
-        if not contains(package.open(part), _suspect(codes, has_times)):
-            return
-        with package.open(part) as data:
-            row = 0
-            for _, element in ElementTree.iterparse(_WithoutEmptyCells(data)):
-                if local_name(element.tag) == "row":
-                    row = int(element.get("r", row + 1))
-                    yield from ((row - 1, column, held) for column, held in _of_row(element, codes))
-                    element.clear()
+    package = Package(file)
+    part = _sheet_part(package, sheet.name)
+    codes = _code_styles(package)
+    if not contains(package.open(part), _suspect(codes, has_times)):
+        return
+    with package.open(part) as data:
+        row = 0
+        for _, element in ElementTree.iterparse(_WithoutEmptyCells(data)):
+            if local_name(element.tag) == "row":
+                row = int(element.get("r", row + 1))
+                yield from ((row - 1, column, held) for column, held in _of_row(element, codes))
+                element.clear()
 
 
 def check_extents(file: BinaryIO, sheets: Sequence[str]) -> None:
     """Call `check_extent` for some sheets."""
-    with zipfile.ZipFile(file) as archive:
-        package = Package(archive)
-        for sheet in sheets:
-            check_extent(sheet, _filled(package.open(_sheet_part(package, sheet))))
+    package = Package(file)
+    for sheet in sheets:
+        check_extent(sheet, _filled(package.open(_sheet_part(package, sheet))))
 
 
 def _filled(data: IO[bytes]) -> Iterator[tuple[int, int]]:
