@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import threading
+import time
 from collections.abc import Iterator, Mapping
 
 import pytest
@@ -247,3 +248,14 @@ def test_resuming_at_the_acknowledged_row_equals_one_complete_run(
             assert isinstance(numbered[skip], BadRow)
             del numbered[skip]
     assert data == expected
+
+
+def test_waiting_for_a_slow_batch_takes_no_processor_time_when_a_later_one_is_done() -> None:
+    def put(pairs: Mapping[bytes, bytes]) -> None:
+        if first.key in pairs:
+            time.sleep(0.5)
+
+    first, *others = rows(3)
+    began = time.thread_time()
+    assert Loader(put, LoadOptions(batch_rows=1)).run([first, *others]).acknowledged == 3
+    assert time.thread_time() - began < 0.05

@@ -19,7 +19,7 @@ import signal
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 
 from pytikv._signals import handling
 from pytikv.calls.outcome import settle
@@ -90,7 +90,6 @@ class _Batch:
     rows: int
     payload_bytes: int
     last: int
-    future: Future[BadRows] | None = None
 
 
 class Loader:
@@ -107,7 +106,7 @@ class Loader:
         self._options = options or LoadOptions()
         self._progress = progress or (lambda report: None)
         self._report = LoadReport()
-        self._pending: deque[_Batch] = deque()
+        self._pending: deque[tuple[_Batch, Future[BadRows]]] = deque()
         self._stop = _StopSignal()
         self._halted = False  # no further batch is sent
         self._failures: list[TikvError] = []
@@ -155,8 +154,7 @@ class Loader:
             self._wait_for_room(batch)
             if self._ended():
                 return
-            batch.future = pool.submit(self._write, batch)
-            self._pending.append(batch)
+            self._pending.append((batch, pool.submit(self._write, batch)))
 
     def _batches(self, rows: Iterator[Row | BadRow]) -> Iterator[_Batch]:
         options, report = self._options, self._report
@@ -222,30 +220,30 @@ class Loader:
         """Wait until a worker is free and no running batch shares a key with `batch`."""
         while not self._ended():
             self._settle()
-            conflicting = [b for b in self._pending if not b.lines.keys().isdisjoint(batch.pairs)]
-            if not conflicting and len(self._pending) < 2 * self._options.jobs:
+            has_room = len(self._pending) < 2 * self._options.jobs
+            if has_room and all(other.lines.keys().isdisjoint(batch.pairs) for other, _ in self._pending):
                 return
-            self._wait_any(conflicting or list(self._pending))
+            self._wait_for_oldest()
 
     def _drain(self) -> None:
         while self._pending and not self._stop.urgent:
-            self._wait_any(list(self._pending))
+            self._wait_for_oldest()
             self._settle()
         if self._stop.seen:
             self._report.interrupted = True
 
-    def _wait_any(self, batches: list[_Batch]) -> None:
-        futures = [b.future for b in batches if b.future is not None and not b.future.done()]
-        if len(futures) == len(batches):
-            wait(futures, timeout=0.5, return_when=FIRST_COMPLETED)  # short, to react to a second Ctrl-C
+    def _wait_for_oldest(self) -> None:
+        """Batches are settled in order, so the end of a later one changes nothing."""
+        _, future = self._pending[0]
+        wait([future], timeout=0.5)  # short, to react to a second Ctrl-C
 
     def _settle(self) -> None:
         """Add the finished batches to the report, in order."""
         while self._pending:
-            future = self._pending[0].future
-            if future is None or not future.done() or future.cancelled():
+            _, future = self._pending[0]
+            if not future.done() or future.cancelled():
                 return
-            self._account(self._pending.popleft(), future)
+            self._account(*self._pending.popleft())
             self._progress(self._report)
 
     def _account(self, batch: _Batch, future: Future[BadRows]) -> None:
