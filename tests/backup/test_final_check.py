@@ -9,7 +9,8 @@ import pytest
 
 import pytikv
 from pytikv.backup import RangeChanged, copy, unfinished, verify
-from pytikv.backup.follow import final_check, other_writers
+from pytikv.backup.follow import other_writers
+from pytikv.backup.store import comparing
 from pytikv.model import SchemaError, Table
 from tests.backup.following import at_once, running
 
@@ -25,13 +26,13 @@ class Refund:
 @pytest.fixture
 def compared(monkeypatch):
     """Return a list that gets the keys of the source that a final check reads."""
-    keys, differences = [], final_check.differences
+    keys, differences = [], comparing.differences
 
     def note(block, *rest):
         keys.extend(block.keys)
         return differences(block, *rest)
 
-    monkeypatch.setattr(final_check, "differences", note)
+    monkeypatch.setattr(comparing, "differences", note)
     return keys
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextvars
 import dataclasses
+import logging
 import math
 import threading
 import time
@@ -12,6 +13,7 @@ from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
 from typing import Final, NamedTuple, TypeVar
 
 from pytikv._pickles import loads_older_pickles
+from pytikv.backup.format.manifests import File
 from pytikv.backup.format.parts import Part
 from pytikv.backup.spans import Kind, Span
 from pytikv.client.arguments import check_count
@@ -25,6 +27,14 @@ STEP_EVERY_S: Final = 1.0
 _ESTIMATE_FROM: Final = 0.01
 """The share of the work that must be done before its speed says something about the rest."""
 _ESTIMATE_SPREAD: Final = 2.0
+
+logger: Final = logging.getLogger("pytikv.backup")
+
+
+def warn(*warnings: str) -> None:
+    """Log the warnings of a plan, except for empty ones."""
+    for warning in filter(None, warnings):
+        logger.warning("%s", warning)
 
 
 @loads_older_pickles
@@ -144,6 +154,11 @@ class Job:
         self._stop = threading.Event()
         self._began = self._expected_at = self._free_at = time.monotonic()
         self._moved = Amount()
+
+    def describe(self, ts: int | None, files: Sequence[Part | File]) -> None:
+        """Put the timestamp and the parts of a backup into the report."""
+        self.report.ts = None if ts is None else Timestamp(ts)
+        self.report.parts, self.report.stored_bytes = len(files), sum(file.size for file in files)
 
     def expect(self, tasks: Iterable[tuple[Part, Span]]) -> None:
         """Say which spans of which parts are about to be worked on, so that reports can tell the time left."""

@@ -38,9 +38,17 @@ class Span(msgspec.Struct, frozen=True, order=True):
         low, high = max(self.start, start), min(self.end or end, end or self.end)
         return Span(self.kind, low, high) if not high or low < high else None
 
+    def overlap(self, other: Span) -> Span | None:
+        """Return the keys that both have in common, or None if there are none."""
+        return self.within(other.start, other.end) if self.kind == other.kind else None
+
     def overlaps(self, other: Span) -> bool:
         """Return whether both have a key in common."""
-        return self.kind == other.kind and self.within(other.start, other.end) is not None
+        return self.overlap(other) is not None
+
+    def after(self, end: bytes) -> Span | None:
+        """Return the rest after a first part that ends at `end`, or None if there is none."""
+        return None if end == self.end else Span(self.kind, end, self.end)
 
     def without(self, others: Iterable[Span]) -> list[Span]:
         """Return the parts that none of `others` covers, in order."""
@@ -53,6 +61,16 @@ class Span(msgspec.Struct, frozen=True, order=True):
                 return found
             start = max(start, other.end)
         return [*found, Span(self.kind, start, self.end)]
+
+
+def meet(some: Iterable[Span], others: Sequence[Span]) -> bool:
+    """Return whether two groups of spans have a key in common."""
+    return any(one.overlaps(other) for one in some for other in others)
+
+
+def of_kind(kind: Kind, spans: Iterable[Span]) -> list[Span]:
+    """Return the spans of one kind."""
+    return [span for span in spans if span.kind == kind]
 
 
 def joined(spans: Iterable[Span]) -> list[Span]:
@@ -88,7 +106,7 @@ def pieces(spans: Sequence[Span]) -> list[Span]:
     """Cut spans at each other's bounds. Each piece lies wholly inside or wholly outside each of them."""
     found = []
     for kind in KINDS:
-        own = [span for span in spans if span.kind == kind]
+        own = of_kind(kind, spans)
         starts = sorted({span.start for span in own} | {span.end for span in own if span.end})
         for start, end in pairwise([*starts, b""]):
             if any(span.contains(start) for span in own):

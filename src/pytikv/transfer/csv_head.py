@@ -64,20 +64,22 @@ class Head(NamedTuple):
 def find_head(sample: Sequence[str], wanted: Wanted, delimiters: Sequence[str] = DELIMITERS) -> Head:
     """Return how to read the file that begins with the lines `sample`. `delimiters`: separators to try, best first.
 
-    If no record has the needed columns, the first one is returned as the header, so that the caller can say what is
-    missing. Raises InvalidArgument if there is no header or if it contains a name twice.
+    If no record has the needed columns, the first one is the header, with the separator that gives most columns. So
+    the caller can say what is missing. Raises InvalidArgument if there is no header or if it contains a name twice.
     """
     above = 0
     if sample and (told := _SEPARATOR_LINE.fullmatch(sample[0])):
         above, delimiters = 1, [told[1]] if len(delimiters) > 1 else delimiters
-    heads = [_head(sample, above, delimiter, wanted) for delimiter in delimiters]
-    fitting = [head for head in heads if head is not None and wanted.is_met_by(head.columns)]
-    if not fitting:
-        return _widest(sample, above, delimiters, wanted)
-    known = set(wanted.known)
-    best = max(fitting, key=lambda head: len(known.intersection(head.columns)) if known else len(head.names))
+    for asked in (wanted, Wanted()):
+        heads = list(filter(None, (_head(sample, above, delimiter, asked) for delimiter in delimiters)))
+        if heads:
+            break
+    else:
+        raise InvalidArgument("the input is empty: its first line must name the columns")
+    known = set(asked.known)
+    best = max(heads, key=lambda head: len(known.intersection(head.columns)) if known else len(head.names))
     _refuse_twice(best)
-    return best
+    return best._replace(columns=wanted.columns_of(best.names))
 
 
 def head_of_columns(sample: Sequence[str], columns: Sequence[str], delimiters: Sequence[str] = DELIMITERS) -> Head:
@@ -136,16 +138,6 @@ def _head(sample: Sequence[str], above: int, delimiter: str, wanted: Wanted) -> 
             passed.append(start + 1)
         start = end
     return None
-
-
-def _widest(sample: Sequence[str], above: int, delimiters: Sequence[str], wanted: Wanted) -> Head:
-    """Return the first non-empty record, with the separator that gives most columns."""
-    heads = [head for delimiter in delimiters if (head := _head(sample, above, delimiter, Wanted())) is not None]
-    if not heads:
-        raise InvalidArgument("the input is empty: its first line must name the columns")
-    best = max(heads, key=lambda head: len(head.names))
-    _refuse_twice(best)
-    return best._replace(columns=wanted.columns_of(best.names))
 
 
 def _named(cells: Sequence[str], delimiter: str, end: int, wanted: Wanted) -> Head:

@@ -15,7 +15,7 @@ import functools
 import math
 import operator
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from pytikv.transfer.lines import MAX_ROW_CHARS, first_lines
@@ -34,6 +34,10 @@ def allow_large_cells() -> None:
 def null_texts(null: str | None) -> frozenset[str]:
     """Return the unquoted cells that mean null: only the text `null` if it is given."""
     return FILE_NULLS if null is None else frozenset((null,))
+
+
+Note = Callable[[str], None]
+"""Receives remarks for the user about how a file is read."""
 
 
 class BadRow(NamedTuple):

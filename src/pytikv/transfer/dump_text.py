@@ -14,11 +14,11 @@ import contextlib
 import csv
 import dataclasses
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from pytikv.errors import InvalidArgument
-from pytikv.transfer.csv_rows import allow_large_cells
+from pytikv.transfer.csv_rows import Note, allow_large_cells
 from pytikv.transfer.opening import Source
 
 _NULL: Final = re.compile(r"(?:^|\t)\\N(?=[\t\r\n]|$)")
@@ -33,8 +33,6 @@ _CELL: Final = re.compile(r"([^\t\\]*(?:\\.[^\t\\]*)*)(?:\t|$)", re.DOTALL)
 _UNCLEAR: Final = re.compile(r'"|\\(?!N[\t\r\n])|(?:^|\t)(?:NULL)?(?:[\t\r\n]|$)')
 """Marks lines that CSV would read differently."""
 _DOUBT: Final = "line {} is read as CSV, without unescaping: if this is the text dump of a database, pass format='dump'"
-
-Note = Callable[[str], None]
 
 
 def read_dump(

@@ -21,7 +21,7 @@ from typing import Any, Final, NamedTuple, TextIO
 from pytikv.errors import InvalidArgument
 from pytikv.transfer.cells import cell_text, check_digits
 from pytikv.transfer.csv_head import DELIMITERS, Head, Wanted, find_head, head_of_columns, match_names
-from pytikv.transfer.csv_rows import BadRow, CsvRecords, Piece, allow_large_cells, escapes_by_backslash
+from pytikv.transfer.csv_rows import BadRow, CsvRecords, Note, Piece, allow_large_cells, escapes_by_backslash
 from pytikv.transfer.json_rows import compact_json, explained, json_text, plain_member, read_json, read_objects
 from pytikv.transfer.lines import first_lines
 from pytikv.transfer.opening import Source, guess_format, open_source
@@ -33,7 +33,6 @@ __all__ = ["BadRow", "Row", "RowSource", "Source", "guess_format", "open_source"
 _SAMPLE_LINES: Final = 200
 _BOM: Final = "\ufeff"
 _first: Final = operator.itemgetter(0)
-Note = Callable[[str], None]
 
 
 class Row(NamedTuple):
@@ -85,11 +84,8 @@ def read_rows(opened: Source, source: RowSource, note: Note = lambda text: None)
         return _json_rows(opened.text, source, note)
     null = opened.null
     nulls = frozenset[str]() if null is None else frozenset((null,))
-    file = read_csv(opened, source.wanted(), delimiter=source.delimiter, columns=source.columns, nulls=nulls)
-    for line in file.head.notes:
-        note(line)
-    pieces = noting_headers(file.head, file.records.pieces(), note)
-    return _csv_rows(file.head, pieces, source, null, note)
+    head, pieces = read_csv(opened, source.wanted(), note, source.delimiter, source.columns, nulls)
+    return _csv_rows(head, pieces, source, null, note)
 
 
 def sheet_rows(sheet: Sheet, source: RowSource, note: Note) -> Iterator[Row | BadRow]:
@@ -156,22 +152,15 @@ def _empty_cells(source: RowSource, note: Note) -> EmptyCells:
 # --- CSV --------------------------------------------------------------------------------------------------------------
 
 
-class CsvFile(NamedTuple):
-    """An open CSV file: its header and its records."""
-
-    head: Head
-    records: CsvRecords
-
-
 def read_csv(
     opened: Source,
     wanted: Wanted,
-    *,
-    delimiter: str | None = None,
-    columns: Sequence[str] | None = None,
-    nulls: frozenset[str] = frozenset(),
+    note: Note,
+    delimiter: str | None,
+    columns: Sequence[str] | None,
+    nulls: frozenset[str],
     optional: Collection[str] = (),
-) -> CsvFile:
+) -> tuple[Head, Iterator[Piece | BadRow]]:
     """Return the header and the records of a CSV file.
 
     `delimiter` None: detect it. `columns`: names for a file without a header. `nulls`: texts that are returned as
@@ -182,6 +171,8 @@ def read_csv(
     # The sample is small, so that the first rows of a pipe are processed soon.
     sample = first_lines(lines, _SAMPLE_LINES)
     head = _head(sample, opened, wanted, delimiter, columns)
+    for remark in head.notes:
+        note(remark)
     needed = [at for at, name in enumerate(head.columns, 1) if name in wanted.required and name not in optional]
     records = CsvRecords(
         itertools.chain(sample[head.lines :], lines),
@@ -194,7 +185,7 @@ def read_csv(
         nulls=nulls,
         is_pipe=opened.again is None,
     )
-    return CsvFile(head, records)
+    return head, _noting_headers(head, records.pieces(), note)
 
 
 def _head(
@@ -241,7 +232,7 @@ def _csv_rows(
     return rows()
 
 
-def noting_headers(head: Head, pieces: Iterable[Piece | BadRow], note: Note) -> Iterator[Piece | BadRow]:
+def _noting_headers(head: Head, pieces: Iterable[Piece | BadRow], note: Note) -> Iterator[Piece | BadRow]:
     """Yield the records of a file, and report the first one that has the names of the columns, in any order.
 
     Joined files have such a record. It is not dropped, because an exported row can look the same.

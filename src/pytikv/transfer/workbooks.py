@@ -9,23 +9,23 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from pytikv.errors import ConfigError, InvalidArgument
 from pytikv.transfer.cells import LongNumber, cell_text, is_exact_integer, significant
 from pytikv.transfer.csv_head import MAX_ABOVE, Head, Wanted, head_of_rows, match_names
+from pytikv.transfer.csv_rows import Note
 
 if TYPE_CHECKING:
-    from pytikv.transfer.misread.corrections import Corrections
+    from pytikv.transfer.misread.values import Corrections
 
 
 _PIECE_ROWS: Final = 256
 _SIXTEEN_DIGITS: Final = 10**15
 _WITHOUT_CENTS: Final = 10**13
 """From here on, 15 digits do not reach to the second decimal."""
-Note = Callable[[str], None]
 
 
 class Sheet:
@@ -83,27 +83,28 @@ def read_sheet(
     `columns`: names for a sheet without a header. Raises InvalidArgument, ConfigError, OSError.
     """
     from pytikv.transfer.misread import ods, xls, xlsb, xlsx
-    from pytikv.transfer.misread.corrections import Corrections
+    from pytikv.transfer.misread.values import Corrections
 
     try:
         import python_calamine as library
     except ImportError:
         raise ConfigError(f'{format} workbooks need python-calamine: run pip install "pytikv[excel]"') from None
     path = Path(name)
+    finder = {"xlsx": xlsx, "xlsb": xlsb, "xls": xls, "ods": ods}[format]
     # With a name instead of a file, calamine would trust the suffix.
     with path.open("rb") as file, _refusing_damage(name, format):
         # calamine reads all sheets of these two formats when it opens the file.
         if format in ("xls", "ods"):
-            (xls if format == "xls" else ods).check_extents(file)
+            finder.check_extents(file)
             file.seek(0)
         book = library.CalamineWorkbook.from_filelike(file)
         with_cells = (one for one in book.sheets_metadata if one.typ != library.SheetTypeEnum.ChartSheet)
         visible = [one.name for one in with_cells if one.visible == library.SheetVisibleEnum.Visible]
         names = visible if sheet is None else [_named(book.sheet_names, str(sheet))]
         if format in ("xlsx", "xlsb"):
-            (xlsx if format == "xlsx" else xlsb).check_extents(file, names)
+            finder.check_extents(file, names)
         cells = _only_sheet(map(book.get_sheet_by_name, names), wanted, columns, note)
-        corrections = Corrections(file, format, cells)
+        corrections = Corrections(finder.find(file, cells))
     if columns:
         head = Head("", tuple(columns), tuple(columns))
         if cells.width > len(columns):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-import logging
 import time
 from typing import Final
 
@@ -12,18 +11,16 @@ from pytikv.backup.errors import BackupError, ChangesLost
 from pytikv.backup.follow.following import Follower
 from pytikv.backup.follow.mirror import Mirror
 from pytikv.backup.follow_options import Follow, follow_options
-from pytikv.backup.job import Job, OnProgress, Report
+from pytikv.backup.job import Job, OnProgress, Report, logger, warn
 from pytikv.backup.markers import State, Unfinished, state_of
 from pytikv.backup.moments import show
-from pytikv.backup.plan.copy_plan import plan_copy
-from pytikv.backup.plan.entry import Entry
+from pytikv.backup.plan.entry import Entry, plan_copy
 from pytikv.backup.plan.requests import JOBS, CopyRequest, Scope
-from pytikv.backup.plan.sequences import lost_sequences
-from pytikv.backup.plan.table_search import all_tables, refuse_cut_tables
-from pytikv.backup.spans import Kind, Span
+from pytikv.backup.plan.table_search import all_tables, lost_sequences, refuse_cut_tables
+from pytikv.backup.spans import Kind, Span, of_kind
 from pytikv.backup.store.clocks import wait_for_clock
 from pytikv.backup.store.marking import Markers
-from pytikv.backup.store.occupancy import first_data, observe_target
+from pytikv.backup.store.occupancy import observe_target
 from pytikv.backup.store.reader import Reader, copying
 from pytikv.backup.store.stores import Store, open_store
 from pytikv.backup.store.writer import Writer
@@ -33,8 +30,6 @@ from pytikv.types import Timestamp
 
 _SEARCHED_KEYS: Final = 1000
 """A copy has no list of its tables. It looks for them until it has passed so many other keys."""
-
-logger: Final = logging.getLogger("pytikv.backup")
 
 
 def copy(
@@ -82,13 +77,12 @@ def run_copy(request: CopyRequest, on_progress: OnProgress | None) -> Report:
     with contextlib.ExitStack() as stack:
         origin = stack.enter_context(open_store(request.source, must_exist=True))
         follower = None if request.follow is None else Follower(origin, scope, request.follow, job)
-        spans = [follower.span] if follower else [Span(each, *scope.keys) for each in origin.kinds_to_read(scope.kind)]
+        spans = [follower.span] if follower else origin.spans_to_read(scope.kind, scope.keys)
         refuse_cut_tables(origin.scan, spans, "copy a wider range, or restore a backup with --table {name}")
         store = stack.enter_context(open_store(request.target, must_exist=False))
-        spans = store.spans_to_write(spans, lambda span: first_data(origin, [span]) is not None)
+        spans = store.spans_to_write(spans, origin.has_data)
         entry, warning = plan_copy(request, origin.origin, spans, observe_target(store, spans), time.time())
-        if warning:
-            logger.warning("%s", warning)
+        warn(warning)
         marker = entry.marker
         if state_of(marker) is State.FOLLOWING:
             job.report.continued = True
@@ -102,15 +96,14 @@ def run_copy(request: CopyRequest, on_progress: OnProgress | None) -> Report:
 
 def _warn_of_sequences(origin: Store, spans: list[Span]) -> None:
     tables = (table for span in spans if span.kind == "txn" for table in all_tables(origin.scan, span, _SEARCHED_KEYS))
-    for warning in lost_sequences(origin.scan, (table.place.catalog_key for table in tables), spans):
-        logger.warning("%s", warning)
+    warn(*lost_sequences(origin.scan, (table.place.catalog_key for table in tables), spans))
 
 
 def _copy_snapshot(origin: Store, store: Store, entry: Entry, follower: Follower | None, job: Job) -> Unfinished:
     """Write the source's data at one timestamp, and return the marker."""
     writer, spans = Writer(store, entry, job), entry.marker.spans
     tasks = [span for region in origin.regions(spans) for span in entry.left(region)]
-    raw = [span for span in tasks if span.kind == "raw"]
+    raw = of_kind("raw", tasks)
     if raw and origin.has_ttl():
         writer.refuse_expiry(block for span in raw for block in Reader(origin, raw, None, job).read(span))
     # The marker goes last, because only the end of `copying` shows that garbage collection has removed nothing.

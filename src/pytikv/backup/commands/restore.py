@@ -3,24 +3,21 @@
 from __future__ import annotations
 
 import contextlib
-import logging
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, Literal
 
 from pytikv.backup.errors import BackupDamaged, PartsLost
-from pytikv.backup.folder.archives import Archive
+from pytikv.backup.folder.archives import Source
 from pytikv.backup.folder.folders import Folder
-from pytikv.backup.folder.sources import Source
-from pytikv.backup.job import Job, OnProgress, Report
+from pytikv.backup.job import Job, OnProgress, Report, warn
 from pytikv.backup.moments import Moment
 from pytikv.backup.plan import restore_plan
 from pytikv.backup.plan.moment_plan import Choice, LogFacts, choose_moment, looks_for_begun
 from pytikv.backup.plan.requests import JOBS, Location, RestoreRequest, Scope
 from pytikv.backup.plan.restore_plan import BackupFacts, RestorePlan, Selection
 from pytikv.backup.plan.routes import Route, Task
-from pytikv.backup.plan.sequences import lost_sequences
-from pytikv.backup.plan.table_search import label, refuse_cut_tables, tables_in
-from pytikv.backup.plan.tables import find_table, places_in
+from pytikv.backup.plan.table_search import label, lost_sequences, refuse_cut_tables, tables_in
+from pytikv.backup.plan.tables import find_table, lost_indexes, places_in
 from pytikv.backup.spans import Kind, joined
 from pytikv.backup.store.marking import unfinished
 from pytikv.backup.store.occupancy import observe_target
@@ -34,8 +31,6 @@ _FOR_CUT_TABLE: Final = (
     "restore it with --table {name}, or add --allow-partial and then run `pytikv table check --tables MODULE --repair`"
 )
 _FOR_SEGMENT: Final = "add --skip-damaged to restore the later changes without those of this file"
-
-logger: Final = logging.getLogger("pytikv.backup")
 
 
 def restore(
@@ -114,14 +109,13 @@ def run_restore(request: RestoreRequest, on_progress: OnProgress | None) -> Repo
     job = Job(request.scope.jobs, request.scope.rate, on_progress)
     folder = Folder(request.source, request.storage_options)
     with _advising_on_damage(request):
-        archive = Archive(folder, request.identity, job, skip_damaged=request.skip_damaged)
-    with contextlib.closing(archive):
-        archive.refuse_gaps()
-        source = Source(archive)
+        source = Source(folder, request.identity, job, skip_damaged=request.skip_damaged)
+    with contextlib.closing(source):
+        source.refuse_gaps()
         backup = _observe_backup(request, source)
         selection = _select(request, backup, source)
         with open_store(request.store, must_exist=False) as store:
-            selection = _fit(selection, store, archive)
+            selection = _fit(selection, store, source)
             target = observe_target(store, selection.spans, [move.restored for move in selection.moves])
             plan = restore_plan.plan_restore(request, backup, selection, target)
             writer = Writer(store, plan.entry, job)
@@ -147,36 +141,34 @@ def _advising_on_damage(request: RestoreRequest, advice: str = FOR_DAMAGE) -> It
 
 
 def _observe_backup(request: RestoreRequest, source: Source) -> BackupFacts:
-    archive = source.archive
     log, moment = None, Choice()
     if request.to is None:
-        archive.warn_of_unused_log("restores")
+        source.warn_of_unused_log("restores")
     else:
         with _advising_on_damage(request):
-            log = archive.log_facts()
-        moment = _go_to_moment(request, archive, log)
+            log = source.log_facts()
+        moment = _go_to_moment(request, source, log)
     with _advising_on_damage(request):
         tables = [_find_table(source, name, request.scope.prefix) for name in sorted(request.names)]
-    damage = {part: problem for part in archive.parts if (problem := archive.damage(part))}
-    return BackupFacts(str(archive.folder), archive.manifest, log, moment, damage, tables)
+    damage = {part: problem for part in source.parts if (problem := source.damage(part))}
+    return BackupFacts(str(source.folder), source.manifest, log, moment, damage, tables)
 
 
 def _find_table(source: Source, name: str, prefix: bytes | None) -> Footprint:
     # Only a search among all tables shows that a name alone is unambiguous.
-    catalogs = source.catalogs() if prefix is None else source.archive.catalogs
+    catalogs = source.all_catalogs() if prefix is None else source.catalogs
     return find_table(source.scan_sound, catalogs, name, prefix)
 
 
-def _go_to_moment(request: RestoreRequest, archive: Archive, log: LogFacts | None) -> Choice:
+def _go_to_moment(request: RestoreRequest, source: Source, log: LogFacts | None) -> Choice:
     markers = unfinished(request.store, kind="txn") if looks_for_begun(request) else []
     with _advising_on_damage(request, _FOR_SEGMENT):
-        moment = choose_moment(request, str(archive.folder), log, markers)
-        if moment.warning:
-            logger.warning("%s", moment.warning)
-        archive.move_to(moment.ts or 0)
+        moment = choose_moment(request, str(source.folder), log, markers)
+        warn(moment.warning)
+        source.move_to(moment.ts or 0)
     if log is not None and moment.unknown:
-        archive.problems.append(log.doubt)
-        archive.unknown.append(moment.unknown)
+        source.problems.append(log.doubt)
+        source.unknown.append(moment.unknown)
     return moment
 
 
@@ -188,23 +180,24 @@ def _select(request: RestoreRequest, backup: BackupFacts, source: Source) -> Sel
     return selection
 
 
-def _fit(selection: Selection, store: Store, archive: Archive) -> Selection:
+def _fit(selection: Selection, store: Store, source: Source) -> Selection:
     """Drop the routes that this store does not take: with API v1, it holds only one kind. Raises BackupError."""
     if selection.moves:
         store.spans_to_write(selection.spans[:1], bool)
         return selection
-    return Selection([Route(span) for span in store.spans_to_write(selection.spans, archive.has_data)])
+    return Selection([Route(span) for span in store.spans_to_write(selection.spans, source.has_data)])
 
 
 def _check(plan: RestorePlan, source: Source, writer: Writer, job: Job) -> None:
     """Do the checks that need the contents of parts."""
 
     def check(task: Task) -> None:
-        source.check(task)
+        # A part is checked as a whole before its first block.
+        next(source.read_task(task), None)
         step.advance(task.span.kind, task.part.pairs, 0)
 
-    writer.refuse_expiry(block for task in plan.tasks if task.part.expiring for block in source.read(task))
-    writer.refuse_changes((task.span, source.read(task)) for task in plan.tasks)
+    writer.refuse_expiry(block for task in plan.tasks if task.part.expiring for block in source.read_task(task))
+    writer.refuse_changes((task.span, source.read_task(task)) for task in plan.tasks)
     if plan.has_large_values:
         job.jobs = min(job.jobs, LARGE_AT_ONCE)
     step = job.step("reading the backup")
@@ -212,32 +205,30 @@ def _check(plan: RestorePlan, source: Source, writer: Writer, job: Job) -> None:
 
 
 def _warn_of_sequences(selection: Selection, source: Source) -> None:
-    held = source.archive.manifest.plan.spans
+    held = source.manifest.plan.spans
     # A table brings the sequences that the backup has.
     taken = held if selection.moves else selection.spans
-    catalogs = [move.saved.place.catalog_key for move in selection.moves] or source.archive.catalogs
-    for warning in lost_sequences(source.scan, catalogs, taken, held):
-        logger.warning("%s", warning)
+    catalogs = [move.saved.place.catalog_key for move in selection.moves] or source.catalogs
+    warn(*lost_sequences(source.scan, catalogs, taken, held))
 
 
 # --- carrying the plan out --------------------------------------------------------------------------------------------
 
 
 def _write(plan: RestorePlan, source: Source, writer: Writer, job: Job) -> None:
-    has_log = source.archive.overlay is not None
+    has_log = source.overlay is not None
     if has_log:
         writer.again += f" --to {plan.ts}"
-    source.archive.describe(job.report)
+    job.describe(source.ts, source.parts)
     writer.begin(plan.ts, plan.borders)
-    for warning in plan.warnings:
-        logger.warning("%s", warning)
+    warn(*lost_indexes(plan.moves))
     raise_sequences(writer, plan.moves, source.scan_sound)
     # The parts do not tell how much a log adds.
     if not has_log:
         job.expect((task.part, task.source) for task in plan.tasks)
-    job.run(lambda task: writer.write(task.span, source.read(task)), restore_plan.spread(plan.tasks, job.jobs))
+    job.run(lambda task: writer.write(task.span, source.read_task(task)), restore_plan.spread(plan.tasks, job.jobs))
     for task in plan.tasks:
-        if task in source.lost:
+        if task in source.skipped:
             writer.write_remains(task.span, source.read_log(task))
     for key, value in write_catalogs(writer, plan.moves):
         job.report.add("txn", 1, len(key) + len(value))
@@ -245,25 +236,25 @@ def _write(plan: RestorePlan, source: Source, writer: Writer, job: Job) -> None:
 
 def _result(plan: RestorePlan, source: Source, job: Job) -> Report:
     """Return the report. Raises PartsLost."""
-    report, archive = job.finish(), source.archive
-    if not source.lost and not archive.unknown:
+    report = job.finish()
+    if not source.skipped and not source.unknown:
         return report
-    lost = joined({task.span for task in source.lost})
+    lost = joined({task.span for task in source.skipped})
     if plan.moves:
-        places = places_in(plan.moves, [task.source for task in source.lost])
+        places = places_in(plan.moves, [task.source for task in source.skipped])
     else:
-        places = tables_in(source.scan, lost, archive.catalogs)
-    problems = [*sorted(set(source.lost.values())), *dict.fromkeys(archive.problems)]
+        places = tables_in(source.scan, lost, source.catalogs)
+    problems = [*sorted(set(source.skipped.values())), *dict.fromkeys(source.problems)]
     if lost:
         more = f" and {len(lost) - 1:,} more ranges" if len(lost) > 1 else ""
         among = f", with keys of table {' and '.join(map(label, places))}" if places else ""
-        which = "" if archive.overlay is None else "all of "
+        which = "" if source.overlay is None else "all of "
         lack = f"not {which}{lost[0]}{more}{among}"
     else:
-        lack = archive.unknown[0]
+        lack = source.unknown[0]
     message = f"restored {report.pairs:,} pairs, but {lack}: {problems[0]}"
     tables = list(dict.fromkeys(place.name for place in places))
-    error = PartsLost(message, lost=lost, tables=tables, problems=problems, pairs=report.pairs, unknown=archive.unknown)
+    error = PartsLost(message, lost=lost, tables=tables, problems=problems, pairs=report.pairs, unknown=source.unknown)
     for place in places:
         error.prefixes.setdefault(place.name, []).append(place.prefix)
     raise error

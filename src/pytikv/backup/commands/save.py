@@ -10,10 +10,9 @@ import contextlib
 import dataclasses
 import datetime
 import hashlib
-import logging
 import uuid
 from collections.abc import Iterable, Mapping
-from typing import Any, Final, Literal
+from typing import Any, Literal
 
 from msgspec.structs import replace
 
@@ -30,12 +29,11 @@ from pytikv.backup.follow_options import Follow, follow_options
 from pytikv.backup.format import logs, manifests
 from pytikv.backup.format.manifests import MANIFEST, PLAN, Manifest, Plan
 from pytikv.backup.format.parts import Part
-from pytikv.backup.job import Job, OnProgress, Report
+from pytikv.backup.job import Job, OnProgress, Report, logger, warn
 from pytikv.backup.moments import Moment, to_timestamp
 from pytikv.backup.plan.backup_plan import log_start, plan_to_continue
 from pytikv.backup.plan.requests import JOBS, BackupRequest, Location, Scope
-from pytikv.backup.plan.sequences import lost_sequences
-from pytikv.backup.plan.table_search import refuse_cut_tables
+from pytikv.backup.plan.table_search import lost_sequences, refuse_cut_tables
 from pytikv.backup.spans import Kind, Span
 from pytikv.backup.store import clocks
 from pytikv.backup.store.reader import copying
@@ -43,8 +41,6 @@ from pytikv.backup.store.stores import Store, open_store
 from pytikv.client.base import ConnectTarget
 from pytikv.errors import InvalidArgument, SnapshotTooOld
 from pytikv.types import KeyRange, Timestamp
-
-logger: Final = logging.getLogger("pytikv.backup")
 
 
 def backup(
@@ -127,9 +123,8 @@ def run_backup(request: BackupRequest, on_progress: OnProgress | None) -> Report
             spans = _spans(source, scope.keys, "txn" if follower else scope.kind, ts)
             _warn_of_cut_tables(source, spans)
             parts = _Run(folder, source, spans, recipients, job, follower).save(ts, start_over=request.start_over)
-            job.report.parts, job.report.stored_bytes = len(parts), sum(part.size for part in parts)
             _warn_if_empty(folder, source, spans, job)
-            _warn_of_sequences(source, spans, parts)
+            warn(*lost_sequences(source.scan, [key for part in parts for key in part.catalogs], spans))
             sizes = sizes if follower is None else folder.files()
         if follower is not None:
             _follow(folder, sizes, source, follower, recipients, job)
@@ -147,10 +142,9 @@ def _follow(
         raise BackupError(
             f"{folder} holds a backup that was made without --follow, or a range delete came after it: use a new folder"
         )
-    report = job.report
-    report.ts, report.parts = Timestamp(start), len(outline.files)
-    report.txn_pairs, report.bytes = sum(f.pairs for f in outline.files), sum(f.payload for f in outline.files)
-    report.stored_bytes = sum(file.size for file in outline.files)
+    job.describe(start, outline.files)
+    job.report.txn_pairs = sum(file.pairs for file in outline.files)
+    job.report.bytes = sum(file.payload for file in outline.files)
     log = LogWriter(folder, sizes, label.id, start, recipients.encrypt if recipients else None)
     parent, name = folder.split()
     series = hashlib.sha256(f"{parent} {label.bounds}".encode()).hexdigest()[:32]
@@ -180,10 +174,10 @@ def _warn_if_empty(folder: Folder, source: Store, spans: list[Span], job: Job) -
 
 def _spans(source: Store, keys: KeyRange, kind: Kind | None, at: Timestamp | None) -> list[Span]:
     if at is None:
-        return [Span(each, *keys) for each in source.kinds_to_read(kind)]
+        return source.spans_to_read(kind, keys)
     if kind == "raw":
         raise InvalidArgument("raw data has no past moments: save either raw data as it is now, or transactional data")
-    spans = [Span(each, *keys) for each in source.kinds_to_read(kind or "txn")]
+    spans = source.spans_to_read(kind or "txn", keys)
     clocks.require_past(source, at)
     if kind is None and source.holds_both and source.first_key(Span("raw", *keys)) is not None:
         logger.warning("the raw data of %s is left out, because it has no past moments", source)
@@ -199,89 +193,78 @@ def _warn_of_cut_tables(source: Store, spans: list[Span]) -> None:
         logger.warning("%s", error)
 
 
-def _warn_of_sequences(source: Store, spans: list[Span], parts: list[Part]) -> None:
-    catalogs = [key for part in parts for key in part.catalogs]
-    for warning in lost_sequences(source.scan, catalogs, spans):
-        logger.warning("%s", warning)
-
-
 def _now(precision: str) -> str:
     return datetime.datetime.now(datetime.UTC).isoformat(timespec=precision)
 
 
+@dataclasses.dataclass
 class _Run:
     """One run of a backup. Raises BackupError if the folder cannot take it."""
 
-    def __init__(
-        self,
-        folder: Folder,
-        source: Store,
-        spans: list[Span],
-        recipients: Recipients | None,
-        job: Job,
-        follower: Follower | None,
-    ) -> None:
-        self._follower = follower
-        self._folder = folder
-        self._source = source
-        self._spans = spans
-        self._recipients = recipients
-        self._job = job
-        self._claim = Claim(folder)
+    folder: Folder
+    source: Store
+    spans: list[Span]
+    recipients: Recipients | None
+    job: Job
+    follower: Follower | None
+
+    def __post_init__(self) -> None:
+        self._claim = Claim(self.folder)
 
     def save(self, at: Timestamp | None, *, start_over: bool) -> list[Part]:
         """Complete the backup, and return its parts."""
         plan = self._to_continue(at) if self._claim.is_used and not start_over else None
-        self._job.report.continued = plan is not None
-        encrypt = self._recipients.encrypt if self._recipients else None
+        self.job.report.continued = plan is not None
+        encrypt = self.recipients.encrypt if self.recipients else None
         try:
-            with copying(self._source, self._spans, "backup", plan.ts if plan else at, self._job) as reader:
+            with copying(self.source, self.spans, "backup", plan.ts if plan else at, self.job) as reader:
                 if plan is None:
                     plan = self._begin(reader.ts)
                 else:
                     self._resume(plan)
-                parts = Chains(self._folder, plan, reader.read, self._job, encrypt).complete(self._claim.parts)
-                if self._follower is not None:
-                    self._follower.note.hold(plan.ts or 0)
+                parts = Chains(self.folder, plan, reader.read, self.job, encrypt).complete(self._claim.parts)
+                if self.follower is not None:
+                    self.follower.note.hold(plan.ts or 0)
         except SnapshotTooOld as error:
             if at is None:
                 raise
-            raise clocks.collected(self._source, at, has_begun=self._claim.is_used or plan is not None) from error
+            raise clocks.collected(self.source, at, has_begun=self._claim.is_used or plan is not None) from error
         self._claim.finish(self._encode(Manifest(plan, parts, _now("microseconds"))), parts)
+        self.job.describe(plan.ts, parts)
         return parts
 
     def _to_continue(self, at: Timestamp | None) -> Plan | None:
         """Return the plan of the unfinished backup, or None if it must begin again. Raises BackupError."""
-        earlier, is_encrypted = self._claim.earlier_plan(), self._recipients is not None
-        origin, folder = self._source.origin, str(self._folder)
-        plan = plan_to_continue(folder, earlier, origin, self._spans, at, is_encrypted=is_encrypted)
+        earlier, is_encrypted = self._claim.earlier_plan(), self.recipients is not None
+        origin, folder = self.source.origin, str(self.folder)
+        plan = plan_to_continue(folder, earlier, origin, self.spans, at, is_encrypted=is_encrypted)
         if plan is None:
             logger.warning("the encrypted backup in %s was interrupted, and begins again", folder)
         return plan
 
     def _begin(self, ts: int | None) -> Plan:
-        origin, regions = self._source.origin, self._source.regions(self._spans)
-        plan = Plan(uuid.uuid4().hex, __version__, _now("seconds"), origin, ts and int(ts), self._spans, regions)
-        if self._follower is not None:
+        origin, regions = self.source.origin, self.source.regions(self.spans)
+        plan = Plan(uuid.uuid4().hex, __version__, _now("seconds"), origin, ts and int(ts), self.spans, regions)
+        if self.follower is not None:
             if self._claim.is_used:
                 with contextlib.suppress(BackupError):
-                    self._follower.note.release(self._claim.earlier_plan().id)
-            self._follower.note.register(plan.id, ts or 0, is_new=True)
-        self._claim.begin(manifests.label(plan, self._recipients.texts) if self._recipients else plan)
-        if self._follower is not None:
-            self._follower.note.hold(ts or 0)
+                    self.follower.note.release(self._claim.earlier_plan().id)
+            self.follower.note.register(plan.id, ts or 0, is_new=True)
+        self._claim.begin(manifests.label(plan, self.recipients.texts) if self.recipients else plan)
+        if self.follower is not None:
+            self.follower.note.hold(ts or 0)
         return plan
 
     def _resume(self, plan: Plan) -> None:
-        if self._follower is not None and not self._follower.note.register(plan.id, plan.ts or 0, is_new=False):
+        if self.follower is not None and not self.follower.note.register(plan.id, plan.ts or 0, is_new=False):
             raise BackupError(
-                f"the unfinished backup in {self._folder} began without --follow, or a range delete has come since: "
+                f"the unfinished backup in {self.folder} began without --follow, or a range delete has come since: "
                 "discard it with --start-over"
             )
         self._claim.resume(plan)
 
     def _encode(self, manifest: Manifest) -> bytes:
-        if self._recipients is None:
+        if self.recipients is None:
             return manifests.encode(manifest)
-        sealed = self._recipients.encrypt(manifests.encode(manifest))
-        return manifests.encode(replace(manifests.outline(manifest, self._recipients.texts), sealed=sealed))
+        sealed = self.recipients.encrypt(manifests.encode(manifest))
+        return manifests.encode(replace(manifests.outline(manifest, self.recipients.texts), sealed=sealed))

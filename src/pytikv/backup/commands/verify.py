@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-import logging
 import threading
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, Literal, cast
@@ -17,7 +16,7 @@ from pytikv.backup.folder.log_reader import Log, OnSegment
 from pytikv.backup.format.logs import has_log
 from pytikv.backup.format.manifests import File, Outline
 from pytikv.backup.format.parts import BLOCK_PAIRS, Block
-from pytikv.backup.job import Job, OnProgress, Report
+from pytikv.backup.job import Job, OnProgress, Report, warn
 from pytikv.backup.moments import Moment
 from pytikv.backup.plan.moment_plan import moment_in
 from pytikv.backup.plan.requests import JOBS, Location, Scope, VerifyRequest
@@ -25,6 +24,7 @@ from pytikv.backup.plan.restore_plan import selected
 from pytikv.backup.spans import KIND_NAMES, Kind, Span
 from pytikv.backup.store.comparing import both_sides, differences
 from pytikv.backup.store.marking import Markers
+from pytikv.backup.store.occupancy import with_spans
 from pytikv.backup.store.reader import Reader, reading
 from pytikv.backup.store.stores import open_store
 from pytikv.client.base import ConnectTarget
@@ -32,8 +32,6 @@ from pytikv.errors import InvalidArgument, format_key
 from pytikv.types import EVERYTHING, KeyRange, Timestamp
 
 MAX_PROBLEMS: Final = 100
-
-logger: Final = logging.getLogger("pytikv.backup")
 
 
 def verify(
@@ -106,8 +104,7 @@ def _verify_contents(request: VerifyRequest, archive: Archive, check: _Check, jo
     ts = archive.ts
     if request.to is not None:
         moment = moment_in(request.to, str(archive.folder), archive.log_facts())
-        if moment.warning:
-            logger.warning("%s", moment.warning)
+        warn(moment.warning)
         ts = moment.ts
     spans = selected(str(archive.folder), archive.plan, request.scope)
     with contextlib.ExitStack() as stack:
@@ -121,7 +118,7 @@ def _verify_contents(request: VerifyRequest, archive: Archive, check: _Check, jo
             check.readers = {span.kind: reader for span in held}
             check.note(f"the store holds {marker}" for marker in Markers(store, held).find(reader.ts))
         _read_log(request, archive, ts, check)
-        archive.describe(job.report)
+        job.describe(archive.ts, archive.parts)
         _examine_parts(archive, spans, check, job)
 
 
@@ -135,22 +132,16 @@ def _read_log(request: VerifyRequest, archive: Archive, ts: int | None, check: _
 
 
 def _examine_parts(archive: Archive, spans: list[Span], check: _Check, job: Job) -> None:
-    tasks = [
-        (part, inside)
-        for part in archive.parts
-        for span in spans
-        if span.kind == part.span.kind and (inside := part.span.within(span.start, span.end))
-    ]
+    tasks = [(part, inside) for part in archive.parts for span in spans if (inside := span.overlap(part.span))]
     if archive.overlay is None:
         job.expect(tasks)
     job.run(lambda task: check.examine(task[1], archive.read(*task)), tasks)
 
 
 def _verify_hashes(folder: Folder, sizes: Mapping[str, int], outline: Outline, check: _Check, job: Job) -> Report:
-    report, label = job.report, outline.label
-    report.ts = None if label.ts is None else Timestamp(label.ts)
-    report.parts, report.stored_bytes = len(outline.files), sum(file.size for file in outline.files)
-    report.hashes_only = True
+    label = outline.label
+    job.describe(label.ts, outline.files)
+    job.report.hashes_only = True
     check.examine_log(lambda: Log(folder, sizes, label.id, label.ts or 0) if has_log(sizes) else None, lambda *_: 0)
     job.run(lambda file: check.examine_hash(folder, file), outline.files)
     return check.conclude()
@@ -205,16 +196,14 @@ class _Check:
         self._job.advance("txn" if file.file.startswith("txn") else "raw", file.pairs, file.payload)
 
     def examine(self, span: Span, blocks: Iterable[Block]) -> None:
-        start = span.start
         try:
-            for block in blocks:
+            for covered, block in with_spans(span, blocks):
                 if reader := self.readers.get(span.kind):
-                    found = reader.read(Span(span.kind, start, block.end), min(len(block.keys) + 1, BLOCK_PAIRS + 1))
+                    found = reader.read(covered, min(len(block.keys), BLOCK_PAIRS) + 1)
                     self.note(
                         f"{KIND_NAMES[span.kind]} key {format_key(key)} {how}"
                         for key, how in differences(block, found, *self._sides)
                     )
-                start = block.end
                 self._job.advance(span.kind, len(block.keys), block.size)
         except BackupDamaged as error:
             self.note([str(error)])

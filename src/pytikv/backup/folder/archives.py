@@ -1,11 +1,9 @@
-"""A complete backup, opened to be read."""
+"""A complete backup, opened to be read, and what a restore takes from it, with or without damaged parts."""
 
 from __future__ import annotations
 
 import functools
-import logging
 from collections.abc import Iterator
-from typing import Final
 
 from msgspec.structs import replace
 
@@ -20,15 +18,13 @@ from pytikv.backup.format import logs, manifests
 from pytikv.backup.format.logs import Extent
 from pytikv.backup.format.manifests import MANIFEST, Manifest, NewerFormat, Outline
 from pytikv.backup.format.parts import Block, Cipher, Part, unpack
-from pytikv.backup.job import Job, Report
-from pytikv.backup.markers import MARKER_PREFIX
+from pytikv.backup.job import Job, logger
 from pytikv.backup.moments import show
 from pytikv.backup.plan.moment_plan import LogFacts
 from pytikv.backup.plan.requests import Location
+from pytikv.backup.plan.routes import PartIndex, Task
 from pytikv.backup.spans import Span
-from pytikv.types import Timestamp
-
-logger: Final = logging.getLogger("pytikv.backup")
+from pytikv.client.pages import Pair
 
 
 class Archive:
@@ -68,11 +64,6 @@ class Archive:
         """Delete the temporary file."""
         if self.overlay is not None:
             self.overlay.close()
-
-    def describe(self, report: Report) -> None:
-        """Put the facts of the backup into a report."""
-        report.ts = None if self.ts is None else Timestamp(self.ts)
-        report.parts, report.stored_bytes = len(self.parts), sum(part.size for part in self.parts)
 
     # --- the log ------------------------------------------------------------------------------------------------------
 
@@ -134,7 +125,6 @@ class Archive:
         found = find_manifest(self.folder, self._sizes)
         if not isinstance(found, Outline):
             return found
-        self._decrypt = secret.decrypt if secret else None
         return self._unseal(found, secret)
 
     def _salvage(self, error: BackupError, secret: Identity | None) -> Manifest:
@@ -159,6 +149,7 @@ class Archive:
         )
         if secret is None:
             raise BackupError(advice)
+        self._decrypt = secret.decrypt
         try:
             plain = secret.decrypt(outline.sealed)
         except ValueError:
@@ -190,17 +181,15 @@ class Archive:
 
     def read(self, part: Part, span: Span) -> Iterator[Block]:
         """Check a whole part, then iterate over its blocks, cut to `span`. Raises BackupDamaged."""
-        saved = self.read_saved(part, span)
+        saved = self._read_saved(part, span)
         return saved if self.overlay is None else self.overlay.blocks(span, saved)
 
-    def read_saved(self, part: Part, span: Span) -> Iterator[Block]:
+    def _read_saved(self, part: Part, span: Span) -> Iterator[Block]:
         """Like `read`, without the changes of the log."""
         if part in self._lost:
             raise BackupDamaged(self._lost[part])
         try:
-            found, blocks = unpack(
-                part.file, self.folder.read(part.file, part.size), self.plan.id, MARKER_PREFIX, self._decrypt
-            )
+            found, blocks = unpack(part.file, self.folder.read(part.file, part.size), self.plan.id, self._decrypt)
             # Manifests of earlier releases list no catalogs.
             if replace(found, catalogs=part.catalogs) != part:
                 raise ValueError("it is not what the manifest describes")
@@ -212,3 +201,74 @@ class Archive:
                 yield block
                 if block.end == span.end:
                     return
+
+
+class Source(Archive):
+    """A backup that is being restored. `skipped` maps each task that was skipped as damaged to the reason."""
+
+    def __init__(self, folder: Folder, identity: Location | None, job: Job, *, skip_damaged: bool) -> None:
+        super().__init__(folder, identity, job, skip_damaged=skip_damaged)
+        self.skipped: dict[Task, str] = {}
+        self._index = PartIndex(self.parts)
+        self._last: tuple[Part, list[Block] | str] | None = None
+
+    def read_task(self, task: Task) -> Iterator[Block]:
+        """Iterate over the blocks of a task. Raises BackupDamaged before the first one."""
+        try:
+            yield from map(task.route.moved, self.read(task.part, task.source))
+        except BackupDamaged as error:
+            if not self.skip_damaged:
+                raise
+            self.skipped[task] = str(error)
+
+    def read_log(self, task: Task) -> Iterator[Block]:
+        """Iterate over the blocks of a task as if its part were empty."""
+        return map(task.route.moved, () if self.overlay is None else self.overlay.blocks(task.source, ()))
+
+    def scan(self, span: Span) -> Iterator[Pair]:
+        """Iterate over the pairs of a span of the backup, in one thread. Raises BackupDamaged."""
+        return self._scan_saved(span) if self.overlay is None else self.overlay.pairs(span, self._scan_saved(span))
+
+    def _scan_saved(self, span: Span) -> Iterator[Pair]:
+        for part, inside in self._index.parts_in(span):
+            for block in self._blocks(part):
+                found = block.within(inside)
+                yield from zip(found.keys, found.values, strict=True)
+
+    def scan_sound(self, span: Span) -> Iterator[Pair]:
+        """Like `scan`. With `skip_damaged`, damaged parts have only the pairs of the log."""
+        for _, inside in self._index.parts_in(span):
+            try:
+                yield from self.scan(inside)
+            except BackupDamaged:
+                if not self.skip_damaged:
+                    raise
+                if self.overlay is not None:
+                    yield from self.overlay.pairs(inside, ())
+
+    def all_catalogs(self) -> Iterator[bytes]:
+        """Iterate over the keys of all catalog rows, also those that the manifest does not list. Raises BackupError."""
+        parts = [part for part in self.parts if part.span.kind == "txn"]
+        # Manifests of earlier releases list no catalogs.
+        has_lists = any(part.catalogs for part in parts)
+        saved: list[bytes] = []
+        try:
+            for part in parts:
+                if has_lists and not part.may_have_unlisted:
+                    saved += part.catalogs
+                else:
+                    saved += [key for block in self._blocks(part) for key in block.catalogs()]
+        except BackupDamaged as error:
+            raise BackupError(f"{error}, so not all tables are known: give the table's prefix with --prefix") from None
+        yield from saved if self.overlay is None else self.overlay.catalogs(saved)
+
+    def _blocks(self, part: Part) -> list[Block]:
+        # Several look-ups in a row usually concern the same part.
+        if self._last is None or self._last[0] != part:
+            try:
+                self._last = (part, list(self._read_saved(part, part.span)))
+            except BackupDamaged as error:
+                self._last = (part, str(error))
+        if isinstance(self._last[1], str):
+            raise BackupDamaged(self._last[1])
+        return self._last[1]

@@ -15,7 +15,6 @@ from pytikv.backup.folder.folders import Folder
 from pytikv.backup.format.manifests import Plan
 from pytikv.backup.format.parts import MAX_PART_BYTES, Block, Cipher, Part, PartBuilder, stem_of, unpack
 from pytikv.backup.job import Job
-from pytikv.backup.markers import MARKER_PREFIX
 from pytikv.backup.spans import Span
 
 ReadSpan = Callable[[Span], Iterator[Block]]
@@ -61,7 +60,7 @@ class Chains:
         span, chain = self._plan.regions[region], self._parts[region]
         if not chain:
             return span
-        return None if chain[-1].span.end == span.end else Span(span.kind, chain[-1].span.end, span.end)
+        return span.after(chain[-1].span.end)
 
     def _adopt(self, region: int, by_stem: Mapping[str, list[str]]) -> None:
         """Add the sound parts of earlier runs to a chain, as far as they follow each other."""
@@ -77,7 +76,7 @@ class Chains:
 
     def _examine(self, name: str) -> Part | None:
         try:
-            return unpack(name, self._folder.read(name, MAX_PART_BYTES), self._plan.id, MARKER_PREFIX)[0]
+            return unpack(name, self._folder.read(name, MAX_PART_BYTES), self._plan.id)[0]
         except (ValueError, BackupDamaged):
             return None
 

@@ -13,8 +13,7 @@ from collections.abc import Iterable, Sequence
 
 from pytikv.backup.errors import BackupDamaged, BackupError
 from pytikv.backup.folder.documents import lost_manifest, read_outline
-from pytikv.backup.folder.folders import Folder
-from pytikv.backup.folder.local_files import TEMPORARY
+from pytikv.backup.folder.folders import TEMPORARY, Folder
 from pytikv.backup.format import manifests
 from pytikv.backup.format.logs import is_log_file
 from pytikv.backup.format.manifests import MANIFEST, MAX_MANIFEST_BYTES, PLAN, Label, Plan

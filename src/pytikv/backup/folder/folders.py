@@ -13,18 +13,22 @@ import os
 import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import fsspec  # type: ignore[import-untyped]  # it has no annotations
 from fsspec.implementations.local import LocalFileSystem  # type: ignore[import-untyped]  # no annotations
 
 from pytikv._interrupts import pass_interrupt
 from pytikv.backup.errors import BackupDamaged, BackupError
-from pytikv.backup.folder import local_files
 from pytikv.backup.folder.locations import path_mistake, url_mistake, without_secrets
 from pytikv.backup.plan.requests import Location
 from pytikv.errors import ConfigError, InvalidArgument, WrongType
+from pytikv.transfer.dumper import replace_atomically, sync_directory
 
+TEMPORARY: Final = re.compile(r"\.(.+)\.[0-9]+\.part")
+"""The name of a file while it is written. The group is its final name."""
+
+_NO_LINKS: Final = frozenset({errno.EPERM, errno.ENOTSUP, errno.ENOSYS, errno.EINVAL})
 _LOST_SLASH = re.compile(r"[a-z][a-z0-9]+:/(?!/)")
 _UNREADABLE = frozenset(getattr(errno, name, errno.EIO) for name in ("EIO", "EREMOTEIO", "EBADMSG", "EUCLEAN"))
 """What disks, file systems with checksums and object stores report for contents that they have lost."""
@@ -166,7 +170,7 @@ class Folder:
         """Create the folder if necessary. A new local folder is private to its owner."""
         with self._reporting("create", self.name):
             if self._is_local:
-                local_files.create_private(Path(self._root))
+                _create_private(Path(self._root))
             # Object stores, whose file systems are asynchronous, have no folders. They would create the bucket.
             elif not self._fs.async_impl:
                 self._fs.makedirs(self._root, exist_ok=True)
@@ -192,17 +196,18 @@ class Folder:
     def _put(self, name: str, data: bytes, *, exclusive: bool) -> None:
         path = f"{self._root}/{name}"
         if self._is_local:
-            return local_files.write(Path(path), data, exclusive=exclusive)
+            with replace_atomically(Path(path), _link if exclusive else Path.replace) as out:
+                out.write(data)
+            return
         if exclusive:
             try:
                 self._fs.pipe_file(path, data, mode="create")
-                return None
+                return
             except OSError as error:
                 # Some servers with S3's API have no conditional writes.
                 if error.errno != errno.ENOSYS or name in self.files():
                     raise
         self._fs.pipe_file(path, data)
-        return None
 
     def remove(self, name: str) -> None:
         """Delete a file, if it exists."""
@@ -239,3 +244,23 @@ def _entry(info: Mapping[str, Any]) -> Entry:
         changed = changed.timestamp()
     is_folder = info["type"] == "directory" and not info.get("islink")
     return Entry(info.get("size") or 0, is_folder, changed if isinstance(changed, (int, float)) else None)
+
+
+def _create_private(folder: Path) -> None:
+    """Create a folder and its missing parents, for their owner alone. Folders that exist keep their mode."""
+    for each in [*reversed(folder.parents), folder]:
+        if not each.is_dir():
+            each.mkdir(mode=0o700, exist_ok=True)
+            sync_directory(each.parent)
+
+
+def _link(temporary: Path, path: Path) -> None:
+    """Give a local file its name. Raises FileExistsError instead of replacing a file."""
+    try:
+        os.link(temporary, path)
+    except OSError as error:
+        if error.errno not in _NO_LINKS:
+            raise
+        # Without hard links, as on FAT and some network shares, an empty file reserves the name for a moment.
+        path.touch(exist_ok=False)
+        temporary.replace(path)

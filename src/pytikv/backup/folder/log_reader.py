@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
@@ -125,7 +124,8 @@ class Log:
 
         A file that fails may have been merged meanwhile. So after any failure, other files get their turn.
         """
-        progress = _Progress(self.folder, on_segment, job.step("reading the log"))
+        step = job.step("reading the log")
+        progress = _Progress(self.folder, on_segment, step)
         while True:
             untried = [extent for extent in self.extents if extent not in progress.tried]
             files, gaps = log_layout.layout(self.head, self.start, [*progress.sound, *untried])
@@ -135,16 +135,13 @@ class Log:
             if not (wanted := [file for file in files if file.file]):
                 break
             if not progress.read(wanted):
-                self._look_twice()
+                self._look_again()
+                if self.layout.gaps:
+                    self._look_again()
         damaged = {file: problem for file, problem in progress.failed.items() if file.file in self._sizes}
         losses = [self._loss(gap, damaged, progress.after_damage) for gap in gaps if ts is None or gap.after < ts]
         problems = dict.fromkeys([*(loss.problem for loss in losses), *damaged.values()])
-        return Reading(progress.changes, losses, list(problems))
-
-    def _look_twice(self) -> None:
-        self._look_again()
-        if self.layout.gaps:
-            self._look_again()
+        return Reading(step.report.pairs, losses, list(problems))
 
 
 class _Progress:
@@ -158,12 +155,7 @@ class _Progress:
         self._folder = folder
         self._on_segment = on_segment
         self._step = step
-        self._lock = threading.Lock()
         self._new: list[Extent] = []
-
-    @property
-    def changes(self) -> int:
-        return self._step.report.pairs
 
     def read(self, files: list[Extent]) -> bool:
         """Read files, and return whether all were sound."""
@@ -185,9 +177,7 @@ class _Progress:
         except (ValueError, RecursionError) as error:
             # Each segment has its own hash, so the others in a damaged bundle are still good.
             self._fail(file, error)
-        sound = log_layout.coalesced(self._read_segments(file, segments))
-        with self._lock:
-            self._new += sound
+        self._new.extend(log_layout.coalesced(self._read_segments(file, segments)))
 
     def _read_segments(self, file: Extent, segments: list[logs.Packed]) -> list[Extent]:
         sound: list[Extent] = []
@@ -195,7 +185,9 @@ class _Progress:
         for name, data in segments:
             try:
                 logs.check_hash(name, data)
-                extent = self._member(file, name)
+                extent = logs.extent_of(name, 0)
+                if extent is None or not _holds(file, extent):
+                    raise ValueError("it holds a segment from another place in the log")
                 if not any(_holds(known, extent) for known in self.sound):
                     changes += self._on_segment(extent, data)
             except (ValueError, RecursionError) as error:
@@ -206,12 +198,6 @@ class _Progress:
             sound.append(extent)
         self._step.advance("txn", changes, 0)
         return sound
-
-    def _member(self, file: Extent, name: str) -> Extent:
-        extent = logs.extent_of(name, 0)
-        if extent is None or not _holds(file, extent):
-            raise ValueError("it holds a segment from another place in the log")
-        return extent
 
     def _fail(self, file: Extent, error: Exception) -> None:
         self.failed.setdefault(file, f"{self._folder.path(file.file)} is damaged: {error}")

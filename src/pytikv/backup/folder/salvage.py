@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
-from typing import NamedTuple
+from collections.abc import Iterable, Sequence
 
 from pytikv.backup.errors import BackupDamaged
 from pytikv.backup.folder.documents import read_plan
@@ -13,60 +12,54 @@ from pytikv.backup.format import manifests, parts
 from pytikv.backup.format.manifests import PLAN, Label, Manifest, Origin, Plan
 from pytikv.backup.format.parts import MAX_PART_BYTES, PART_NAME, Cipher, Part
 from pytikv.backup.job import Job
-from pytikv.backup.markers import MARKER_PREFIX
 from pytikv.backup.spans import KINDS, Span
 
-
-class Salvaged(NamedTuple):
-    """A rebuilt manifest. `lost` has its placeholders for ranges without a sound file, and `unknown` its doubts."""
-
-    manifest: Manifest
-    lost: dict[Part, str]
-    unknown: list[str]
+_Owners = dict[Part, str]
+"""Parts, each with the id of its backup."""
 
 
-def salvage(folder: Folder, sizes: Mapping[str, int], decrypt: Cipher | None, job: Job) -> Salvaged:
-    """Read all parts of a folder. Raises BackupDamaged if none is sound, and BackupError for a newer format."""
+def salvage(
+    folder: Folder, names: Iterable[str], decrypt: Cipher | None, job: Job
+) -> tuple[Manifest, dict[Part, str], list[str]]:
+    """Read all parts of a folder. Raises BackupDamaged if none is sound, and BackupError for a newer format.
+
+    Return a rebuilt manifest, its placeholders for ranges without a sound file, and its doubts.
+    """
     try:
         plan: Plan | Label | None = read_plan(folder)
     except BackupDamaged:
         plan = None
-    found = _Parts(folder, decrypt, job)
-    found.read([name for name in sorted(sizes) if PART_NAME.match(name)])
-    if not found.sound:
-        raise BackupDamaged("; ".join([f"{folder} has no sound part either", *found.problems[:1]]))
-    backup_id = plan.id if plan else Counter(found.sound.values()).most_common(1)[0][0]
-    own = sorted((part for part, owner in found.sound.items() if owner == backup_id), key=lambda part: part.span)
+    sound, problems = _read_parts(folder, sorted(filter(PART_NAME.match, names)), decrypt, job)
+    if not sound:
+        raise BackupDamaged("; ".join([f"{folder} has no sound part either", *problems[:1]]))
+    backup_id = plan.id if plan else Counter(sound.values()).most_common(1)[0][0]
+    own = sorted((part for part, owner in sound.items() if owner == backup_id), key=lambda part: part.span)
     whole, unknown = _complete_plan(plan, backup_id, own, folder)
-    listed, lost = _cover(whole.spans, own, sorted(found.problems))
-    return Salvaged(Manifest(whole, listed), lost, unknown)
+    listed, lost = _cover(whole.spans, own, sorted(problems))
+    return Manifest(whole, listed), lost, unknown
 
 
-class _Parts:
-    """The sound parts of a folder, each with the id of its backup, and what is wrong with the others."""
+def _read_parts(folder: Folder, names: list[str], decrypt: Cipher | None, job: Job) -> tuple[_Owners, list[str]]:
+    """Return the sound parts, and what is wrong with the others."""
+    sound: _Owners = {}
+    problems: list[str] = []
+    step = job.step("reading the backup")
 
-    def __init__(self, folder: Folder, decrypt: Cipher | None, job: Job) -> None:
-        self.sound: dict[Part, str] = {}
-        self.problems: list[str] = []
-        self._folder = folder
-        self._decrypt = decrypt
-        self._step = job.step("reading the backup")
-
-    def read(self, names: Sequence[str]) -> None:
-        self._step.run(self._examine, names)
-
-    def _examine(self, name: str) -> None:
+    def examine(name: str) -> None:
         try:
-            data = self._folder.read(name, MAX_PART_BYTES)
-            owner = parts.backup_id_of(data, self._decrypt)
-            part, _ = parts.unpack(name, data, owner, MARKER_PREFIX, self._decrypt)
+            data = folder.read(name, MAX_PART_BYTES)
+            owner = parts.backup_id_of(data, decrypt)
+            part, _ = parts.unpack(name, data, owner, decrypt)
         except BackupDamaged as error:
-            self.problems.append(str(error))
+            problems.append(str(error))
         except (ValueError, RecursionError) as error:
-            self.problems.append(f"{self._folder.path(name)} is damaged: {error}")
+            problems.append(f"{folder.path(name)} is damaged: {error}")
         else:
-            self.sound[part] = owner
-            self._step.advance(part.span.kind, part.pairs, 0)
+            sound[part] = owner
+            step.advance(part.span.kind, part.pairs, 0)
+
+    step.run(examine, names)
+    return sound, problems
 
 
 def _complete_plan(
@@ -100,7 +93,7 @@ def _cover(spans: Sequence[Span], own: Sequence[Part], problems: Sequence[str]) 
         chosen: list[Part] = []
         for part in own:
             # A run that was continued may have left two parts that begin at the same key.
-            is_inside = span.kind == part.span.kind and span.within(part.span.start, part.span.end) == part.span
+            is_inside = span.overlap(part.span) == part.span
             if is_inside and not (chosen and chosen[-1].span.overlaps(part.span)):
                 chosen.append(part)
         for gap in span.without(part.span for part in chosen):

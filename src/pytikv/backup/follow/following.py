@@ -7,7 +7,6 @@ has the same remedy: ask the target for its position, and watch from there.
 from __future__ import annotations
 
 import contextlib
-import logging
 import math
 import time
 from collections.abc import Iterator
@@ -17,7 +16,7 @@ from pytikv.backup.errors import BackupError, ChangesLost, Paused, TakenOver
 from pytikv.backup.follow.notes import FollowerNote, Standing
 from pytikv.backup.follow.steps import Step, steps_of
 from pytikv.backup.follow_options import Follow
-from pytikv.backup.job import Job
+from pytikv.backup.job import Job, logger
 from pytikv.backup.markers import RESERVED
 from pytikv.backup.moments import show
 from pytikv.backup.plan.requests import Scope
@@ -47,8 +46,6 @@ CHORES_EVERY_S: Final = 5.0
 """The interval at which a log closes its segment, and the barrier moves."""
 _COLLECTED: Final = "garbage collection has removed the later changes"
 _RANGE_DELETED: Final = "a range delete has removed keys of the source, which no watch sees, or the source was put back"
-
-logger: Final = logging.getLogger("pytikv.backup")
 
 
 class Target(Protocol):
@@ -89,7 +86,8 @@ class Follower:
 
     def __init__(self, source: Store, scope: Scope, options: Follow, job: Job) -> None:
         keys = scope.keys
-        if "txn" not in (kinds := source.kinds_to_read(scope.kind)):
+        kinds = [span.kind for span in source.spans_to_read(scope.kind)]
+        if "txn" not in kinds:
             raise InvalidArgument("raw data cannot be followed, because a watch sees only transactions")
         self.span = Span("txn", *keys)
         self.labels = ("", "")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import time
 from collections.abc import Generator, Iterator, Sequence
 from itertools import groupby
@@ -14,12 +13,11 @@ from pytikv.backup.folder.log_reader import Log
 from pytikv.backup.format import logs
 from pytikv.backup.format.logs import Extent, Packed, Write
 from pytikv.backup.format.parts import MAX_PART_BYTES, Cipher
+from pytikv.backup.job import logger
 from pytikv.backup.plan import log_layout
 
 _REMEMBERED_BYTES: Final = 64 << 10
 """Only smaller segments are packed again. For larger ones, separate compression and encryption cost little."""
-
-logger: Final = logging.getLogger("pytikv.backup")
 
 
 class Merger:

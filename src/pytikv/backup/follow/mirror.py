@@ -7,21 +7,19 @@ that has lost the marker cannot commit.
 from __future__ import annotations
 
 import contextlib
-import logging
 import uuid
 from collections.abc import Mapping
-from typing import Final
 
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from pytikv.backup.follow import final_check
 from pytikv.backup.follow.other_writers import OtherWriters
 from pytikv.backup.follow.steps import Step
-from pytikv.backup.job import Job
+from pytikv.backup.job import Job, logger
 from pytikv.backup.markers import Event, Unfinished
 from pytikv.backup.moments import show
 from pytikv.backup.plan.table_search import point
+from pytikv.backup.store import comparing
 from pytikv.backup.store.marking import Markers, passed_on_record, write_options
 from pytikv.backup.store.stores import Store, write_all
 from pytikv.backup.store.tables import outwait_catalogs
@@ -29,8 +27,6 @@ from pytikv.client.bulk_access import flush_portion
 from pytikv.client.txn.blocking import Transaction
 from pytikv.errors import TikvError, UnsupportedByServer
 from pytikv.types import Timestamp
-
-logger: Final = logging.getLogger("pytikv.backup")
 
 
 class Mirror:
@@ -142,7 +138,7 @@ class Mirror:
         """Check the copy and remove the marker, so that the store is ready for use. Raises RangeChanged."""
         touched = self._others.keys()
         spans = source.regions(self.marker.spans) if touched is None else [point(key) for key in touched]
-        if repairs := final_check.repairs(source, Timestamp(self.position), self._store, spans, job):
+        if repairs := comparing.repairs(source, Timestamp(self.position), self._store, spans, job):
             self._store.txn.run(self._apply, repairs, self.marker, **write_options())
             logger.warning(
                 "a program has changed the catalog or the description of a table in %s, as reading it with another "

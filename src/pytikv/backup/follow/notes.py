@@ -15,7 +15,7 @@ import uuid
 from typing import Final
 
 from pytikv.backup.store.stores import Store, patiently
-from pytikv.client.txn.blocking import Transaction
+from pytikv.client.txn.blocking import Snapshot, Transaction
 from pytikv.client.txn.followers import NOTE_PREFIX, Note, decode_note
 from pytikv.errors import InvalidArgument, TikvError
 from pytikv.types import KeyRange
@@ -60,7 +60,7 @@ class FollowerNote:
         if not is_new:
             return self.take_over(follower_id, since, 0) is Standing.SOUND
         self._id, self._note = follower_id, self._note._replace(since=int(since))
-        patiently(lambda: self._source.txn.run(lambda txn: txn.put(_key(self._id), self._note.encode())))
+        self._source.transact(lambda txn: txn.put(_key(self._id), self._note.encode()))
         return True
 
     def take_over(self, follower_id: str, since: int, last_commit: int, series: str = "", name: str = "") -> Standing:
@@ -68,7 +68,7 @@ class FollowerNote:
         self._id, self._note = follower_id, self._note._replace(since=int(since), series=series, name=name)
 
         def write(txn: Transaction) -> Standing:
-            stored = self._decode(txn.get(_key(self._id)))
+            stored = self._read(txn)
             if stored is None or stored.since != since:
                 return Standing.GONE
             if stored.reached < last_commit:
@@ -77,16 +77,16 @@ class FollowerNote:
             txn.put(_key(self._id), self._note.encode())
             return Standing.SOUND
 
-        return patiently(lambda: self._source.txn.run(write))
+        return self._source.transact(write)
 
     def confirm(self, commit_ts: int) -> Standing:
         """Check the note, and store in it that the commits up to `commit_ts` are about to be passed on."""
         if commit_ts <= self._note.reached:
-            return standing(self._decode(self._source.txn.snapshot().get(_key(self._id))), self._note)
+            return standing(self._read(self._source.txn.snapshot()), self._note)
         note = self._note._replace(reached=commit_ts)
 
         def write(txn: Transaction) -> Standing:
-            found = standing(self._decode(txn.get(_key(self._id))), self._note)
+            found = standing(self._read(txn), self._note)
             if found is Standing.SOUND:
                 txn.put(_key(self._id), note.encode())
             return found
@@ -97,7 +97,8 @@ class FollowerNote:
             self._note = note
         return found
 
-    def _decode(self, value: bytes | None) -> Note | None:
+    def _read(self, view: Transaction | Snapshot) -> Note | None:
+        value = view.get(_key(self._id))
         return None if value is None else decode_note(_key(self._id), value)
 
     def hold(self, ts: int) -> None:

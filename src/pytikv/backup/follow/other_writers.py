@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-import logging
 import time
 from collections.abc import Iterator
 from typing import Final
 
+from pytikv.backup.job import logger
 from pytikv.backup.markers import MARKER_PREFIX, Unfinished
 from pytikv.backup.store.stores import Store, patiently
 from pytikv.client.bulk_access import next_changes, watch_log
@@ -19,8 +19,6 @@ from pytikv.types import KeyRange
 MAX_KEYS: Final = 1000
 CATCH_UP_S: Final = 60.0
 _WAIT_S: Final = 0.1
-
-logger: Final = logging.getLogger("pytikv.backup")
 
 
 class OtherWriters:

@@ -49,14 +49,19 @@ class Origin(msgspec.Struct, frozen=True, omit_defaults=True):
         return f"{self.cluster_id}/{self.keyspace or 'DEFAULT'}" + (f"?cf={self.cf}" if self.cf else "")
 
 
-class Plan(msgspec.Struct, frozen=True):
-    """What a backup holds. `spans` has one entry for each kind, and `regions` divides them as the store did."""
+class Heading(msgspec.Struct, frozen=True):
+    """Which backup this is: what a plan and a label both begin with."""
 
     id: str
     pytikv: str
     started: str
     origin: Origin
     ts: Ts | None
+
+
+class Plan(Heading, frozen=True):
+    """What a backup holds. `spans` has one entry for each kind, and `regions` divides them as the store did."""
+
     spans: Annotated[list[Span], msgspec.Meta(min_length=1, max_length=2)]
     regions: list[Span]
 
@@ -74,23 +79,18 @@ class Manifest(msgspec.Struct, frozen=True):
         rest: dict[str, Span | None] = {span.kind: span for span in self.plan.spans}
         for part in self.parts:
             span, due = part.span, rest.get(part.span.kind)
-            if due is None or due.within(span.start, span.end) != span:
+            if due is None or due.overlap(span) != span:
                 found.append(f"{part.file} overlaps another part or lies outside the backup's range")
                 continue
             if span.start != due.start:
                 found.append(f"no part holds {Span(due.kind, due.start, span.start)}")
-            rest[span.kind] = None if span.end == due.end else Span(due.kind, span.end, due.end)
+            rest[span.kind] = due.after(span.end)
         return found + [f"no part holds {span}" for span in rest.values() if span is not None]
 
 
-class Label(msgspec.Struct, frozen=True):
+class Label(Heading, frozen=True):
     """What a plan says, without any key. `bounds` is empty for a whole keyspace, and otherwise a hash of the range."""
 
-    id: str
-    pytikv: str
-    started: str
-    origin: Origin
-    ts: Ts | None
     kinds: list[Kind]
     bounds: str
     recipients: list[str]

@@ -18,6 +18,7 @@ import zstandard
 from msgspec import Meta
 
 from pytikv.backup.errors import BackupError
+from pytikv.backup.markers import MARKER_PREFIX
 from pytikv.backup.spans import Span
 from pytikv.errors import format_key
 
@@ -183,13 +184,8 @@ def stem_of(name: str) -> str:
     return name.rpartition("-")[0]
 
 
-def unpack(
-    name: str, data: bytes, backup_id: str, reserved: bytes, decrypt: Cipher | None = None
-) -> tuple[Part, Iterator[Block]]:
-    """Check a whole file. Return its description and its blocks. Raises ValueError with the reason.
-
-    No key may begin with `reserved`.
-    """
+def unpack(name: str, data: bytes, backup_id: str, decrypt: Cipher | None = None) -> tuple[Part, Iterator[Block]]:
+    """Check a whole file. Return its description and its blocks. Raises ValueError with the reason."""
     sha256 = hashlib.sha256(data).hexdigest()
     if name != _name(stem_of(name), sha256, is_encrypted=decrypt is not None):
         raise ValueError("its SHA-256 is wrong")
@@ -204,8 +200,8 @@ def unpack(
     rest: Span | None = head.span
     for block in _blocks(plain):
         rest = _follow(rest, block)
-        at = bisect_left(block.keys, reserved)
-        if at < len(block.keys) and block.keys[at].startswith(reserved):
+        at = bisect_left(block.keys, MARKER_PREFIX)
+        if at < len(block.keys) and block.keys[at].startswith(MARKER_PREFIX):
             raise ValueError(f"it holds the reserved key {format_key(block.keys[at])}")
         pairs += len(block.keys)
         payload += block.size
@@ -254,4 +250,4 @@ def _follow(rest: Span | None, block: Block) -> Span | None:
     own = Span(rest.kind, rest.start, block.end)
     if keys and not (own.contains(keys[0]) and own.contains(keys[-1]) and all(map(operator.lt, keys, keys[1:]))):
         raise ValueError("its keys are out of order")
-    return None if block.end == rest.end else Span(rest.kind, block.end, rest.end)
+    return rest.after(block.end)

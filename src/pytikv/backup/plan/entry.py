@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from pytikv.backup.errors import BackupError
+from pytikv.backup.format.manifests import Origin
 from pytikv.backup.markers import State, Unfinished, state_of
+from pytikv.backup.plan.requests import CopyRequest
 from pytikv.backup.spans import Kind, Span
-from pytikv.errors import format_key
+from pytikv.errors import InvalidArgument, format_key
 from pytikv.model.schema.footprint import Footprint
+from pytikv.types import Timestamp
+
+OLD_COPY_S: Final = 3600
 
 
 class TargetFacts(NamedTuple):
@@ -67,8 +72,8 @@ class Entry(NamedTuple):
 
     def left(self, span: Span) -> list[Span]:
         """Return the parts of a span that are still to be written."""
-        inside = [span.within(each.start, each.end) for each in self.marker.spans if each.kind == span.kind]
-        return [rest for each in inside if each is not None for rest in each.without(self.marker.done)]
+        inside = filter(None, map(span.overlap, self.marker.spans))
+        return [rest for each in inside for rest in each.without(self.marker.done)]
 
 
 def plan_entry(wanted: Unfinished, clears: Sequence[Span], target: TargetFacts, *, start_over: bool) -> Entry:
@@ -116,3 +121,47 @@ def data_in_the_way(store: str, wanted: Unfinished, span: Span, key: bytes) -> B
         f"{store} already has data {where}, such as {format_key(key)}: {instead}, or add --replace to delete that data "
         "first"
     )
+
+
+def plan_copy(
+    request: CopyRequest, origin: Origin, spans: list[Span], target: TargetFacts, now: float
+) -> tuple[Entry, str]:
+    """Return the entry at the Unix time `now`, and a warning, which may be empty. Raises BackupError."""
+    if (request.replace or request.follow) and target.identity == origin.identity:
+        raise InvalidArgument(f"{target.name} is the source itself, whose data must not be replaced")
+    if request.follow and target.is_promoted and not request.start_over and target.first_data(spans):
+        raise BackupError(
+            f"{target.name} was a standby until a failover, so its data may be newer than the source's. To delete that "
+            "data and make it a standby again, run this copy once with --replace --start-over"
+        )
+    if request.follow is None:
+        wanted = Unfinished("copy", origin.url, spans, origin.identity)
+    else:
+        # With another identity, no copy without a follower takes the marker for its own.
+        wanted = Unfinished("copy", origin.url, spans, f"{origin.identity} follow", follows=True)
+    entry = plan_entry(wanted, spans if request.replace else [], target, start_over=request.start_over)
+    if entry.continues and request.follow is None:
+        return entry, _judge_age(entry.marker, now, allow_old=request.allow_old)
+    return entry, ""
+
+
+def _judge_age(marker: Unfinished, now: float, *, allow_old: bool) -> str:
+    """Say how old the copy is that continues. Raises BackupError if it is too old."""
+    began = marker.began if marker.ts is None else Timestamp(marker.ts).physical_ms / 1000
+    if began is None:
+        return ""
+    age = now - began
+    if age > OLD_COPY_S and not allow_old:
+        raise BackupError(
+            f"{marker} began {_age_text(age)} ago, and would leave out the writes since then: add --start-over to copy "
+            "the present data, or --allow-old if the source has not changed"
+        )
+    return f"continuing a copy that began {_age_text(age)} ago; it leaves out the writes since then"
+
+
+def _age_text(seconds: float) -> str:
+    """Return a duration in its largest unit of which it has at least two."""
+    for unit, size in (("days", 86_400), ("hours", 3600), ("minutes", 60)):
+        if seconds >= 2 * size:
+            return f"{seconds // size:,.0f} {unit}"
+    return f"{max(seconds, 0):.0f} s"

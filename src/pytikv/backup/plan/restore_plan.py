@@ -17,7 +17,7 @@ from pytikv.backup.plan.entry import Entry, TargetFacts, plan_entry
 from pytikv.backup.plan.moment_plan import Choice, LogFacts
 from pytikv.backup.plan.requests import RestoreRequest, Scope
 from pytikv.backup.plan.routes import PartIndex, Route, Task
-from pytikv.backup.plan.tables import Move, extras_of, lost_indexes, plan_moves, table_clears
+from pytikv.backup.plan.tables import Move, extras_of, plan_moves, table_clears
 from pytikv.backup.spans import Span
 from pytikv.model.schema.footprint import Footprint
 
@@ -64,7 +64,6 @@ class RestorePlan(NamedTuple):
         tasks: What is written, in key order.
         borders: The spans at whose starts the store is split.
         has_large_values: Whether few parts may be written at once.
-        warnings: What the user should know about the result.
     """
 
     entry: Entry
@@ -74,7 +73,6 @@ class RestorePlan(NamedTuple):
     tasks: Sequence[Task]
     borders: Sequence[Span]
     has_large_values: bool
-    warnings: Sequence[str]
 
 
 def selected(folder: str, plan: Plan, scope: Scope) -> list[Span]:
@@ -130,7 +128,6 @@ def plan_restore(
         tasks=tasks,
         borders=_borders(tasks, manifest.plan.regions),
         has_large_values=any(part.payload > part.pairs * BLOCK_BYTES for part in manifest.parts),
-        warnings=lost_indexes(selection.moves),
     )
 
 

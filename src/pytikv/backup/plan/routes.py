@@ -65,7 +65,7 @@ class PartIndex:
         parts = self._parts[span.kind]
         first = max(bisect_right(parts, span.start, key=lambda part: part.span.start) - 1, 0)
         for at in range(first, len(parts)):
-            if (inside := parts[at].span.within(span.start, span.end)) is not None:
+            if (inside := span.overlap(parts[at].span)) is not None:
                 yield parts[at], inside
             elif at > first:
                 return

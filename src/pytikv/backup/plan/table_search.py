@@ -1,4 +1,4 @@
-"""Finds tables in a backup or a store, without their classes. It sees both only through a `Scan`."""
+"""Finds tables and their sequences in a backup or a store, without their classes. It sees both only as a `Scan`."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from itertools import islice
 from typing import Final
 
 from pytikv.backup.errors import BackupDamaged, BackupError
-from pytikv.backup.spans import Span
+from pytikv.backup.spans import Span, meet
 from pytikv.client.pages import Pair
 from pytikv.errors import format_key
 from pytikv.model.schema.discovery import MAX_OTHER_KEYS
@@ -20,6 +20,8 @@ from pytikv.model.schema.footprint import (
     footprint,
     is_catalog,
     place_of,
+    sequence_key,
+    sequence_name,
 )
 
 Scan = Callable[[Span], Iterator[Pair]]
@@ -49,9 +51,13 @@ def label(place: Place) -> str:
     return f"{place.name!r}" + (f" with the prefix {format_key(place.prefix)}" if place.prefix else "")
 
 
+def _get(scan: Scan, key: bytes) -> bytes | None:
+    return dict(scan(point(key))).get(key)
+
+
 def table_at(scan: Scan, place: Place) -> Footprint | None:
     """Return the table at a place, if there is its catalog row or, without text keys, one of its rows."""
-    _, catalog = next(scan(point(place.catalog_key)), (None, None))
+    catalog = _get(scan, place.catalog_key)
     if is_catalog(catalog):
         return footprint(place, catalog)
     # The first release wrote no catalog row for a table without indexes.
@@ -110,8 +116,7 @@ def _tables_around(scan: Scan, spans: Sequence[Span], catalogs: Iterable[bytes] 
 def describes_a_table(scan: Scan, key: bytes) -> bool:
     """Return whether a key is the catalog row, the description or another note of a table."""
     tables = _tables_around(scan, [point(key)])
-    spans = [span for table in tables for span in (point(table.place.catalog_key), *spans_of(table.notes))]
-    return any(span.contains(key) for span in spans)
+    return any(key == table.place.catalog_key or _has(spans_of(table.notes), key) for table in tables)
 
 
 def refuse_cut_tables(scan: Scan, spans: Sequence[Span], advice: str) -> None:
@@ -120,7 +125,7 @@ def refuse_cut_tables(scan: Scan, spans: Sequence[Span], advice: str) -> None:
         # Without its catalog row, a table with text keys takes its indexes for complete, and any other for missing.
         telling = spans_of(table.data) if table.place.is_text else [point(table.place.catalog_key)]
         has_indexes = len(table.data) > 1 or not table.place.is_text
-        is_touched = any(each.overlaps(span) for each in telling for span in spans)
+        is_touched = meet(telling, spans)
         left_out = (rest for each in spans_of(table.data) for rest in each.without(spans))
         if table.catalog and has_indexes and is_touched and any(_may_have_pairs(scan, rest) for rest in left_out):
             raise BackupError(
@@ -139,4 +144,55 @@ def _may_have_pairs(scan: Scan, span: Span) -> bool:
 def tables_in(scan: Scan, spans: Sequence[Span], catalogs: Iterable[bytes]) -> list[Place]:
     """Return the tables that have keys in `spans`, as far as `catalogs` and the keys outside show."""
     tables = _tables_around(scan, spans, catalogs)
-    return sorted({one.place for one in tables for own in essentials(one) if any(map(own.overlaps, spans))})
+    return sorted({one.place for one in tables if meet(essentials(one), spans)})
+
+
+# --- sequences --------------------------------------------------------------------------------------------------------
+
+_EVERYTHING: Final = (Span("txn", b"", b""),)
+_UNPREFIXED: Final = spans_of(footprint(Place("any", b"", is_text=False), None).sequences)[0]
+
+
+def lost_sequences(
+    scan: Scan, catalogs: Iterable[bytes], taken: Sequence[Span], held: Sequence[Span] = _EVERYTHING
+) -> list[str]:
+    """Return a warning for each sequence that is not in `taken`, although a table that uses it is.
+
+    `catalogs` are the keys of the tables' catalog rows, and `scan` knows only the keys in `held`. By default, a
+    sequence has no prefix.
+    """
+    if not _UNPREFIXED.without(taken):
+        return []
+    users: dict[str, list[Place]] = {}
+    for place in filter(None, map(place_of, catalogs)):
+        with contextlib.suppress(BackupDamaged):
+            if _has(taken, place.catalog_key) and (name := _outside_sequence(scan, place, taken)):
+                users.setdefault(name, []).append(place)
+    return list(_warnings(scan, users, held))
+
+
+def _has(spans: Sequence[Span], key: bytes) -> bool:
+    return any(map(point(key).overlaps, spans))
+
+
+def _outside_sequence(scan: Scan, place: Place, taken: Sequence[Span]) -> str | None:
+    """Return the name of a table's sequence, unless `taken` has it. The description does not tell its prefix."""
+    value = _get(scan, place.description_key)
+    name = None if value is None else sequence_name(place, value)
+    if name is None or _has(taken, sequence_key(name, b"")):
+        return None
+    own = sequence_key(name, place.prefix)
+    return None if _has(taken, own) and _get(scan, own) is not None else name
+
+
+def _warnings(scan: Scan, users: dict[str, list[Place]], held: Sequence[Span]) -> Iterator[str]:
+    for name, places in users.items():
+        key = sequence_key(name, b"")
+        with contextlib.suppress(BackupDamaged):
+            if _has(held, key) and _get(scan, key) is None:
+                continue
+        more = f" and {len(places) - 1:,} more" if len(places) > 1 else ""
+        yield (
+            f"the range has table {label(places[0])}{more} without the sequence {name!r}, so another store would give "
+            "out the same ids again: there, move the sequence past the largest id with `advance`"
+        )

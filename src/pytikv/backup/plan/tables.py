@@ -10,7 +10,7 @@ from pytikv.backup.errors import BackupDamaged, BackupError
 from pytikv.backup.plan.entry import TargetFacts
 from pytikv.backup.plan.routes import Route
 from pytikv.backup.plan.table_search import Scan, all_tables, essentials, label, point, spans_of, table_at
-from pytikv.backup.spans import Span, joined
+from pytikv.backup.spans import Span, joined, meet
 from pytikv.errors import InvalidArgument
 from pytikv.model.schema.footprint import Footprint, Place, footprint, place_of, renamed
 
@@ -73,7 +73,7 @@ def plan_moves(tables: Iterable[Footprint], names: Mapping[str, str], saved: Seq
             raise BackupError(f"the backup has only a part of table {name!r}: use a backup of the whole keyspace")
         moves.append(Move(table, table if names[name] == name else renamed(table, names[name])))
     for one, other in combinations([move.restored for move in moves], 2):
-        if any(mine.overlaps(theirs) for mine in essentials(one) for theirs in essentials(other)):
+        if meet(essentials(one), essentials(other)):
             raise InvalidArgument(f"the tables {one.place.name!r} and {other.place.name!r} would have the same keys")
     return moves
 
@@ -101,11 +101,7 @@ def extras_of(moves: Sequence[Move]) -> list[Route]:
 
 def places_in(moves: Iterable[Move], spans: Sequence[Span]) -> list[Place]:
     """Return the new places of the tables that have keys in some spans of the backup."""
-    return [
-        restored.place
-        for saved, restored in moves
-        if any(own.overlaps(span) for own in essentials(saved) for span in spans)
-    ]
+    return [restored.place for saved, restored in moves if meet(essentials(saved), spans)]
 
 
 def table_clears(moves: Sequence[Move], target: TargetFacts, *, replace: bool) -> list[Span]:
@@ -127,7 +123,7 @@ def _refuse_shared_indexes(place: Place, data: Sequence[Span], target: TargetFac
     """Text keys of entries do not name their table, so two programs may have given their indexes the same keys."""
     for other in target.text_tables:
         is_neighbour = other.place != place and other.place.prefix == place.prefix
-        if is_neighbour and any(mine.overlaps(own) for mine in data for own in spans_of(other.data)):
+        if is_neighbour and meet(data, spans_of(other.data)):
             raise BackupError(
                 f"an index of table {place.name!r} has the same text keys as one of table {other.place.name!r} in "
                 f"{target.name}: restore it under a new name with --as"

@@ -4,26 +4,23 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-import logging
 import time
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Final, NamedTuple
+from functools import partial
+from typing import NamedTuple
 
-from pytikv.backup.errors import BackupError
-from pytikv.backup.format.parts import Block
-from pytikv.backup.job import Job
+from pytikv.backup.errors import BackupError, RangeChanged
+from pytikv.backup.format.parts import BLOCK_PAIRS, Block
+from pytikv.backup.job import Job, logger
 from pytikv.backup.markers import State, state_of
-from pytikv.backup.spans import Kind, Span
+from pytikv.backup.plan.table_search import describes_a_table
+from pytikv.backup.spans import Kind, Span, of_kind
 from pytikv.backup.store.marking import Markers
-from pytikv.backup.store.occupancy import first_data
+from pytikv.backup.store.occupancy import EXPIRY_SLACK_S, with_spans
 from pytikv.backup.store.reader import Reader, reading
-from pytikv.backup.store.stores import Store
-from pytikv.types import KeyRange
-
-EXPIRY_SLACK_S: Final = 30
-"""Stores take and tell the remaining time, so an expiry time shifts by the duration of the requests."""
-
-logger: Final = logging.getLogger("pytikv.backup")
+from pytikv.backup.store.stores import Store, patiently
+from pytikv.errors import format_key
+from pytikv.types import KeyRange, Timestamp
 
 
 class Sides(NamedTuple):
@@ -37,8 +34,7 @@ class Sides(NamedTuple):
 @contextlib.contextmanager
 def both_sides(source: Store, copy: Store, keys: KeyRange, kind: Kind | None, job: Job) -> Iterator[Sides]:
     """Read a copy as it is now. If it follows, read the source at the copy's position, and otherwise now too."""
-    spans = [Span(each, *keys) for each in source.kinds_to_read(kind)]
-    spans = copy.spans_to_write(spans, lambda span: first_data(source, [span]) is not None)
+    spans = copy.spans_to_write(source.spans_to_read(kind, keys), source.has_data)
     with reading(copy, spans, "verify", None, job) as ours:
         position = None
         for marker in Markers(copy, spans).find(ours.ts):
@@ -47,11 +43,9 @@ def both_sides(source: Store, copy: Store, keys: KeyRange, kind: Kind | None, jo
             if position is not None:
                 raise BackupError(f"several copies follow into {copy}: choose the range of one")
             position, followed = marker.position, marker.spans[0]
-            if first_data(source, [span for span in spans if span.kind == "raw"]) is not None:
+            if any(map(source.has_data, of_kind("raw", spans))):
                 logger.warning("raw data is not compared while the copy in %s follows", copy)
-            spans = [
-                inside for span in spans if span.kind == "txn" and (inside := span.within(followed.start, followed.end))
-            ]
+            spans = list(filter(None, map(followed.overlap, spans)))
         with reading(source, spans, "verify", position, job) as theirs:
             job.report.ts = theirs.ts
             yield Sides(theirs, ours, spans)
@@ -75,3 +69,35 @@ def differences(block: Block, found: Iterable[Block], ours: str, theirs: str) ->
     # Times are whole seconds, so a key may expire up to a second early.
     now = time.time() + 1
     yield from ((key, f"is missing in the {theirs}") for key, (_, expires) in saved.items() if not 0 < expires <= now)
+
+
+def repairs(source: Store, ts: Timestamp, copy: Store, spans: Sequence[Span], job: Job) -> dict[bytes, bytes | None]:
+    """Compare `spans` with the source at `ts`, and return the writes that repair the copy. Raises RangeChanged.
+
+    With earlier releases, a program that only reads a table may still write its catalog row, and so mark an index as
+    ready that the copied rows have no entries for. Such rows and descriptions are repaired. Any other difference is an
+    error.
+    """
+    found: dict[bytes, bytes | None] = {}
+    step = job.step("checking the range")
+    saved, reader = source.view("txn", ts), Reader(source, spans[:1], ts, step)
+
+    def repair(key: bytes, how: str) -> None:
+        if not describes_a_table(copy.scan, key):
+            raise RangeChanged(
+                f"another program has written into {copy}: the key {format_key(key)} {how}. Stop that program. Then "
+                "undo its writes and run the copy again, or run the copy with --start-over"
+            )
+        found[key] = patiently(partial(saved.get, key))
+
+    def compare(span: Span) -> None:
+        # Each span is read at a new timestamp, so that garbage collection in the copy does not overtake a long check.
+        copied = Reader(copy, [span], None, step)
+        for covered, block in with_spans(span, reader.read(span)):
+            blocks = copied.read(covered, min(len(block.keys), BLOCK_PAIRS) + 1)
+            for key, how in differences(block, blocks, "source", "copy"):
+                repair(key, how)
+            step.advance("txn", len(block.keys), 0)
+
+    step.run(compare, spans)
+    return found

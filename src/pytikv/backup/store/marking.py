@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from pytikv.backup.errors import BackupError, TakenOver
 from pytikv.backup.markers import MARKER_PREFIX, Event, Unfinished, hash_of, in_state, next_state
-from pytikv.backup.spans import KINDS, Kind, Span, check_kind
+from pytikv.backup.spans import KINDS, Kind, Span, check_kind, meet
 from pytikv.backup.store.stores import Store, is_missing, open_store, patiently
 from pytikv.calls.current import deadline
 from pytikv.client.base import ConnectTarget
@@ -66,7 +66,7 @@ class Markers:
     def find(self, ts: int | None = None) -> list[Unfinished]:
         """Return the markers whose spans overlap ours, as of `ts` (None: now)."""
         found = [self._decode(key, value, Unfinished) for key, value in self._scan(MARKER_PREFIX, ts)]
-        return [each for each in found if any(span.overlaps(ours) for span in each.spans for ours in self._spans)]
+        return [each for each in found if meet(each.spans, self._spans)]
 
     def restored(self, ts: int) -> set[tuple[Span, int]]:
         """Return the parts of our spans that have a record as of `ts`, each with the timestamp in that record."""
@@ -144,10 +144,10 @@ class Markers:
         value = msgspec.json.encode(new)
         if self._kind == "raw":
             return patiently(swap_raw)
-        patiently(lambda: self._store.txn.run(swap))
+        self._store.transact(swap)
         if old is not None and old.run != new.run:
             lanes = [_lane_key(old, lane) for lane in range(_LANES)]
-            patiently(lambda: self._store.txn.run(lambda txn: txn.lock_keys(lanes)))
+            self._store.transact(lambda txn: txn.lock_keys(lanes))
 
     def take(self, old: Unfinished, run: str) -> Unfinished:
         """Give a follower's marker to `run`. Return it as stored, with the latest position of the earlier run."""
@@ -160,7 +160,7 @@ class Markers:
             self._mark_standby(txn)
             return new
 
-        return patiently(lambda: self._store.txn.run(swap))
+        return self._store.transact(swap)
 
     def _mark_standby(self, txn: Transaction) -> None:
         """The record outlasts a marker that is deleted by hand, so it can tell a failover from a finished copy."""
@@ -271,10 +271,10 @@ def unfinished(store: ConnectTarget, *, kind: Kind | None = None) -> list[Unfini
         return []
     with open_store(store, must_exist=True) as opened:
         if opened.holds_both:
-            return Markers(opened, [Span(each, b"", b"") for each in opened.kinds_to_read(kind)]).find()
+            return Markers(opened, opened.spans_to_read(kind)).find()
         if kind is None and isinstance(store, str):
             # With API v1, a marker has the kind of its data. A store with TTL has no transactions.
-            kinds: Sequence[Kind] = ["raw"] if opened.has_ttl() else KINDS
+            spans = [Span(each, b"", b"") for each in KINDS if each == "raw" or not opened.has_ttl()]
         else:
-            kinds = opened.kinds_to_read(kind)
-        return [marker for each in kinds for marker in Markers(opened, [Span(each, b"", b"")]).find()]
+            spans = opened.spans_to_read(kind)
+        return [marker for span in spans for marker in Markers(opened, [span]).find()]

@@ -1,4 +1,4 @@
-"""Looks at the range of a restore or a copy: what is there before, and that it gets only what the run writes."""
+"""The range of a restore or a copy: what is there before, its deletion, and that it gets only what the run writes."""
 
 from __future__ import annotations
 
@@ -6,12 +6,12 @@ import time
 import zlib
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final
 
 from msgspec.structs import replace
 
-from pytikv.backup.errors import BackupError, RangeChanged
-from pytikv.backup.format.parts import Block
+from pytikv.backup.errors import RangeChanged
+from pytikv.backup.format.parts import BLOCK_PAIRS, Block
 from pytikv.backup.job import Job
 from pytikv.backup.markers import RESERVED, Unfinished
 from pytikv.backup.plan.entry import TargetFacts
@@ -22,18 +22,13 @@ from pytikv.backup.store.reader import Reader
 from pytikv.backup.store.stores import Store, edge_key, patiently
 from pytikv.client.raw.blocking import RawClient
 from pytikv.client.txn.blocking import Snapshot, Transaction
+from pytikv.client.txn.range_deletes import delete_first
 from pytikv.errors import format_key
 from pytikv.model.schema.footprint import Footprint, Place, footprint, is_catalog
 
 _DIGEST_RANGE: Final = 1 << 63
-_EXPIRY_SLACK_S: Final = 30
-"""Stores take the remaining time of a key, so its expiry shifts by the duration of the request."""
-
-
-class _Tally(NamedTuple):
-    kind: Kind
-    pairs: int
-    digest: int
+EXPIRY_SLACK_S: Final = 30
+"""Stores take and tell the remaining time, so an expiry time shifts by the duration of the requests."""
 
 
 def _digest(block: Block) -> int:
@@ -80,7 +75,7 @@ def observe_target(store: Store, spans: Sequence[Span], tables: Sequence[Footpri
     prefixes = sorted({table.place.prefix for table in tables if table.place.is_text})
     ranges = [bounds for table in (*tables, *live) for bounds in (*table.data, *table.notes)]
     concerned = [*spans, *spans_of(ranges), *(span for marker in found for span in marker.spans)]
-    other_kind = _other_kind(store, spans)
+    other_kind = next(filter(None, map(store.other_kind, spans)), "")
     firsts = filter(None, (first_data(store, [piece]) for piece in pieces(concerned)))
     return TargetFacts(
         name=str(store),
@@ -100,13 +95,28 @@ def _as_stored(store: Store, place: Place) -> Footprint:
     return footprint(place, catalog if is_catalog(catalog) else None)
 
 
-def _other_kind(store: Store, spans: Sequence[Span]) -> str:
-    try:
-        for span in spans:
-            store.refuse_other_kind(span)
-    except BackupError as error:
-        return str(error)
-    return ""
+def clear(store: Store, markers: Markers, marker: Unfinished, spans: Sequence[Span], job: Job) -> None:
+    """Delete all keys in `spans`, for the run that has `marker`. Raises TakenOver.
+
+    It deletes key by key, because `delete_range` cannot depend on the marker: a run that was suspended would delete the
+    data of its successor. Transactional keys also keep their old versions.
+    """
+
+    def delete_some(kind: str, start: bytes, end: bytes) -> list[bytes]:
+        if kind == "txn":
+            return markers.transact(marker, lambda txn: delete_first(txn, start, end))
+        keys = patiently(lambda: [key for key, _ in store.raw.scan(start, end, limit=BLOCK_PAIRS, keys_only=True)])
+        markers.guard(marker, lambda: store.raw.batch_delete(keys))
+        return keys
+
+    def delete_all(span: Span) -> None:
+        start = span.start
+        while keys := delete_some(span.kind, start, span.end):
+            start = keys[-1] + b"\0"
+            step.advance(span.kind, len(keys), 0)
+
+    step = job.step("deleting")
+    step.run(delete_all, store.regions([rest for span in spans for rest in span.without(RESERVED)]))
 
 
 def own_keys(view: Transaction | Snapshot | RawClient, span: Span, block: Block) -> set[bytes]:
@@ -147,43 +157,41 @@ def refuse_strays(store: Store, span: Span, blocks: Iterable[Block]) -> None:
 
 def refuse_changes(store: Store, marker: Unfinished, spans: Sequence[Span], job: Job) -> None:
     """Read `spans`. Raises RangeChanged unless they have the pairs that the marker has counted, and no others."""
-    tallies: list[_Tally] = []
+    digests: dict[Kind, list[int]] = {kind: [] for kind in KINDS}
     step = job.step("checking the range")
 
     def count(region: Span) -> None:
-        pairs = total = 0
+        total = 0
         # A reader of its own has a new timestamp, which garbage collection does not pass so soon.
         for block in Reader(store, [region], None, step).read(region, with_expiry=False):
-            pairs += len(block.keys)
             total += _digest(block)
             step.advance(region.kind, len(block.keys), 0)
-        tallies.append(_Tally(region.kind, pairs, total))
+        digests[region.kind].append(total)
 
     step.run(count, store.regions(spans))
-    for kind in KINDS:
-        found = [tally for tally in tallies if tally.kind == kind]
-        _compare(marker, _Tally(kind, sum(each.pairs for each in found), sum(each.digest for each in found)))
+    _compare(marker, "txn", step.report.txn_pairs, sum(digests["txn"]))
+    _compare(marker, "raw", step.report.raw_pairs, sum(digests["raw"]))
 
 
-def _compare(marker: Unfinished, found: _Tally) -> None:
-    if found.kind == "txn":
+def _compare(marker: Unfinished, kind: Kind, pairs: int, digest: int) -> None:
+    if kind == "txn":
         written, expected = marker.txn_pairs, marker.txn_digest
         least = most = written
     else:
         written, expected = marker.raw_pairs, marker.raw_digest
         least, most = _raw_keys_left(marker, time.time())
-    name = KIND_NAMES[found.kind]
-    if not least <= found.pairs <= most:
-        raise RangeChanged(f"it has {found.pairs:,} {name} keys where {written:,} were written")
-    if found.pairs == written and expected not in (None, found.digest % _DIGEST_RANGE):
+    name = KIND_NAMES[kind]
+    if not least <= pairs <= most:
+        raise RangeChanged(f"it has {pairs:,} {name} keys where {written:,} were written")
+    if pairs == written and expected not in (None, digest % _DIGEST_RANGE):
         raise RangeChanged(f"some of its {name} pairs are not those that were written")
 
 
 def _raw_keys_left(marker: Unfinished, now: float) -> tuple[int, int]:
     """Return how many of the raw keys that were written must still exist, and how many may."""
     lasting = marker.raw_pairs - marker.expiring
-    if now < marker.last_expiry - _EXPIRY_SLACK_S:
+    if now < marker.last_expiry - EXPIRY_SLACK_S:
         return max(lasting, 1), marker.raw_pairs
-    if 0 < marker.last_expiry < now - _EXPIRY_SLACK_S:
+    if 0 < marker.last_expiry < now - EXPIRY_SLACK_S:
         return lasting, lasting
     return lasting, marker.raw_pairs

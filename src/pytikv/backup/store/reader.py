@@ -13,8 +13,8 @@ from pytikv.backup.errors import BackupError
 from pytikv.backup.format import parts
 from pytikv.backup.format.parts import Block
 from pytikv.backup.job import Job
-from pytikv.backup.markers import RESERVED
-from pytikv.backup.spans import Span
+from pytikv.backup.markers import MARKER_PREFIX
+from pytikv.backup.spans import Span, of_kind
 from pytikv.backup.store.marking import Markers
 from pytikv.backup.store.stores import Store, patiently
 from pytikv.client.bulk_access import scan_pages
@@ -115,9 +115,9 @@ class Reader:
 
 
 def _without_reserved(block: Block) -> Block:
-    if not block.keys or block.keys[-1] < min(span.start for span in RESERVED):
+    if not block.keys or block.keys[-1] < MARKER_PREFIX:
         return block
-    return block.select([at for at, key in enumerate(block.keys) if not any(span.contains(key) for span in RESERVED)])
+    return block.select([at for at, key in enumerate(block.keys) if not key.startswith(MARKER_PREFIX)])
 
 
 @contextlib.contextmanager
@@ -125,7 +125,7 @@ def reading(store: Store, spans: Sequence[Span], purpose: str, ts: int | None, j
     """Read a store at `ts` (None: now) under a GC barrier. The end of the block checks that nothing was collected."""
     with contextlib.ExitStack() as stack:
         held = None
-        if any(span.kind == "txn" for span in spans):
+        if of_kind("txn", spans):
             held = stack.enter_context(HeldBarrier(store.txn, purpose, ts, resumable=purpose != "verify"))
         yield Reader(store, spans, held, job)
 
@@ -133,8 +133,8 @@ def reading(store: Store, spans: Sequence[Span], purpose: str, ts: int | None, j
 @contextlib.contextmanager
 def copying(store: Store, spans: Sequence[Span], purpose: str, ts: int | None, job: Job) -> Iterator[Reader]:
     """Like `reading`, for a backup or a copy. Raises BackupError if the store is only half restored."""
-    for span in spans:
-        store.refuse_other_kind(span)
+    for refusal in filter(None, map(store.other_kind, spans)):
+        raise BackupError(refusal)
     try:
         with reading(store, spans, purpose, ts, job) as reader:
             for marker in Markers(store, spans).find(reader.ts):

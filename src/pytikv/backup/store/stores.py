@@ -10,7 +10,7 @@ from typing import Any, Final, TypeVar, cast
 from pytikv.backup.errors import BackupError
 from pytikv.backup.format.manifests import Origin
 from pytikv.backup.markers import RESERVED
-from pytikv.backup.spans import KIND_NAMES, KINDS, Kind, Span, check_kind
+from pytikv.backup.spans import KIND_NAMES, KINDS, Kind, Span
 from pytikv.client.base import ConnectTarget
 from pytikv.client.bulk_access import confirm_version
 from pytikv.client.raw.blocking import RawClient
@@ -21,7 +21,7 @@ from pytikv.codec import memcomparable
 from pytikv.errors import CommitUndetermined, InvalidArgument, TikvError, UnsupportedByServer, format_key
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import parse_target
-from pytikv.types import KeyRange
+from pytikv.types import EVERYTHING, KeyRange
 
 T = TypeVar("T")
 
@@ -121,6 +121,10 @@ class Store:
             self._clients[kind] = self._stack.enter_context(connect(self._first, max_message_bytes=_MAX_RESPONSE_BYTES))
         return self._clients[kind]
 
+    def transact(self, work: Callable[[Transaction], T]) -> T:
+        """Call `work` in a transaction, also again after a temporary error."""
+        return patiently(lambda: self.txn.run(work))
+
     def view(self, kind: Kind, ts: int | None = None) -> RawClient | Snapshot:
         """Return what reads a kind with low priority. `ts` (None: now) applies to transactional data."""
         client = self.client(kind)
@@ -128,17 +132,16 @@ class Store:
             return client.with_options(priority="low")
         return patiently(lambda: client.snapshot(ts, priority="low", not_fill_cache=True, cache=False))
 
-    def kinds_to_read(self, named: Kind | None) -> list[Kind]:
-        """Return the kinds that a backup or a copy reads. Raises InvalidArgument if the caller must name a kind."""
-        check_kind(named)
+    def spans_to_read(self, named: Kind | None, keys: KeyRange = EVERYTHING) -> list[Span]:
+        """Return the spans that a backup or a copy reads. Raises InvalidArgument if the caller must name a kind."""
         if self.holds_both:
-            return [named] if named else list(KINDS)
+            return [Span(kind, *keys) for kind in KINDS if named in (None, kind)]
         kind = named or self._only
         if kind is None:
             raise InvalidArgument(
                 f"{self} has API v1, where raw and transactional data cannot be told apart: name the kind, txn or raw"
             )
-        return self._one_kind(kind)
+        return self._alone(Span(kind, *keys))
 
     def apparent_kind(self, keys: KeyRange) -> Kind | None:
         """Return the kind of data that a store with API v1 shows signs of. None if the kind need not be named.
@@ -171,33 +174,33 @@ class Store:
             raise BackupError(f"{self} cannot hold raw and transactional data together: name one kind, txn or raw")
         # Without any data, either kind will do. Stores with API v1ttl have only raw data.
         span = filled[0] if filled else next(span for span in spans if span.kind == (self._only or "raw"))
-        self._one_kind(span.kind)
+        return self._alone(span)
+
+    def _alone(self, span: Span) -> list[Span]:
+        if self._only not in (None, span.kind):
+            raise BackupError(f"this client of {self} has no access to {KIND_NAMES[span.kind]} data")
         return [span]
 
-    def _one_kind(self, kind: Kind) -> list[Kind]:
-        if self._only not in (None, kind):
-            raise BackupError(f"this client of {self} has no access to {KIND_NAMES[kind]} data")
-        return [kind]
-
-    def refuse_other_kind(self, span: Span) -> None:
-        """Raise BackupError if a store with API v1 has data in `span` that the span's kind does not show.
+    def other_kind(self, span: Span) -> str:
+        """Return a refusal if a store with API v1 has data in `span` that the span's kind does not show, or else "".
 
         Transactions keep a record of each key in the column family `write`, and raw data is usually in `default`.
         """
         if self.origin.api_version == 2 or self.origin.url == _PRIVATE or self.raw.config.cf:
-            return
+            return ""
         if span.kind == "txn":
             # Stores with API v1ttl have only the family `default`. Connecting refuses them.
             self.client("txn")
             if self._family_has("default", span) and not self._family_has("write", Span("raw", b"", b"")):
-                raise BackupError(f"{self} has API v1 and only raw data: it takes the kind raw")
-            return
+                return f"{self} has API v1 and only raw data: it takes the kind raw"
+            return ""
         for cf in () if self.has_ttl() else ("write", "lock"):
             if self._family_has(cf, span):
-                raise BackupError(
+                return (
                     f"{self} has API v1 and data in the column family {cf!r}, which transactions use: it takes the "
                     "kind txn. For the raw data of one family, add cf=default, cf=lock or cf=write to the URL"
                 )
+        return ""
 
     def _family_has(self, cf: str, span: Span) -> bool:
         return edge_key(self.raw.with_options(cf=cf), span) is not None
@@ -205,6 +208,10 @@ class Store:
     def first_key(self, span: Span) -> bytes | None:
         """Return the first key in `span` now, or None if there is none."""
         return edge_key(self.view(span.kind), span)
+
+    def has_data(self, span: Span) -> bool:
+        """Return whether `span` has a key now, apart from the reserved ones."""
+        return any(self.first_key(rest) is not None for rest in span.without(RESERVED))
 
     def scan(self, span: Span) -> Iterator[tuple[bytes, bytes]]:
         """Iterate over the pairs in `span` now. The pages are small, for callers that want only the first pairs."""

@@ -17,11 +17,11 @@ from pytikv.backup.format.parts import Block
 from pytikv.backup.job import Job
 from pytikv.backup.markers import Event, State, Unfinished, state_of
 from pytikv.backup.plan.entry import Entry, data_in_the_way
-from pytikv.backup.spans import KINDS, Kind, Span
+from pytikv.backup.spans import KINDS, Kind, Span, of_kind
 from pytikv.backup.store import marking, occupancy
-from pytikv.backup.store.clearing import clear
 from pytikv.backup.store.clocks import wait_for_clock
 from pytikv.backup.store.marking import Markers
+from pytikv.backup.store.occupancy import clear
 from pytikv.backup.store.reader import PAGE_BYTES
 from pytikv.backup.store.stores import Store, patiently
 from pytikv.calls.current import deadline
@@ -101,7 +101,7 @@ class Writer:
 
     def refuse_expiry(self, blocks: Iterable[Block]) -> None:
         """Raise BackupError if the store has no TTL and a key of these blocks expires. With TTL, no block is read."""
-        if any(span.kind == "raw" for span in self.marker.spans) and not self._store.has_ttl():
+        if of_kind("raw", self.marker.spans) and not self._store.has_ttl():
             for block in blocks:
                 for key, expires in zip(block.keys, block.expires, strict=False):
                     if expires > time.time():
@@ -138,7 +138,7 @@ class Writer:
 
     def begin(self, ts: int | None, borders: Sequence[Span]) -> None:
         """Mark the store, delete what is in the way, and split the store at the starts of `borders`."""
-        if ts is not None and any(span.kind == "txn" for span in self.marker.spans):
+        if ts is not None and of_kind("txn", self.marker.spans):
             wait_for_clock(self._store, Timestamp(ts))
         self._has_begun = True
         marker = replace(self.marker, ts=ts and int(ts), run=uuid.uuid4().hex)
@@ -161,7 +161,7 @@ class Writer:
         new = self._markers.change(old, event, marker)
         # Nobody else can write into an embedded store, so its earlier run is dead or has been told to stop.
         is_over = state_of(old) is State.STOPPED or self._store.is_embedded
-        if any(span.kind == "raw" for span in old.spans) and not is_over:
+        if of_kind("raw", old.spans) and not is_over:
             self._alone_at = time.monotonic() + marking.RAW_LEASE_S
         return new
 

@@ -14,7 +14,7 @@ from pyarrow import parquet
 
 from pytikv.model.arrow.batches import BatchFormat, BatchPages
 from pytikv.model.files.arrow_input import arrow_values
-from pytikv.model.files.read_back import ReadBack
+from pytikv.model.files.lines import ReadBack
 from pytikv.model.files.text_rows import TextRows
 from pytikv.model.files.typed_cells import typed_reader
 from pytikv.model.queries.plans import Plan

@@ -13,7 +13,7 @@ from pytikv.model.files.columns import Pieces, UnclearColumn
 from pytikv.model.files.notations import ColumnForm, Form
 from pytikv.model.files.text_values import has_dates, has_numbers
 from pytikv.model.records.classes import Records
-from pytikv.transfer.csv_rows import BadRow
+from pytikv.transfer.csv_rows import BadRow, Note
 
 T = TypeVar("T")
 
@@ -30,7 +30,7 @@ class ColumnForms:
             if field and ((has_dates(field) and not given.order) or (has_numbers(field) and not given.decimal)):
                 self._looks.append((at, name, ColumnForm(has_dates=has_dates(field))))
 
-    def of_file(self, pieces: Pieces, note: Callable[[str], None]) -> dict[str, Form]:
+    def of_file(self, pieces: Pieces, note: Note) -> dict[str, Form]:
         """Return the format of each column. The rows are read only if a format must be detected."""
         for piece in pieces if self._looks else ():
             if isinstance(piece, BadRow):

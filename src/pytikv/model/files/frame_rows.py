@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import itertools
-from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from collections.abc import Generator, Iterator, Mapping, Sequence
 from typing import Any
 
 from pytikv.errors import InvalidArgument
@@ -15,9 +15,7 @@ from pytikv.model.files.notations import Form
 from pytikv.model.files.parquet_folders import ParquetFile, Partitions
 from pytikv.model.files.text_rows import AS_JSON, TextRows
 from pytikv.model.files.typed_cells import typed_reader
-from pytikv.transfer.csv_rows import BadRow
-
-Note = Callable[[str], None]
+from pytikv.transfer.csv_rows import BadRow, Note
 
 
 class FrameRows:

@@ -22,7 +22,7 @@ from pytikv.model.files.text_values import has_dates, has_numbers
 from pytikv.model.records.classes import Records
 from pytikv.model.records.hints import aliases_of
 from pytikv.transfer.csv_head import match_names
-from pytikv.transfer.csv_rows import QuotedText
+from pytikv.transfer.csv_rows import Note, QuotedText
 from pytikv.transfer.json_rows import json_text, plain_member, read_json
 
 R = TypeVar("R")
@@ -44,7 +44,7 @@ class ObjectReader(Generic[R]):
         self,
         texts: TextRows[R],
         records: Records[R],
-        note: Callable[[str], None],
+        note: Note,
         forms: Callable[[str], Mapping[str, Form]] = lambda text: {},
     ) -> None:
         import msgspec

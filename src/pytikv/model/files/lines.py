@@ -1,14 +1,16 @@
-"""Format the rows of an export as lines of JSON or CSV. No I/O."""
+"""Format the rows of an export as lines of JSON or CSV, and check that they would be loaded as they are. No I/O."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
+from pytikv.model.errors import RowError, shown
 from pytikv.model.files.json_objects import ObjectReader
-from pytikv.model.files.read_back import ReadBack
 from pytikv.model.files.text_rows import TextRows
 from pytikv.model.records.classes import Records
+from pytikv.model.records.equality import comparer_of
+from pytikv.model.records.framing import VERSION
 from pytikv.transfer.csv_rows import QuotedText
 from pytikv.transfer.csv_writer import CsvWriter
 
@@ -43,3 +45,50 @@ class Lines:
         if cell is None:
             return self._texts.null
         return QuotedText(cell) if cell in self._texts.nulls else cell
+
+
+class ReadBack:
+    """Checks the records of one table. `key` has the fields that name a row in an error."""
+
+    def __init__(self, records: Records[Any], key: Sequence[str], format: str) -> None:
+        self._records = records
+        self._key = key
+        self._format = format
+        self._is_deep = records.is_deep
+
+    def sample(self, records: list[Any]) -> list[Any]:
+        """Return the first records of a page, as many as must be checked. Raises RowError."""
+        if self._records.kind == "reflected" and self._format != "jsonl":
+            # A row of another version is exported as it is stored, and the load judges it.
+            self._refuse_missing([row for row in records if VERSION not in row])
+        # Messages check themselves, and reflected rows have no class to be loaded into.
+        if self._records.kind in ("protobuf", "reflected"):
+            return []
+        # Plain values always fit. One row of each page shows whether the class's constructor changes them.
+        return records if self._is_deep else records[:1]
+
+    def _refuse_missing(self, rows: list[Any]) -> None:
+        """Raise RowError if a row lacks a field whose empty cell would be loaded as a value, not as the default."""
+        for name, field in self._records.fields.items():
+            if {str, type(None)}.isdisjoint(field.classes or ()):
+                continue
+            if lacking := [row for row in rows if name not in row]:
+                why = "the row lacks it, which an empty cell cannot express: add --tables, or use the format jsonl"
+                raise self._refused(lacking[0], name, why)
+
+    def check(self, sample: list[Any], written: Iterable[Any], read: Callable[[Any], Any]) -> None:
+        """Raise RowError unless `read` returns each record from what was written for it."""
+        for record, form in zip(sample, written, strict=False):
+            try:
+                back = read(form)
+            except RowError as error:
+                raise self._refused(record, error.field, str(error)) from None
+            comparer = comparer_of(self._records.cls)
+            change = None if comparer.is_equal(record, back) else comparer.change(record, back)
+            if change is not None:
+                why = f"{shown(change.given)} would be loaded as {shown(change.back)}"
+                raise self._refused(record, change.name, why)
+
+    def _refused(self, record: Any, name: str, why: str) -> RowError:
+        key = ", ".join(shown(self._records.get(record, field)) for field in self._key)
+        return self._records.error(f"cannot be exported as {self._format} in the row with the key {key}: {why}", name)

@@ -25,17 +25,16 @@ from pytikv.model.files.typed_cells import allows_none, typed_reader
 from pytikv.model.records.classes import Records
 from pytikv.model.records.hints import reachable
 from pytikv.transfer.checkpoint import Checkpoint
-from pytikv.transfer.csv_rows import BadRow
+from pytikv.transfer.csv_head import Head
+from pytikv.transfer.csv_rows import BadRow, Note, Piece
 from pytikv.transfer.dump_text import read_dump
 from pytikv.transfer.formats import WORKBOOKS, input_format
 from pytikv.transfer.json_rows import read_objects
 from pytikv.transfer.opening import Source, open_source
-from pytikv.transfer.readers import CsvFile, EmptyCells, noting_headers, read_csv
+from pytikv.transfer.readers import EmptyCells, read_csv
 from pytikv.transfer.workbooks import read_sheet
 
 __all__ = ["Numbered", "OpenedRows", "Reading", "RowStream", "row_source"]
-
-Note = Callable[[str], None]
 
 
 class Reading(NamedTuple):
@@ -78,14 +77,14 @@ def row_source(release: Release, rows: Any, reading: Reading) -> RowStream:
     for name, field in records.fields.items() if reading.time_zone else ():
         if not has_dates(field) and datetime.datetime in reachable(field.hint):
             note(f"the time zone is not added to the times within field {name!r}: write them with an offset")
-    if not isinstance(rows, (str, Path)):
-        if is_frame(rows):
-            texts = _text_rows(records, reading, release)
-            return RowStream("a data frame", lambda: _opened_frame(texts, rows, reading, note))
-        if not isinstance(rows, Iterable):
-            raise WrongType(f"rows must be an iterable, a data frame or the name of a file, not {type(rows).__name__}")
-        return RowStream("an iterable", lambda: contextlib.nullcontext(_iterated(rows, release)))
-    return _file_source(_text_rows(records, reading, release), str(rows), reading, note)
+    if isinstance(rows, (str, Path)):
+        return _file_source(_text_rows(records, reading, release), str(rows), reading, note)
+    if is_frame(rows):
+        texts = _text_rows(records, reading, release)
+        return RowStream("a data frame", lambda: _opened_frame(texts, rows, reading, note))
+    if not isinstance(rows, Iterable):
+        raise WrongType(f"rows must be an iterable, a data frame or the name of a file, not {type(rows).__name__}")
+    return RowStream("an iterable", lambda: contextlib.nullcontext(_iterated(rows, release)))
 
 
 def _file_source(texts: TextRows[Any], name: str, reading: Reading, note: Note) -> RowStream:
@@ -159,27 +158,24 @@ def _given_form(reading: Reading) -> Form:
 
 
 def _csv_rows(texts: TextRows[Any], source: Source, reading: Reading, note: Note) -> Iterator[Numbered | BadRow]:
-    def opened(text: Source) -> CsvFile:
+    def opened(text: Source, tell: Note) -> tuple[Head, Iterator[Piece | BadRow]]:
         optional = [name for name, field in texts.records.fields.items() if allows_none(field)]
-        delimiter, columns = reading.delimiter, reading.columns
-        return read_csv(text, texts.wanted, delimiter=delimiter, columns=columns, nulls=texts.nulls, optional=optional)
+        return read_csv(text, texts.wanted, tell, reading.delimiter, reading.columns, texts.nulls, optional)
 
     source = read_dump(source, note, reading.delimiter, null=reading.null, is_dump=reading.format == "dump")
     if source.null is not None:
         reading = reading._replace(delimiter="\t", null=source.null)
         texts = _text_rows(texts.records, reading, texts.release)
-    file = opened(source)
-    head = file.head
-    for line in head.notes:
-        note(line)
+    head, pieces = opened(source, note)
     texts.note_ignored(head.columns, note)
     texts.note_missing(head.columns)
-    records = _empty_keys(texts, note).watched(head, noting_headers(head, file.records.pieces(), note))
+    records = _empty_keys(texts, note).watched(head, pieces)
     detector = ColumnForms(texts.records, head.columns, _given_form(reading))
     if source.again is None:
         return read_by_pieces(detector.checked(records), texts.columns(head.columns, detector.given, note))
     with contextlib.closing(source.again()) as again:
-        forms = detector.of_file(opened(again).records.pieces(), note)
+        _, ahead = opened(again, lambda _: None)
+        forms = detector.of_file(ahead, note)
     return read_by_pieces(records, texts.columns(head.columns, forms, note))
 
 

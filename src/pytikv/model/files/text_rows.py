@@ -32,6 +32,7 @@ from pytikv.model.files.members import renamer
 from pytikv.model.files.notations import ANY_FORM, Form, for_one_value
 from pytikv.model.files.releases import Release
 from pytikv.model.files.text_values import (
+    Reader,
     chosen,
     column_reader,
     is_ambiguous,
@@ -46,7 +47,7 @@ from pytikv.model.records.fields import Field
 from pytikv.model.records.framing import VERSION
 from pytikv.model.records.hints import aliases_of, arms, class_of, reachable
 from pytikv.transfer.csv_head import Wanted
-from pytikv.transfer.csv_rows import FILE_NULLS, QuotedText, null_texts
+from pytikv.transfer.csv_rows import FILE_NULLS, Note, QuotedText, null_texts
 
 R = TypeVar("R")
 
@@ -152,7 +153,7 @@ class TextRows(Generic[R]):
             raise self._refused(error) from None
 
     def columns(
-        self, names: Sequence[str], forms: Mapping[str, Form] | None = None, note: Callable[[str], None] | None = None
+        self, names: Sequence[str], forms: Mapping[str, Form] | None = None, note: Note | None = None
     ) -> RowReader[R]:
         """Return a reader for rows with these columns.
 
@@ -176,7 +177,7 @@ class TextRows(Generic[R]):
             )
         return RowReader(self.records, taken, self._make)
 
-    def note_ignored(self, columns: Sequence[str], note: Callable[[str], None]) -> None:
+    def note_ignored(self, columns: Sequence[str], note: Note) -> None:
         """Tell `note` of each column that is no field."""
         known, table = self.wanted.known, self.records.table
         for at, name in enumerate(columns, 1):
@@ -269,7 +270,7 @@ class TextRows(Generic[R]):
 
     # --- single fields ------------------------------------------------------------------------------------------------
 
-    def cells(self, name: str, form: Form, note: Callable[[str], None] | None = None) -> Cells:
+    def cells(self, name: str, form: Form, note: Note | None = None) -> Cells:
         """Return the reader of a field's texts. `note` is told if a text is taken for null."""
         field = self.records.part(name)
         assert field is not None
@@ -281,7 +282,7 @@ class TextRows(Generic[R]):
         on_word = functools.partial(_note_word, note, name) if note and self.nulls is FILE_NULLS else None
         return Cells(field, read, read_many, self.nulls, has_own_null=bool(self.null), on_word=on_word)
 
-    def _reader(self, field: Field, form: Form) -> Callable[[str], Any]:
+    def _reader(self, field: Field, form: Form) -> Reader:
         if self.records.kind == "protobuf":
             return message_reader(self.records.cls, field, form)
         if str in (field.classes or ()):
@@ -310,7 +311,7 @@ class TextRows(Generic[R]):
                 raise
             raise ValueError(f"{error}; write a duration as PT1H30M or P21D, or as a number of seconds") from None
 
-    def json_reader(self, field: Field) -> Callable[[str], Any]:
+    def json_reader(self, field: Field) -> Reader:
         """Return a function that reads the JSON of a field. pydantic converts the value later."""
         if self._model is not None:
             return _json_parser(field)
@@ -322,7 +323,7 @@ class TextRows(Generic[R]):
         return lambda text: (loose if _NAN.search(text) else exact)(rename(str(text)))
 
     @functools.cached_property
-    def _json_readers(self) -> dict[str, Callable[[str], Any]]:
+    def _json_readers(self) -> dict[str, Reader]:
         return {name: self.json_reader(field) for name, field in self.records.fields.items()}
 
     @functools.cached_property
@@ -410,7 +411,7 @@ class TextRows(Generic[R]):
         return cells
 
 
-def _each(read: Callable[[str], Any], texts: Sequence[str]) -> list[Any]:
+def _each(read: Reader, texts: Sequence[str]) -> list[Any]:
     return list(map(read, texts))
 
 
@@ -422,7 +423,7 @@ def _json(value: Any) -> str:
     return json.dumps(value, ensure_ascii=False, separators=(",", ":"))
 
 
-def _note_word(note: Callable[[str], None], name: str, text: str) -> None:
+def _note_word(note: Note, name: str, text: str) -> None:
     note(f"{text} in column {name!r} is read as None: to keep it as text, pass null=''")
 
 
@@ -431,7 +432,7 @@ def has_decimals(field: Field) -> bool:
     return any(arm is decimal.Decimal for arm in reachable(field.hint))
 
 
-def _json_parser(field: Field) -> Callable[[str], Any]:
+def _json_parser(field: Field) -> Reader:
     """Return a JSON parser for a field of a pydantic model, which would take a Decimal's digits from a float."""
     return json.JSONDecoder(parse_float=_exact_number).decode if has_decimals(field) else json.loads
 
@@ -441,7 +442,7 @@ def _exact_number(text: str) -> float | decimal.Decimal:
     return number if decimal.Decimal(repr(number)) == exact else exact
 
 
-def _json_or_text(parse: Callable[[str], Any], text: str) -> Any:
+def _json_or_text(parse: Reader, text: str) -> Any:
     """Read a value whose type the description does not state, such as a URL."""
     try:
         return parse(text)
@@ -449,6 +450,6 @@ def _json_or_text(parse: Callable[[str], Any], text: str) -> Any:
         return str(text)
 
 
-def _loosely(parse: Callable[[str], Any], text: str) -> Any:
+def _loosely(parse: Reader, text: str) -> Any:
     """Return a value that pydantic converts itself: the text, or its parsed JSON."""
     return parse(text) if text[:1] in ("[", "{") else str(text)

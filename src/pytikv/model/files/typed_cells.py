@@ -12,7 +12,7 @@ import datetime
 import decimal
 import enum
 import uuid
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Final, Literal, TypeVar, get_origin
 
 from pytikv.model.files.columns import DEFAULT, Column, RowReader
@@ -24,7 +24,7 @@ from pytikv.model.records.hints import arms, class_of, reachable
 from pytikv.model.records.scalars import BY_CLASS
 from pytikv.model.records.values import fits
 from pytikv.transfer.cells import Code, LongNumber, Unreadable, cell_text, check_digits, is_exact_integer, significant
-from pytikv.transfer.csv_rows import QuotedText
+from pytikv.transfer.csv_rows import Note, QuotedText
 
 R = TypeVar("R")
 
@@ -53,7 +53,7 @@ def typed_reader(
     texts: TextRows[R],
     names: Sequence[str],
     forms: Mapping[str, Form],
-    note: Callable[[str], None] | None,
+    note: Note | None,
     *,
     has_null_texts: bool,
 ) -> RowReader[R]:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import datetime
 import math
 import struct
 from collections.abc import Iterable, Iterator
-from typing import Final
+from typing import Any, Final
 
 from pytikv.errors import InvalidArgument
 from pytikv.transfer.cells import Code, Unreadable
@@ -68,3 +69,25 @@ def check_extent(sheet: str, cells: Iterable[tuple[int, int]]) -> None:
             f"sheet {sheet!r} is nearly empty, but reaches to row {bottom + 1:,} and column {right + 1:,}, which needs "
             "too much memory: delete the stray cells after its data, which may hold only a blank, or save it as CSV"
         )
+
+
+class Corrections:
+    """The misread cells of a sheet. A damaged file may raise any Exception."""
+
+    def __init__(self, found: Found) -> None:
+        self._rows: dict[int, list[tuple[int, object]]] = {}
+        for row, column, held in found:
+            self._rows.setdefault(row, []).append((column, held))
+
+    def apply(self, row: int, first_column: int, cells: list[Any]) -> None:
+        """Correct the cells of a row, which begin at `first_column`."""
+        for column, held in self._rows.get(row, ()):
+            at = column - first_column
+            if 0 <= at < len(cells) and _replaces(held, cells[at]):
+                cells[at] = held
+
+
+def _replaces(held: object, cell: object) -> bool:
+    if held is TOO_EARLY:
+        return type(cell) is datetime.time
+    return type(held) is not Code or type(cell) in (int, float)
