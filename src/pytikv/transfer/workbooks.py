@@ -90,7 +90,7 @@ def read_sheet(
     except ImportError:
         raise ConfigError(f'{format} workbooks need python-calamine: run pip install "pytikv[excel]"') from None
     path = Path(name)
-    finder = {"xlsx": xlsx, "xlsb": xlsb, "xls": xls, "ods": ods}[format]
+    finder: Any = {"xlsx": xlsx, "xlsb": xlsb, "xls": xls, "ods": ods}[format]
     # With a name instead of a file, calamine would trust the suffix.
     with path.open("rb") as file, _refusing_damage(name, format):
         # calamine reads all sheets of these two formats when it opens the file.

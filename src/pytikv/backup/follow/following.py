@@ -17,12 +17,12 @@ from pytikv.backup.follow.notes import FollowerNote, Standing
 from pytikv.backup.follow.steps import Step, steps_of
 from pytikv.backup.follow_options import Follow
 from pytikv.backup.job import Job, logger
-from pytikv.backup.markers import RESERVED
 from pytikv.backup.moments import show
 from pytikv.backup.plan.requests import Scope
-from pytikv.backup.spans import Span
+from pytikv.backup.spans import Span, of_kind
 from pytikv.backup.store.clocks import oldest_moment
 from pytikv.backup.store.marking import Markers
+from pytikv.backup.store.occupancy import first_data
 from pytikv.backup.store.stores import Store, patiently
 from pytikv.calls.current import current_deadline
 from pytikv.client.bulk_access import watch_log
@@ -85,17 +85,16 @@ class Follower:
     """Follows the transactional keys of a source. Raises what speaks against that, before anything is written."""
 
     def __init__(self, source: Store, scope: Scope, options: Follow, job: Job) -> None:
-        keys = scope.keys
-        kinds = [span.kind for span in source.spans_to_read(scope.kind)]
-        if "txn" not in kinds:
+        spans = source.spans_to_read(scope.kind, scope.keys)
+        self.span = Span("txn", *scope.keys)
+        if self.span not in spans:
             raise InvalidArgument("raw data cannot be followed, because a watch sees only transactions")
-        self.span = Span("txn", *keys)
         self.labels = ("", "")
         self._source = source
         self.options = options
         self._job = job
-        self._raw = Span("raw", *keys).without(RESERVED) if "raw" in kinds else []
-        self.note = FollowerNote(source, keys, options.hold_gc)
+        self._raw = of_kind("raw", spans)
+        self.note = FollowerNote(source, scope.keys, options.hold_gc)
         self.stopped_at: float = math.inf
         """The source's timestamp when the follower noticed `Follow.stop`."""
         self._position = 0
@@ -122,12 +121,11 @@ class Follower:
             raise Paused("the follower was paused: the same call with a new Follow continues")
 
     def _refuse_raw_data(self) -> None:
-        for span in self._raw:
-            if (key := self._source.first_key(span)) is not None:
-                raise InvalidArgument(
-                    f"{self._source} has raw keys such as {format_key(key)}, whose changes cannot be followed: add "
-                    "--kind txn to take only the transactional data"
-                )
+        if found := first_data(self._source, self._raw):
+            raise InvalidArgument(
+                f"{self._source} has raw keys such as {format_key(found[1])}, whose changes cannot be followed: add "
+                "--kind txn to take only the transactional data"
+            )
 
     def _watch(self, start_ts: int | None) -> Watch[Change]:
         options = self.options
