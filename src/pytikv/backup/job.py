@@ -122,7 +122,9 @@ def time_left(seconds: float, done: Amount, least: Amount, most: Amount) -> floa
         for total in (least, most)
         for part, whole in zip(done, total, strict=True)
     ]
-    return sum(guesses) / len(guesses) if max(guesses) <= _ESTIMATE_SPREAD * min(guesses) else None
+    if max(guesses) <= _ESTIMATE_SPREAD * min(guesses):
+        return sum(guesses) / len(guesses)
+    return None
 
 
 def _amount(parts: Sequence[Part]) -> Amount:

@@ -110,7 +110,9 @@ _first: Final = operator.itemgetter(0)
 
 def _only_quotes_escaped(line: str) -> str:
     r"""Double each backslash that is not before a quote, a backslash or a line end, such as the one in `\N`."""
-    return _BACKSLASH.sub(lambda match: match[0] if match[1] else r"\\", line) if "\\" in line else line
+    if "\\" in line:
+        return _BACKSLASH.sub(lambda match: match[0] if match[1] else r"\\", line)
+    return line
 
 
 @dataclasses.dataclass

@@ -183,7 +183,9 @@ def plain_member(value: Any) -> Any:
     if name != "$date":
         return inner
     inner = plain_member(inner)
-    return inner if isinstance(inner, str) and not inner.lstrip("-").isdigit() else _date_of(int(inner))
+    if isinstance(inner, str) and not inner.lstrip("-").isdigit():
+        return inner
+    return _date_of(int(inner))
 
 
 def _date_of(milliseconds: int) -> str:

@@ -198,7 +198,9 @@ def _head(
         delimiters = ("\t", *(one for one in DELIMITERS if one != "\t"))
     allow_large_cells()
     try:
-        return head_of_columns(sample, columns, delimiters) if columns else find_head(sample, wanted, delimiters)
+        if columns:
+            return head_of_columns(sample, columns, delimiters)
+        return find_head(sample, wanted, delimiters)
     except csv.Error as error:
         raise InvalidArgument(f"the first lines cannot be read as CSV: {error}") from None
 

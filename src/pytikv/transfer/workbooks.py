@@ -55,7 +55,9 @@ class Sheet:
     def _value(self, cell: Any) -> Any:
         if type(cell) is float:
             return self._number(cell)
-        return cell.strip() if self.head.is_padded and type(cell) is str else cell
+        if self.head.is_padded and type(cell) is str:
+            return cell.strip()
+        return cell
 
     def _number(self, number: float) -> int | float | LongNumber:
         if is_exact_integer(number):

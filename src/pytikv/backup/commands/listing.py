@@ -176,7 +176,9 @@ def _labelled(info: BackupInfo, label: Label) -> BackupInfo:
 def _judged(info: BackupInfo, outline: Outline, folder: Folder, sizes: Mapping[str, int]) -> BackupInfo:
     problem = next(filter(None, (size_problem(folder, sizes, file) for file in outline.files)), None)
     pairs = sum(file.pairs for file in outline.files)
-    state: State = "damaged" if problem else "complete" if pairs else "empty"
+    state: State = "complete" if pairs else "empty"
+    if problem:
+        state = "damaged"
     return dataclasses.replace(info, state=state, pairs=pairs, problem=problem)
 
 

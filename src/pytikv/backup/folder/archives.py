@@ -227,7 +227,9 @@ class Source(Archive):
 
     def scan(self, span: Span) -> Iterator[Pair]:
         """Iterate over the pairs of a span of the backup, in one thread. Raises BackupDamaged."""
-        return self._scan_saved(span) if self.overlay is None else self.overlay.pairs(span, self._scan_saved(span))
+        if self.overlay is None:
+            return self._scan_saved(span)
+        return self.overlay.pairs(span, self._scan_saved(span))
 
     def _scan_saved(self, span: Span) -> Iterator[Pair]:
         for part, inside in self._index.parts_in(span):

@@ -37,7 +37,9 @@ _STORE_SCHEMES = ("tikv://", "embedded://", "k8s://")
 
 def names_store(given: object) -> bool:
     """Return whether an argument is the URL or the client of a store, and so no folder."""
-    return given.lower().startswith(_STORE_SCHEMES) if isinstance(given, str) else hasattr(given, "cluster_id")
+    if isinstance(given, str):
+        return given.lower().startswith(_STORE_SCHEMES)
+    return hasattr(given, "cluster_id")
 
 
 class Entry(NamedTuple):
@@ -162,7 +164,9 @@ class Folder:
                 raise BackupDamaged(f"{self.path(name)} is not a regular file")
             if info["size"] > limit:
                 raise BackupDamaged(f"{self.path(name)} is damaged: it has more than {limit:,} bytes")
-            return bytes(self._fs.cat_file(path, start=0, end=info["size"])) if info["size"] else b""
+            if info["size"]:
+                return bytes(self._fs.cat_file(path, start=0, end=info["size"]))
+            return b""
         except FileNotFoundError:
             raise BackupDamaged(f"{self.path(name)} is missing") from None
 

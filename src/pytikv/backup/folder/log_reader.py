@@ -106,7 +106,9 @@ class Log:
     @property
     def problem(self) -> str | None:
         """What the listing shows to be missing or damaged, if anything."""
-        return self._loss(self.layout.gaps[0], {}).problem if self.layout.gaps else None
+        if self.layout.gaps:
+            return self._loss(self.layout.gaps[0], {}).problem
+        return None
 
     def _loss(self, gap: Gap, damaged: Mapping[Extent, str], inner: Sequence[Extent] = ()) -> Loss:
         """Describe a gap. `inner` has segments inside bundles, which may tell more exactly where it ends."""

@@ -124,7 +124,9 @@ def label(plan: Plan, recipients: list[str]) -> Label:
 
 def bounds_of(span: Span, origin: Origin) -> str:
     """Return the `bounds` of a label."""
-    return _hash_bounds(span.start, span.end, origin.identity) if span.start or span.end else ""
+    if span.start or span.end:
+        return _hash_bounds(span.start, span.end, origin.identity)
+    return ""
 
 
 @functools.lru_cache(64)

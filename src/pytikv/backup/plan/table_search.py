@@ -63,7 +63,9 @@ def table_at(scan: Scan, place: Place) -> Footprint | None:
     # The first release wrote no catalog row for a table without indexes.
     table = footprint(place, None)
     first = None if place.is_text else next(scan(Span("txn", *table.data[0])), None)
-    return table if first is not None and place_of(first[0]) == place else None
+    if first is not None and place_of(first[0]) == place:
+        return table
+    return None
 
 
 def text_tables(scan: Scan, prefix: bytes) -> Iterator[Footprint]:
@@ -182,7 +184,9 @@ def _outside_sequence(scan: Scan, place: Place, taken: Sequence[Span]) -> str | 
     if name is None or _has(taken, sequence_key(name, b"")):
         return None
     own = sequence_key(name, place.prefix)
-    return None if _has(taken, own) and _get(scan, own) is not None else name
+    if _has(taken, own) and _get(scan, own) is not None:
+        return None
+    return name
 
 
 def _warnings(scan: Scan, users: dict[str, list[Place]], held: Sequence[Span]) -> Iterator[str]:

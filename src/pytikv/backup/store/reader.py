@@ -40,8 +40,10 @@ class Reader:
         self._views = {span.kind: store.view(span.kind, ts) for span in spans}
         self._large = threading.Lock()
         self._ttls = store.raw.with_options(priority="low") if "raw" in self._views and store.has_ttl() else None
-        # With a low rate, small blocks keep the load even.
-        self._block_bytes = min(parts.BLOCK_BYTES, int(job.rate / job.jobs / 4) + 1) if job.rate else parts.BLOCK_BYTES
+        self._block_bytes = parts.BLOCK_BYTES
+        if job.rate:
+            # With a low rate, small blocks keep the load even.
+            self._block_bytes = min(parts.BLOCK_BYTES, int(job.rate / job.jobs / 4) + 1)
 
     def read(self, span: Span, pairs: int = 1, *, with_expiry: bool = True) -> Iterator[Block]:
         """Iterate over the blocks of `span`. The last one ends where `span` does, and may be empty.

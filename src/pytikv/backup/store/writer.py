@@ -275,7 +275,9 @@ class Writer:
         self._markers.save(self.marker)
         # The check must see the last raw writes of a run that may still be alive.
         time.sleep(max(self._alone_at - time.monotonic(), 0))
-        checked_at = int(patiently(self._store.txn.current_timestamp)) if self.marker.follows else 0
+        checked_at = 0
+        if self.marker.follows:
+            checked_at = int(patiently(self._store.txn.current_timestamp))
         with self._naming_changes():
             occupancy.refuse_changes(self._store, self._with_remains or self.marker, self.marker.spans, self._job)
         if self.marker.follows:

@@ -116,11 +116,9 @@ class Columns:
         """Return the batch of some rows. Raises RowError for a value that does not fit its column."""
         for row in rows if self._may_lose_members else ():
             self._texts.refuse_extras(row)
-        cells = (
-            dict(zip(self._texts.header, zip(*map(self._cells, rows), strict=True), strict=False))
-            if self._has_texts
-            else {}
-        )
+        cells = {}
+        if self._has_texts:
+            cells = dict(zip(self._texts.header, zip(*map(self._cells, rows), strict=True), strict=False))
         arrays = []
         for column, field in zip(self.columns, self.schema, strict=True):
             values = self._values(rows, column.field) if column.shape else self._text_values(column, cells[field.name])
@@ -181,7 +179,9 @@ def _pandas_metadata(fields: Sequence[Any]) -> dict[str, str] | None:
         for one in fields
         if one.nullable and pa.types.is_integer(one.type)
     ]
-    return {"pandas": json.dumps({"index_columns": [], "column_indexes": [], "columns": columns})} if columns else None
+    if columns:
+        return {"pandas": json.dumps({"index_columns": [], "column_indexes": [], "columns": columns})}
+    return None
 
 
 def _array(values: Sequence[Any], shape: Shape | None, field: Any) -> Any:

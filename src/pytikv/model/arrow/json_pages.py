@@ -169,8 +169,10 @@ def _reading(arm: Any, kind: Any) -> tuple[Any, Callable[[Any], Any]] | None:
     if arm in _NATIVE and not pa.types.is_decimal(kind):
         return kind, _valid
     if (choices := choices_of(arm)) is not None:
-        known = pa.array(choices, kind) if all(type(one) is not int or abs(one) < 2**63 for one in choices) else None
-        return None if known is None else (kind, lambda array: _where_all(array, pc.is_in(array.drop_null(), known)))
+        if any(type(one) is int and abs(one) >= 2**63 for one in choices):
+            return None
+        known = pa.array(choices, kind)
+        return kind, lambda array: _where_all(array, pc.is_in(array.drop_null(), known))
     if typing.get_origin(arm) is list and typing.get_args(arm)[0] in _NATIVE:
         return kind, _valid_lists
     if arm is datetime.date:
@@ -200,7 +202,9 @@ def _valid(array: Any) -> Any:
     # Older versions of the reader accept NaN and bytes that are not UTF-8.
     if pa.types.is_string(array.type):
         array.validate(full=True)
-    return _where_all(array, pc.is_finite(array)) if pa.types.is_floating(array.type) else array
+    if pa.types.is_floating(array.type):
+        return _where_all(array, pc.is_finite(array))
+    return array
 
 
 def _dates(array: Any) -> Any:

@@ -130,7 +130,9 @@ def choices_of(arm: Any) -> list[Any] | None:
     """Return the stored values of an enum or a Literal, or None for other types."""
     if typing.get_origin(arm) is typing.Literal:
         return [_value_of(one) for one in typing.get_args(arm) if one is not None]
-    return list(map(_value_of, arm)) if isinstance(arm, type) and issubclass(arm, enum.Enum) else None
+    if isinstance(arm, type) and issubclass(arm, enum.Enum):
+        return list(map(_value_of, arm))
+    return None
 
 
 def _value_of(value: Any) -> Any:
@@ -176,7 +178,9 @@ def hint_shape(hint: Any, notes: Sequence[Any], within: tuple[Any, ...], usual: 
     if cls in _SEQUENCES and len(parts) == 1 and (cls is not tuple or ... in typing.get_args(arm)):
         return _list_shape(shapes[0])
     is_map = cls is not None and issubclass(cls, collections.abc.Mapping) and len(parts) == 2
-    return _map_shape(*shapes) if is_map and type(None) not in arms(parts[0]) else None
+    if is_map and type(None) not in arms(parts[0]):
+        return _map_shape(*shapes)
+    return None
 
 
 def _annotations(hint: Any) -> list[Any]:

@@ -197,7 +197,9 @@ def arrow_values(array: Any) -> list[Any]:
         return [Unreadable(f"this {array.type}", reason)]
     if array.type == pa.decimal128(*DECIMAL_DIGITS):
         return [value if value is None else _without_padding(value) for value in values]
-    return list(map(_duration, values)) if pa.types.is_interval(array.type) else values
+    if pa.types.is_interval(array.type):
+        return list(map(_duration, values))
+    return values
 
 
 def _with_dicts(value: Any, kind: Any) -> Any:
@@ -210,7 +212,9 @@ def _with_dicts(value: Any, kind: Any) -> Any:
         return found
     if hasattr(kind, "value_field"):
         return [_with_dicts(item, kind.value_type) for item in value]
-    return {one.name: _with_dicts(value[one.name], one.type) for one in kind} if type(value) is dict else value
+    if type(value) is dict:
+        return {one.name: _with_dicts(value[one.name], one.type) for one in kind}
+    return value
 
 
 def _decoded(array: Any) -> list[Any]:
@@ -238,11 +242,15 @@ def _in_microseconds(kind: Any) -> Any:
         return pa.struct(map(inner, kind))
     if pa.types.is_map(kind):
         return pa.map_(inner(kind.key_field), inner(kind.item_field))
-    return pa.large_list(inner(kind.value_field)) if hasattr(kind, "value_field") else kind
+    if hasattr(kind, "value_field"):
+        return pa.large_list(inner(kind.value_field))
+    return kind
 
 
 def _without_padding(value: decimal.Decimal) -> decimal.Decimal:
-    return decimal.Decimal(int(value)) if value == int(value) else value.normalize(_EXACT)
+    if value == int(value):
+        return decimal.Decimal(int(value))
+    return value.normalize(_EXACT)
 
 
 def _duration(value: Any) -> Any:
@@ -264,7 +272,9 @@ def _of_pandas(whole: Any, parts: Iterable[Any]) -> Frame:
     width = len(whole.columns)
 
     def column(piece: Any, at: int) -> Any:
-        return piece.iloc[:, at] if at < width else piece.index.get_level_values(named[at - width])
+        if at < width:
+            return piece.iloc[:, at]
+        return piece.index.get_level_values(named[at - width])
 
     def read(used: Sequence[int]) -> Iterator[Columns]:
         for part in parts:

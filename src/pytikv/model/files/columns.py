@@ -78,7 +78,9 @@ class Cells:
 
     def one(self, text: str) -> Any:
         """Return the value of a cell, or `DEFAULT`. Raises ValueError or TypeError."""
-        return self._null if text in self._nulls and self._is_null(text) else self._read(text)
+        if text in self._nulls and self._is_null(text):
+            return self._null
+        return self._read(text)
 
     def many(self, texts: Sequence[str]) -> Iterable[Any]:
         """Return the values of several cells, with the field's defaults. Raises one of `_UNUSUAL`."""

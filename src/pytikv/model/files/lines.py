@@ -28,7 +28,9 @@ class Lines:
 
     def head(self) -> bytes:
         """Return the start of a file."""
-        return b"" if self.format == "jsonl" else self.csv.header(self._texts.header).encode()
+        if self.format == "jsonl":
+            return b""
+        return self.csv.header(self._texts.header).encode()
 
     def of(self, rows: list[Any]) -> bytes:
         """Return the lines of some records. Raises RowError if one would not be loaded as it is."""

@@ -108,7 +108,9 @@ def read_number(text: str, form: Form = ANY_FORM) -> str:
             return text  # an exponent, or not a number
         raise ValueError(_NUMBER_FORMS[form.decimal])
     text = _GROUP_SPACE.sub("", text)
-    return text.replace(",", "") if mark == "." else text.replace(".", "").replace(",", ".")
+    if mark == ".":
+        return text.replace(",", "")
+    return text.replace(".", "").replace(",", ".")
 
 
 def read_int(text: str, form: Form = ANY_FORM) -> int:
@@ -175,7 +177,9 @@ _WHICH_ORDER: Final = "day and month may be in either order: pass date_format='D
 def for_one_value(message: str) -> str:
     """Return an error's message for a value that is not in a file, so that no option can settle its format."""
     advice = {_WHICH_ORDER: "write the date as 2026-03-25", _WHICH_MARK: "write the number as 1234 or 1234.5"}
-    return f"{message.partition(':')[0]}: {advice[message]}" if message in advice else message
+    if message in advice:
+        return f"{message.partition(':')[0]}: {advice[message]}"
+    return message
 
 
 def orders_of(text: str) -> set[Order]:

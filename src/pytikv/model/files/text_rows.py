@@ -181,9 +181,10 @@ class TextRows(Generic[R]):
         """Tell `note` of each column that is no field."""
         known, table = self.wanted.known, self.records.table
         for at, name in enumerate(columns, 1):
-            if name not in known:
-                what = f"column {name!r} is not a field of table {table!r}" if name else f"column {at} has no name"
-                note(f"{what} and is ignored")
+            if not name:
+                note(f"column {at} has no name and is ignored")
+            elif name not in known:
+                note(f"column {name!r} is not a field of table {table!r} and is ignored")
 
     def note_missing(self, columns: Collection[str]) -> None:
         """Tell the load of the fields that have no column, unless the column `model_extra:json` may fill them."""
@@ -279,7 +280,9 @@ class TextRows(Generic[R]):
         read_many = None if is_checked else column_reader(field, form)
         if self.records.kind in ("dataclass", "struct") and is_nested(field) and name not in self.renamers:
             read_many = functools.partial(_each, self._plain.decoder(field.hint))
-        on_word = functools.partial(_note_word, note, name) if note and self.nulls is FILE_NULLS else None
+        on_word = None
+        if note and self.nulls is FILE_NULLS:
+            on_word = functools.partial(_note_word, note, name)
         return Cells(field, read, read_many, self.nulls, has_own_null=bool(self.null), on_word=on_word)
 
     def _reader(self, field: Field, form: Form) -> Reader:
@@ -295,7 +298,9 @@ class TextRows(Generic[R]):
             return functools.partial(_json_or_text, self.json_reader(field))
         if plain is None:
             is_json = field.classes is None or is_nested(field)
-            return self.json_reader(field) if is_json else functools.partial(self._scalar, field)
+            if is_json:
+                return self.json_reader(field)
+            return functools.partial(self._scalar, field)
         if typing.get_origin(hint) is not typing.Annotated:
             return plain
         return lambda text: convert(plain(text), hint)  # checks the constraints of the annotated type
@@ -346,7 +351,9 @@ class TextRows(Generic[R]):
             found = json_format.MessageToDict(record, preserving_proto_field_name=True)  # type: ignore[arg-type]  # this record is a message
             return json.dumps(found or self._first_default(record), ensure_ascii=False).encode()
         reshaped = self._model.reshaped(record, self._to_plain) if self._model is not None else None
-        return self._by_field(record) if reshaped is None else self._encoded(reshaped)
+        if reshaped is None:
+            return self._by_field(record)
+        return self._encoded(reshaped)
 
     def _by_field(self, record: R) -> bytes:
         values = self.records.values(record, self.fields) | dict(self.records.extras(record))
@@ -366,7 +373,9 @@ class TextRows(Generic[R]):
 
     def _encoded(self, value: Any) -> bytes:
         line = self._plain.encode_unsorted(value)
-        return self._plain.with_nan(value, line) if self._may_have_nan and b"null" in line else line
+        if self._may_have_nan and b"null" in line:
+            return self._plain.with_nan(value, line)
+        return line
 
     def json_of(self, value: Any) -> str:
         """Return any value as JSON. Raises ValueError or TypeError."""
@@ -434,7 +443,9 @@ def has_decimals(field: Field) -> bool:
 
 def _json_parser(field: Field) -> Reader:
     """Return a JSON parser for a field of a pydantic model, which would take a Decimal's digits from a float."""
-    return json.JSONDecoder(parse_float=_exact_number).decode if has_decimals(field) else json.loads
+    if has_decimals(field):
+        return json.JSONDecoder(parse_float=_exact_number).decode
+    return json.loads
 
 
 def _exact_number(text: str) -> float | decimal.Decimal:

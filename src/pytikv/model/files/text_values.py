@@ -151,7 +151,9 @@ def column_reader(field: Field, form: Form) -> ColumnReader | None:
     """
     cls = _value_class(field)
     if cls in (float, decimal.Decimal):
-        return None if form.decimal == "," else lambda texts: list(map(cls, _with_plain_numbers(texts)))
+        if form.decimal == ",":
+            return None
+        return lambda texts: list(map(cls, _with_plain_numbers(texts)))
     if cls is datetime.datetime and form.zone is not None:
         return lambda texts: [in_zone(moment, form.zone) for moment in _many_datetimes(texts)]
     return _COLUMN_READERS.get(cls)
@@ -240,7 +242,9 @@ def is_wrapper(cls: Any, name: str) -> bool:
 
 
 def _as_json(cls: Any, name: str, text: str, form: Form) -> str:
-    return text if text.lstrip()[:1] in ("[", "{", '"') else json.dumps(_moment(cls, name, text, form))
+    if text.lstrip()[:1] in ("[", "{", '"'):
+        return text
+    return json.dumps(_moment(cls, name, text, form))
 
 
 def message_part(cls: Any, name: str, whole: str) -> Any:

@@ -127,7 +127,9 @@ class _TypedCells:
         found = list(map(self.one, values))
         if default is None and any(value is DEFAULT for value in found):
             raise LookupError
-        return found if default is None else [default() if value is DEFAULT else value for value in found]
+        if default is None:
+            return found
+        return [default() if value is DEFAULT else value for value in found]
 
     def one(self, value: Any, /) -> Any:
         if type(value) in self._as_they_are:
@@ -153,7 +155,9 @@ class _TypedCells:
         if isinstance(value, _NESTED):
             # JSON would turn a date into text where the type allows any value.
             is_whole = self._has_open_parts and type(value) in self._classes
-            return value if is_whole else self._read_json(self._texts.json_of(value))
+            if is_whole:
+                return value
+            return self._read_json(self._texts.json_of(value))
         return self._of_scalar(value)
 
     def _of_text(self, text: str) -> Any:

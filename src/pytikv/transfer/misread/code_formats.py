@@ -92,7 +92,9 @@ def code_format(format: str) -> CodeFormat | None:
     if not _CONDITION.search(format):
         del parts[1:]  # the others are for negative numbers, zero and texts
     sections = [_Section(_condition(tokens), _digits(tokens)) for tokens in parts]
-    return CodeFormat(sections) if any(one.digits and one.digits.is_code for one in sections) else None
+    if any(one.digits and one.digits.is_code for one in sections):
+        return CodeFormat(sections)
+    return None
 
 
 def code_styles(formats: Mapping[int, str], styles: Sequence[int]) -> dict[int, CodeFormat]:
@@ -123,7 +125,9 @@ def _digits(tokens: Sequence[str]) -> _Digits | None:
             point = len(places)
         texts[-1] += _literal(token)
     decimals = "" if point is None else places[point:]
-    return _Digits(places, texts, len(decimals)) if places and not decimals.strip("0") else None
+    if places and not decimals.strip("0"):
+        return _Digits(places, texts, len(decimals))
+    return None
 
 
 def _literal(token: str) -> str:

@@ -106,7 +106,9 @@ def _shown(cell: ElementTree.Element) -> str:
 def _code(number: float, shown: str) -> Code | None:
     """Return a number as a code, unless it is negative or its text hides digits."""
     digits = re.sub(r"\D", "", cell_text(significant(number))).strip("0")
-    return Code(number, shown) if number >= 0 and shown and digits in re.sub(r"\D", "", shown) else None
+    if number >= 0 and shown and digits in re.sub(r"\D", "", shown):
+        return Code(number, shown)
+    return None
 
 
 def _time(sign: str, hours: str, minutes: str, seconds: str) -> datetime.time | datetime.timedelta:
