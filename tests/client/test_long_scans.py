@@ -139,3 +139,11 @@ def test_each_request_is_observed_once(start, kind):
         finally:
             telemetry.remove(sink)
     assert steps == [("raw_scan" if kind == "raw" else "snapshot_scan", "ok")] * 4
+
+
+@pytest.mark.parametrize("batch_size", [1, 2])
+def test_a_reverse_scan_ends_at_the_empty_key(kind, batch_size):
+    """In API v1 the empty key has no prefix, and as the end of the remaining range it would mean "no limit"."""
+    with connect(kind, "embedded://:memory:", {b"": b"1", b"a": b"2"}, api_version=1) as client:
+        scan = reader(client).scan(reverse=True, batch_size=batch_size)
+        assert list(itertools.islice(scan, 9)) == [(b"a", b"2"), (b"", b"1")]

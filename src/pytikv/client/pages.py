@@ -25,6 +25,7 @@ __all__ = [
     "Paging",
     "Pair",
     "Span",
+    "after_key",
     "drain",
     "fewer",
     "iterate",
@@ -173,6 +174,16 @@ class PageSize:
 def fewer(pairs: int) -> int:
     """Return how many pairs to request after a page was too large, or the store gave up on the page."""
     return max(1, pairs // 8)
+
+
+def after_key(span: Span, key: bytes, reverse: bool) -> Span | None:
+    """Return the part of `span` that a scan reads after `key`, or None if nothing is left."""
+    low, high = span
+    if reverse:
+        # As an end, the empty key would mean "no limit".
+        return (low, key) if key > low else None
+    following = key + b"\x00"
+    return (following, high) if not high or following < high else None
 
 
 class Pages(Protocol):

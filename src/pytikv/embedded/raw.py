@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from pytikv.calls.current import current_ambient, end_of_call
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
-from pytikv.client.pages import Page
+from pytikv.client.pages import Page, after_key
 from pytikv.client.raw.backend import Span, Ttl, Write
 from pytikv.codec.api import KeyCodec
 from pytikv.codec.columns import Columns
@@ -206,8 +206,7 @@ class EmbeddedRaw(EmbeddedView):
             return await self.scan_page(span, limit // 2, reverse=reverse, keys_only=keys_only)
         if len(found.keys) < limit:
             return Page(found, None, limit)
-        last = found.keys[-1]
-        return Page(found, (low, last) if reverse else (last + b"\x00", high), limit)
+        return Page(found, after_key(span, found.keys[-1], reverse), limit)
 
     async def delete_range(self, start: bytes, end: bytes) -> None:
         await self._begin()

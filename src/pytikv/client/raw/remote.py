@@ -22,7 +22,8 @@ from pytikv.calls.outcome import WriteCount, count_writes
 from pytikv.client.arguments import refused_family
 from pytikv.client.connections import rpcs
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
-from pytikv.client.pages import Page, PageSize, fewer
+from pytikv.client.pages import Page, PageSize, after_key, fewer
+from pytikv.client.pieces import after_piece, first_piece
 from pytikv.client.raw.backend import Span, Ttl, Write
 from pytikv.client.raw.batches import DeleteBatch, GetBatch, PutBatch
 from pytikv.client.regions.cache import CachedRegion
@@ -242,7 +243,7 @@ class RemoteRaw(RemoteView):
         while True:
             call.can_ask_less = limit > 1
             try:
-                return await (self._scan_below if reverse else self._scan_above)(span, limit, keys_only, call)
+                return await self._scan_region(span, limit, reverse, keys_only, call)
             except RegionStale:
                 continue
             except AnswerTooLarge:
@@ -250,38 +251,19 @@ class RemoteRaw(RemoteView):
                     raise
                 limit = fewer(limit)
 
-    async def _scan_above(self, span: Span, limit: int, keys_only: bool, call: Call) -> Page:
-        low, high = span
-        region = await self._map.find(low, call)
-        border = self._map.border(region.end_key)
-        ends_here = not border or (high != b"" and high <= border)
-        request = kvrpcpb.RawScanRequest(
-            start_key=low, end_key=high if ends_here else border, limit=limit, key_only=keys_only, cf=self.config.cf
-        )
-        found = await self._read_page(region, request, call)
-        if len(found.keys) >= limit:
-            return Page(found, (found.keys[-1] + b"\x00", high), limit)
-        return Page(found, None if ends_here else (border, high), limit)
-
-    async def _scan_below(self, span: Span, limit: int, keys_only: bool, call: Call) -> Page:
-        low, high = span
-        region = await self._map.find_below(high, call)
-        border = self._map.border(region.start_key)
-        ends_here = border <= low
-        request = kvrpcpb.RawScanRequest(
+    async def _scan_region(self, span: Span, limit: int, reverse: bool, keys_only: bool, call: Call) -> Page:
+        piece = await first_piece(self._map, *span, call, reverse=reverse)
+        start, end = piece.start_key, piece.end_key
+        if reverse:
             # A reverse request starts at its upper end.
-            start_key=high or ABOVE_ALL,
-            end_key=low if ends_here else border,
-            limit=limit,
-            key_only=keys_only,
-            cf=self.config.cf,
-            reverse=True,
+            start, end = end or ABOVE_ALL, start
+        request = kvrpcpb.RawScanRequest(
+            start_key=start, end_key=end, limit=limit, key_only=keys_only, cf=self.config.cf, reverse=reverse
         )
-        found = await self._read_page(region, request, call)
+        found = await self._read_page(piece.region, request, call)
         if len(found.keys) >= limit:
-            last = found.keys[-1]
-            return Page(found, (low, last) if last > low else None, limit)
-        return Page(found, None if ends_here else (low, border), limit)
+            return Page(found, after_key(span, found.keys[-1], reverse), limit)
+        return Page(found, after_piece(span, piece, reverse), limit)
 
     async def _read_page(self, region: CachedRegion, request: kvrpcpb.RawScanRequest, call: Call) -> Columns:
         data = await self._sender.send(rpcs.RAW_SCAN, region, request.SerializeToString(), call)

@@ -24,11 +24,11 @@ from pytikv.calls.current import end_of_call
 from pytikv.client.connections import backoff, rpcs
 from pytikv.client.connections.rpc_errors import fatal_error, is_transient, lost_write
 from pytikv.client.connections.rpcs import Rpc
+from pytikv.client.pieces import first_piece
 from pytikv.client.regions.features import Feature
 from pytikv.client.regions.replica_selector import is_tiflash
 from pytikv.client.regions.request_forms import FORMS, fit_to_stores
 from pytikv.client.regions.stores import CachedStore
-from pytikv.client.requests.by_region import Piece
 from pytikv.client.requests.call import Call
 from pytikv.client.requests.cluster import Cluster, cluster_config, connect_cluster
 from pytikv.client.requests.contexts import NO_EXTRA, PRIORITIES, Extra
@@ -97,6 +97,7 @@ class RemoteTxn(RemoteView):
         self.find = self._map.find
         self.group = self._map.group
         self.pieces = self._map.pieces
+        self.first_piece = functools.partial(first_piece, self._map)
         self.timestamp = cluster.pd.tso.get
         self.low_resolution_timestamp = cluster.pd.tso.low_resolution
         self.validate_read_ts = cluster.pd.tso.validate_read_ts
@@ -115,14 +116,6 @@ class RemoteTxn(RemoteView):
 
     def call(self, deadline: float | None = None) -> Call:
         return self._sender.call(end_of_call(self._now(), self.config) if deadline is None else deadline)
-
-    async def first_piece(self, start_key: bytes, end_key: bytes, call: Call, *, reverse: bool = False) -> Piece:
-        if reverse:
-            region = await self._map.find_below(end_key, call)
-            return Piece(region, max(start_key, self._map.border(region.start_key)), end_key)
-        region = await self._map.find(start_key, call)
-        border = self._map.border(region.end_key)
-        return Piece(region, start_key, border if border and (not end_key or border < end_key) else end_key)
 
     def _extra(self, context: RequestContext) -> Extra:
         last = self._last_extra

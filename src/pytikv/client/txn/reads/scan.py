@@ -20,7 +20,8 @@ from typing import Final, Protocol
 
 from pytikv.client.arguments import check_count, check_range
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
-from pytikv.client.pages import BatchSize, Page, Paging, Pair, Span, fewer, paging_of
+from pytikv.client.pages import BatchSize, Page, Paging, Pair, Span, after_key, fewer, paging_of
+from pytikv.client.pieces import after_piece
 from pytikv.client.requests.by_region import Piece
 from pytikv.client.requests.call import Call, RegionStale
 from pytikv.client.scanning import Scan
@@ -154,8 +155,9 @@ class _SnapshotPages:
             shown = self._shown(found) if self._hidden else found
             if locks:
                 return Page(shown, self._from_key(span, locks[0].key) if found.keys else span, limit, is_blocked=True)
-            is_full = len(found.keys) >= limit
-            return Page(shown, self._after_key(span, found.keys[-1]) if is_full else self._after(span, piece), limit)
+            if len(found.keys) >= limit:
+                return Page(shown, after_key(span, found.keys[-1], self._reverse), limit)
+            return Page(shown, after_piece(span, piece, self._reverse), limit)
 
     def _shown(self, found: Columns) -> Columns:
         if not found.keys or found.keys[0 if self._reverse else -1] < self._hidden:
@@ -190,17 +192,3 @@ class _SnapshotPages:
     def _from_key(self, span: Span, key: bytes) -> Span:
         """Return the part of `span` that begins with `key`."""
         return (span[0], key + b"\x00") if self._reverse else (key, span[1])
-
-    def _after_key(self, span: Span, key: bytes) -> Span | None:
-        """Return the part of `span` that follows `key`."""
-        return _unless_empty(span[0], key) if self._reverse else _unless_empty(key + b"\x00", span[1])
-
-    def _after(self, span: Span, piece: Piece) -> Span | None:
-        """Return the part of `span` that lies in further regions."""
-        if self._reverse:
-            return _unless_empty(span[0], piece.start_key) if piece.start_key else None
-        return _unless_empty(piece.end_key, span[1]) if piece.end_key else None
-
-
-def _unless_empty(low: bytes, high: bytes) -> Span | None:
-    return None if high and low >= high else (low, high)

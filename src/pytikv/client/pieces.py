@@ -1,0 +1,25 @@
+"""The way of a scan through the regions of a cluster, in either direction. Keys are in wire form."""
+
+from __future__ import annotations
+
+from pytikv.client.pages import Span
+from pytikv.client.requests.by_region import Piece, RegionMap
+from pytikv.client.requests.call import Call
+
+
+async def first_piece(regions: RegionMap, low: bytes, high: bytes, call: Call, *, reverse: bool = False) -> Piece:
+    """Return the part of a range that lies in its first region; with `reverse`, in its last."""
+    if reverse:
+        region = await regions.find_below(high, call)
+        return Piece(region, max(low, regions.border(region.start_key)), high)
+    region = await regions.find(low, call)
+    border = regions.border(region.end_key)
+    return Piece(region, low, border if border and (not high or border < high) else high)
+
+
+def after_piece(span: Span, piece: Piece, reverse: bool) -> Span | None:
+    """Return the part of `span` that lies in further regions than its `first_piece`, or None if there is none."""
+    low, high = span
+    if reverse:
+        return None if piece.start_key == low else (low, piece.start_key)
+    return None if piece.end_key == high else (piece.end_key, high)
