@@ -40,8 +40,6 @@ from pytikv.rt.tls import TLS
 from pytikv.settings import policies
 from pytikv.settings.client_config import Priority, ReplicaRead
 
-__all__ = ["ConnectOptions", "RawViewOptions", "ViewOptions"]
-
 LabelsLike = Mapping[str, str] | Sequence[tuple[str, str]]
 
 class ViewOptions(TypedDict, total=False):

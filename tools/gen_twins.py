@@ -96,6 +96,7 @@ cluster_twin = functools.partial(
 
 TWINS = (
     Twin("client/blocking_base.py", "BlockingBase", "client/base.py:AsyncBase"),
+    Twin("client/scans.py", "Scans", "client/scans.py:AsyncScans"),
     Twin("client/raw/blocking.py", "RawClient", "client/raw/client.py:AsyncRawClient"),
     Twin(
         "client/raw/batch_writer.py",
@@ -111,7 +112,6 @@ TWINS = (
     ),
     Twin("client/txn/admin/blocking.py", "Administration", "client/txn/admin/facade.py:AsyncAdministration"),
     Twin("client/txn/blocking.py", "TransactionClient", "client/txn/client.py:AsyncTransactionClient"),
-    Twin("client/txn/reads/scans.py", "Scans", "client/txn/reads/scans.py:AsyncScans"),
     Twin("client/txn/blocking_snapshot.py", "Snapshot", "client/txn/snapshot.py:AsyncSnapshot"),
     Twin("client/txn/blocking_transaction.py", "Transaction", "client/txn/transaction.py:AsyncTransaction"),
     Twin("client/watch/blocking.py", "Watch", "client/watch/watch.py:AsyncWatch"),

@@ -7,8 +7,6 @@ from typing import Any
 
 from pytikv._interrupts import pass_interrupt
 
-__all__ = ["reset_variable"]
-
 
 def reset_variable(token: Token[Any]) -> bool:
     """Give a variable the value that it had before `token`, and return True.

@@ -19,8 +19,6 @@ from functools import partial
 from types import FrameType, TracebackType
 from typing import Any, Final
 
-__all__ = ["ignore_timeout", "is_interrupt", "may_be_sent", "pass_interrupt"]
-
 _OWN_MODULES: Final = "pytikv."
 _LIBRARIES: Final = sys.stdlib_module_names | {"pytikv", "google", "hpack"}
 

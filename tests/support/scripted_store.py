@@ -13,10 +13,12 @@ from typing import Any
 import pytest
 
 from pytikv.client.connections.backoff import REGION_MISS
+from pytikv.client.pages import DEFAULT_BATCH_SIZE, BatchSize, Paging, ScanSpec, paging_of
 from pytikv.client.requests.sender import Call, RegionStale
 from pytikv.client.txn.backend import DEFAULT_CONTEXT, GcState, RequestContext
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.options import ReadOptions
+from pytikv.client.txn.reads.scan import SnapshotScan
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.codec import api
@@ -28,6 +30,16 @@ from pytikv.types import MAX_TIMESTAMP, Timestamp
 from tests.support.txn_regions import EPOCH_MS, Place, RoutedFake, error_of, split
 
 PUT, DELETE = kvrpcpb.Put, kvrpcpb.Del
+
+
+class ScanningReader(SnapshotReader):
+    """A reader that makes its own scans."""
+
+    def scan(
+        self, start: bytes | None, end: bytes | None, *, batch_size: BatchSize = DEFAULT_BATCH_SIZE, **options: Any
+    ) -> SnapshotScan:
+        plain = ScanSpec(start or b"", end or b"", None, False, False, paging_of(batch_size, Paging()))
+        return SnapshotScan(self, plain._replace(**options))
 
 
 @dataclasses.dataclass
@@ -98,8 +110,8 @@ class Scripted(RoutedFake):
     def requests(self, name: str) -> list[Any]:
         return [request for called, request, _ in self.calls if called == name]
 
-    def reader(self, ts: int | None = None, **options: Any) -> SnapshotReader:
-        return SnapshotReader(self, ts or self.now_ts(), ReadOptions(**options))
+    def reader(self, ts: int | None = None, **options: Any) -> ScanningReader:
+        return ScanningReader(self, ts or self.now_ts(), ReadOptions(**options))
 
     def snapshot(self, ts: int | None = None, **options: Any) -> AsyncSnapshot:
         return AsyncSnapshot(self, ts, ReadOptions(**options))

@@ -19,8 +19,6 @@ from typing import Any, TypeVar
 from pytikv._context_vars import reset_variable
 from pytikv.errors import Outcome, TikvError
 
-__all__ = ["WriteCount", "count_writes", "counted", "settle"]
-
 T = TypeVar("T")
 
 _current: ContextVar[WriteCount | None] = ContextVar("pytikv_write_count", default=None)

@@ -31,8 +31,6 @@ if TYPE_CHECKING:
     from pytikv.observe.metrics import MetricsServer
     from pytikv.settings.url import Target
 
-__all__ = ["AsyncBase", "client_config", "gathered_config", "install_metrics", "serve_metrics"]
-
 
 class OpenClient(Protocol):
     """A client of any class."""

@@ -11,8 +11,6 @@ from pytikv.calls.outcome import settle
 from pytikv.errors import Outcome, TikvError
 from pytikv.rt.tracebacks import to_keep, to_raise
 
-__all__ = ["MAX_BYTES", "BatchResult", "unanswered", "warn_of_errors"]
-
 logger: Final = logging.getLogger("pytikv")
 
 ItemT = TypeVar("ItemT", bound=Hashable)

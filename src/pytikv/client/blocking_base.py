@@ -33,8 +33,6 @@ if TYPE_CHECKING:
     from pytikv.client.option_types import ConnectOptions
     from pytikv.observe.metrics import MetricsServer
 
-__all__ = ["BlockingBase", "iterate", "listed"]
-
 T = TypeVar("T")
 CoreT = TypeVar("CoreT", bound=AsyncBase[Any])
 _Self = TypeVar("_Self", bound="BlockingBase[Any]")

@@ -17,8 +17,6 @@ from pytikv.client.watch.blocking import Watch
 from pytikv.client.watch.changes import Change
 from pytikv.types import KeyRange
 
-__all__ = ["confirm_version", "flush_portion", "last_restore", "next_changes", "scan_pages", "watch_log"]
-
 
 def confirm_version(client: RawClient | TransactionClient) -> None:
     """Ask the stores for their API version, if the client has only assumed it."""

@@ -7,8 +7,6 @@ from contextlib import AbstractAsyncContextManager
 from types import TracebackType
 from typing import Any, TypeVar
 
-__all__ = ["Connecting"]
-
 ClientT = TypeVar("ClientT", bound=AbstractAsyncContextManager[Any])
 
 

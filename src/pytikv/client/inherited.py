@@ -22,8 +22,6 @@ from pytikv.rt.caller import CallerRuntime
 from pytikv.rt.forks import notice_fork
 from pytikv.settings.client_config import ClientConfig
 
-__all__ = ["close_unused", "connect_again", "disconnect"]
-
 _REPORT_S: Final = 1.0
 
 

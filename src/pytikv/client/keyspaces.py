@@ -19,8 +19,6 @@ from pytikv.errors import InvalidArgument, Outcome, ServerError, UnsupportedBySe
 from pytikv.rt.caller import CallerRuntime
 from pytikv.settings.client_config import ClientConfig
 
-__all__ = ["Keyspace", "create_keyspace", "keyspaces_of", "list_keyspaces"]
-
 T = TypeVar("T")
 
 _PATH: Final = "/pd/api/v2/keyspaces"

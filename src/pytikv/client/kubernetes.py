@@ -18,8 +18,6 @@ from pytikv.settings.addresses import locate
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
 
-__all__ = ["Plain", "Route", "find_route", "plain_target"]
-
 _EXTRA: Final = ("httpx2", "httpcore2", "msgspec", "wsproto", "yaml")
 
 

@@ -33,8 +33,6 @@ from pytikv.settings.client_config import ClientConfig
 if TYPE_CHECKING:
     from pytikv.settings.url import Target
 
-__all__ = ["CLOSED", "Backend", "Closed", "Connection", "Forked", "View", "open_connections"]
-
 CLOSED: Final = "the client was closed"
 _ASYNC_FORKED: Final = "an asyncio client belongs to its event loop and cannot be used after a fork: connect again"
 _EMBEDDED_FORKED: Final = (

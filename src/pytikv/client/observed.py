@@ -25,8 +25,6 @@ from pytikv.calls.outcome import counted
 from pytikv.client.pages import Pages, Pair
 from pytikv.observe.telemetry import Telemetry
 
-__all__ = ["ObservedPages", "ObservedRawPages", "recorded"]
-
 
 class ObservedPages:
     """A scan that records each page as a call. `facts` returns the fields of the next record."""

@@ -16,8 +16,6 @@ from pytikv.settings.client_config import ClientConfig
 if TYPE_CHECKING:
     from pytikv.settings.url import Target
 
-__all__ = ["Opener", "opener"]
-
 BackendT_co = TypeVar("BackendT_co", covariant=True)
 
 

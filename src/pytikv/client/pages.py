@@ -13,25 +13,6 @@ from pytikv.client.arguments import MAX_SCAN_PAGE, check_count
 from pytikv.codec.columns import Columns
 from pytikv.errors import InvalidArgument
 
-__all__ = [
-    "DEFAULT_BATCH_SIZE",
-    "LARGE_PAGE_BYTES",
-    "SCAN_FAILED",
-    "SMALL_PAGE_BYTES",
-    "BatchSize",
-    "Page",
-    "PageSize",
-    "Pages",
-    "Paging",
-    "Pair",
-    "Span",
-    "after_key",
-    "drain",
-    "fewer",
-    "iterate",
-    "paging_of",
-]
-
 Pair = tuple[bytes, bytes]
 """A key and its value."""
 Span = tuple[bytes, bytes]
@@ -152,6 +133,22 @@ def paging_of(batch_size: BatchSize, default: Paging) -> Paging:
     if isinstance(batch_size, Paging):
         return batch_size
     return Paging(check_count("batch_size", batch_size, high=MAX_SCAN_PAGE), default.growth, long_after=None)
+
+
+class ScanSpec(NamedTuple):
+    """The checked arguments of a scan. `start` and `end` are users' keys, and `b""` means no limit."""
+
+    start: bytes
+    end: bytes
+    limit: int | None
+    reverse: bool
+    keys_only: bool
+    paging: Paging
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether the scan needs no request."""
+        return self.limit == 0 or (self.end != b"" and self.start >= self.end)
 
 
 class PageSize:

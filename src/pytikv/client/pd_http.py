@@ -24,8 +24,6 @@ from pytikv.rt.interface import Future, Transport
 from pytikv.rt.tls import load_client_tls
 from pytikv.settings.client_config import ClientConfig
 
-__all__ = ["ask_pd"]
-
 _MAX_RESPONSE_BYTES: Final = 16 << 20
 
 

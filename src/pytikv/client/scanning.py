@@ -33,8 +33,6 @@ from pytikv.rt.shared import SharedFuture
 from pytikv.rt.tracebacks import to_keep, to_raise
 from pytikv.settings.client_config import ClientConfig
 
-__all__ = ["PageSource", "Scan"]
-
 _SEND_S: Final = 0.05
 """How long the caller waits for a request to leave."""
 _LATE_S: Final = 0.25

@@ -18,8 +18,6 @@ from pytikv.server.pd.server import PdServer
 from pytikv.server.regions import RegionTable
 from pytikv.server.storage.txn_storage import TxnStorage
 
-__all__ = ["SETTINGS", "EmbeddedFeeds"]
-
 SETTINGS: Final = FeedSettings(min_ts_interval_s=0.05, memory_quota_bytes=128 << 20)
 _ID: Final = 1
 

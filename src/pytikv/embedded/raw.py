@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from pytikv.calls.current import current_ambient, end_of_call
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
-from pytikv.client.pages import Page, after_key
-from pytikv.client.raw.backend import Span, Ttl, Write
+from pytikv.client.pages import Page, Span, after_key
+from pytikv.client.raw.backend import Ttl, Write
 from pytikv.codec.api import KeyCodec
 from pytikv.codec.columns import Columns
 from pytikv.embedded.store import MAX_SCAN_BYTES, EmbeddedStore, EmbeddedView, Flushes, Opened, open_embedded

@@ -13,15 +13,14 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from pytikv.client.lifetime import Backend
 from pytikv.client.openers import Opener, opener
-from pytikv.client.pages import Page, Span
+from pytikv.client.pages import Page
+from pytikv.client.pages import Span as Span
 from pytikv.errors import TikvError
 from pytikv.settings.client_config import ClientConfig
 from pytikv.types import Checksum, CompareAndSwap, KeyRange
 
 if TYPE_CHECKING:
     from pytikv.client.txn.backend import TxnBackend
-
-__all__ = ["RawBackend", "Span", "Ttl", "Write", "open_backend"]
 
 Ttl = int | Callable[[], int]
 """Seconds, or a function that returns them whenever the write is about to be sent."""

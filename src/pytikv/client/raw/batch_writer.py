@@ -35,8 +35,6 @@ from pytikv.errors import InvalidArgument, Outcome, TikvError
 from pytikv.rt.caller import CallerRuntime
 from pytikv.rt.interface import Runtime
 
-__all__ = ["AsyncRawBatchWriter", "RawBatchWriter"]
-
 _MAX_ATTEMPTS: Final = 4
 _WAIT_S: Final = 0.05
 

@@ -21,8 +21,6 @@ from pytikv.codec.hot_raw import encode_pairs
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.settings.client_config import ClientConfig
 
-__all__ = ["DeleteBatch", "GetBatch", "PutBatch"]
-
 
 def _cut_keys(keys: Sequence[bytes], size: int) -> list[Sequence[bytes]]:
     return [keys] if len(keys) <= size else [keys[start : start + size] for start in range(0, len(keys), size)]

@@ -7,16 +7,16 @@ Any number of threads may share a client; a scan belongs to the thread that iter
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, TypeVar
 
-from pytikv.client.arguments import check_bytes, prefix_end
 from pytikv.client.batch_result import MAX_BYTES
-from pytikv.client.blocking_base import BlockingBase, iterate, listed
+from pytikv.client.blocking_base import BlockingBase, listed
 from pytikv.client.inherited import connect_again
-from pytikv.client.pages import DEFAULT_BATCH_SIZE, Pair
+from pytikv.client.pages import Pair
 from pytikv.client.raw.batch_writer import RawBatchWriter
 from pytikv.client.raw.client import AsyncRawClient, PairsArgument
+from pytikv.client.scans import Scans
 from pytikv.errors import ClientClosed
 from pytikv.rt.forks import is_same_process
 from pytikv.types import Checksum, CompareAndSwap, Keep, KeyRange
@@ -28,12 +28,10 @@ if TYPE_CHECKING:
     from pytikv.client.txn.admin.gc import GcReport
     from pytikv.client.txn.admin.range_task import OnProgress
 
-__all__ = ["RawClient"]
-
 _Self = TypeVar("_Self", bound="RawClient")
 
 
-class RawClient(BlockingBase[AsyncRawClient]):
+class RawClient(BlockingBase[AsyncRawClient], Scans[AsyncRawClient]):
     """Reads and writes raw keys. Open it with `connect`, close it with `close` or a `with` statement.
 
     Keys and values are bytes. A range `[start, end)` excludes its end; None or `b""` means no limit. Reads see every
@@ -187,41 +185,6 @@ class RawClient(BlockingBase[AsyncRawClient]):
     def batch_delete(self, keys: Iterable[bytes]) -> None:
         """Delete keys. They need not exist. Raises BatchError like `batch_put`."""
         self._rt.run(self._core.batch_delete(listed(keys)))
-
-    def scan(
-        self,
-        start: bytes | None = None,
-        end: bytes | None = None,
-        *,
-        limit: int | None = None,
-        reverse: bool = False,
-        keys_only: bool = False,
-        batch_size: int = DEFAULT_BATCH_SIZE,
-    ) -> Iterator[Pair]:
-        """Iterate over the pairs of `[start, end)` in the order of their keys. `reverse` starts at the end.
-
-        Each page is fetched within the `timeout`. The first pages have 256 pairs. In a long scan, pages grow to about
-        2 MiB and the next page is read ahead. If you pass `batch_size` (1 to 10240), pages have so many pairs and none
-        is read ahead. This is not a snapshot: a write is seen if its page is fetched later. `limit` is the number of
-        pairs (None: all). With `keys_only`, values are `b""`.
-        """
-        # By hand: the runtime runs once for each page, not for each pair.
-        return iterate(self._rt, self._core._scan(start, end, limit, reverse, keys_only, batch_size), self)
-
-    def scan_prefix(
-        self,
-        prefix: bytes,
-        *,
-        limit: int | None = None,
-        reverse: bool = False,
-        keys_only: bool = False,
-        batch_size: int = DEFAULT_BATCH_SIZE,
-    ) -> Iterator[Pair]:
-        """Iterate over the pairs whose keys begin with `prefix`. Otherwise like `scan`."""
-        # By hand: as in `scan`.
-        check_bytes("prefix", prefix)
-        end = prefix_end(prefix)
-        return iterate(self._rt, self._core._scan(prefix, end, limit, reverse, keys_only, batch_size), self)
 
     def batch_scan(
         self,

@@ -8,7 +8,7 @@ Any number of tasks of one event loop may share a client. Besides the errors in 
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from pytikv.calls.outcome import settle
@@ -26,13 +26,14 @@ from pytikv.client.arguments import (
 from pytikv.client.base import AsyncBase
 from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.observed import ObservedRawPages, recorded
-from pytikv.client.pages import DEFAULT_BATCH_SIZE, BatchSize, Pages, Pair, drain, iterate
+from pytikv.client.pages import Pages, Paging, Pair, ScanSpec, drain
 from pytikv.client.raw import updates
 from pytikv.client.raw.backend import RawBackend, Ttl, open_backend
 from pytikv.client.raw.batch_writer import AsyncRawBatchWriter
 from pytikv.client.raw.expiries import ttl_to_keep
 from pytikv.client.raw.scan import raw_scan
 from pytikv.client.resilience.admission import gather_parts
+from pytikv.client.scans import AsyncScans
 from pytikv.errors import BatchError, InvalidArgument, TikvError, WrongType
 from pytikv.observe.telemetry import Telemetry
 from pytikv.settings.client_config import view_options
@@ -45,8 +46,6 @@ if TYPE_CHECKING:
     from pytikv.client.txn.admin.gc import GcReport
     from pytikv.client.txn.admin.range_task import OnProgress
 
-__all__ = ["AsyncRawClient", "PairsArgument"]
-
 PairsArgument = (
     Mapping[bytes, bytes]
     | Iterable[tuple[bytes, bytes]]
@@ -58,7 +57,7 @@ T = TypeVar("T")
 _Self = TypeVar("_Self", bound="AsyncRawClient")
 
 
-class AsyncRawClient(AsyncBase[RawBackend]):
+class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
     """Reads and writes raw keys. Open it with `connect`, close it with `close` or an `async with` statement.
 
     Keys and values are bytes. A range `[start, end)` excludes its end; None or `b""` means no limit. Reads see every
@@ -67,6 +66,7 @@ class AsyncRawClient(AsyncBase[RawBackend]):
 
     __slots__ = ()
     _VIEW_OPTIONS = view_options("all", "raw")
+    _PAGING = Paging(growth=1)
     _open_backend = staticmethod(open_backend)
 
     @property
@@ -286,51 +286,9 @@ class AsyncRawClient(AsyncBase[RawBackend]):
 
     # --- ranges -------------------------------------------------------------------------------------------------------
 
-    def scan(
-        self,
-        start: bytes | None = None,
-        end: bytes | None = None,
-        *,
-        limit: int | None = None,
-        reverse: bool = False,
-        keys_only: bool = False,
-        batch_size: int = DEFAULT_BATCH_SIZE,
-    ) -> AsyncIterator[Pair]:
-        """Iterate over the pairs of `[start, end)` in the order of their keys. `reverse` starts at the end.
-
-        Each page is fetched within the `timeout`. The first pages have 256 pairs. In a long scan, pages grow to about
-        2 MiB and the next page is read ahead. If you pass `batch_size` (1 to 10240), pages have so many pairs and none
-        is read ahead. This is not a snapshot: a write is seen if its page is fetched later. `limit` is the number of
-        pairs (None: all). With `keys_only`, values are `b""`.
-        """
-        return iterate(self._scan(start, end, limit, reverse, keys_only, batch_size), self)
-
-    def scan_prefix(
-        self,
-        prefix: bytes,
-        *,
-        limit: int | None = None,
-        reverse: bool = False,
-        keys_only: bool = False,
-        batch_size: int = DEFAULT_BATCH_SIZE,
-    ) -> AsyncIterator[Pair]:
-        """Iterate over the pairs whose keys begin with `prefix`. Otherwise like `scan`."""
-        check_bytes("prefix", prefix)
-        return iterate(self._scan(prefix, prefix_end(prefix), limit, reverse, keys_only, batch_size), self)
-
-    def _scan(
-        self,
-        start: bytes | None,
-        end: bytes | None,
-        limit: int | None,
-        reverse: bool,
-        keys_only: bool,
-        batch_size: BatchSize,
-    ) -> Pages:
-        rt, backend, telemetry = self._connection.rt, self._unobserved, self._connection.telemetry
-        pages = raw_scan(
-            rt, backend, start, end, limit=limit, reverse=reverse, keys_only=keys_only, batch_size=batch_size
-        )
+    def _pages(self, spec: ScanSpec) -> Pages:
+        telemetry = self._connection.telemetry
+        pages = raw_scan(self._connection.rt, self._unobserved, spec)
         return pages if telemetry is None else ObservedRawPages(pages, telemetry)
 
     async def batch_scan(

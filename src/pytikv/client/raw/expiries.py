@@ -17,8 +17,6 @@ from pytikv.client.lifetime import Connection
 from pytikv.client.raw.backend import RawBackend, Ttl
 from pytikv.errors import UnsupportedByServer
 
-__all__ = ["ttl_to_keep"]
-
 _SLOW_S: Final = 1.0
 """After a slower read, it is unknown to which second the TTL refers."""
 _REMEMBERED: Final = 4096

@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from types import CoroutineType
 from typing import TYPE_CHECKING, Any
 
-from pytikv.client.pages import Page
-from pytikv.client.raw.backend import RawBackend, Span, Ttl, Write
+from pytikv.client.pages import Page, Span
+from pytikv.client.raw.backend import RawBackend, Ttl, Write
 from pytikv.errors import TikvError
 from pytikv.observe.state import ClusterStats
 from pytikv.observe.telemetry import Telemetry
@@ -18,8 +18,6 @@ from pytikv.types import Checksum, CompareAndSwap, KeyRange
 
 if TYPE_CHECKING:
     from pytikv.client.txn.backend import TxnBackend
-
-__all__ = ["ObservedRaw"]
 
 
 class ObservedRaw:

@@ -14,8 +14,6 @@ from pytikv.client.raw.backend import RawBackend
 from pytikv.codec import memcomparable
 from pytikv.errors import InvalidArgument, format_key
 
-__all__ = ["refuse_transactional_data"]
-
 _SUFFIX_BYTES: Final = {"write": 8, "lock": 0}
 """What follows the encoded key in each family: a timestamp, or nothing."""
 _KEYS_EXAMINED: Final = 64

@@ -22,9 +22,9 @@ from pytikv.calls.outcome import WriteCount, count_writes
 from pytikv.client.arguments import refused_family
 from pytikv.client.connections import rpcs
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
-from pytikv.client.pages import Page, PageSize, after_key, fewer
+from pytikv.client.pages import Page, PageSize, Span, after_key, fewer
 from pytikv.client.pieces import after_piece, first_piece
-from pytikv.client.raw.backend import Span, Ttl, Write
+from pytikv.client.raw.backend import Ttl, Write
 from pytikv.client.raw.batches import DeleteBatch, GetBatch, PutBatch
 from pytikv.client.regions.cache import CachedRegion
 from pytikv.client.regions.features import Feature
@@ -46,8 +46,6 @@ from pytikv.types import Checksum, CompareAndSwap, KeyRange
 
 if TYPE_CHECKING:
     from pytikv.client.txn.backend import TxnBackend
-
-__all__ = ["RemoteRaw", "open_raw"]
 
 _LARGEST: Final = b"\xff" * MAX_KEY_SIZE
 _TTL_REQUESTS: Final = 64

@@ -23,8 +23,6 @@ from pytikv.errors import DeadlineExceeded, InvalidArgument, format_key
 from pytikv.rt.interface import Runtime
 from pytikv.rt.turns import Turn
 
-__all__ = ["MAX_INTEGER", "MIN_INTEGER", "expire", "increment"]
-
 T = TypeVar("T")
 
 MIN_INTEGER: Final = -(1 << 63)

@@ -10,8 +10,12 @@ from collections.abc import Awaitable, Callable, Container, Coroutine, Mapping, 
 from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 
 from pytikv.calls.current import end_of_call
-from pytikv.client.txn.attempts import NOT_GIVEN, Attempts, TakesFields, refuse_fields_as_options
-from pytikv.client.txn.backend import TxnBackend, shared_service
+from pytikv.client.txn.attempts import NOT_GIVEN as NOT_GIVEN
+from pytikv.client.txn.attempts import Attempts
+from pytikv.client.txn.attempts import TakesFields as TakesFields
+from pytikv.client.txn.attempts import refuse_fields_as_options as refuse_fields_as_options
+from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.backend import shared_service as shared_service
 from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.buffer import FrozenWrites
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -19,7 +23,7 @@ from pytikv.client.txn.conditions import OWN_STORE, Condition
 from pytikv.client.txn.factories import PLAIN, run_retried
 from pytikv.client.txn.lifecycle import OPEN, Lifecycle
 from pytikv.client.txn.options import ReadOptions, TxnOptions, txn_options
-from pytikv.client.txn.parallel_reads import ParallelReads
+from pytikv.client.txn.parallel_reads import ParallelReads as ParallelReads
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.observe.telemetry import Telemetry
@@ -31,42 +35,6 @@ if TYPE_CHECKING:
     from pytikv.client.watch.feed import Feed
     from pytikv.client.watch.options import Plan
     from pytikv.client.watch.watch import AsyncWatch
-
-__all__ = [
-    "NOT_GIVEN",
-    "ParallelReads",
-    "Reader",
-    "TakesFields",
-    "backend_of",
-    "batch_get_as_of",
-    "conditions_of",
-    "core_of",
-    "has_one_timestamp",
-    "has_writes",
-    "has_written",
-    "in_turn",
-    "is_observed",
-    "now_ts",
-    "own_store",
-    "read_ts",
-    "reads_before",
-    "reads_newest",
-    "reads_single_keys",
-    "record_call",
-    "refuse_fields_as_options",
-    "run_alone",
-    "run_with_options",
-    "runtime_of",
-    "shared_service",
-    "show_unchanged",
-    "snapshot_at",
-    "telemetry_of",
-    "unwrap",
-    "use_start_ts_as_id",
-    "watch_parts",
-    "write_all",
-    "write_at_once",
-]
 
 T = TypeVar("T")
 

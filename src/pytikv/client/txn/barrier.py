@@ -22,8 +22,6 @@ from pytikv.observe.telemetry import forget_record
 from pytikv.rt.interface import Task
 from pytikv.types import Timestamp
 
-__all__ = ["BARRIER_TTL_S", "AsyncHeldBarrier", "HeldBarrier"]
-
 BARRIER_TTL_S: Final = 600
 _RENEWALS_PER_TTL: Final = 5
 _ATTEMPTS: Final = 10

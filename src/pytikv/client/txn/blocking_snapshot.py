@@ -7,8 +7,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from pytikv.client.blocking_base import listed
+from pytikv.client.scans import Scans
 from pytikv.client.txn.reads.read_only import ReadOnly
-from pytikv.client.txn.reads.scans import Scans
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.rt.caller import CallerRuntime
 from pytikv.types import Timestamp, Versioned

@@ -9,8 +9,8 @@ from types import TracebackType
 from typing import TypeVar
 
 from pytikv.client.blocking_base import listed
+from pytikv.client.scans import Scans
 from pytikv.client.txn.lifecycle import OPEN
-from pytikv.client.txn.reads.scans import Scans
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.client.txn.writes.savepoint import Savepoint
 from pytikv.errors import ClientClosed, Outcome

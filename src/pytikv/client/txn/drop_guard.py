@@ -13,8 +13,6 @@ from pytikv.client.txn import engine
 from pytikv.client.txn.buffer import WriteBuffer
 from pytikv.rt import forks
 
-__all__ = ["Disarmed", "DropGuard"]
-
 
 class Disarmed:
     """The guard of a transaction that has ended."""

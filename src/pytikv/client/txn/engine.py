@@ -15,7 +15,6 @@ from pytikv._lazy import LazyNames
 _HOMES: Final = {
     "ASSERTION_LEVELS": "pytikv.client.txn.writes.ending",
     "Background": "pytikv.client.txn.background",
-    "DEFAULT_PAGING": "pytikv.client.txn.reads.scan",
     "DirectCommit": "pytikv.client.txn.writes.committer",
     "Found": "pytikv.client.txn.writes.pessimistic",
     "Heartbeats": "pytikv.client.txn.writes.heartbeat",
@@ -44,7 +43,6 @@ if TYPE_CHECKING:
     from pytikv.client.requests.by_region import run_bounded as run_bounded
     from pytikv.client.txn.background import Background as Background
     from pytikv.client.txn.plan import batches as batches
-    from pytikv.client.txn.reads.scan import DEFAULT_PAGING as DEFAULT_PAGING
     from pytikv.client.txn.reads.scan import SnapshotScan as SnapshotScan
     from pytikv.client.txn.reads.snapshot_reader import SnapshotReader as SnapshotReader
     from pytikv.client.txn.writes.committer import DirectCommit as DirectCommit

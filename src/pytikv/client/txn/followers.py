@@ -19,8 +19,6 @@ from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import StorageError, format_key
 
-__all__ = ["NOTE_PREFIX", "Note", "decode_note", "stop_followers"]
-
 NOTE_PREFIX: Final = RECORD_PREFIX + b"follower/"
 
 

@@ -20,7 +20,7 @@ from typing import Any, Final, TypeVar
 
 from pytikv.client.arguments import check_keys
 from pytikv.client.observed import ObservedPages
-from pytikv.client.pages import Pages
+from pytikv.client.pages import Pages, ScanSpec
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.factories import AsyncAttempt, Factories
 from pytikv.client.txn.options import TxnOptions
@@ -68,8 +68,8 @@ class ObservedTransaction(AsyncTransaction):
         wanted = check_keys(keys)
         return self._record("txn_batch_get", super().batch_get, wanted, keys=len(wanted))
 
-    def _scan(self, *arguments: Any, **options: Any) -> Pages:
-        return ObservedPages(super()._scan(*arguments, **options), "txn_scan", _telemetry(self._backend), self._facts)
+    def _pages(self, spec: ScanSpec) -> Pages:
+        return ObservedPages(super()._pages(spec), "txn_scan", _telemetry(self._backend), self._facts)
 
     def _lock(self, keys: Sequence[bytes], wish: LockWish) -> CoroutineType[Any, Any, dict[bytes, Found]]:
         if self._locks is None:
@@ -143,10 +143,8 @@ class ObservedSnapshot(AsyncSnapshot):
         wanted = check_keys(keys)
         return self._record("snapshot_batch_get", super().batch_get, wanted, keys=len(wanted))
 
-    def _scan(self, *arguments: Any, **options: Any) -> Pages:
-        return ObservedPages(
-            super()._scan(*arguments, **options), "snapshot_scan", _telemetry(self._backend), self._facts
-        )
+    def _pages(self, spec: ScanSpec) -> Pages:
+        return ObservedPages(super()._pages(spec), "snapshot_scan", _telemetry(self._backend), self._facts)
 
 
 OBSERVED: Final = Factories(ObservedTransaction, ObservedAttempt, ObservedSnapshot, ObservedRetried)

@@ -9,14 +9,12 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import Any
 
-from pytikv.client.pages import Pages, Paging
+from pytikv.client.pages import Pages, Paging, ScanSpec
 from pytikv.client.txn import engine
 from pytikv.client.txn.buffer import FrozenWrites
 from pytikv.client.txn.reads.merged_scan import MergedScan
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
-
-__all__ = ["ParallelReads"]
 
 
 class ParallelReads:
@@ -43,16 +41,13 @@ class ParallelReads:
 
     def scan(self, start: bytes, end: bytes, *, reverse: bool, keys_only: bool, paging: Paging) -> Pages:
         """Return a scan of `[start, end)`. Nothing is sent before its first page."""
-        txn = self._txn
+        txn, spec = self._txn, ScanSpec(start, end, None, reverse, keys_only, paging)
         if isinstance(txn, AsyncSnapshot):
-            return txn._scan(start, end, None, reverse, keys_only, paging)
-        stored = engine.SnapshotScan(
-            txn._scan_reader, start, end, reverse=reverse, keys_only=keys_only, batch_size=paging
-        )
+            return txn._pages(spec)
+        stored = engine.SnapshotScan(txn._scan_reader, spec)
         if not self.own:
             return stored
-        own = self.own.view(start, end, reverse=reverse)
-        return MergedScan(stored, own, reverse=reverse, keys_only=keys_only, limit=None, page_size=paging.first)
+        return MergedScan(stored, self.own.view(start, end, reverse=reverse), spec)
 
     async def get(self, keys: Sequence[bytes]) -> Mapping[bytes, bytes]:
         """Return the pairs of those keys that exist. The keys are distinct."""

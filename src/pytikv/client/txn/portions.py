@@ -6,8 +6,6 @@ from collections.abc import Mapping
 
 from pytikv.client.txn.transaction import AsyncTransaction
 
-__all__ = ["flush_portion"]
-
 
 async def flush_portion(txn: AsyncTransaction, writes: Mapping[bytes, bytes | None]) -> None:
     """Send writes to the stores now. None deletes. Raises UnsupportedByServer before TiKV 8.0.

@@ -7,8 +7,6 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from pytikv.client.txn.blocking import Transaction
 
-__all__ = ["delete_first"]
-
 _MOST_PAIRS: Final = 1024
 _MOST_BYTES: Final = 1 << 20
 """A watch holds the old values of a whole transaction in memory, so they must stay far below `step_size.STEP_BYTES`."""

@@ -54,8 +54,6 @@ from pytikv.errors import CommitUndetermined, InvalidArgument, KeyExists, TikvEr
 from pytikv.observe.tables import METHOD_PREFIX
 from pytikv.rt.caller import CallerRuntime
 
-__all__ = ["AsyncBatchWriter", "BatchWriter", "Item", "Operation", "RowWriter", "TableLike"]
-
 R = TypeVar("R")
 
 _LOST_COMMITS: Final = 5

@@ -57,8 +57,6 @@ from pytikv.wire.errors import RpcError, Status
 if TYPE_CHECKING:
     from pytikv.client.watch.stores import Stores
 
-__all__ = ["RemoteTxn", "open_txn"]
-
 _CACHED_CONTEXTS: Final = 256
 
 

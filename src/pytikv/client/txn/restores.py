@@ -13,8 +13,6 @@ from typing import Final, Protocol
 
 from pytikv.errors import StorageError, format_key
 
-__all__ = ["RECORD_PREFIX", "RESERVED_PREFIX", "encode_record", "ended_between", "hides_records", "last_restore"]
-
 RESERVED_PREFIX: Final = b"\xff\xffpytikv/unfinished/"
 RECORD_PREFIX: Final = RESERVED_PREFIX + b"record/"
 

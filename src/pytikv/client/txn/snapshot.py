@@ -14,12 +14,12 @@ from typing import Any, Final
 from pytikv.calls.current import end_of_call
 from pytikv.client.arguments import check_key, check_keys, refuse_unix_time
 from pytikv.client.connections.shared_loads import SharedLoads
-from pytikv.client.pages import BatchSize, Pages
+from pytikv.client.pages import Pages, ScanSpec
+from pytikv.client.scans import AsyncScans
 from pytikv.client.txn import engine
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.options import ReadOptions
 from pytikv.client.txn.reads.read_only import ReadOnly
-from pytikv.client.txn.reads.scans import AsyncScans
 from pytikv.errors import UnsupportedByServer
 from pytikv.types import Timestamp, Versioned
 
@@ -38,6 +38,8 @@ class AsyncSnapshot(AsyncScans, ReadOnly):
     """
 
     __slots__ = ("_backend", "_connection", "_last_ts", "_loads", "_options", "_reader", "_ts")
+    _is_observed = False
+    """Whether calls are recorded (`client.txn.observed`)."""
     _connection: object
     """Stays open while the snapshot is in use."""
 
@@ -134,21 +136,5 @@ class AsyncSnapshot(AsyncScans, ReadOnly):
             return {}
         return await (self._reader or await self._begin()).batch_get(wanted)
 
-    def _scan(
-        self,
-        start: bytes | None,
-        end: bytes | None,
-        limit: int | None,
-        reverse: bool,
-        keys_only: bool,
-        batch_size: BatchSize,
-    ) -> Pages:
-        return engine.SnapshotScan(
-            self._reader or self._begin,
-            start,
-            end,
-            reverse=reverse,
-            keys_only=keys_only or self._options.keys_only,
-            batch_size=batch_size,
-            limit=limit,
-        )
+    def _pages(self, spec: ScanSpec) -> Pages:
+        return engine.SnapshotScan(self._reader or self._begin, spec)

@@ -12,8 +12,6 @@ from pytikv.client.txn.buffer import MUST_NOT_EXIST, UNCHANGED, UNWRITTEN
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TransactionTooLarge
 
-__all__ = ["CHANGE_BYTES", "STEP_BYTES", "StepTooLarge", "check_step"]
-
 STEP_BYTES: Final = 16 << 20
 """A quarter of the default buffer of a watch, which must also hold other transactions with that commit timestamp."""
 CHANGE_BYTES: Final = 300

@@ -36,7 +36,8 @@ from pytikv.client.arguments import (
     check_value,
     refuse_unix_time,
 )
-from pytikv.client.pages import BatchSize, Pages
+from pytikv.client.pages import Pages, ScanSpec
+from pytikv.client.scans import AsyncScans
 from pytikv.client.txn import engine
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.buffer import ASSERT_EXIST, ASSERT_NOT_EXIST, LOCKED, MUST_NOT_EXIST, WriteBuffer
@@ -44,7 +45,6 @@ from pytikv.client.txn.conditions import Condition
 from pytikv.client.txn.drop_guard import Disarmed, DropGuard
 from pytikv.client.txn.lifecycle import COMMITTED, FAILED, NEW, OPEN, ROLLED_BACK, Lifecycle, State
 from pytikv.client.txn.options import TxnOptions
-from pytikv.client.txn.reads.scans import AsyncScans
 from pytikv.client.txn.transaction_scan import TransactionScan
 from pytikv.client.txn.turns import wait_for_turn
 from pytikv.client.txn.writes.savepoint import Savepoint
@@ -91,6 +91,8 @@ class AsyncTransaction(AsyncScans):
         "_reader",
         "_start_ts",
     )
+    _is_observed = False
+    """Whether calls are recorded (`client.txn.observed`)."""
     _connection: object
     """Stays open while the transaction is in use."""
 
@@ -256,18 +258,8 @@ class AsyncTransaction(AsyncScans):
             merged = {key: own[key] if key in own else found.get(key) for key in wanted}
             return {key: value for key, value in merged.items() if value is not None}
 
-    def _scan(
-        self,
-        start: bytes | None,
-        end: bytes | None,
-        limit: int | None,
-        reverse: bool,
-        keys_only: bool,
-        batch_size: BatchSize,
-    ) -> Pages:
-        return TransactionScan(
-            self._life, self._wait, self._buffer, self._scan_reader, start, end, limit, reverse, keys_only, batch_size
-        )
+    def _pages(self, spec: ScanSpec) -> Pages:
+        return TransactionScan(self._life, self._wait, self._buffer, self._scan_reader, spec)
 
     async def _scan_reader(self) -> engine.SnapshotReader:
         if self._pipeline is not None and self._pipeline.has_flushed:

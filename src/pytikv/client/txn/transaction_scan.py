@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 
-from pytikv.client.arguments import check_count, check_range
-from pytikv.client.pages import BatchSize, Pages, Pair, paging_of
+from pytikv.client.pages import Pages, Pair, ScanSpec
 from pytikv.client.txn import engine
 from pytikv.client.txn.buffer import WriteBuffer
 from pytikv.client.txn.lifecycle import Lifecycle
@@ -18,7 +17,7 @@ class TransactionScan:
     The scan starts with its first page. Only then does the scan call `reader` and look at `buffer`.
     """
 
-    __slots__ = ("_arguments", "_buffer", "_life", "_reader", "_scan", "_wait")
+    __slots__ = ("_buffer", "_life", "_reader", "_scan", "_spec", "_wait")
 
     def __init__(
         self,
@@ -26,21 +25,13 @@ class TransactionScan:
         wait: Callable[[], Awaitable[None]],
         buffer: WriteBuffer,
         reader: Callable[[], Awaitable[engine.SnapshotReader]],
-        start: bytes | None,
-        end: bytes | None,
-        limit: int | None,
-        reverse: bool,
-        keys_only: bool,
-        batch_size: BatchSize,
+        spec: ScanSpec,
     ) -> None:
-        low, high = check_range(start, end)
-        if limit is not None:
-            check_count("limit", limit, low=0)
         self._life = life
         self._wait = wait
         self._buffer = buffer
         self._reader = reader
-        self._arguments = low, high, limit, bool(reverse), bool(keys_only), paging_of(batch_size, engine.DEFAULT_PAGING)
+        self._spec = spec
         self._scan: Pages | None = None
 
     @property
@@ -58,16 +49,16 @@ class TransactionScan:
             return await self._scan.next_page()
 
     def _start(self, reader: engine.SnapshotReader) -> Pages:
-        low, high, limit, reverse, keys_only, paging = self._arguments
-        if not len(self._buffer):
-            return reader.scan(low, high, reverse=reverse, keys_only=keys_only, batch_size=paging, limit=limit)
+        spec, buffer = self._spec, self._buffer
+        if not len(buffer):
+            return engine.SnapshotScan(reader, spec)
         most = None
-        if limit is not None:
+        if spec.limit is not None:
             # Each own write may hide a stored pair.
-            most = limit + len(self._buffer)
-            near = self._buffer.view(low, high, reverse=reverse).chunk(paging.first)
+            most = spec.limit + len(buffer)
+            near = buffer.view(spec.start, spec.end, reverse=spec.reverse).chunk(spec.paging.first)
             deleted = sum(entry.found is None for _, entry in near)
-            paging = paging._replace(first=max(1, min(paging.first, limit + deleted)))
-        theirs = reader.scan(low, high, reverse=reverse, keys_only=keys_only, batch_size=paging, limit=most)
-        own = self._buffer.view(low, high, reverse=reverse)
-        return MergedScan(theirs, own, reverse=reverse, keys_only=keys_only, limit=limit, page_size=paging.first)
+            first = max(1, min(spec.paging.first, spec.limit + deleted))
+            spec = spec._replace(paging=spec.paging._replace(first=first))
+        theirs = engine.SnapshotScan(reader, spec._replace(limit=most))
+        return MergedScan(theirs, buffer.view(spec.start, spec.end, reverse=spec.reverse), spec)

@@ -7,8 +7,6 @@ from pytikv.client.txn.lifecycle import BUSY, OPEN, Lifecycle
 from pytikv.errors import DeadlineExceeded, InvalidArgument
 from pytikv.rt.interface import Future, Runtime
 
-__all__ = ["wait_for_turn"]
-
 
 async def wait_for_turn(life: Lifecycle, rt: Runtime) -> None:
     """Wait for the earlier operations. The caller must then start its own before it waits for anything else.

@@ -24,8 +24,6 @@ from pytikv.client.watch.watch import AsyncWatch
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.types import Timestamp
 
-__all__ = ["new_watch"]
-
 _WRITES: Final = (kvrpcpb.Put, kvrpcpb.Del)
 """Other kinds of locks do not hold a resolved timestamp back."""
 

@@ -15,8 +15,6 @@ from pytikv.errors import ClientClosed, InvalidArgument
 from pytikv.rt.caller import CallerRuntime
 from pytikv.types import Timestamp
 
-__all__ = ["Watch"]
-
 
 class Watch(Generic[C]):
     """The changes of a range, returned by `watch`. It has one reader; any thread or signal handler may close it.

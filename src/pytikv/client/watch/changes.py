@@ -7,8 +7,6 @@ from typing import Final, Generic, Literal, NamedTuple, Protocol, TypeVar
 
 from pytikv.types import Timestamp
 
-__all__ = ["RESTORE_SOURCE", "C", "Change", "ChangeSet", "Lag", "LagReason"]
-
 LagReason = Literal["none", "scan", "lock", "unavailable", "reader"]
 
 RESTORE_SOURCE: Final = 255

@@ -10,8 +10,6 @@ from typing import Final, NamedTuple
 from pytikv.errors import ConfigError, InvalidArgument, ServerError, TikvError, UnsupportedByServer
 from pytikv.proto import cdcpb_pb2 as cdcpb
 
-__all__ = ["Verdict", "check_api_v1", "classify", "is_passing", "patience_s", "pause_s"]
-
 SILENCE_S: Final = 10.0
 """A store reports a resolved timestamp every second, unless its `cdc.min-ts-interval` was raised."""
 _SCAN_FACTOR: Final = 3

@@ -33,8 +33,6 @@ from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SharedFuture
 from pytikv.types import LOGICAL_BITS, Timestamp
 
-__all__ = ["Feed", "start_feed"]
-
 TICK_S: Final = 0.5
 _READER_SLACK_S: Final = 1.0
 """The reader causes the lag if its changes are this much older than twice the stores' delay."""

@@ -32,8 +32,6 @@ from pytikv.client.watch.spill import Position, Spill
 from pytikv.proto import cdcpb_pb2 as cdcpb
 from pytikv.types import MAX_TIMESTAMP
 
-__all__ = ["Frontier", "Part"]
-
 _NOTE_BYTES: Final = 130
 """What Python needs to remember a delivered key, beside the key."""
 _start_key: Final = attrgetter("start_key")

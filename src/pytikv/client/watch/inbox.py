@@ -19,8 +19,6 @@ from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
 from pytikv.types import Timestamp
 
-__all__ = ["Batch", "Inbox", "changes_of"]
-
 _BATCH: Final = 512
 _commit_ts: Final = itemgetter(0)
 _source: Final = itemgetter(5)

@@ -13,8 +13,6 @@ from pytikv.client.watch.stores import History
 from pytikv.errors import ClientClosed, TikvError
 from pytikv.rt.interface import Runtime
 
-__all__ = ["Keeper"]
-
 MOVE_EVERY_S: Final = 1.0
 """PD writes each change of a barrier to its disk, so the barrier moves no more often."""
 _RENEW_EVERY_S: Final = 60.0

@@ -20,8 +20,6 @@ from typing import Final
 from pytikv.proto import cdcpb_pb2 as cdcpb
 from pytikv.types import MAX_TIMESTAMP
 
-__all__ = ["ROW_BYTES", "LateRow", "Matcher", "Rescan", "Version", "size_of"]
-
 Version = tuple[int, int, bytes, bytes | None, bytes, int, int]
 """commit_ts, start_ts, wire key, value (None: deleted), old value, txn_source, and the bytes that it takes in memory.
 Plain tuples sort into commit order."""

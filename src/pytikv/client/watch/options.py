@@ -19,8 +19,6 @@ from pytikv.codec.api import KeyCodec
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.types import MAX_TIMESTAMP
 
-__all__ = ["Plan", "check_flag", "watched_range"]
-
 MIN_BUFFER_BYTES: Final = 4096
 _MAX_SOURCE: Final = 255
 """TiKV hides the transactions with a larger `txn_source` from all watchers."""

@@ -31,8 +31,6 @@ from pytikv.proto import cdcpb_pb2 as cdcpb
 from pytikv.wire.channel import ClientChannel
 from pytikv.wire.errors import MessageTooLarge, RpcError, Status
 
-__all__ = ["ClusterStores"]
-
 _FEED: Final = b"/cdcpb.ChangeData/EventFeed"
 _FEED_V2: Final = b"/cdcpb.ChangeData/EventFeedV2"
 _MULTIPLEXING: Final = (("features", "stream-multiplexing"),)

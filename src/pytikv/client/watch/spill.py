@@ -22,8 +22,6 @@ from typing import Final, NamedTuple
 from pytikv.client.watch.matcher import Version, size_of
 from pytikv.errors import WatchBroken
 
-__all__ = ["BUFFERS_IN_COMMIT", "Position", "Spill"]
-
 Position = tuple[int] | tuple[int, int, bytes]
 """The first fields of a version. It sorts before that version."""
 

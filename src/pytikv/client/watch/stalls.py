@@ -28,8 +28,6 @@ from pytikv.client.watch.subscriptions import Subscriptions
 from pytikv.errors import TikvError
 from pytikv.rt.interface import Runtime
 
-__all__ = ["Stalls"]
-
 STALL_S: Final = 2.0
 """A region is searched for locks when its resolved timestamp has stood still for so long."""
 _MAX_WAIT_FACTOR: Final = 5

@@ -10,8 +10,6 @@ from typing import Any, NamedTuple, Protocol
 from pytikv.proto import cdcpb_pb2 as cdcpb
 from pytikv.types import Timestamp
 
-__all__ = ["History", "Holder", "Link", "OneStore", "Place", "Stores"]
-
 
 class Place(NamedTuple):
     """A region and its leader. The borders are wire keys; an empty `end_key` means no limit."""

@@ -17,8 +17,6 @@ from pytikv.codec.api import ABOVE_ALL
 from pytikv.proto import cdcpb_pb2 as cdcpb
 from pytikv.rt.interface import Task
 
-__all__ = ["Stream", "Subscription"]
-
 
 @dataclasses.dataclass(eq=False, slots=True)
 class Subscription:

@@ -24,8 +24,6 @@ from pytikv.proto import cdcpb_pb2 as cdcpb
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SharedFuture
 
-__all__ = ["Subscriptions"]
-
 CROWDED_PAUSE_S: Final = 2.0
 _IDLE_S: Final = 5.0
 """A stream without subscriptions is closed after this time."""

@@ -20,8 +20,6 @@ from pytikv.errors import ClientClosed, DeadlineExceeded, InvalidArgument, Watch
 from pytikv.rt.forks import FORKED, notice_fork
 from pytikv.types import Timestamp
 
-__all__ = ["AsyncWatch", "Handled"]
-
 _MAX_WAIT_S: Final = 3600.0
 
 

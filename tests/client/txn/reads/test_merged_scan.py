@@ -7,7 +7,7 @@ import asyncio
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pytikv.client.pages import Pair
+from pytikv.client.pages import Paging, Pair, ScanSpec
 from pytikv.client.txn.buffer import LOCKED, WriteBuffer
 from pytikv.client.txn.reads.merged_scan import MergedScan
 
@@ -67,7 +67,7 @@ def test_a_scan_shows_the_merged_state_at_its_start(
     own.mark(b"lock", add=LOCKED)
     theirs = Pages({k: b"" if keys_only else v for k, v in stored.items()}, low, high, reverse, sizes[0])
     view = own.view(low, high, reverse=reverse)
-    scan = MergedScan(theirs, view, reverse=reverse, keys_only=keys_only, limit=limit, page_size=sizes[1])
+    scan = MergedScan(theirs, view, ScanSpec(low, high, limit, reverse, keys_only, Paging(sizes[1])))
     changes = list(later.items())
 
     async def read() -> list[Pair]:
@@ -87,7 +87,7 @@ def test_a_scan_shows_the_merged_state_at_its_start(
 def test_pages_are_asked_for_as_they_are_needed() -> None:
     theirs = Pages({b"%02d" % n: b"v" for n in range(40)}, b"", b"", False, 10)
     own = own_writes({b"00": b"own"})
-    scan = MergedScan(theirs, own.view(b"", b"", reverse=False), reverse=False, keys_only=False, limit=5, page_size=256)
+    scan = MergedScan(theirs, own.view(b"", b"", reverse=False), ScanSpec(b"", b"", 5, False, False, Paging(256)))
 
     async def read() -> list[Pair]:
         page = await scan.next_page()
@@ -101,7 +101,5 @@ def test_pages_are_asked_for_as_they_are_needed() -> None:
 def test_a_completely_deleted_page_is_skipped() -> None:
     theirs = Pages({b"a": b"1", b"b": b"2", b"c": b"3"}, b"", b"", False, 2)
     own = own_writes({b"a": None, b"b": None})
-    scan = MergedScan(
-        theirs, own.view(b"", b"", reverse=False), reverse=False, keys_only=False, limit=None, page_size=2
-    )
+    scan = MergedScan(theirs, own.view(b"", b"", reverse=False), ScanSpec(b"", b"", None, False, False, Paging(2)))
     assert asyncio.run(scan.next_page()) == [(b"c", b"3")]

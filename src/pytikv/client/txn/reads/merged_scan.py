@@ -15,7 +15,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from typing import Final
 
-from pytikv.client.pages import Pages, Pair
+from pytikv.client.pages import Pages, Pair, ScanSpec
 from pytikv.client.txn.buffer import BufferView, Entry
 
 _OWN_CHUNK: Final = 256
@@ -24,25 +24,16 @@ _OWN_CHUNK: Final = 256
 class MergedScan:
     """The scan, for one consumer. `own` None: there are no own writes in the range.
 
-    A page has up to `page_size` pairs, or as many as the page of the snapshot.
+    A page has at most as many pairs as the first page of `spec`, or as the page of the snapshot.
     """
 
-    def __init__(
-        self,
-        theirs: Pages,
-        own: BufferView | None,
-        *,
-        reverse: bool,
-        keys_only: bool,
-        limit: int | None,
-        page_size: int,
-    ) -> None:
+    def __init__(self, theirs: Pages, own: BufferView | None, spec: ScanSpec) -> None:
         self._theirs = theirs
         self._own_view = own
-        self._reverse = reverse
-        self._keys_only = keys_only
-        self._left = limit
-        self._size = page_size
+        self._reverse = spec.reverse
+        self._keys_only = spec.keys_only
+        self._left = spec.limit
+        self._size = spec.paging.first
         self._page: list[Pair] = []
         self._at = 0
         self._ended = False

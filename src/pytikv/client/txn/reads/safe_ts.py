@@ -33,8 +33,6 @@ from pytikv.rt.locks import mutex
 from pytikv.types import MAX_TIMESTAMP, Timestamp
 from pytikv.wire.errors import RpcError
 
-__all__ = ["SafeTimestamp"]
-
 _PATH: Final = b"/tikvpb.Tikv/GetStoreSafeTS"
 _PAUSE_S: Final = 1.0
 _RETRY_S: Final = 0.2

@@ -16,18 +16,15 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import compress
-from typing import Final, Protocol
 
-from pytikv.client.arguments import check_count, check_range
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
-from pytikv.client.pages import BatchSize, Page, Paging, Pair, Span, after_key, fewer, paging_of
+from pytikv.client.pages import Page, Pair, ScanSpec, Span, after_key, fewer
 from pytikv.client.pieces import after_piece
 from pytikv.client.requests.by_region import Piece
-from pytikv.client.requests.call import Call, RegionStale
+from pytikv.client.requests.call import RegionStale
 from pytikv.client.scanning import Scan
-from pytikv.client.txn.backend import RequestContext, TxnBackend
 from pytikv.client.txn.conditions import OWN_STORE
-from pytikv.client.txn.options import ReadOptions
+from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
 from pytikv.client.txn.restores import RECORD_PREFIX, hides_records
 from pytikv.codec.api import ABOVE_ALL
 from pytikv.codec.columns import Columns
@@ -35,59 +32,15 @@ from pytikv.errors import InvalidArgument
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.types import MAX_TIMESTAMP
 
-DEFAULT_PAGING: Final = Paging()
-
-
-class PageReader(Protocol):
-    """The part of `SnapshotReader` that a scan uses."""
-
-    start_ts: int
-    options: ReadOptions
-    backend: TxnBackend
-
-    @property
-    def context(self) -> RequestContext:
-        """See `SnapshotReader`."""
-        ...
-
-    def lock_in(self, error: kvrpcpb.KeyError) -> kvrpcpb.LockInfo:
-        """See `SnapshotReader`."""
-        ...
-
-    async def resolve(
-        self, locks: Sequence[kvrpcpb.LockInfo], call: Call, context: RequestContext, /
-    ) -> RequestContext:
-        """See `SnapshotReader`."""
-        ...
-
-    async def ensure_visible(self, call: Call) -> None:
-        """See `SnapshotReader`."""
-
 
 class SnapshotScan:
     """One scan over a range of user keys, for one consumer."""
 
-    __slots__ = ("_arguments", "_scan", "_source")
+    __slots__ = ("_scan", "_source", "_spec")
 
-    def __init__(
-        self,
-        source: PageReader | Callable[[], Awaitable[PageReader]],
-        start: bytes | None,
-        end: bytes | None,
-        *,
-        reverse: bool,
-        keys_only: bool,
-        batch_size: BatchSize,
-        limit: int | None = None,
-    ) -> None:
-        """`source`: the reader, or a function that makes the reader for the first page.
-
-        Raises WrongType, InvalidArgument.
-        """
-        low, high = check_range(start, end)
-        if limit is not None:
-            check_count("limit", limit, low=0)
-        self._arguments = low, high, limit, bool(reverse), bool(keys_only), paging_of(batch_size, DEFAULT_PAGING)
+    def __init__(self, source: SnapshotReader | Callable[[], Awaitable[SnapshotReader]], spec: ScanSpec) -> None:
+        """`source`: the reader, or a function that makes the reader for the first page."""
+        self._spec = spec
         self._source = source
         self._scan: Scan | None = None
 
@@ -99,15 +52,15 @@ class SnapshotScan:
     async def next_page(self) -> Sequence[Pair]:
         """See `Pages`."""
         if self._scan is None:
-            low, high, limit, reverse, keys_only, paging = self._arguments
-            if limit == 0 or (high != b"" and low >= high):
+            spec = self._spec
+            if spec.is_empty:
                 return []
             reader = await self._source() if callable(self._source) else self._source
             if reader.start_ts == MAX_TIMESTAMP:
                 raise InvalidArgument("the timestamp 2**64 - 1 reads single keys only: scan at a timestamp from PD")
-            span = reader.backend.codec.encode_range(low, high)
-            hidden = reader.backend.codec.prefix + RECORD_PREFIX if hides_records(low, high) else b""
-            self._scan = Scan(_SnapshotPages(reader, reverse, keys_only, hidden), span, limit, paging)
+            span = reader.backend.codec.encode_range(spec.start, spec.end)
+            hidden = reader.backend.codec.prefix + RECORD_PREFIX if hides_records(spec.start, spec.end) else b""
+            self._scan = Scan(_SnapshotPages(reader, spec, hidden), span, spec.limit, spec.paging)
         return await self._scan.next_page()
 
 
@@ -116,15 +69,15 @@ class _SnapshotPages:
 
     __slots__ = ("_hidden", "_keys_only", "_reader", "_reverse", "is_remote", "options", "prefix_size", "rt")
 
-    def __init__(self, reader: PageReader, reverse: bool, keys_only: bool, hidden: bytes) -> None:
+    def __init__(self, reader: SnapshotReader, spec: ScanSpec, hidden: bytes) -> None:
         backend = reader.backend
         self.rt = backend.rt
         self.options = backend.config
         self.prefix_size = len(backend.codec.prefix)
         self.is_remote = OWN_STORE not in backend.shared
         self._reader = reader
-        self._reverse = reverse
-        self._keys_only = keys_only
+        self._reverse = spec.reverse
+        self._keys_only = spec.keys_only or reader.options.keys_only
         self._hidden = hidden
 
     async def read(self, span: Span, limit: int, max_bytes: int | None, is_ahead: bool) -> Page:

@@ -24,14 +24,13 @@ from typing import Any, Final
 
 from pytikv.calls.current import end_of_call
 from pytikv.client.connections import backoff
-from pytikv.client.pages import DEFAULT_BATCH_SIZE, BatchSize, PageSize
+from pytikv.client.pages import PageSize
 from pytikv.client.requests.by_region import halves, run_by_region
 from pytikv.client.requests.call import Call
 from pytikv.client.txn.backend import RequestContext, TxnBackend, shared_service
 from pytikv.client.txn.key_errors import key_error
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.options import ReadOptions
-from pytikv.client.txn.reads.scan import SnapshotScan
 from pytikv.client.txn.reads.visibility import Visibility
 from pytikv.errors import InvalidArgument, Outcome, TikvError
 from pytikv.observe.telemetry import as_step
@@ -53,9 +52,9 @@ class SnapshotReader:
         self.options = options
         self.start_ts = start_ts
         self.backend = backend
-        self._context = options.context()
+        self.context = options.context()
+        """The context of requests, with the locks that were met so far."""
         self._is_latest = start_ts == MAX_TIMESTAMP
-        self._resolver: LockResolver | None = None
         self._visibility = Visibility.of(backend)
         self._prefix = backend.codec.prefix
         self._keeps = options.cache and not self._is_latest
@@ -69,7 +68,7 @@ class SnapshotReader:
             return self._cache[key]
         began = self._now()
         wire = self._prefix + key
-        answer = await self.backend.get(wire, self.start_ts, None, self._context)
+        answer = await self.backend.get(wire, self.start_ts, None, self.context)
         if answer is not None and type(answer) is not bytes:
             answer = await self._get_past_locks(wire, answer, began)
             answer = None if answer.not_found else answer.value
@@ -84,7 +83,7 @@ class SnapshotReader:
         """Return the value and its commit timestamp, or None if the key does not exist."""
         began = self._now()
         wire = self._prefix + key
-        answer = await self.backend.get(wire, self.start_ts, None, self._context, need_commit_ts=True)
+        answer = await self.backend.get(wire, self.start_ts, None, self.context, need_commit_ts=True)
         answer = await self._get_past_locks(wire, answer, began, need_commit_ts=True)
         await self._ensure_visible(began)
         return None if answer.not_found else (answer.value, answer.commit_ts)
@@ -92,7 +91,7 @@ class SnapshotReader:
     async def _get_past_locks(self, wire: bytes, answer: Any, began: float, *, need_commit_ts: bool = False) -> Any:
         """Resolve the lock in `answer` and read again, until the response has no error."""
         call = self.backend.call(self._deadline(began))
-        context = self._context
+        context = self.context
         first_ts = 0
         while True:
             if not isinstance(answer, kvrpcpb.GetResponse):
@@ -136,7 +135,7 @@ class SnapshotReader:
 
     async def _read(self, wire: Sequence[bytes], call: Call, found: dict[bytes, bytes]) -> None:
         """Read keys into `found`: from all regions at once, then resolve the locks and read the locked keys again."""
-        context = self._context
+        context = self.context
         limit = self.backend.config.batch_concurrency
         while wire:
             left: list[bytes] = []
@@ -191,34 +190,6 @@ class SnapshotReader:
         """
         return shared_service(self.backend, PageSize, lambda _: PageSize(KEYS_PER_REQUEST, KEYS_PER_REQUEST))
 
-    def scan(
-        self,
-        start: bytes | None,
-        end: bytes | None,
-        *,
-        reverse: bool = False,
-        keys_only: bool = False,
-        batch_size: BatchSize = DEFAULT_BATCH_SIZE,
-        limit: int | None = None,
-    ) -> SnapshotScan:
-        """Return a scan of `[start, end)`. Nothing is sent before its first page."""
-        if self._is_latest:
-            raise InvalidArgument(_SINGLE_KEYS_ONLY)
-        return SnapshotScan(
-            self,
-            start,
-            end,
-            reverse=reverse,
-            keys_only=keys_only or self.options.keys_only,
-            batch_size=batch_size,
-            limit=limit,
-        )
-
-    @property
-    def context(self) -> RequestContext:
-        """The context of requests, with the locks that were met so far."""
-        return self._context
-
     def lock_in(self, error: kvrpcpb.KeyError) -> kvrpcpb.LockInfo:
         """Return the lock in a store's error. Any other error is raised."""
         if error.HasField("locked"):
@@ -234,14 +205,12 @@ class SnapshotReader:
     async def _resolve(
         self, locks: Sequence[kvrpcpb.LockInfo], call: Call, context: RequestContext, *, at_once: bool
     ) -> RequestContext:
-        if self._resolver is None:
-            self._resolver = LockResolver.of(self.backend)
         known = (len(context.resolved_locks), len(context.committed_locks))
         try:
-            found = await self._resolver.resolve_for_read(locks, self.start_ts, call, at_once=at_once)
+            found = await LockResolver.of(self.backend).resolve_for_read(locks, self.start_ts, call, at_once=at_once)
             context = _with_locks(context, found.ignore, found.access)
             if not self._is_latest:
-                self._context = _with_locks(self._context, found.ignore, found.access)
+                self.context = _with_locks(self.context, found.ignore, found.access)
             is_news = known != (len(context.resolved_locks), len(context.committed_locks))
             if found.wait_ms or not is_news:
                 cause = f"locked by transaction {locks[0].lock_version}"

@@ -13,8 +13,6 @@ from pytikv.client.resilience.bulkhead import Bulkhead, QueueTimeout
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.shared_state import Slot
 
-__all__ = ["places_of", "wait_for_place"]
-
 _PLACES: Final[Slot[Bulkhead]] = Slot()
 _POLL_S: Final = 1.0  # as long as TiKV queues a request
 

@@ -1,6 +1,6 @@
 # `make generate` writes the public methods of these classes, except what is marked "By hand":
-#   Scans from client/txn/reads/scans.py:AsyncScans
-"""The methods for scans, which transactions and snapshots share."""
+#   Scans from client/scans.py:AsyncScans
+"""The methods for scans, which raw clients, transactions and snapshots share."""
 
 from __future__ import annotations
 
@@ -8,17 +8,20 @@ from collections.abc import AsyncIterator, Iterator
 from typing import Generic, TypeVar
 
 from pytikv.client import blocking_base
-from pytikv.client.arguments import check_bytes, prefix_end
-from pytikv.client.pages import DEFAULT_BATCH_SIZE, BatchSize, Pages, Pair, iterate
+from pytikv.client.arguments import check_bytes, check_count, check_range, prefix_end
+from pytikv.client.pages import DEFAULT_BATCH_SIZE, BatchSize, Pages, Paging, Pair, ScanSpec, iterate, paging_of
 from pytikv.rt.caller import CallerRuntime
 
 
 class AsyncScans:
-    """The asyncio methods. A subclass has `_scan`."""
+    """The asyncio methods. A subclass has `_pages`."""
 
     __slots__ = ()
-    _is_observed = False
-    """Whether the transaction or snapshot records its calls (`client.txn.observed`)."""
+    _PAGING = Paging()
+    """How pages grow without the argument `batch_size`."""
+
+    def _pages(self, spec: ScanSpec) -> Pages:
+        raise NotImplementedError
 
     def _scan(
         self,
@@ -29,7 +32,12 @@ class AsyncScans:
         keys_only: bool,
         batch_size: BatchSize,
     ) -> Pages:
-        raise NotImplementedError
+        """Return a scan that has sent nothing yet. Raises WrongType, InvalidArgument."""
+        low, high = check_range(start, end)
+        if limit is not None:
+            check_count("limit", limit, low=0)
+        paging = paging_of(batch_size, self._PAGING)
+        return self._pages(ScanSpec(low, high, limit, bool(reverse), bool(keys_only), paging))
 
     def scan(
         self,
@@ -45,11 +53,12 @@ class AsyncScans:
 
         Each page is fetched within the `timeout`. The first page has 256 pairs. In a long scan, pages grow to about
         2 MiB and the next page is read ahead. If you pass `batch_size` (1 to 10240), the first page has so many pairs,
-        later pages up to 16 times as many, and none is read ahead. `limit` is the number of pairs (None: all). With
-        `keys_only`, values are `b""`.
+        and none is read ahead. Later pages have as many in a raw scan, and otherwise up to 16 times as many. `limit` is
+        the number of pairs (None: all). With `keys_only`, values are `b""`.
 
-        A transaction's scan includes what the transaction wrote before the scan started, not what it writes later. A
-        pipelined transaction cannot scan once it has sent writes.
+        A raw scan is not a snapshot: a write is seen if its page is fetched later. A transaction's scan includes what
+        the transaction wrote before the scan started, not what it writes later. A pipelined transaction cannot scan
+        once it has sent writes.
         """
         return iterate(self._scan(start, end, limit, reverse, keys_only, batch_size), self)
 
@@ -91,11 +100,12 @@ class Scans(Generic[CoreT]):
 
         Each page is fetched within the `timeout`. The first page has 256 pairs. In a long scan, pages grow to about
         2 MiB and the next page is read ahead. If you pass `batch_size` (1 to 10240), the first page has so many pairs,
-        later pages up to 16 times as many, and none is read ahead. `limit` is the number of pairs (None: all). With
-        `keys_only`, values are `b""`.
+        and none is read ahead. Later pages have as many in a raw scan, and otherwise up to 16 times as many. `limit` is
+        the number of pairs (None: all). With `keys_only`, values are `b""`.
 
-        A transaction's scan includes what the transaction wrote before the scan started, not what it writes later. A
-        pipelined transaction cannot scan once it has sent writes.
+        A raw scan is not a snapshot: a write is seen if its page is fetched later. A transaction's scan includes what
+        the transaction wrote before the scan started, not what it writes later. A pipelined transaction cannot scan
+        once it has sent writes.
         """
         # By hand: the runtime runs once for each page, not for each pair.
         pages = self._core._scan(start, end, limit, reverse, keys_only, batch_size)
