@@ -108,7 +108,8 @@ def test_a_run_that_was_overtaken_fails_and_must_start_over(data, folder, operat
 def test_a_barrier_is_renewed_until_its_block_ends(data, monkeypatch):
     url = data.filled(txn=1, raw=0)
     with pytikv.TransactionClient.connect(url) as db:
-        with HeldBarrier(db, "test", ttl=2) as ts:
+        monkeypatch.setattr("pytikv.client.txn.barrier.BARRIER_TTL_S", 2)
+        with HeldBarrier(db, "test") as ts:
             db.delete_gc_barrier(f"pytikv-test-{ts}")
             renewed = threading.Event()
             original = pytikv.AsyncTransactionClient.set_gc_barrier

@@ -344,7 +344,7 @@ class Model:
         backend = RemoteRaw(cluster, config, self.codec)
         self.cluster = cluster
         connection = Connection(self.rt, backend)
-        connection._backend = None  # avoids the warning about an unclosed client
+        connection.backend = None  # avoids the warning about an unclosed client
         return Sync(self.rt, AsyncRawClient(connection, backend, is_owner=False))
 
     async def close(self) -> None:

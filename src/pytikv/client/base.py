@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import os
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, NoReturn, Protocol, TypeVar
 
@@ -71,7 +71,7 @@ def gathered_config(target: str | Sequence[str], options: Mapping[str, Any]) -> 
 def _config_like(other: AsyncBase[Any], options: Mapping[str, Any]) -> tuple[Target, GatheredConfig]:
     """Like `gathered_config`, for a second client of the store that `other` is connected to."""
     place = other._connection.place
-    if place is None or place.is_private:
+    if place.is_private:
         raise ConfigError("embedded://:memory: belongs to one client: use embedded://:memory:NAME to share a store")
     config = other.config.replace(**{"gc_interval": None, **options})
     return place, GatheredConfig(check_config(config), dict.fromkeys(options, "argument"))
@@ -90,29 +90,6 @@ def _with_anchored_tls(config: ClientConfig) -> ClientConfig:
     # Unlike `abspath`, this keeps the meaning of `..` after a link.
     absolute = {name: os.path.join(os.getcwd(), path) for name, path in relative.items()}
     return config.replace(tls=dataclasses.replace(tls, **absolute)) if absolute else config
-
-
-def install_metrics() -> None:
-    """Start to collect metrics in the default registry. Raises ConfigError if prometheus_client is not installed."""
-    # The import is here because the module needs prometheus_client.
-    from pytikv.observe import metrics
-
-    metrics.install()
-
-
-def install_tracing() -> None:
-    """Start to trace calls. Raises ConfigError if OpenTelemetry's API is not installed."""
-    # The import is here because the module needs opentelemetry-api.
-    from pytikv.observe import tracing
-
-    tracing.enable()
-
-
-def serve_metrics(port: int, host: str) -> MetricsServer:
-    """Serve the collected metrics. Raises ConfigError."""
-    from pytikv.observe import metrics
-
-    return metrics.serve(port, host)
 
 
 def not_picklable(client: object) -> TypeError:
@@ -164,45 +141,35 @@ class AsyncBase(Generic[BackendT]):
 
         rt = AioRuntime()
         try:
-            return await cls._open(rt, target, options, close_runtime=rt.close)
+            client = await cls._open(rt, target, options)
+            client._connection.close_runtime = rt.close
+            return client
         except BaseException:
             await rt.close()
             raise
 
     @classmethod
-    async def _open(
-        cls: type[_Self],
-        rt: Runtime,
-        target: ConnectTarget,
-        options: Mapping[str, Any],
-        *,
-        close_runtime: Callable[[], Awaitable[None]] | None = None,
-        drop_runtime: Callable[[], None] | None = None,
-    ) -> _Self:
+    async def _open(cls: type[_Self], rt: Runtime, target: ConnectTarget, options: Mapping[str, Any]) -> _Self:
         given: Any = getattr(target, "_last_core", target)
         is_client = isinstance(given, AsyncBase)
         place, gathered = _config_like(given, options) if is_client else gathered_config(given, options)
         config = _with_anchored_tls(gathered.config)
+        # The imports are here because the modules need prometheus_client and opentelemetry-api.
         if config.metrics:
-            install_metrics()
+            from pytikv.observe import metrics
+
+            metrics.install()
         if config.tracing:
-            install_tracing()
-        return await cls._open_place(rt, place, config, close_runtime=close_runtime, drop_runtime=drop_runtime)
+            from pytikv.observe import tracing
+
+            tracing.enable()
+        return await cls._open_place(rt, place, config)
 
     @classmethod
-    async def _open_place(
-        cls: type[_Self],
-        rt: Runtime,
-        place: Target,
-        config: ClientConfig,
-        *,
-        close_runtime: Callable[[], Awaitable[None]] | None = None,
-        drop_runtime: Callable[[], None] | None = None,
-    ) -> _Self:
+    async def _open_place(cls: type[_Self], rt: Runtime, place: Target, config: ClientConfig) -> _Self:
         backend = await cls._open_backend(rt, place, config)
         url = str(dataclasses.replace(place, keyspace=config.keyspace))
-        connection = Connection(rt, backend, target=url, close_runtime=close_runtime, drop_runtime=drop_runtime)
-        connection.place = _anchored(place)
+        connection = Connection(rt, backend, _anchored(place), url)
         client = cls(connection, backend, is_owner=True)
         client._begin_work(backend)
         return client
@@ -225,7 +192,9 @@ class AsyncBase(Generic[BackendT]):
         applications and other registries see `pytikv.metrics`. Raises ConfigError if the port is in use or
         prometheus_client is not installed.
         """
-        return serve_metrics(port, host)
+        from pytikv.observe import metrics
+
+        return metrics.serve(port, host)
 
     def _observe(self, telemetry: Telemetry | None) -> None:
         """Record calls with `telemetry`, or (None) stop recording. See `client.observed`."""

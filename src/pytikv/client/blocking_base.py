@@ -170,7 +170,9 @@ class BlockingBase(Generic[CoreT]):
         # By hand: a blocking client has its own kind of runtime.
         rt = CallerRuntime()
         try:
-            return cls(rt.run(cls._CORE._open(rt, target, options, drop_runtime=rt.close)), rt)
+            core = rt.run(cls._CORE._open(rt, target, options))
+            core._connection.drop_runtime = rt.close
+            return cls(core, rt)
         except BaseException:
             rt.close()
             raise

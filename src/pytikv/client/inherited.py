@@ -137,9 +137,10 @@ class _Attempt:
 
     def _open(self) -> Connection:
         place, rt = self._inherited.place, CallerRuntime()
-        assert place is not None
         try:
-            return rt.run(self._kind._open_place(rt, place, self._config, drop_runtime=rt.close))._connection
+            connection = rt.run(self._kind._open_place(rt, place, self._config))._connection
+            connection.drop_runtime = rt.close
+            return connection
         except BaseException:
             rt.close()
             raise

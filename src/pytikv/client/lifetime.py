@@ -44,10 +44,8 @@ _EMBEDDED_FORKED: Final = (
 class Backend(Protocol):
     """The common part of the interfaces `RawBackend` and `TxnBackend`."""
 
-    @property
-    def config(self) -> ClientConfig:
-        """The client's options, with a definite `api_version`."""
-        ...
+    config: ClientConfig
+    """The client's options, with a definite `api_version`."""
 
     @property
     def cluster_id(self) -> int:
@@ -117,19 +115,11 @@ class Inheritance(NamedTuple):
 class Connection:
     """The runtime and backend that `connect` opened, and the clients that use them."""
 
-    def __init__(
-        self,
-        rt: Runtime,
-        backend: Backend,
-        *,
-        target: str = "",
-        close_runtime: Callable[[], Awaitable[None]] | None = None,
-        drop_runtime: Callable[[], None] | None = None,
-    ) -> None:
+    def __init__(self, rt: Runtime, backend: Backend, place: Target, target: str) -> None:
         """`target`: the cluster's URL without secrets."""
         self.rt = rt
         self.target = target
-        self.place: Target | None = None
+        self.place = place
         """What `connect` opened, for further clients of the same store."""
         self.telemetry: Telemetry | None = None
         """Records calls; None while there is no sink."""
@@ -141,10 +131,13 @@ class Connection:
         """Set in a forked child, until the owner is closed there."""
         self.successor: Connection | None = None
         """The connection that has replaced this one after a fork."""
-        self._close_runtime = close_runtime
-        self._drop_runtime = drop_runtime
+        self.close_runtime: Callable[[], Awaitable[None]] | None = None
+        """Closes the runtime after `close`, if it belongs to this connection."""
+        self.drop_runtime: Callable[[], None] | None = None
+        """The same after `abandon`."""
         self._depth = forks.depth
-        self._backend: Backend | None = backend
+        self.backend: Backend | None = backend
+        """None after `close`."""
         self._views: weakref.WeakSet[View] = weakref.WeakSet()
         self._lock = mutex()
         _open.add(self)
@@ -156,16 +149,11 @@ class Connection:
     @property
     def is_open(self) -> bool:
         """Whether `close` was not called yet."""
-        return self._backend is not None
-
-    @property
-    def backend(self) -> Backend | None:
-        """The backend, or None after `close`."""
-        return self._backend
+        return self.backend is not None
 
     def stats(self) -> ClusterStats | None:
         """Return the present connections, regions and stores, or None after `close`."""
-        backend = self._backend
+        backend = self.backend
         return None if backend is None else backend.stats(self.target)
 
     def add(self, view: View) -> None:
@@ -183,10 +171,10 @@ class Connection:
         """Switch recording on or off for all views, depending on whether there are sinks."""
         with self._lock:
             is_observed = bool(telemetry.sinks())
-            if is_observed is (self.telemetry is not None) or self._backend is None:
+            if is_observed is (self.telemetry is not None) or self.backend is None:
                 return
-            self._backend.observe(is_observed)
-            self.telemetry = self._new_telemetry() if is_observed else None
+            self.backend.observe(is_observed)
+            self.telemetry = Telemetry(self.rt.now, self.rt.time, self.target, self._slow_s) if is_observed else None
             for view in self._views:
                 if not isinstance(view._backend, Closed):
                     view._observe(self.telemetry)
@@ -197,9 +185,6 @@ class Connection:
             from pytikv.observe import slow_log
 
             (slow_log.hold if is_held else slow_log.release)(self)
-
-    def _new_telemetry(self) -> Telemetry:
-        return Telemetry(self.rt.now, self.rt.time, self.target, self._slow_s)
 
     async def close(self, finish: Callable[[Backend], Awaitable[None]]) -> None:
         """Close all clients, run `finish`, and close the connection. May be called again."""
@@ -212,8 +197,8 @@ class Connection:
                 finally:
                     await backend.close()
             finally:
-                if self._close_runtime is not None:
-                    await self._close_runtime()
+                if self.close_runtime is not None:
+                    await self.close_runtime()
 
     def abandon(self, message: str) -> None:
         """Like `close`, without waiting."""
@@ -221,24 +206,24 @@ class Connection:
         if backend is not None:
             backend.abandon(forked=False)
             state.changed()
-            if self._drop_runtime is not None:
-                self._drop_runtime()
+            if self.drop_runtime is not None:
+                self.drop_runtime()
 
     def _leave_to_parent(self) -> None:
         """Close the copy of a forked child, without sending anything."""
-        if (backend := self._backend) is None:
+        if (backend := self.backend) is None:
             return
         configs = [(view, view._backend.config) for view in self._views if not isinstance(view._backend, Closed)]
         self._take(CLOSED)
         backend.abandon(forked=True)
-        is_embedded = self.place is not None and self.place.scheme == "embedded"
+        is_embedded = self.place.scheme == "embedded"
         self.inheritance = Inheritance(backend.config, _EMBEDDED_FORKED if is_embedded else "")
         for view, config in configs:
             view._backend = Forked(self.inheritance.refusal or _ASYNC_FORKED, config)
 
     def _take(self, message: str) -> Backend | None:
         with self._lock:
-            backend, self._backend = self._backend, None
+            backend, self.backend = self.backend, None
             for view in self._views:
                 view._backend = Closed(message)
         _open.discard(self)
@@ -247,7 +232,7 @@ class Connection:
 
     def __del__(self) -> None:
         # At interpreter exit `warnings` may be gone; the OS closes the sockets then.
-        if self.__dict__.get("_backend") is None or warnings is None:
+        if self.__dict__.get("backend") is None or warnings is None:
             return
         forks.notice_fork()
         if self._depth != forks.depth:

@@ -8,17 +8,16 @@ commands, in parts of limited size.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from pytikv.calls.current import current_ambient, end_of_call
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.pages import Page, Span, after_key
-from pytikv.client.raw.backend import Ttl, Write
-from pytikv.codec.api import KeyCodec
+from pytikv.client.raw.backend import Ttl, Write, cut_writes
 from pytikv.codec.columns import Columns
-from pytikv.embedded.store import MAX_SCAN_BYTES, EmbeddedStore, EmbeddedView, Flushes, Opened, open_embedded
+from pytikv.embedded.store import MAX_SCAN_BYTES, EmbeddedView, Opened, open_embedded
 from pytikv.errors import DeadlineExceeded, InvalidArgument, TikvError, UnsupportedByServer
 from pytikv.rt.forks import is_same_process
 from pytikv.rt.interface import Runtime
@@ -42,10 +41,9 @@ class EmbeddedRaw(EmbeddedView):
 
     is_remote = False
 
-    def __init__(
-        self, rt: Runtime, store: EmbeddedStore, config: ClientConfig, codec: KeyCodec, flushes: Flushes
-    ) -> None:
-        super().__init__(rt, store, config, codec, flushes)
+    def __init__(self, rt: Runtime, opened: Opened) -> None:
+        super().__init__(rt, opened)
+        store, config, codec, _ = opened
         self._raw = store.raw
         self._cleaning = store.cleaning
         self._prefix = codec.prefix
@@ -61,10 +59,10 @@ class EmbeddedRaw(EmbeddedView):
         # The import is local, because most raw programs never need transactions.
         from pytikv.embedded.txn import txn_backend
 
-        return txn_backend(self.rt, Opened(self._store, self.config, self.codec.for_transactions(), self._flushes))
+        return txn_backend(self.rt, self._opened._replace(codec=self.codec.for_transactions()))
 
     def with_config(self, config: ClientConfig) -> EmbeddedRaw:
-        return EmbeddedRaw(self.rt, self._store, config, self.codec, self._flushes)
+        return EmbeddedRaw(self.rt, self._opened._replace(config=config))
 
     # For speed, `get` and `put` do only those steps of `_begin` that their caller needs.
 
@@ -139,7 +137,7 @@ class EmbeddedRaw(EmbeddedView):
             pairs = [(prefix + key, value) for key, value, _ in part]
             return self._raw.batch_put(pairs, [ttl for _, _, ttl in part], cf=cf, for_cas=atomic)
 
-        return await self._write_all(list(_cut(writes)), apply, lambda write: write[0])
+        return await self._write_all(list(cut_writes(writes, _BATCH_BYTES, _BATCH_KEYS)), apply, lambda write: write[0])
 
     async def batch_delete(self, keys: Sequence[bytes]) -> dict[bytes, TikvError]:
         prefix, cf, atomic = self._prefix, self._cf, self._atomic
@@ -240,17 +238,6 @@ class EmbeddedRaw(EmbeddedView):
         self.rt.spawn(self.rt.run_blocking(self._store.clean), name="clean the embedded store")
 
 
-def _cut(writes: Sequence[Write]) -> Iterator[Sequence[Write]]:
-    start = size = 0
-    for position, (key, value, _) in enumerate(writes):
-        size += len(key) + len(value)
-        if size >= _BATCH_BYTES or position + 1 - start >= _BATCH_KEYS:
-            yield writes[start : position + 1]
-            start, size = position + 1, 0
-    if start < len(writes):
-        yield writes[start:] if start else writes
-
-
 async def open_raw(rt: Runtime, target: Target, config: ClientConfig) -> EmbeddedRaw:
     """Open the store at `target`. Called by `client.raw.backend.open_backend`."""
-    return EmbeddedRaw(rt, *await open_embedded(rt, target, config, is_raw=True))
+    return EmbeddedRaw(rt, await open_embedded(rt, target, config, is_raw=True))

@@ -217,19 +217,24 @@ def _check_version(place: str, version: ApiVersion, config: ClientConfig) -> Non
 Flushes = Combiner[int, None]
 
 
+class Opened(NamedTuple):
+    """The result of `open_embedded`."""
+
+    store: EmbeddedStore
+    config: ClientConfig
+    codec: KeyCodec
+    flushes: Flushes
+
+
 class EmbeddedView:
     """The common base of `EmbeddedRaw` and `EmbeddedTxn`, for one set of options."""
 
-    def __init__(
-        self, rt: Runtime, store: EmbeddedStore, config: ClientConfig, codec: KeyCodec, flushes: Flushes
-    ) -> None:
+    def __init__(self, rt: Runtime, opened: Opened) -> None:
         self.rt = rt
-        self.config = config
-        self.codec = codec
-        self._store = store
-        self._engine = store.engine
-        self._flushes = flushes
-        self._is_durable = config.sync and bool(store.engine.path)
+        self._opened = opened
+        self._store, self.config, self.codec, self._flushes = opened
+        self._engine = self._store.engine
+        self._is_durable = self.config.sync and bool(self._engine.path)
         self._is_async = not rt.exclusive_connections
         self._turn = math.inf if rt.exclusive_connections else TURN_KEYS
         self._busy = 0  # tasks that let others run
@@ -326,15 +331,6 @@ class EmbeddedView:
             pass_interrupt()
             text = "the write was applied, but the disk did not confirm it in time"
             raise DeadlineExceeded(text, outcome=Outcome.UNDETERMINED) from None
-
-
-class Opened(NamedTuple):
-    """The result of `open_embedded`."""
-
-    store: EmbeddedStore
-    config: ClientConfig
-    codec: KeyCodec
-    flushes: Flushes
 
 
 async def open_embedded(rt: Runtime, target: Target, config: ClientConfig, *, is_raw: bool) -> Opened:

@@ -44,9 +44,8 @@ from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.reads.visibility import Visibility
 from pytikv.client.txn.shared_state import Shared, new_shared
 from pytikv.client.txn.writes.committer import DirectCommit, undetermined
-from pytikv.codec.api import KeyCodec
 from pytikv.embedded.direct_commit import may_be_direct, simple_mutations
-from pytikv.embedded.store import INLINE_KEYS, EmbeddedStore, Flushes, Opened, open_embedded
+from pytikv.embedded.store import INLINE_KEYS, Opened, open_embedded
 from pytikv.embedded.txn_commands import Commands, fill_context, is_commit_point, key_count
 from pytikv.embedded.txn_pd import EmbeddedPd, OwnVisibility
 from pytikv.errors import ConfigError, DeadlineExceeded, Outcome, StorageError, TikvError
@@ -77,23 +76,14 @@ class EmbeddedTxn(EmbeddedPd):
 
     prewrite_bytes = 1 << 20
 
-    def __init__(
-        self,
-        rt: Runtime,
-        store: EmbeddedStore,
-        config: ClientConfig,
-        codec: KeyCodec,
-        flushes: Flushes,
-        commands: Commands | None = None,
-        shared: Shared | None = None,
-    ) -> None:
-        super().__init__(rt, store, config, codec, flushes)
-        self.shared = new_shared() if shared is None else shared
-        self._commands = commands or Commands(store.txn)
-        self._rules = RetryRules.of(config.retry, None)
+    def __init__(self, rt: Runtime, opened: Opened, commands: Commands, shared: Shared) -> None:
+        super().__init__(rt, opened)
+        self.shared = shared
+        self._commands = commands
+        self._rules = RetryRules.of(self.config.retry, None)
 
     def with_config(self, config: ClientConfig) -> EmbeddedTxn:
-        return EmbeddedTxn(self.rt, self._store, config, self.codec, self._flushes, self._commands, self.shared)
+        return EmbeddedTxn(self.rt, self._opened._replace(config=config), self._commands, self.shared)
 
     async def close(self) -> None:
         self._commands.disable("the client was closed")
@@ -299,10 +289,7 @@ class EmbeddedTxn(EmbeddedPd):
         return Timestamp(max(safe_ts, self._pd.gc_states.txn_safe_point))
 
     async def check_consistency(self) -> Consistency:
-        return await self.rt.run_blocking(self._check_consistency)
-
-    def _check_consistency(self) -> Consistency:
-        found = self._store.txn.check_consistency()
+        found = await self.rt.run_blocking(self._store.txn.check_consistency)
         return Consistency(
             keys=found.keys,
             locks=found.locks,
@@ -325,7 +312,7 @@ async def open_txn(rt: Runtime, target: Target, config: ClientConfig) -> Embedde
 
 def txn_backend(rt: Runtime, opened: Opened) -> EmbeddedTxn:
     """Return the first view of an opened store."""
-    backend = EmbeddedTxn(rt, *opened)
+    backend = EmbeddedTxn(rt, opened, Commands(opened.store.txn), new_shared())
     backend.shared[Visibility] = OwnVisibility(backend, opened.store.pd)
     backend.shared[DirectCommit] = EmbeddedTxn.commit_directly
     backend.shared[OWN_STORE] = opened.store

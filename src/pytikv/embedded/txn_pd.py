@@ -14,14 +14,12 @@ from typing import Any, Final
 from pytikv.calls.outcome import count_writes
 from pytikv.client.txn.backend import GcState, TxnBackend
 from pytikv.client.txn.reads.visibility import Visibility
-from pytikv.codec.api import KeyCodec
-from pytikv.embedded.store import EmbeddedStore, EmbeddedView, Flushes
+from pytikv.embedded.store import EmbeddedView, Opened
 from pytikv.errors import InvalidArgument
 from pytikv.rt.interface import Runtime
 from pytikv.server.pd.errors import PdError
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.state.tso import BoundReached
-from pytikv.settings.client_config import ClientConfig
 from pytikv.types import MAX_TIMESTAMP, Timestamp
 
 _TXN_KEYS: Final = 8
@@ -49,12 +47,10 @@ class OwnVisibility(Visibility):
 class EmbeddedPd(EmbeddedView):
     """The base of `EmbeddedTxn` that uses the store's PD."""
 
-    def __init__(
-        self, rt: Runtime, store: EmbeddedStore, config: ClientConfig, codec: KeyCodec, flushes: Flushes
-    ) -> None:
-        super().__init__(rt, store, config, codec, flushes)
-        self._pd = store.pd
-        self._take = store.pd.oracle.try_take_one
+    def __init__(self, rt: Runtime, opened: Opened) -> None:
+        super().__init__(rt, opened)
+        self._pd = opened.store.pd
+        self._take = self._pd.oracle.try_take_one
 
     async def timestamp(self, deadline: float) -> Timestamp:
         self._check_process()

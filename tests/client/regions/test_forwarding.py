@@ -39,7 +39,7 @@ cuts = pytest.mark.parametrize("cut", [refuse, drop, drop_responses])
 
 
 def store_of(kv, number=1):
-    return kv._connection._backend._cluster.stores.entry(number)
+    return kv._connection.backend._cluster.stores.entry(number)
 
 
 def forwarder_of(kv):

@@ -492,7 +492,7 @@ def test_a_hedge_is_a_recorded_step_and_keeps_connections_open(play):
         sink = Sink()
         telemetry.install(sink)
         try:
-            cluster = client._connection._backend._cluster
+            cluster = client._connection.backend._cluster
             before = cluster.connections.open_connections
             for _ in range(5):
                 assert await client.get(b"a") == b"1"

@@ -8,7 +8,7 @@ begin at a region border that is not a user key; `b""` means no limit. Backends 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from pytikv.client.lifetime import Backend
@@ -28,18 +28,29 @@ Write = tuple[bytes, bytes, int]
 """A key, its value and its TTL in seconds (0: no expiry)."""
 
 
+def cut_writes(writes: Sequence[Write], most_bytes: int, most_keys: int) -> Iterator[Sequence[Write]]:
+    """Divide writes in order. A part ends after the pair that reaches a limit."""
+    if len(writes) < most_keys and sum([len(key) + len(value) for key, value, _ in writes]) < most_bytes:
+        yield writes
+        return
+    start = size = 0
+    for position, (key, value, _) in enumerate(writes):
+        size += len(key) + len(value)
+        if size >= most_bytes or position + 1 - start >= most_keys:
+            yield writes[start : position + 1]
+            start, size = position + 1, 0
+    if start < len(writes):
+        yield writes[start:]
+
+
 class RawBackend(Backend, Protocol):
     """The operations that the raw client needs from a cluster or an embedded store."""
 
-    @property
-    def is_remote(self) -> bool:
-        """Whether the stores are other processes."""
-        ...
+    is_remote: bool
+    """Whether the stores are other processes."""
 
-    @property
-    def prefix_size(self) -> int:
-        """The bytes before the user's key in a wire key."""
-        ...
+    prefix_size: int
+    """The bytes before the user's key in a wire key."""
 
     @property
     def txn_backend(self) -> TxnBackend:

@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 
 from pytikv.client.connections import rpcs
 from pytikv.client.pages import PageSize
-from pytikv.client.raw.backend import Write
+from pytikv.client.raw.backend import Write, cut_writes
 from pytikv.client.regions.store_errors import check_pairs, check_written
 from pytikv.client.requests.by_region import KeyOf
 from pytikv.codec.columns import decode_batch
@@ -112,19 +112,7 @@ class PutBatch:
         self._config = config
 
     def cut(self, writes: Sequence[Write]) -> Iterator[Sequence[Write]]:
-        """See `Batch`. A request ends after the pair that exceeds the limit."""
-        limit, most = self._config.batch_put_bytes, self._config.batch_keys
-        if len(writes) < most and sum([len(key) + len(value) for key, value, _ in writes]) < limit:
-            yield writes
-            return
-        start = size = 0
-        for position, (key, value, _) in enumerate(writes):
-            size += len(key) + len(value)
-            if size >= limit or position + 1 - start >= most:
-                yield writes[start : position + 1]
-                start, size = position + 1, 0
-        if start < len(writes):
-            yield writes[start:]
+        return cut_writes(writes, self._config.batch_put_bytes, self._config.batch_keys)
 
     def encode(self, writes: Sequence[Write]) -> bytes:
         keys, values, ttls = zip(*writes, strict=True)

@@ -81,7 +81,7 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
             # The import is here because most programs never record their calls.
             from pytikv.client.raw.observed import ObservedRaw
 
-            self._backend = ObservedRaw(self._backend, telemetry)
+            self._backend = cast("RawBackend", ObservedRaw(self._backend, telemetry))
 
     def _begin_work(self, backend: RawBackend) -> None:
         if _collects_regularly(backend):

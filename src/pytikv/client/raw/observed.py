@@ -6,22 +6,20 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from types import CoroutineType
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from pytikv.client.pages import Page, Span
 from pytikv.client.raw.backend import RawBackend, Ttl, Write
 from pytikv.errors import TikvError
-from pytikv.observe.state import ClusterStats
 from pytikv.observe.telemetry import Telemetry
-from pytikv.settings.client_config import ClientConfig
 from pytikv.types import Checksum, CompareAndSwap, KeyRange
-
-if TYPE_CHECKING:
-    from pytikv.client.txn.backend import TxnBackend
 
 
 class ObservedRaw:
-    """Records each call of the backend `inner`."""
+    """Records the operations of the backend `inner`. All its other members are passed on as they are.
+
+    So the result of `with_config` records nothing, because its client wraps the result again.
+    """
 
     __slots__ = ("_run", "inner")
 
@@ -29,35 +27,8 @@ class ObservedRaw:
         self.inner = inner
         self._run = telemetry.run
 
-    @property
-    def config(self) -> ClientConfig:
-        return self.inner.config
-
-    @property
-    def is_remote(self) -> bool:
-        return self.inner.is_remote
-
-    @property
-    def prefix_size(self) -> int:
-        return self.inner.prefix_size
-
-    @property
-    def cluster_id(self) -> int:
-        return self.inner.cluster_id
-
-    async def confirm_version(self) -> None:
-        await self.inner.confirm_version()
-
-    async def region_borders(self, start: bytes, end: bytes) -> list[bytes]:
-        return await self.inner.region_borders(start, end)
-
-    @property
-    def txn_backend(self) -> TxnBackend:
-        return self.inner.txn_backend
-
-    def with_config(self, config: ClientConfig) -> RawBackend:
-        """See `RawBackend`. The result records nothing, because its client wraps the result again."""
-        return self.inner.with_config(config)
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.inner, name)
 
     def get(self, key: bytes) -> CoroutineType[Any, Any, bytes | None]:
         return self._run("raw_get", self.inner.get(key))
@@ -76,9 +47,6 @@ class ObservedRaw:
 
     def batch_delete(self, keys: Sequence[bytes]) -> CoroutineType[Any, Any, dict[bytes, TikvError]]:
         return self._run("raw_batch_delete", self.inner.batch_delete(keys), {"keys": len(keys)}, _failure_of_batch)
-
-    def span(self, start: bytes, end: bytes) -> Span:
-        return self.inner.span(start, end)
 
     def scan_page(
         self, span: Span, limit: int, *, reverse: bool, keys_only: bool, max_bytes: int | None = None
@@ -111,18 +79,6 @@ class ObservedRaw:
         self, name: str, version: str, ranges: Sequence[KeyRange], data: bytes
     ) -> CoroutineType[Any, Any, list[tuple[list[KeyRange], bytes]]]:
         return self._run("raw_coprocessor", self.inner.coprocessor(name, version, ranges, data))
-
-    def observe(self, is_observed: bool) -> None:
-        self.inner.observe(is_observed)
-
-    def stats(self, target: str) -> ClusterStats:
-        return self.inner.stats(target)
-
-    async def close(self) -> None:
-        await self.inner.close()
-
-    def abandon(self, *, forked: bool) -> None:
-        self.inner.abandon(forked=forked)
 
 
 def _failure_of_batch(failed: dict[bytes, TikvError]) -> TikvError | None:

@@ -207,16 +207,14 @@ class RemoteRaw(RemoteView):
 
     async def _run(self, batch: Batch[ItemT], items: Sequence[ItemT]) -> dict[bytes, TikvError]:
         """Send a batch, and return the errors by wire key."""
-        call, run = self._call(), self._batches(batch)
+        call = self._call()
+        run = Batches(self._cluster.rt, self._sender, self._map, batch, self.config.batch_concurrency)
         refusal = refused_family(self.config.cf) if self._cf and batch.rpc.is_write else None
         if refusal is not None:
             run.note(items, refusal, call)
         else:
             await run.run(items, call)
         return run.failed
-
-    def _batches(self, batch: Batch[ItemT]) -> Batches[ItemT]:
-        return Batches(self._cluster.rt, self._sender, self._map, batch, self.config.batch_concurrency)
 
     def _wire(self, keys: Sequence[bytes]) -> Sequence[bytes]:
         prefix = self._prefix

@@ -6,7 +6,7 @@ so the type checkers see every use. A blocking object wraps an asyncio object, i
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Container, Coroutine, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 
 from pytikv.calls.current import end_of_call
@@ -215,12 +215,12 @@ async def in_turn(txn: AsyncTransaction, call: Callable[..., Awaitable[T]], *arg
         calls.leave()
 
 
-def write_at_once(txn: AsyncTransaction, writes: Mapping[bytes, bytes | None], new: Container[bytes] = ()) -> bool:
-    """Put, delete (None) or insert (keys in `new`) all pairs or none.
+def write_at_once(txn: AsyncTransaction, writes: Mapping[bytes, bytes | None]) -> bool:
+    """Put or delete (None) all pairs or none.
 
     If that needs a request, as in a pessimistic or pipelined transaction, write nothing and return False.
     """
-    return txn._write_at_once(writes, new)
+    return txn._write_at_once(writes)
 
 
 def write_all(txn: AsyncTransaction, writes: Mapping[bytes, bytes | None]) -> Coroutine[Any, Any, None]:

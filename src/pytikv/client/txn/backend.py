@@ -95,25 +95,17 @@ class TxnBackend(Backend, Protocol):
     All tasks and threads of a client may share a backend.
     """
 
-    @property
-    def rt(self) -> Runtime:
-        """The runtime."""
-        ...
+    rt: Runtime
+    """The runtime."""
 
-    @property
-    def codec(self) -> KeyCodec:
-        """Converts users' keys to wire keys and back."""
-        ...
+    codec: KeyCodec
+    """Converts users' keys to wire keys and back."""
 
-    @property
-    def shared(self) -> Shared:
-        """Objects that all views of one connection share; see `shared_service`."""
-        ...
+    shared: Shared
+    """Objects that all views of one connection share; see `shared_service`."""
 
-    @property
-    def prewrite_bytes(self) -> int:
-        """Bytes of keys and values in one prewrite request. Writes that fit into one request can use 1PC."""
-        ...
+    prewrite_bytes: int
+    """Bytes of keys and values in one prewrite request. Writes that fit into one request can use 1PC."""
 
     def with_config(self, config: ClientConfig) -> TxnBackend:
         """Return a view with other options that shares the connections."""

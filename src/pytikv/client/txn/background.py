@@ -63,7 +63,7 @@ class Background:
         self._running = 0
         self._queue: list[Job] = []
         """The jobs that have not begun."""
-        self._gather_s = GATHER_S if rt is not None and rt.exclusive_connections else 0.0
+        self._gather_s = GATHER_S if rt.exclusive_connections else 0.0
         self._is_gathering = False
         self._idle: SharedFuture[None] | None = None
         self.unanswered: dict[object, Job] = {}
@@ -77,7 +77,7 @@ class Background:
     @classmethod
     def _for_backend(cls, backend: TxnBackend) -> Background:
         rt, config = backend.rt, backend.config
-        has_leases = rt is not None and rt.exclusive_connections
+        has_leases = rt.exclusive_connections
         return cls(rt, config.background_worker_size, max(1, config.max_connections // 4) if has_leases else None)
 
     async def submit(self, work: Work, name: str) -> None:
@@ -205,7 +205,7 @@ def _drain_at_exit() -> None:
         rt, place = connection.rt, connection.place
         background = getattr(connection.backend, "shared", {}).get(Background)
         # Other threads may not use an embedded store any more (`rt.exit_guard`).
-        if background is None or place is None or place.scheme == "embedded" or not isinstance(rt, CallerRuntime):
+        if background is None or place.scheme == "embedded" or not isinstance(rt, CallerRuntime):
             continue
         deadline = min(deadline, rt.now() + EXIT_S)
         # The outer limit is for the jobs that `drain` runs itself. Another thread may have closed the client.

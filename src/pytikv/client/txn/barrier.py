@@ -32,23 +32,16 @@ logger: Final = logging.getLogger("pytikv")
 class AsyncHeldBarrier:
     """Keeps the data of `ts` (None: now) readable during an `async with` block, which gets the timestamp.
 
-    The barrier's name is `purpose` and the timestamp. With `resumable`, the barrier stays for `ttl` seconds after an
+    The barrier's name is `purpose` and the timestamp. With `resumable`, the barrier stays for `BARRIER_TTL_S` after an
     error, so that another run can continue. Raises SnapshotTooOld, at the start or the end of the block.
     """
 
     def __init__(
-        self,
-        db: AsyncTransactionClient,
-        purpose: str,
-        ts: int | None = None,
-        *,
-        ttl: int = BARRIER_TTL_S,
-        resumable: bool = False,
+        self, db: AsyncTransactionClient, purpose: str, ts: int | None = None, *, resumable: bool = False
     ) -> None:
         self._db = db
         self._purpose = purpose
         self._ts = ts
-        self._ttl = ttl
         self._resumable = resumable
         self._renewals: Task[None] | None = None
 
@@ -84,7 +77,7 @@ class AsyncHeldBarrier:
     async def _set(self, ts: int) -> Timestamp:
         self._ts = int(ts)
         try:
-            await self._db.set_gc_barrier(self._name, ts, self._ttl)
+            await self._db.set_gc_barrier(self._name, ts, BARRIER_TTL_S)
         except InvalidArgument:
             await self._check(ts)
             raise
@@ -103,9 +96,9 @@ class AsyncHeldBarrier:
         forget_record()
         rt = self._db._connection.rt
         while True:
-            await rt.sleep(self._ttl / _RENEWALS_PER_TTL)
+            await rt.sleep(BARRIER_TTL_S / _RENEWALS_PER_TTL)
             try:
-                await self._db.set_gc_barrier(self._name, ts, self._ttl)
+                await self._db.set_gc_barrier(self._name, ts, BARRIER_TTL_S)
             except ClientClosed:
                 return
             except TikvError as error:
@@ -115,17 +108,9 @@ class AsyncHeldBarrier:
 class HeldBarrier:
     """Like `AsyncHeldBarrier`, for a blocking client and a `with` block."""
 
-    def __init__(
-        self,
-        db: TransactionClient,
-        purpose: str,
-        ts: int | None = None,
-        *,
-        ttl: int = BARRIER_TTL_S,
-        resumable: bool = False,
-    ) -> None:
+    def __init__(self, db: TransactionClient, purpose: str, ts: int | None = None, *, resumable: bool = False) -> None:
         self._rt = db._rt
-        self._core = AsyncHeldBarrier(db._core, purpose, ts, ttl=ttl, resumable=resumable)
+        self._core = AsyncHeldBarrier(db._core, purpose, ts, resumable=resumable)
 
     def __enter__(self) -> Timestamp:
         return self._rt.run(self._core.__aenter__())

@@ -21,7 +21,7 @@ from pytikv.client.txn.attempts import NOT_GIVEN, Attempts, refuse_fields_as_opt
 from pytikv.client.txn.blocking_snapshot import Snapshot
 from pytikv.client.txn.blocking_transaction import Transaction
 from pytikv.client.txn.client import AsyncTransactionClient, options_of
-from pytikv.client.txn.options import TxnOptions, txn_options
+from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.record_batches import BatchWriter
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
@@ -126,7 +126,7 @@ class TransactionClient(Administration[AsyncTransactionClient]):
         if options or pessimistic or attempts is not NOT_GIVEN:
             refuse_fields_as_options(fn, options, attempts=attempts, pessimistic=pessimistic or NOT_GIVEN)
         attempts = None if attempts is NOT_GIVEN else attempts
-        wanted = txn_options({"pessimistic": pessimistic, **options})
+        wanted = options_of(pessimistic, options)
         return self._run(fn, args, self._core._attempts(attempts, wanted), lambda: wanted)
 
     # By hand: the loop is a plain iterator.
@@ -142,7 +142,7 @@ class TransactionClient(Administration[AsyncTransactionClient]):
         Put everything inside the `with` block. If you leave the block with `return` or `break` and the commit fails,
         the error is raised, not retried. Otherwise like `run`.
         """
-        wanted = txn_options({"pessimistic": pessimistic, **options})
+        wanted = options_of(pessimistic, options)
         return TransactionAttempts(self._core, self._rt, self._core._attempts(attempts, wanted), wanted)
 
     # By hand: a blocking snapshot has its timestamp when this method returns.

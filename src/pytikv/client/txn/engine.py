@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Final
 from pytikv._lazy import LazyNames
 
 _HOMES: Final = {
-    "ASSERTION_LEVELS": "pytikv.client.txn.writes.ending",
     "Background": "pytikv.client.txn.background",
     "DirectCommit": "pytikv.client.txn.writes.committer",
     "Found": "pytikv.client.txn.writes.pessimistic",
@@ -46,7 +45,6 @@ if TYPE_CHECKING:
     from pytikv.client.txn.reads.scan import SnapshotScan as SnapshotScan
     from pytikv.client.txn.reads.snapshot_reader import SnapshotReader as SnapshotReader
     from pytikv.client.txn.writes.committer import DirectCommit as DirectCommit
-    from pytikv.client.txn.writes.ending import ASSERTION_LEVELS as ASSERTION_LEVELS
     from pytikv.client.txn.writes.ending import committer_of as committer_of
     from pytikv.client.txn.writes.ending import refuse_changes as refuse_changes
     from pytikv.client.txn.writes.ending import release as release

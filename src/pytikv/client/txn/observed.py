@@ -21,7 +21,6 @@ from typing import Any, Final, TypeVar
 from pytikv.client.arguments import check_keys
 from pytikv.client.observed import ObservedPages
 from pytikv.client.pages import Pages, ScanSpec
-from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.factories import AsyncAttempt, Factories
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
@@ -40,10 +39,6 @@ def mode_of(options: TxnOptions) -> str:
     return "pipelined" if options.pipelined else "pessimistic" if options.pessimistic else "optimistic"
 
 
-def _telemetry(backend: TxnBackend) -> Telemetry:
-    return backend.shared[Telemetry]
-
-
 class ObservedTransaction(AsyncTransaction):
     """A transaction that records its calls."""
 
@@ -56,7 +51,7 @@ class ObservedTransaction(AsyncTransaction):
     def _record(
         self, method: str, operation: Callable[..., Coroutine[Any, Any, T]], *args: Any, **facts: Any
     ) -> CoroutineType[Any, Any, T]:
-        return _telemetry(self._backend).call(method, self._facts() | facts, operation, *args)
+        return self._backend.shared[Telemetry].call(method, self._facts() | facts, operation, *args)
 
     def _begin(self: _Self) -> CoroutineType[Any, Any, _Self]:
         return self._record("txn_begin", super()._begin)
@@ -69,7 +64,7 @@ class ObservedTransaction(AsyncTransaction):
         return self._record("txn_batch_get", super().batch_get, wanted, keys=len(wanted))
 
     def _pages(self, spec: ScanSpec) -> Pages:
-        return ObservedPages(super()._pages(spec), "txn_scan", _telemetry(self._backend), self._facts)
+        return ObservedPages(super()._pages(spec), "txn_scan", self._backend.shared[Telemetry], self._facts)
 
     def _lock(self, keys: Sequence[bytes], wish: LockWish) -> CoroutineType[Any, Any, dict[bytes, Found]]:
         if self._locks is None:
@@ -81,7 +76,7 @@ class ObservedTransaction(AsyncTransaction):
 
     def commit(self) -> CoroutineType[Any, Any, None]:
         facts = self._facts() | {"keys": len(self._buffer)}
-        return _telemetry(self._backend).call("txn_commit", facts, self._commit_and_note, facts)
+        return self._backend.shared[Telemetry].call("txn_commit", facts, self._commit_and_note, facts)
 
     async def _commit_and_note(self, facts: dict[str, Any]) -> None:
         try:
@@ -122,7 +117,7 @@ class ObservedSnapshot(AsyncSnapshot):
     def _record(
         self, method: str, operation: Callable[..., Coroutine[Any, Any, T]], *args: Any, **facts: Any
     ) -> CoroutineType[Any, Any, T]:
-        return _telemetry(self._backend).call(method, self._facts() | facts, operation, *args)
+        return self._backend.shared[Telemetry].call(method, self._facts() | facts, operation, *args)
 
     def _begin(self) -> CoroutineType[Any, Any, SnapshotReader]:
         return self._record("snapshot_begin", super()._begin)
@@ -144,7 +139,7 @@ class ObservedSnapshot(AsyncSnapshot):
         return self._record("snapshot_batch_get", super().batch_get, wanted, keys=len(wanted))
 
     def _pages(self, spec: ScanSpec) -> Pages:
-        return ObservedPages(super()._pages(spec), "snapshot_scan", _telemetry(self._backend), self._facts)
+        return ObservedPages(super()._pages(spec), "snapshot_scan", self._backend.shared[Telemetry], self._facts)
 
 
 OBSERVED: Final = Factories(ObservedTransaction, ObservedAttempt, ObservedSnapshot, ObservedRetried)

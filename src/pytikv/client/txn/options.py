@@ -31,6 +31,7 @@ _CACHE_SIZE: Final = 64
 _ISOLATION: Final = {"SI": 0, "RC": 0, "RCCheckTS": 2}  # kvrpcpb.IsolationLevel
 """TiKV's own level RC is never sent. That level ignores all locks, also those of a commit that has already returned."""
 _DISK_FULL: Final = {"not_allowed": 0, "almost_full": 1, "already_full": 2}  # kvrpcpb.DiskFullOpt
+ASSERTION_LEVELS: Final = {"off": 0, "fast": 1, "strict": 2}  # kvrpcpb.AssertionLevel
 _MAX_U64: Final = (1 << 64) - 1
 
 
@@ -42,9 +43,12 @@ def _type_error(name: str, wanted: str, value: object) -> WrongType:
     return WrongType(f"option {name!r} must be {wanted}, not {found}")
 
 
-def _flag(name: str, value: object) -> None:
-    if not isinstance(value, bool):
-        raise _type_error(name, "True or False", value)
+def _instance(kind: type, wanted: str) -> Callable[[str, object], None]:
+    def check(name: str, value: object) -> None:
+        if not isinstance(value, kind):
+            raise _type_error(name, wanted, value)
+
+    return check
 
 
 def _choice(*choices: str) -> Callable[[str, object], None]:
@@ -71,16 +75,6 @@ def _count(low: int, high: int) -> Callable[[str, object], None]:
     return check
 
 
-def _text(name: str, value: object) -> None:
-    if not isinstance(value, str):
-        raise _type_error(name, "a string", value)
-
-
-def _bytes(name: str, value: object) -> None:
-    if not isinstance(value, bytes):
-        raise _type_error(name, "bytes", value)
-
-
 def _function(name: str, value: object) -> None:
     if not callable(value):
         raise _type_error(name, "a function", value)
@@ -91,6 +85,9 @@ def _kind(check: Callable[[str, object], None]) -> dict[str, Any]:
     return {"check": check}
 
 
+_FLAG: Final = _kind(_instance(bool, "True or False"))
+_TEXT: Final = _kind(_instance(str, "a string"))
+_BYTES: Final = _kind(_instance(bytes, "bytes"))
 _PRIORITY: Final = _kind(_choice(*get_args(Priority)))
 _REPLICA_READ: Final = _kind(_choice(*get_args(ReplicaRead)))
 
@@ -129,21 +126,21 @@ class ReadOptions:
     replica_read: ReplicaRead | None = field(default=None, metadata=_REPLICA_READ)
     """Which replicas serve the reads. None: the client's `replica_read`."""
 
-    stale_read: bool = field(default=False, metadata=_kind(_flag))
+    stale_read: bool = field(default=False, metadata=_FLAG)
     """Whether any replica may respond without asking its leader.
 
     The timestamp should be some seconds old; otherwise the leader is asked."""
 
-    not_fill_cache: bool = field(default=False, metadata=_kind(_flag))
+    not_fill_cache: bool = field(default=False, metadata=_FLAG)
     """Whether the stores leave their block cache unchanged.
 
     Use this option for large scans that are not repeated soon.
     """
 
-    cache: bool = field(default=True, metadata=_kind(_flag))
+    cache: bool = field(default=True, metadata=_FLAG)
     """Whether the snapshot keeps values that were read, for the next read of the same key."""
 
-    keys_only: bool = field(default=False, metadata=_kind(_flag))
+    keys_only: bool = field(default=False, metadata=_FLAG)
     """Whether scans return `b""` instead of the values."""
 
     sample_step: int = field(default=0, metadata=_kind(_count(0, (1 << 32) - 1)))
@@ -152,10 +149,10 @@ class ReadOptions:
     task_id: int = field(default=0, metadata=_kind(_count(0, _MAX_U64)))
     """Number that groups the requests of one task in the store's scheduling. 0: none."""
 
-    request_source: str | None = field(default=None, metadata=_kind(_text))
+    request_source: str | None = field(default=None, metadata=_TEXT)
     """Source of the requests, for the metrics of the stores. None: the client's `request_source`."""
 
-    resource_group_tag: bytes | None = field(default=None, metadata=_kind(_bytes))
+    resource_group_tag: bytes | None = field(default=None, metadata=_BYTES)
     """Tag of the requests for the resource metering of the stores. None: the client's."""
 
     _context: RequestContext = field(init=False, repr=False, compare=False)
@@ -193,7 +190,7 @@ class TxnOptions:
     """Options of a transaction. Each is a keyword of `begin`, `run` and `attempts`. Raises WrongType,
     InvalidArgument."""
 
-    pessimistic: bool = field(default=False, metadata=_kind(_flag))
+    pessimistic: bool = field(default=False, metadata=_FLAG)
     """Whether `put`, `insert`, `delete` and `lock_keys` lock their keys at once, so that the commit meets no conflict.
     If False, conflicts appear at the commit, as WriteConflict."""
 
@@ -210,14 +207,14 @@ class TxnOptions:
 
     # --- commit -------------------------------------------------------------------------------------------------------
 
-    async_commit: bool = field(default=True, metadata=_kind(_flag))
+    async_commit: bool = field(default=True, metadata=_FLAG)
     """Whether the commit may end when all keys are prewritten, which saves a round trip. Used for up to
     `async_commit_keys` keys with `async_commit_bytes`, if the stores agree; otherwise 2PC."""
 
-    one_pc: bool = field(default=True, metadata=_kind(_flag))
+    one_pc: bool = field(default=True, metadata=_FLAG)
     """Whether a transaction whose writes fit into one request is committed by that request."""
 
-    causal: bool = field(default=False, metadata=_kind(_flag))
+    causal: bool = field(default=False, metadata=_FLAG)
     """Whether the commit timestamp is ordered only with data that this transaction read or wrote. This saves a request
     to PD with `async_commit` and `one_pc`. An old snapshot may then show this transaction, but not an unrelated
     transaction that had ended before this commit began."""
@@ -252,13 +249,13 @@ class TxnOptions:
     and large transactions. Heartbeats prolong them every 10 s, so a smaller value lets others end a transaction that
     takes longer."""
 
-    fair_locking: bool = field(default=False, metadata=_kind(_flag))
+    fair_locking: bool = field(default=False, metadata=_FLAG)
     """Pessimistic transactions: whether a key that changed meanwhile is locked nevertheless, instead of waiting again.
     The caller then reads the key again. Use this option for keys that many transactions want."""
 
     # --- size ---------------------------------------------------------------------------------------------------------
 
-    pipelined: bool = field(default=False, metadata=_kind(_flag))
+    pipelined: bool = field(default=False, metadata=_FLAG)
     """Whether writes are sent to the stores while the transaction runs, so that they can be larger than memory.
     Optimistic only, without savepoints, locks, `async_commit` and `one_pc`."""
 
@@ -299,19 +296,19 @@ class TxnOptions:
     replica_read: ReplicaRead | None = field(default=None, metadata=_REPLICA_READ)
     """Which replicas serve the reads. None: the client's `replica_read`."""
 
-    not_fill_cache: bool = field(default=False, metadata=_kind(_flag))
+    not_fill_cache: bool = field(default=False, metadata=_FLAG)
     """Whether reads leave the block cache of the stores unchanged."""
 
-    cache: bool = field(default=True, metadata=_kind(_flag))
+    cache: bool = field(default=True, metadata=_FLAG)
     """Whether the transaction keeps values that were read, for the next read of the same key."""
 
     task_id: int = field(default=0, metadata=_kind(_count(0, _MAX_U64)))
     """Number that groups the requests of one task in the store's scheduling. 0: none."""
 
-    request_source: str | None = field(default=None, metadata=_kind(_text))
+    request_source: str | None = field(default=None, metadata=_TEXT)
     """Source of the requests, for the metrics of the stores. None: the client's `request_source`."""
 
-    resource_group_tag: bytes | None = field(default=None, metadata=_kind(_bytes))
+    resource_group_tag: bytes | None = field(default=None, metadata=_BYTES)
     """Tag of the requests for the resource metering of the stores. None: the client's."""
 
     _read_options: ReadOptions = field(init=False, repr=False, compare=False)

@@ -40,6 +40,7 @@ import operator
 import sys
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
+from functools import partial
 from types import TracebackType
 from typing import Any, Final, Protocol, TypeVar
 
@@ -250,7 +251,8 @@ class AsyncBatchWriter:
         pieces = engine.batches(operations, _size_of, int(backend.prewrite_bytes * _ROOM)) if operations else []
         if pieces:
             try:
-                await engine.run_bounded(backend.rt, [self._job(piece) for piece in pieces], self._concurrency)
+                jobs = [partial(self._write, piece) for piece in pieces]
+                await engine.run_bounded(backend.rt, jobs, self._concurrency)
                 while self._refused and self._has_released:
                     self._has_released = False
                     again, self._refused = [self._sent[place] for place in self._refused], {}
@@ -264,9 +266,6 @@ class AsyncBatchWriter:
                 self._met.clear()
                 self._lost.clear()
         return self.result
-
-    def _job(self, operations: Sequence[Operation]) -> Callable[[], Coroutine[Any, Any, None]]:
-        return lambda: self._write(operations)
 
     async def _write(self, operations: Sequence[Operation]) -> None:
         """Write records in one transaction. If one of them is refused, split them in half."""

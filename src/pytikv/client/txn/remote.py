@@ -169,9 +169,8 @@ class RemoteTxn(RemoteView):
             await self._require_isolation(call)
         extra = NO_EXTRA if context is DEFAULT_CONTEXT else self._extra(context)
         data = await self._sender.send(rpcs.KV_SCAN, region, request.SerializeToString(), call, extra)
-        return decode_columns(data, request.end_key if request.reverse else request.start_key) or rpcs.KV_SCAN.read(
-            data
-        )
+        lowest_key = request.end_key if request.reverse else request.start_key
+        return decode_columns(data, lowest_key) or rpcs.KV_SCAN.read(data)
 
     async def send(
         self, rpc: Rpc, region: Any, request: Message, call: Call, context: RequestContext = DEFAULT_CONTEXT

@@ -142,8 +142,7 @@ class AsyncTransaction(AsyncScans):
             if options.pessimistic:
                 self._locks = engine.PessimisticLocks(backend, options, ts, self._begun_s, self._buffer)
             if options.pipelined:
-                level = engine.ASSERTION_LEVELS[options.assertions]
-                self._pipeline = engine.Pipeline(backend, options, ts, self._begun_s, self._buffer, level)
+                self._pipeline = engine.Pipeline(backend, options, ts, self._begun_s, self._buffer)
             self._drop_guard = DropGuard(ts, self._buffer, self._locks, self._pipeline)
             self._life.state = OPEN
         finally:

@@ -32,12 +32,11 @@ from pytikv.calls.current import current_deadline, forget_ambient
 from pytikv.calls.current import deadline as within
 from pytikv.client.arguments import check_seconds
 from pytikv.client.txn.admin.locks import resolve_locks
-from pytikv.client.txn.admin.range_task import CONCURRENCY, OnProgress
+from pytikv.client.txn.admin.range_task import OnProgress
 from pytikv.client.txn.backend import GcState, TxnBackend, recorded_work
 from pytikv.client.txn.reads.visibility import Visibility
 from pytikv.errors import ConnectionFailed, DeadlineExceeded, TikvError
 from pytikv.observe.telemetry import forget_record
-from pytikv.rt.interface import Task
 from pytikv.types import Timestamp
 
 _MAX_LIFE_S: Final = 10 * 365 * 86_400.0
@@ -68,18 +67,13 @@ class GcReport:
 
 
 async def collect_garbage(
-    backend: TxnBackend,
-    life_time: float,
-    *,
-    timeout: float | None = None,
-    concurrency: int = CONCURRENCY,
-    on_progress: OnProgress | None = None,
+    backend: TxnBackend, life_time: float, *, timeout: float | None = None, on_progress: OnProgress | None = None
 ) -> GcReport:
     """Run one garbage collection, within `timeout` seconds and the ambient deadline."""
     life_ms = int(check_seconds("life_time", life_time, high=_MAX_LIFE_S) * 1000)
     with _within(timeout):
         await backend.confirm_version()
-        return await _Collection(backend, concurrency, on_progress).run(life_ms)
+        return await _Collection(backend, on_progress).run(life_ms)
 
 
 async def collect_raw_garbage(
@@ -101,10 +95,9 @@ def _within(timeout: float | None) -> contextlib.AbstractContextManager[object]:
 class _Collection:
     """One garbage collection. Call `run` once."""
 
-    def __init__(self, backend: TxnBackend, concurrency: int, on_progress: OnProgress | None) -> None:
+    def __init__(self, backend: TxnBackend, on_progress: OnProgress | None) -> None:
         self._backend = backend
         self._readers = Visibility.of(backend)
-        self._concurrency = concurrency
         self._on_progress = on_progress
         self._regions = self._locks = 0
 
@@ -166,9 +159,7 @@ class _Collection:
 
     async def _settle_locks(self, safe_point: int) -> None:
         """Resolve the locks below the safe point, in all keyspaces."""
-        done = await resolve_locks(
-            self._backend, b"", b"", safe_point - 1, concurrency=self._concurrency, on_progress=self._on_progress
-        )
+        done = await resolve_locks(self._backend, b"", b"", safe_point - 1, on_progress=self._on_progress)
         self._regions += done.regions
         self._locks += done.items
 
@@ -179,41 +170,29 @@ def _is_pending(state: GcState) -> bool:
 
 
 class BackgroundGc:
-    """Runs `collect_garbage` every `interval_s` seconds until `stop`. Failures are logged."""
+    """Runs `collect_garbage` after each `interval_s` seconds, until `stop_for`. Failures are logged."""
 
     def __init__(self, backend: TxnBackend, interval_s: float, life_time_s: float) -> None:
         self._backend = backend
         self._interval_s = interval_s
         self._life_time_s = check_seconds("life_time", life_time_s, high=_MAX_LIFE_S)
-        self._task: Task[None] | None = None
         self.last: GcReport | None = None
         """The report of the last successful collection."""
+        self._task = backend.rt.spawn(self._run(), name="garbage collection")
 
     @classmethod
     def start_for(cls, backend: TxnBackend) -> None:
         """Start the collections that the option `gc_interval` asks for, once for all views of a connection."""
         config = backend.config
         if config.gc_interval is not None:
-            backend.shared[cls] = work = cls(backend, config.gc_interval, config.gc_life_time)
-            work.start()
+            backend.shared[cls] = cls(backend, config.gc_interval, config.gc_life_time)
 
     @classmethod
     def stop_for(cls, backend: TxnBackend) -> None:
-        """Stop what `start_for` has started."""
+        """Cancel a running collection and start no more."""
         work: BackgroundGc | None = backend.shared.pop(cls, None)
         if work is not None:
-            work.stop()
-
-    def start(self) -> None:
-        """Start; the first collection runs after one interval."""
-        if self._task is None:
-            self._task = self._backend.rt.spawn(self._run(), name="garbage collection")
-
-    def stop(self) -> None:
-        """Cancel a running collection and start no more."""
-        if self._task is not None:
-            self._task.cancel()
-            self._task = None
+            work._task.cancel()
 
     async def _run(self) -> None:
         forget_ambient()

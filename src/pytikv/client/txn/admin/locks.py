@@ -25,7 +25,7 @@ from pytikv.client.connections.rpcs import KV_SCAN_LOCK
 from pytikv.client.regions.features import Feature
 from pytikv.client.requests.by_region import Piece
 from pytikv.client.requests.call import Call
-from pytikv.client.txn.admin.range_task import CONCURRENCY, OnProgress, Progress, RangeTask
+from pytikv.client.txn.admin.range_task import OnProgress, Progress, RangeTask
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.key_errors import key_error, user_key
 from pytikv.client.txn.locks.resolver import LockResolver
@@ -158,7 +158,6 @@ async def resolve_locks(
     end_key: bytes,
     max_version: int | None,
     *,
-    concurrency: int = CONCURRENCY,
     on_progress: OnProgress | None = None,
 ) -> Progress:
     """Resolve all locks in a range of wire keys. `items` of the result is the number of locks."""
@@ -170,5 +169,4 @@ async def resolve_locks(
         await resolver.resolve_for_gc(locks, piece.region, call)
         return _count(locks), rest
 
-    task = RangeTask(backend, start_key, end_key, step, concurrency=concurrency, on_progress=on_progress)
-    return await task.run()
+    return await RangeTask(backend, start_key, end_key, step, on_progress=on_progress).run()

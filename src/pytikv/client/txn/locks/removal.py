@@ -100,9 +100,8 @@ class LockRemoval:
             if not whole_regions:
                 request.keys.extend(part)
             what: Hashable = region if whole_regions else tuple(part)
-            await self._once(
-                ("resolve", start_ts, commit_ts, what), lambda: self.send_resolve(region, request, own), own
-            )
+            load = partial(self.send_resolve, region, request, own)
+            await self._loads.run(("resolve", start_ts, commit_ts, what), load, own.backoffer.deadline)
 
         await for_each_batch(self._backend, keys, call, send, most=None if whole_regions else BATCH_BYTES)
 
@@ -145,12 +144,6 @@ class LockRemoval:
             if answer.errors:
                 raise key_error(answer.errors[0], self._backend.codec, start_ts)
 
-        await self._once(("roll back", start_ts, for_update_ts, tuple(keys) or region), load, call)
-
-    async def _once(self, key: Hashable, load: Callable[[], Awaitable[None]], call: Call) -> None:
-        """Run `load`, or wait for another caller that is running `load` for the same `key`."""
-
-        async def run() -> None:
-            await load()
-
-        await self._loads.run(key, run, call.backoffer.deadline)
+        await self._loads.run(
+            ("roll back", start_ts, for_update_ts, tuple(keys) or region), load, call.backoffer.deadline
+        )

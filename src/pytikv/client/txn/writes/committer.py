@@ -380,22 +380,15 @@ class Committer:
         if self._flushed is not None:
             await self._resolve_flushed(commit_ts)
         elif self._keys and not self._terms.is_one_pc:
-            backend, keys, start_ts = self._backend, self._keys, self._terms.start_ts
-            work = lambda: resolve_keys(backend, keys, start_ts, commit_ts, self._context)  # noqa: E731
-            await self._submit(work, "commit of secondaries")
+            await self._submit(lambda: self._resolve(commit_ts), "commit of secondaries")
 
     async def _end_in_doubt(self, call: Call | None) -> None:
         """Find out whether the transaction was committed, in `call` or later, and resolve its locks."""
         self.outcome = Outcome.UNDETERMINED
-        backend, context, keys, flushed = self._backend, self._context, self._keys, self._flushed
-        primary, start_ts = self._terms.primary, self._terms.start_ts
+        backend, primary, start_ts = self._backend, self._terms.primary, self._terms.start_ts
 
         async def finish() -> None:
-            commit_ts = await end_transaction(backend, primary, start_ts)
-            if flushed is not None:
-                await resolve_range(backend, *flushed, start_ts, commit_ts, context)
-            else:
-                await resolve_keys(backend, keys, start_ts, commit_ts, context)
+            await self._resolve(await end_transaction(backend, primary, start_ts))
 
         try:
             if call is not None:
@@ -410,11 +403,14 @@ class Committer:
             await self._submit(finish, "end of a commit with an unknown outcome")
 
     async def _resolve_flushed(self, commit_ts: int) -> None:
-        assert self._flushed is not None
-        (low, high), backend, start_ts = self._flushed, self._backend, self._terms.start_ts
-        await self._submit(
-            lambda: resolve_range(backend, low, high, start_ts, commit_ts, self._context), "removal of flushed locks"
-        )
+        await self._submit(lambda: self._resolve(commit_ts), "removal of flushed locks")
+
+    async def _resolve(self, commit_ts: int) -> None:
+        """Commit (`commit_ts` 0: roll back) all locks of the transaction."""
+        if self._flushed is not None:
+            await resolve_range(self._backend, *self._flushed, self._terms.start_ts, commit_ts, self._context)
+        else:
+            await resolve_keys(self._backend, self._keys, self._terms.start_ts, commit_ts, self._context)
 
     async def _submit(self, work: Any, name: str) -> None:
         try:

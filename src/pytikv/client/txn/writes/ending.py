@@ -11,7 +11,7 @@ from pytikv.calls.current import end_of_call
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.background import Background
 from pytikv.client.txn.buffer import ASSERT_EXIST, WriteBuffer
-from pytikv.client.txn.options import TxnOptions
+from pytikv.client.txn.options import ASSERTION_LEVELS, TxnOptions
 from pytikv.client.txn.plan import Plan, Terms, broken_assertion, choose_primary, lock_ttl_ms, plan_mutations
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
 from pytikv.client.txn.writes.committer import Committer
@@ -21,8 +21,6 @@ from pytikv.observe.telemetry import as_step
 from pytikv.types import Timestamp
 
 logger: Final = logging.getLogger("pytikv")
-
-ASSERTION_LEVELS: Final = {"off": 0, "fast": 1, "strict": 2}
 
 
 def committer_of(

@@ -17,6 +17,7 @@ Source: client-go txnkv/transaction/2pc.go (ttlManager). Thread-safe.
 
 from __future__ import annotations
 
+import dataclasses
 import logging
 from collections.abc import Callable, Coroutine
 from functools import partial
@@ -48,19 +49,18 @@ _Send = Callable[[], Coroutine[Any, Any, None]]
 """Sends one heartbeat in the context of the transaction's caller."""
 
 
+@dataclasses.dataclass(slots=True, eq=False)
 class Beat:
     """The heartbeat of one transaction. `failure`: why the heartbeat ended before its transaction, or None."""
 
-    __slots__ = ("begun_s", "due_s", "failed", "failure", "is_pipelined", "is_sending", "primary", "start_ts")
-
-    def __init__(self, primary: bytes, start_ts: int, *, is_pipelined: bool = False) -> None:
-        self.primary = primary
-        self.start_ts = start_ts
-        self.is_pipelined = is_pipelined
-        self.begun_s = self.due_s = 0.0
-        self.is_sending = False
-        self.failed = 0
-        self.failure: TikvError | None = None
+    primary: bytes
+    start_ts: int
+    is_pipelined: bool = False
+    begun_s: float = 0.0
+    due_s: float = 0.0
+    is_sending: bool = False
+    failed: int = 0
+    failure: TikvError | None = None
 
 
 class Heartbeats:

@@ -35,7 +35,7 @@ from pytikv.client.txn.background import Background
 from pytikv.client.txn.buffer import WriteBuffer
 from pytikv.client.txn.key_batches import for_each_batch, send_to_key
 from pytikv.client.txn.key_errors import key_error, refused_entry
-from pytikv.client.txn.options import TxnOptions
+from pytikv.client.txn.options import ASSERTION_LEVELS, TxnOptions
 from pytikv.client.txn.plan import (
     MANAGED_TTL_MS,
     Mutation,
@@ -64,7 +64,7 @@ class Pipeline:
     """Flushes the writes of one transaction to the stores while the transaction runs."""
 
     def __init__(
-        self, backend: TxnBackend, options: TxnOptions, start_ts: int, begun_s: float, buffer: WriteBuffer, level: int
+        self, backend: TxnBackend, options: TxnOptions, start_ts: int, begun_s: float, buffer: WriteBuffer
     ) -> None:
         self._backend = backend
         self._options = options
@@ -72,7 +72,6 @@ class Pipeline:
         self._start_ts = start_ts
         self._begun_s = begun_s
         self._buffer = buffer
-        self._level = level
         self._generation = 0
         self._primary: bytes | None = None
         self._low = self._high = b""
@@ -103,14 +102,13 @@ class Pipeline:
         mutations = plan_mutations(self._buffer.items(), self._backend.codec.prefix, is_pessimistic=False)
         if not mutations:
             return
-        self._generation += 1
         is_first = self._primary is None
         if is_first:
             if not Plan(mutations).keys:
-                self._generation -= 1
                 # The buffer has only checks, which wait for a write that can be the primary.
                 return
             self._primary = choose_primary(mutations, None)
+        self._generation += 1
         self._note_range(mutations)
         try:
             if is_first:
@@ -165,7 +163,7 @@ class Pipeline:
             min_commit_ts=self._start_ts + 1,
             generation=self._generation,
             lock_ttl=(self._options.lock_ttl_ms or MANAGED_TTL_MS) + elapsed_ms,
-            assertion_level=self._level,  # type: ignore[arg-type]  # the stub knows the enum's members only
+            assertion_level=ASSERTION_LEVELS[self._options.assertions],  # type: ignore[arg-type]  # the stub knows the enum's members only
         )
         add_mutations(request, batch)
         return request

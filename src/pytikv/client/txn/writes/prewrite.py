@@ -21,6 +21,7 @@ even if the response to another batch was lost. client-go reports every lost res
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any
 
@@ -49,21 +50,17 @@ from pytikv.observe.telemetry import as_step
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
 
+@dataclasses.dataclass(slots=True, eq=False)
 class _Part:
     """Mutations to prewrite in one request. `txn_size`: the number of the transaction's keys in the region.
 
     `is_again`: they are repeated because a region changed. `was_lost`: an earlier response may have been lost.
     """
 
-    __slots__ = ("is_again", "mutations", "txn_size", "was_lost")
-
-    def __init__(
-        self, mutations: Sequence[Mutation], txn_size: int = 0, is_again: bool = False, was_lost: bool = False
-    ) -> None:
-        self.mutations = mutations
-        self.txn_size = txn_size
-        self.is_again = is_again
-        self.was_lost = was_lost
+    mutations: Sequence[Mutation]
+    txn_size: int = 0
+    is_again: bool = False
+    was_lost: bool = False
 
 
 class Prewrite:
