@@ -28,6 +28,7 @@ from pytikv.proto import metapb_pb2 as metapb
 from pytikv.rt.clock import ambient_clock
 from pytikv.server.pd.members import VERSION
 from pytikv.settings.client_config import ClientConfig
+from pytikv.settings.url import Target
 from pytikv.types import Peer, Region, Store
 from pytikv.wire.errors import RpcError, Status
 
@@ -343,7 +344,7 @@ class Model:
         cluster = Cluster(self.rt, self, pd, stores, regions, RegionLoader(self.rt, self, regions), _Configs())
         backend = RemoteRaw(cluster, config, self.codec)
         self.cluster = cluster
-        connection = Connection(self.rt, backend)
+        connection = Connection(self.rt, backend, Target("tikv"), "")
         connection.backend = None  # avoids the warning about an unclosed client
         return Sync(self.rt, AsyncRawClient(connection, backend, is_owner=False))
 

@@ -7,14 +7,16 @@ from pytikv.client.requests.by_region import Piece, RegionMap
 from pytikv.client.requests.call import Call
 
 
-async def first_piece(regions: RegionMap, low: bytes, high: bytes, call: Call, *, reverse: bool = False) -> Piece:
+async def first_piece(
+    regions: RegionMap, start_key: bytes, end_key: bytes, call: Call, *, reverse: bool = False
+) -> Piece:
     """Return the part of a range that lies in its first region; with `reverse`, in its last."""
     if reverse:
-        region = await regions.find_below(high, call)
-        return Piece(region, max(low, regions.border(region.start_key)), high)
-    region = await regions.find(low, call)
+        region = await regions.find_below(end_key, call)
+        return Piece(region, max(start_key, regions.border(region.start_key)), end_key)
+    region = await regions.find(start_key, call)
     border = regions.border(region.end_key)
-    return Piece(region, low, border if border and (not high or border < high) else high)
+    return Piece(region, start_key, border if border and (not end_key or border < end_key) else end_key)
 
 
 def after_piece(span: Span, piece: Piece, reverse: bool) -> Span | None:

@@ -130,8 +130,9 @@ def test_the_callers_deadline_does_not_follow() -> None:
 
 
 def test_all_views_of_a_connection_share_the_background_work() -> None:
-    backend: Any = SimpleNamespace(shared={}, rt=None, config=SimpleNamespace(background_worker_size=2))
-    view: Any = SimpleNamespace(shared=backend.shared, rt=None, config=SimpleNamespace(background_worker_size=7))
+    rt = SimpleNamespace(exclusive_connections=False)
+    backend: Any = SimpleNamespace(shared={}, rt=rt, config=SimpleNamespace(background_worker_size=2))
+    view: Any = SimpleNamespace(shared=backend.shared, rt=rt, config=SimpleNamespace(background_worker_size=7))
     assert Background.of(backend) is Background.of(view)
 
 

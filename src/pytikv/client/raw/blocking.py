@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 _Self = TypeVar("_Self", bound="RawClient")
 
 
-class RawClient(BlockingBase[AsyncRawClient], Scans[AsyncRawClient]):
+class RawClient(BlockingBase[AsyncRawClient], Scans[AsyncRawClient]):  # type: ignore[override]  # `Scans` only reads `_core` and `_rt`
     """Reads and writes raw keys. Open it with `connect`, close it with `close` or a `with` statement.
 
     Keys and values are bytes. A range `[start, end)` excludes its end; None or `b""` means no limit. Reads see every

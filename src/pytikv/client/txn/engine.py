@@ -15,9 +15,9 @@ from pytikv._lazy import LazyNames
 _HOMES: Final = {
     "Background": "pytikv.client.txn.background",
     "DirectCommit": "pytikv.client.txn.writes.committer",
-    "Found": "pytikv.client.txn.writes.pessimistic",
+    "Found": "pytikv.client.txn.writes.lock_requests",
     "Heartbeats": "pytikv.client.txn.writes.heartbeat",
-    "LockWish": "pytikv.client.txn.writes.pessimistic",
+    "LockWish": "pytikv.client.txn.writes.lock_requests",
     "PessimisticLocks": "pytikv.client.txn.writes.pessimistic",
     "Pipeline": "pytikv.client.txn.writes.pipelined",
     "SnapshotReader": "pytikv.client.txn.reads.snapshot_reader",
@@ -50,8 +50,8 @@ if TYPE_CHECKING:
     from pytikv.client.txn.writes.ending import release as release
     from pytikv.client.txn.writes.ending import release_in_background as release_in_background
     from pytikv.client.txn.writes.heartbeat import Heartbeats as Heartbeats
-    from pytikv.client.txn.writes.pessimistic import Found as Found
-    from pytikv.client.txn.writes.pessimistic import LockWish as LockWish
+    from pytikv.client.txn.writes.lock_requests import Found as Found
+    from pytikv.client.txn.writes.lock_requests import LockWish as LockWish
     from pytikv.client.txn.writes.pessimistic import PessimisticLocks as PessimisticLocks
     from pytikv.client.txn.writes.pipelined import Pipeline as Pipeline
 else:

@@ -1,0 +1,332 @@
+"""The requests with which a pessimistic transaction locks keys: their timestamps, waits and repetitions.
+
+A call locks its keys at one `for_update_ts`. The store grants a lock only if there is no newer version, so the returned
+value is the newest value and stays so while the lock is held. The first attempt uses the last known for_update_ts (at
+first start_ts), which saves a request to PD if nobody else writes. If the store reports a newer version, the call gets
+a new for_update_ts and requests the missing keys again.
+
+*Waiting.* The store queues a request for at most a second, and for less than `rpc_timeout`, so that its response
+arrives in time. The call repeats the request until its own time is over. Before that, the call resolves locks whose
+owner shows no sign of life; an owner that was active within `_ALIVE_MS` is left alone. A store names the lock only
+after the wait, so the first wait takes only `_FIRST_WAIT_S`: most locks are released by then, and locks of dead clients
+are found early. Queues are ordered by start_ts, so repeating a request loses no position. With `wait_s` 0 the call
+raises KeyLocked at once, unless the owner is dead. When the time is over, the call raises LockTimeout.
+
+*Fair locking* (force-lock mode, single keys): the store grants the lock despite a newer version and returns the
+version's timestamp, which becomes the for_update_ts. This saves a round trip, and waiting transactions are served in
+order. The prewrite states the for_update_ts of each such lock. If the lock was lost, a late duplicate of its request
+may have taken another lock above a foreign write; the store notices the difference and refuses the prewrite. Without
+the option `fair_locking`, a call uses this mode for a key where it met a newer version, and locks that key before the
+others. Otherwise, on a busy key, a client that has just committed would lock it again before those that wait. Shared
+locks never use the mode, and the backend turns the mode off for TiKV before 7.2 (`regions.features`).
+
+A key that was requested in this mode is *always requested in this mode*. The request of a cancelled call stays in the
+store's queue, and may get the lock above the transaction's for_update_ts. An ordinary request would find that lock,
+check no conflict, and return an old value. All other waiters stand behind such a lock. So with asyncio the request
+outlives its call, and the ended transaction releases the key as soon as the response arrives.
+
+Sources: client-go txnkv/transaction/pessimistic.go; TiKV src/storage/txn/actions/acquire_pessimistic_lock.rs. For one
+task at a time.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from typing import Any, Final, NamedTuple, NoReturn
+
+from pytikv._interrupts import ignore_timeout
+from pytikv.client.connections import backoff
+from pytikv.client.connections.rpcs import KV_PESSIMISTIC_LOCK
+from pytikv.client.requests.call import Call
+from pytikv.client.requests.contexts import rpc_timeout_s
+from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.key_batches import for_each_batch
+from pytikv.client.txn.key_errors import key_error, locks_met, refused_entry
+from pytikv.client.txn.locks.resolver import LockResolver
+from pytikv.client.txn.options import TxnOptions
+from pytikv.client.txn.plan import MANAGED_TTL_MS
+from pytikv.client.txn.writes.heartbeat import Beat, Heartbeats
+from pytikv.client.txn.writes.lock_places import places_of, wait_for_place
+from pytikv.errors import (
+    ClientClosed,
+    InvalidArgument,
+    KeyLocked,
+    LockTimeout,
+    ServerError,
+    format_key,
+)
+from pytikv.observe.telemetry import current_record, status_of
+from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+from pytikv.rt.shared import SharedFuture
+
+_ALIVE_MS: Final = 300
+_FIRST_WAIT_S: Final = 0.1
+_QUICK_S: Final = 0.02
+_NO_WAIT: Final = -1
+_MARGIN_S: Final = 0.1
+_NEWER_VERSION: Final = frozenset((kvrpcpb.WriteConflict.PessimisticRetry, kvrpcpb.WriteConflict.Unknown))
+"""Conflicts after which the lock is requested again. TiKV before 6.3 gives no reason."""
+
+
+class LockWish(NamedTuple):
+    """How to lock keys. `wait_s` None: wait as long as the call may take."""
+
+    wait_s: float | None = None
+    returns_values: bool = False
+    checks_existence: bool = False
+    only_if_exists: bool = False
+    is_shared: bool = False
+    must_not_exist: bool = False
+
+
+class Found(NamedTuple):
+    """Whether a locked key exists, and its value if requested."""
+
+    exists: bool
+    value: bytes = b""
+
+
+class _NewerVersion(Exception):
+    """`key` has a version newer than the for_update_ts: use a new for_update_ts. Internal."""
+
+    def __init__(self, key: bytes) -> None:
+        super().__init__(key)
+        self.key = key
+
+
+class Taking:
+    """The state of one call."""
+
+    def __init__(self, keys: Sequence[bytes], wish: LockWish, call: Call, now: float) -> None:
+        self.keys = keys
+        self.wish = wish
+        self.call = call
+        # The margin leaves time to report who holds the lock.
+        until = call.backoffer.deadline - min(_MARGIN_S, (call.backoffer.deadline - now) / 4)
+        self.wait_until = until if wish.wait_s is None else min(until, now + wish.wait_s)
+        self.store_wait_s = _FIRST_WAIT_S
+        """How long the store may queue a request."""
+        self.missing = dict.fromkeys(keys)
+        self.found: dict[bytes, Found] = {}
+        self.waits = 0
+        """How often another transaction's lock was met."""
+
+
+async def _settle(response: SharedFuture[Any], send: Callable[[], Awaitable[Any]]) -> None:
+    try:
+        response.set_result(await send())
+    except Exception as error:
+        response.set_exception(error)
+    finally:
+        if not response.done():
+            response.set_exception(ClientClosed("the client was closed"))
+
+
+class LockRequests:
+    """The base of `PessimisticLocks` that gets locks from the stores. It does not know the transaction's writes."""
+
+    def __init__(self, backend: TxnBackend, options: TxnOptions, start_ts: int, begun_s: float) -> None:
+        self._backend = backend
+        self._options = options
+        self._context = options.write_context()
+        self._start_ts = start_ts
+        self._begun_s = begun_s
+        self._needs_new_ts = False
+        self.primary: bytes | None = None
+        self.for_update_ts = start_ts
+        self.expected: dict[bytes, int] = {}
+        """The for_update_ts of locks in force-lock mode, by user key."""
+        self._fair_keys: set[bytes] = set()
+        """The wire keys that are locked alone and in force-lock mode, from now on."""
+        self._locked_at: dict[bytes, int] = {}
+        """The timestamp at which each lock was granted, by user key. No version is newer while the lock is held."""
+        self._queued_until = 0.0
+        """Until then, a store may queue a request without a response."""
+        self._abandoned: list[tuple[Any, SharedFuture[Any]]] = []
+        """The task and the response of each request that has outlived the last call."""
+        self.beat: Beat | None = None
+
+    async def _take_all(self, taking: Taking) -> None:
+        if self._options.fair_locking and len(taking.keys) == 1:
+            self._fair_keys.add(taking.keys[0])
+        while True:
+            if self._needs_new_ts:
+                now_ts = await self._backend.timestamp(taking.call.backoffer.deadline)
+                self.for_update_ts = max(self.for_update_ts, now_ts)
+                self._needs_new_ts = False
+            try:
+                await self._take_missing(taking)
+            except _NewerVersion as met:
+                self._needs_new_ts = True
+                self._fair_keys.add(met.key)
+                if taking.wish.wait_s != 0 and self._backend.rt.now() >= taking.wait_until:
+                    raise LockTimeout("could not lock the keys in time, because others kept writing them") from None
+                continue
+            return
+
+    async def _take_missing(self, taking: Taking) -> None:
+        if self.primary in taking.missing and self.beat is None:
+            assert self.primary is not None
+            await self._take_keys([self.primary], taking)
+            self.beat = Beat(self.primary, self._start_ts)
+            Heartbeats.of(self._backend).begin(self.beat)
+        if self._fair_keys:
+            for key in [key for key in taking.missing if key in self._fair_keys]:
+                await self._take_keys([key], taking)
+        if taking.missing:
+            await self._take_keys(list(taking.missing), taking)
+
+    async def _take_keys(self, keys: Sequence[bytes], taking: Taking) -> None:
+        await for_each_batch(self._backend, keys, taking.call, partial(self._take_batch, taking), stops=True)
+
+    async def _take_batch(self, taking: Taking, region: Any, batch: Sequence[bytes], call: Call) -> None:
+        """Lock keys of one region. Record a lock wait if a lock was met or the response took long."""
+        began, waited, status = self._backend.rt.now(), taking.waits, "ok"
+        try:
+            await self._send_batch(region, batch, taking, call)
+        except BaseException as error:
+            status = status_of(error)
+            raise
+        finally:
+            record = current_record()
+            if record is not None:
+                ended = self._backend.rt.now()
+                if taking.waits > waited or ended - began >= _QUICK_S:
+                    record.step("lock_wait", "pessimistic", began, ended, status)
+
+    async def _send_batch(self, region: Any, batch: Sequence[bytes], taking: Taking, call: Call) -> None:
+        rt, places, holder = self._backend.rt, places_of(self._backend), object()
+        try:
+            may_queue = places is None or places.try_enter(holder)
+            while True:
+                request = self._request(batch, taking, may_queue)
+                sent_at = rt.now()
+                self._queued_until = max(self._queued_until, sent_at + request.wait_timeout / 1000 + _MARGIN_S)
+                response = await self._send(region, request, call)
+                if not response.errors:
+                    self._read(request, response, taking)
+                    return
+                wait_s = await self._on_errors(response.errors, taking, call)
+                if wait_s and places is not None and not may_queue:
+                    may_queue = await wait_for_place(places, holder, rt.now(), taking.wait_until)
+                elif wait_s and rt.now() - sent_at < _QUICK_S:
+                    # A quick response means that the store did not queue the request, so the client waits instead.
+                    reason = f"locked by {locks_met(response.errors)[0].lock_version}"
+                    await call.backoffer.backoff(backoff.TXN_LOCK, reason, at_most_s=wait_s)
+        except InvalidArgument as error:
+            raise refused_entry(error, [(key, len(key)) for key in batch], self._backend.codec) from error
+        finally:
+            if places is not None:
+                places.leave(holder)
+
+    async def _send(self, region: Any, request: kvrpcpb.PessimisticLockRequest, call: Call) -> Any:
+        """Send a request. One in force-lock mode gets its own task, unless only Ctrl-C can cancel the call."""
+        rt = self._backend.rt
+        send = partial(self._backend.send, KV_PESSIMISTIC_LOCK, region, request, call, self._context)
+        if rt.exclusive_connections or request.wake_up_mode != kvrpcpb.WakeUpModeForceLock:
+            return await send()
+        response: SharedFuture[Any] = SharedFuture()
+        task = rt.spawn(_settle(response, send), name="pessimistic lock")
+        try:
+            # The limit is for a task that the client's close cancels before its first step.
+            with ignore_timeout():
+                await rt.wait(response, call.backoffer.deadline + _MARGIN_S)
+        finally:
+            if not response.done():
+                self._abandoned.append((task, response))
+        if not response.done():
+            raise call.backoffer.exhausted()
+        return response.result()
+
+    def _request(self, batch: Sequence[bytes], taking: Taking, may_queue: bool) -> kvrpcpb.PessimisticLockRequest:
+        wish, now = taking.wish, self._backend.rt.now()
+        is_fair = len(batch) == 1 and batch[0] in self._fair_keys and not wish.is_shared
+        elapsed_ms = int((now - self._begun_s) * 1000)
+        request = kvrpcpb.PessimisticLockRequest(
+            primary_lock=self.primary or b"",
+            start_version=self._start_ts,
+            lock_ttl=(self._options.lock_ttl_ms or MANAGED_TTL_MS) + elapsed_ms,
+            for_update_ts=self.for_update_ts,
+            is_first_lock=len(taking.keys) == 1 and self.beat is None,
+            wait_timeout=_NO_WAIT if wish.wait_s == 0 else self._store_wait_ms(taking, now, may_queue),
+            return_values=wish.returns_values or wish.only_if_exists,
+            min_commit_ts=self.for_update_ts + 1,
+            check_existence=wish.checks_existence,
+            lock_only_if_exists=wish.only_if_exists,
+            wake_up_mode=kvrpcpb.WakeUpModeForceLock if is_fair else kvrpcpb.WakeUpModeNormal,
+        )
+        op = kvrpcpb.SharedPessimisticLock if wish.is_shared else kvrpcpb.PessimisticLock
+        assertion = kvrpcpb.NotExist if wish.must_not_exist else kvrpcpb.Assertion.Value("None")
+        for key in batch:
+            request.mutations.add(op=op, key=key, assertion=assertion)
+        return request
+
+    def _store_wait_ms(self, taking: Taking, now: float, may_queue: bool) -> int:
+        """Return how long the store may queue the request. Its response must arrive before `rpc_timeout`."""
+        # The shortest wait still lets the store look for a deadlock.
+        most_s = min(taking.store_wait_s if may_queue else 0, rpc_timeout_s(self._backend.config) / 2)
+        return max(1, int(min(taking.wait_until - now, most_s) * 1000))
+
+    def _read(
+        self, request: kvrpcpb.PessimisticLockRequest, response: kvrpcpb.PessimisticLockResponse, taking: Taking
+    ) -> None:
+        keys = [mutation.key for mutation in request.mutations]
+        if response.results:
+            if len(response.results) != len(keys):
+                raise ServerError(f"the store returned {len(response.results)} results for {len(keys)} locks")
+            self._read_result(keys[0], request.for_update_ts, response.results[0], taking)
+        elif request.return_values or request.check_existence:
+            values = response.values if request.return_values else [b""] * len(keys)
+            if not len(keys) == len(values) == len(response.not_founds):
+                raise ServerError("the store's answer to a lock request does not match its keys")
+            for key, value, is_absent in zip(keys, values, response.not_founds, strict=True):
+                taking.found[key] = Found(not is_absent, value)
+        for key in keys:
+            taking.missing.pop(key, None)
+            user_key = self._backend.codec.decode_key(key)
+            self._locked_at[user_key] = self.expected.get(user_key, request.for_update_ts)
+
+    def _read_result(
+        self, key: bytes, for_update_ts: int, result: kvrpcpb.PessimisticLockKeyResult, taking: Taking
+    ) -> None:
+        conflict_ts = result.locked_with_conflict_ts
+        self.for_update_ts = max(self.for_update_ts, conflict_ts)
+        # With `only_if_exists`, the store does not lock a missing key.
+        if result.existence or not taking.wish.only_if_exists:
+            self.expected[self._backend.codec.decode_key(key)] = conflict_ts or for_update_ts
+        if taking.wish.returns_values or taking.wish.checks_existence or conflict_ts:
+            taking.found[key] = Found(result.existence, result.value)
+
+    async def _on_errors(self, errors: Sequence[kvrpcpb.KeyError], taking: Taking, call: Call) -> float:
+        """Resolve the locks that were met. Return the longest time to wait for those that remain, or 0 if none does.
+
+        Raises _NewerVersion, KeyLocked, LockTimeout, and the store's other errors.
+        """
+        for error in errors:
+            if error.HasField("conflict") and error.conflict.reason in _NEWER_VERSION:
+                raise _NewerVersion(error.conflict.key)
+            if not error.HasField("locked"):
+                raise key_error(error, self._backend.codec, self._start_ts)
+        locks = locks_met(errors)
+        taking.waits += 1
+        silent = [lock for lock in locks if not 0 < lock.duration_to_last_update_ms < _ALIVE_MS]
+        wait_ms = 1 if len(silent) < len(locks) else 0
+        if silent:
+            resolver = LockResolver.of(self._backend)
+            wait_ms = max(wait_ms, await resolver.resolve_for_write(silent, 0, call, resolve_pessimistic_region=True))
+        if wait_ms == 0:
+            return 0
+        taking.store_wait_s = math.inf
+        now = self._backend.rt.now()
+        if now >= taking.wait_until:
+            self._raise_locked(locks[0], taking.wish)
+        return min(wait_ms / 1000, taking.wait_until - now)
+
+    def _raise_locked(self, lock: kvrpcpb.LockInfo, wish: LockWish) -> NoReturn:
+        key = self._backend.codec.decode_key(lock.key)
+        holder = f"key {format_key(key)} is locked by transaction {lock.lock_version}"
+        if wish.wait_s == 0:
+            raise KeyLocked(f"{holder}, and wait=0 was given", key=key, lock_ts=lock.lock_version)
+        raise LockTimeout(f"could not lock in time: {holder}", key=key, lock_ts=lock.lock_version)
