@@ -412,6 +412,35 @@ def test_returning_from_the_block_never_hides_a_failed_commit(db: pytikv.Transac
     assert db.snapshot().get(b"k") == b"mine"
 
 
+@pytest.mark.parametrize("leaves", [False, True])
+def test_a_loop_that_is_left_before_its_retry_logs_the_lost_transaction(target, caplog, leaves):
+    def work(db, tries):
+        for txn in db.attempts():
+            with txn:
+                if tries.pop():
+                    raise pytikv.TransactionAborted("lost a race")
+            if leaves:
+                return
+
+    async def async_work(tries):
+        async with await pytikv.AsyncTransactionClient.connect(target) as db:
+            async for txn in db.attempts():
+                async with txn:
+                    if tries.pop():
+                        raise pytikv.TransactionAborted("lost a race")
+                if leaves:
+                    break
+
+    with pytikv.TransactionClient.connect(target) as db:
+        work(db, [False])
+        work(db, [False, True])
+    asyncio.run(async_work([False]))
+    asyncio.run(async_work([False, True]))
+    logged = [record.getMessage() for record in caplog.records if record.levelname == "ERROR"]
+    assert len(logged) == 2 * leaves
+    assert all("was rolled back and not retried" in text and "lost a race" in text for text in logged)
+
+
 def test_the_same_in_asyncio(target: str) -> None:
     async def body() -> None:
         async with await pytikv.AsyncTransactionClient.connect(target) as db:

@@ -14,11 +14,16 @@ and Python continues after the block. This is right if the loop's next iteration
 `break` follows: the program would continue as if the commit had succeeded. So `falls_through` inspects the caller's
 byte code. Unless the next iteration follows directly, the error is raised, with a note. Code that cannot be read
 (another Python, a block entered through an ExitStack) is treated like a `return`.
+
+An error of the block's body is suppressed whatever follows, because pessimistic transactions rely on this retry. If the
+program then leaves the loop, the lost transaction is logged.
 """
 
 from __future__ import annotations
 
 import dis
+import logging
+import weakref
 from collections.abc import Callable, Collection, Iterable
 from inspect import CO_VARKEYWORDS, signature
 from types import CodeType, FrameType, MethodType
@@ -40,6 +45,8 @@ from pytikv.rt.interface import Runtime
 
 F = TypeVar("F", bound=Callable[..., object])
 
+logger: Final = logging.getLogger("pytikv")
+
 NOT_GIVEN: Final = cast("None", ...)
 """The default of `attempts` in `run`. It means None, but a None in the call may be meant for a field."""
 BASE_S: Final = 0.004
@@ -50,6 +57,10 @@ _ADVICE: Final = "; with pessimistic=True a transaction waits for the others ins
 _LEFT: Final = (
     "the transaction was not retried, because the loop over `attempts` does not continue directly after the `with` "
     "block: put everything inside the block, or use `run`"
+)
+_LOST: Final = (
+    "a transaction was rolled back and not retried, because the program left the loop over `attempts`: put nothing "
+    "after the `with` block, or use `run`. Its error: %s"
 )
 _UNUSED: Final = "a transaction from `attempts` was not used: the body of the loop must be only `with txn:`"
 
@@ -102,6 +113,7 @@ class Attempts:
     """Counts the attempts of one `run` or one loop. Belongs to one task or thread."""
 
     __slots__ = (
+        "_alarm",
         "_began",
         "_conflicts",
         "_is_open",
@@ -111,6 +123,7 @@ class Attempts:
         "_options",
         "_rt",
         "_wants_more",
+        "loop",
         "wait_s",
     )
 
@@ -126,6 +139,9 @@ class Attempts:
         """How many attempts ended with a conflict, and when and how the last of them did."""
         self._wants_more = True
         self._is_open = False
+        self._alarm: weakref.ref[object] | None = None
+        self.loop: weakref.ref[object] | None = None
+        """The iterator of a loop, which Python drops when the program leaves the loop."""
         self.wait_s = 0.0
         """Seconds to wait before the attempt that `begin` allowed."""
 
@@ -140,6 +156,7 @@ class Attempts:
             return False
         if not self._made:
             self._began = self._rt.now()
+        self._alarm = None
         self._is_open = True
         self._wants_more = False
         self._made += 1
@@ -181,6 +198,16 @@ class Attempts:
         advice = _ADVICE if isinstance(error, WriteConflict) and not self._is_pessimistic else ""
         text = f"{error} (gave up after {attempts} in {now - self._began:.3g} s{advice})"
         error.args = (text, *error.args[1:])
+
+    def body_failed(self, error: BaseException, outcome: Outcome | None) -> bool:
+        """Like `failed`, for the body of a `with` block. Logs the error if the loop ends without the retry."""
+        if not self.failed(error, outcome):
+            return False
+        text = str(error)
+        loop = None if self.loop is None else self.loop()
+        if loop is not None:
+            self._alarm = weakref.ref(loop, lambda _: logger.error(_LOST, text))
+        return True
 
     def commit_failed(self, error: BaseException, outcome: Outcome | None, caller: FrameType | None) -> bool:
         """Like `failed`, for a commit at the end of a `with` block in the frame `caller`."""

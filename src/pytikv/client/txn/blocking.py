@@ -11,6 +11,7 @@ retry rules (`attempts`).
 from __future__ import annotations
 
 import sys
+import weakref
 from collections.abc import Callable, Coroutine
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple
@@ -260,7 +261,7 @@ class _Attempt(Transaction):
                 return True
             raise
         if error is not None:
-            return self._attempts.failed(error, self.outcome)
+            return self._attempts.body_failed(error, self.outcome)
         self._attempts.end()
         return False
 
@@ -268,7 +269,7 @@ class _Attempt(Transaction):
 class TransactionAttempts:
     """The iterator of `TransactionClient.attempts`, for one `for` loop."""
 
-    __slots__ = ("_attempts", "_core", "_options", "_rt")
+    __slots__ = ("__weakref__", "_attempts", "_core", "_options", "_rt")
 
     def __init__(
         self, core: AsyncTransactionClient, rt: CallerRuntime, attempts: Attempts, options: TxnOptions
@@ -277,6 +278,7 @@ class TransactionAttempts:
         self._core = core
         self._options = options
         self._rt = rt
+        attempts.loop = weakref.ref(self)
 
     def __iter__(self) -> TransactionAttempts:
         return self

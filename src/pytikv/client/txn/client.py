@@ -9,6 +9,7 @@ be used any more, and their locks expire.
 
 from __future__ import annotations
 
+import weakref
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple
 
@@ -281,12 +282,13 @@ def options_of(pessimistic: bool, options: Mapping[str, Any]) -> TxnOptions:
 class AsyncAttempts:
     """The iterator of `AsyncTransactionClient.attempts`, for one `async for` loop."""
 
-    __slots__ = ("_attempts", "_client", "_options")
+    __slots__ = ("__weakref__", "_attempts", "_client", "_options")
 
     def __init__(self, client: AsyncTransactionClient, options: TxnOptions, attempts: Attempts) -> None:
         self._client = client
         self._options = options
         self._attempts = attempts
+        attempts.loop = weakref.ref(self)
 
     def __aiter__(self) -> AsyncAttempts:
         return self
