@@ -18,6 +18,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 import pyarrow as pa
 
+from pytikv.model.records.fields import is_repeated
 from pytikv.model.records.hints import arms, class_of, is_model, is_record, member_hints
 from pytikv.model.records.pydantic_values import model_form
 from pytikv.model.records.scalars import DECIMAL_DIGITS, PYDANTIC_TYPES, SCALARS
@@ -260,8 +261,7 @@ def message_shape(field: Any, within: tuple[Any, ...] = ()) -> Shape | None:
     if message is not None and message.GetOptions().map_entry:
         return _map_shape(*(message_shape(part, within) for part in message.fields))
     shape = _scalar_of(field) if message is None else _nested_message(message, within)
-    is_repeated = field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED
-    return _list_shape(shape) if is_repeated else shape
+    return _list_shape(shape) if is_repeated(field) else shape
 
 
 def _scalar_of(field: Any) -> Shape | None:
