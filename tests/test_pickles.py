@@ -3,6 +3,7 @@
 import base64
 import json
 import pickle
+import typing
 from pathlib import Path
 
 import pytest
@@ -10,7 +11,7 @@ import pytest
 import pytikv
 from pytikv.client.txn.backend import GcState
 from pytikv.model import CheckReport, Problem
-from pytikv.model.bulk import LoadReport
+from pytikv.model.bulk import LoadReport, Refused
 from pytikv.model.regions import TablePart
 
 # Each commit pickled the list that the first test unpacks.
@@ -32,3 +33,10 @@ def test_pickles_of_a_release_load(commit):
 )
 def test_newer_fields_keep_their_values(value):
     assert pickle.loads(pickle.dumps(value)) == value
+
+
+def test_the_report_of_a_load_is_pickled_by_the_names_that_releases_know():
+    pickled = pickle.dumps(LoadReport(errors=[Refused(2, "no age")]), protocol=2)
+    assert b"pytikv.model.bulk\nLoadReport" in pickled
+    assert b"pytikv.model.bulk\nRefused" in pickled
+    assert typing.get_type_hints(LoadReport)["error"] == pytikv.TikvError | None

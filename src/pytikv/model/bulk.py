@@ -36,7 +36,7 @@ from pytikv.client.arguments import check_count
 from pytikv.client.txn.access import core_of
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.errors import InvalidArgument, WrongType
+from pytikv.errors import InvalidArgument, TikvError, WrongType  # noqa: F401 (for the hints of LoadReport)
 from pytikv.model.errors import read_only
 from pytikv.model.files.releases import Release
 from pytikv.model.files.row_source import Reading, row_source
@@ -44,6 +44,9 @@ from pytikv.model.loader import Loader, LoadReport, OnLoad, Refused
 from pytikv.model.table import ReflectedTable, Table
 
 __all__ = ["LoadReport", "Refused", "load"]
+
+# Pickles name this module, in which every release finds the classes.
+LoadReport.__module__ = Refused.__module__ = __name__
 
 R = TypeVar("R")
 
