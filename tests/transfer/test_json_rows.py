@@ -66,6 +66,11 @@ def test_extended_json_of_mongodb() -> None:
     assert plain_member({"x": 1}) == {"x": 1}
 
 
+@pytest.mark.parametrize("inner", [{"$numberLong": "253402300800000"}, -(2**63), None, [], {}, "--1"])
+def test_a_date_of_mongodb_that_python_lacks_stays_an_object(inner):
+    assert plain_member({"$date": inner}) == {"$date": inner}
+
+
 def test_an_array_that_is_cut_anywhere_is_reported():
     text = '[\n{"a": [1]},\n{"a": "]"}\n]'
     for end in range(1, len(text)):

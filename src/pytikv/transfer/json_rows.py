@@ -185,7 +185,10 @@ def plain_member(value: Any) -> Any:
     inner = plain_member(inner)
     if isinstance(inner, str) and not inner.lstrip("-").isdigit():
         return inner
-    return _date_of(int(inner))
+    try:
+        return _date_of(int(inner))
+    except (OverflowError, TypeError, ValueError):
+        return value
 
 
 def _date_of(milliseconds: int) -> str:
