@@ -40,6 +40,7 @@ from pytikv.model.dispatch import (
     AsyncReadable,
     AsyncReader,
     AsyncWritable,
+    BlockingReader,
     Readable,
     Writable,
     in_client,
@@ -68,7 +69,7 @@ from pytikv.model.whole_table import TableUpkeep
 if TYPE_CHECKING:
     from pytikv.model.reflection.rows import Reflection
 
-__all__ = ["Page", "ReflectedTable", "Table"]
+__all__ = ["AsyncReader", "BlockingReader", "Page", "ReflectedTable", "Table"]
 
 R = TypeVar("R")
 F = TypeVar("F")
