@@ -16,7 +16,7 @@ import pytikv
 from pytikv.model import Table
 from pytikv.model.export import export
 from pytikv.settings.units import parse_duration
-from pytikv.tools.cli import output
+from pytikv.tools.cli import durations, output
 from pytikv.tools.cli.console import SafeConsole
 from tests.tools.cli.test_cli_help import COMMANDS
 
@@ -60,6 +60,12 @@ def test_every_option_for_a_time_takes_units_and_bare_seconds():
         for wrong in ("soon", "nan", "1m30", ""):
             with pytest.raises(typer.BadParameter):
                 option.process_value(context, wrong)
+
+
+def test_the_parser_of_durations_has_the_name_that_older_releases_of_typer_read():
+    option = typer.Option()
+    durations.accept_durations(option, is_whole=False)
+    assert option.parser.__name__
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import math
 from typing import Final
 
@@ -19,7 +18,8 @@ def accept_durations(info: ParameterInfo, *, is_whole: bool) -> None:
     """Let an option take durations too. The command still gets seconds, within the option's `min` and `max`."""
     low = -math.inf if info.min is None else info.min
     high = math.inf if info.max is None else info.max
-    info.parser = functools.partial(_seconds, low=low, high=high, is_whole=is_whole)
+    # A `partial` would not do: older releases of typer need a parser that has a `__name__`.
+    info.parser = lambda given: _seconds(given, low=low, high=high, is_whole=is_whole)
     info.min = info.max = None
     info.metavar = "DURATION"
 
