@@ -72,8 +72,8 @@ def test_pandas_polars_and_duckdb_read_the_same_timestamp(db):
 
 def test_nothing_is_read_before_the_first_batch(db, monkeypatch):
     load(db, flights, made(3))
-    scans, scan = [], AsyncSnapshot._scan
-    monkeypatch.setattr(AsyncSnapshot, "_scan", lambda *arguments: scans.append(1) or scan(*arguments))
+    scans, scan = [], AsyncSnapshot._pages
+    monkeypatch.setattr(AsyncSnapshot, "_pages", lambda *arguments: scans.append(1) or scan(*arguments))
     source = flights.arrow(db.snapshot(), fields=["number"])
     reader = pa.RecordBatchReader.from_stream(source)
     assert pa.schema(source) == reader.schema == pa.schema([pa.field("number", pa.int64(), nullable=False)])
