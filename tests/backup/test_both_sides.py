@@ -24,7 +24,6 @@ from pytikv.backup import (
     unfinished,
     verify,
 )
-from pytikv.backup.commands.save import run_backup
 from pytikv.backup.folder.folders import Folder
 from pytikv.client.txn.followers import NOTE_PREFIX
 from pytikv.tools.bench.stores import TxnStore, drive
@@ -133,16 +132,16 @@ def test_the_benchmark_does_not_end_a_log(data, folder):
 
 @pytest.mark.parametrize(("flags", "hands_over"), [([], True), (["--hand-over"], True), (["--no-hand-over"], False)])
 def test_the_command_hands_over_unless_it_is_told_not_to(data, folder, monkeypatch, flags, hands_over):
-    requests = []
+    given = []
 
-    def stop_at_once(request, on_progress):
-        requests.append(request)
-        request.follow.stop()
-        return run_backup(request, on_progress)
+    def stop_at_once(*arguments, follow, **options):
+        given.append(follow)
+        follow.stop()
+        return backup(*arguments, follow=follow, **options)
 
-    monkeypatch.setattr("pytikv.backup.commands.save.run_backup", stop_at_once)
+    monkeypatch.setattr("pytikv.backup.backup", stop_at_once)
     command("backup", folder, "--url", data.new(), "--follow", *flags)
-    assert [request.follow.hand_over for request in requests] == [hands_over]
+    assert [follow.hand_over for follow in given] == [hands_over]
 
 
 @pytest.mark.parametrize("function", [backup, copy])

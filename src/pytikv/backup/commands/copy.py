@@ -14,8 +14,8 @@ from pytikv.backup.follow_options import Follow, follow_options
 from pytikv.backup.job import Job, OnProgress, Report, logger, warn
 from pytikv.backup.markers import State, Unfinished, state_of
 from pytikv.backup.moments import show
-from pytikv.backup.plan.entry import Entry, plan_copy
-from pytikv.backup.plan.requests import JOBS, CopyRequest, Scope
+from pytikv.backup.plan.entry import Entry, judge_age, plan_copy
+from pytikv.backup.plan.requests import JOBS, Scope
 from pytikv.backup.plan.table_search import all_tables, lost_sequences, refuse_cut_tables
 from pytikv.backup.spans import Kind, Span, of_kind
 from pytikv.backup.store.clocks import wait_for_clock
@@ -25,6 +25,7 @@ from pytikv.backup.store.reader import Reader, copying
 from pytikv.backup.store.stores import Store, open_store
 from pytikv.backup.store.writer import Writer
 from pytikv.client.base import ConnectTarget
+from pytikv.client.watch.options import check_flag
 from pytikv.errors import Outcome, TikvError
 from pytikv.types import Timestamp
 
@@ -58,31 +59,22 @@ def copy(
     always a past state of the source. It returns after `Follow.stop`, when the target is ready for use. Raises
     ChangesLost if it cannot go on without a gap, and RangeChanged if it finds writes of others in the target.
     """
-    request = CopyRequest(
-        source=source,
-        target=target,
-        scope=Scope(prefix=prefix, start=start, end=end, kind=kind, rate=rate, jobs=jobs),
-        start_over=start_over,
-        replace=replace,
-        allow_old=allow_old,
-        follow=follow_options(follow),
-    )
-    return run_copy(request, on_progress)
-
-
-def run_copy(request: CopyRequest, on_progress: OnProgress | None) -> Report:
-    """Carry out a request of `copy` or of the command line."""
-    scope = request.scope
-    job = Job(scope.jobs, scope.rate, on_progress)
+    scope = Scope(prefix=prefix, start=start, end=end, kind=kind, rate=rate, jobs=jobs)
+    options = follow_options(follow)
+    check_flag("replace", replace)
+    check_flag("allow_old", allow_old)
+    job = Job(jobs, rate, on_progress)
     with contextlib.ExitStack() as stack:
-        origin = stack.enter_context(open_store(request.source, must_exist=True))
-        follower = None if request.follow is None else Follower(origin, scope, request.follow, job)
+        origin = stack.enter_context(open_store(source, must_exist=True))
+        follower = None if options is None else Follower(origin, scope, options, job)
         spans = [follower.span] if follower else origin.spans_to_read(scope.kind, scope.keys)
         refuse_cut_tables(origin.scan, spans, "copy a wider range, or restore a backup with --table {name}")
-        store = stack.enter_context(open_store(request.target, must_exist=False))
+        store = stack.enter_context(open_store(target, must_exist=False))
         spans = store.spans_to_write(spans, origin.has_data)
-        entry, warning = plan_copy(request, origin.origin, spans, observe_target(store, spans), time.time())
-        warn(warning)
+        facts = observe_target(store, spans)
+        entry = plan_copy(origin.origin, spans, facts, replace=replace, start_over=start_over, follows=bool(follower))
+        if entry.continues and follower is None:
+            warn(judge_age(entry.marker, time.time(), allow_old=allow_old))
         marker = entry.marker
         if state_of(marker) is State.FOLLOWING:
             job.report.continued = True

@@ -32,7 +32,7 @@ from pytikv.backup.format.parts import Part
 from pytikv.backup.job import Job, OnProgress, Report, logger, warn
 from pytikv.backup.moments import Moment, to_timestamp
 from pytikv.backup.plan.backup_plan import log_start, plan_to_continue
-from pytikv.backup.plan.requests import JOBS, BackupRequest, Location, Scope
+from pytikv.backup.plan.requests import JOBS, Location, Scope
 from pytikv.backup.plan.table_search import lost_sequences, refuse_cut_tables
 from pytikv.backup.spans import Kind, Span
 from pytikv.backup.store import clocks
@@ -91,38 +91,23 @@ def backup(
         SnapshotTooOld: Garbage collection has passed the backup's timestamp. Start over, or choose a later `at`.
     """
     named = None if kind == "auto" else kind
-    request = BackupRequest(
-        store=store,
-        destination=destination,
-        scope=Scope(prefix=prefix, start=start, end=end, kind=named, rate=rate, jobs=jobs),
-        guesses_kind=kind == "auto",
-        start_over=start_over,
-        storage_options=storage_options,
-        at=at,
-        encrypt_to=encrypt_to,
-        follow=follow_options(follow),
-    )
-    return run_backup(request, on_progress)
-
-
-def run_backup(request: BackupRequest, on_progress: OnProgress | None) -> Report:
-    """Carry out a request of `backup` or of the command line."""
-    scope = request.scope
-    job = Job(scope.jobs, scope.rate, on_progress)
-    ts = None if request.at is None else to_timestamp(request.at)
-    recipients = None if request.encrypt_to is None else Recipients(request.encrypt_to)
-    folder = Folder(request.destination, request.storage_options)
+    scope = Scope(prefix=prefix, start=start, end=end, kind=named, rate=rate, jobs=jobs)
+    options = follow_options(follow)
+    ts = None if at is None else to_timestamp(at)
+    job = Job(jobs, rate, on_progress)
+    recipients = None if encrypt_to is None else Recipients(encrypt_to)
+    folder = Folder(destination, storage_options)
     folder.check_name()
-    with open_store(request.store, must_exist=True) as source:
-        if request.guesses_kind:
+    with open_store(store, must_exist=True) as source:
+        if kind == "auto":
             scope = dataclasses.replace(scope, kind=source.apparent_kind(scope.keys))
-        follower = None if request.follow is None else Follower(source, scope, request.follow, job)
+        follower = None if options is None else Follower(source, scope, options, job)
         sizes = {} if follower is None else folder.files()
         job.report.continued = MANIFEST in sizes and (PLAN in sizes or logs.has_log(sizes))
         if not job.report.continued:
             spans = _spans(source, scope.keys, "txn" if follower else scope.kind, ts)
             _warn_of_cut_tables(source, spans)
-            parts = _Run(folder, source, spans, recipients, job, follower).save(ts, start_over=request.start_over)
+            parts = _Run(folder, source, spans, recipients, job, follower).save(ts, start_over=start_over)
             _warn_if_empty(folder, source, spans, job)
             warn(*lost_sequences(source.scan, [key for part in parts for key in part.catalogs], spans))
             sizes = sizes if follower is None else folder.files()

@@ -17,9 +17,9 @@ from pytikv.backup.format.logs import has_log
 from pytikv.backup.format.manifests import File, Outline
 from pytikv.backup.format.parts import BLOCK_PAIRS, Block
 from pytikv.backup.job import Job, OnProgress, Report, warn
-from pytikv.backup.moments import Moment
+from pytikv.backup.moments import LogMoment, Moment, check_log_moment
 from pytikv.backup.plan.moment_plan import moment_in
-from pytikv.backup.plan.requests import JOBS, Location, Scope, VerifyRequest
+from pytikv.backup.plan.requests import JOBS, Location, Scope
 from pytikv.backup.plan.restore_plan import selected
 from pytikv.backup.spans import KIND_NAMES, Kind, Span
 from pytikv.backup.store.comparing import both_sides, differences
@@ -67,79 +67,66 @@ def verify(
         VerifyFailed: Parts are missing or damaged, or the store differs. `problems` names the files and keys.
         BackupError: The folder holds no complete backup, or its manifest cannot be read.
     """
-    request = VerifyRequest(
-        source=source,
-        against=against,
-        scope=Scope(prefix=prefix, start=start, end=end, kind=kind, rate=rate, jobs=jobs),
-        same_ts=same_ts,
-        storage_options=storage_options,
-        identity=identity,
-        to=to,
-    )
-    return run_verify(request, on_progress)
-
-
-def run_verify(request: VerifyRequest, on_progress: OnProgress | None) -> Report:
-    """Carry out a request of `verify` or of the command line."""
-    scope = request.scope
-    job = Job(scope.jobs, scope.rate, on_progress)
-    if request.against is not None and names_store(request.source):
-        if request.same_ts or request.to is not None:
+    scope = Scope(prefix=prefix, start=start, end=end, kind=kind, rate=rate, jobs=jobs)
+    if same_ts and against is None:
+        raise InvalidArgument("a comparison at the same timestamp needs a store to compare against")
+    check_log_moment(to)
+    job = Job(jobs, rate, on_progress)
+    if against is not None and names_store(source):
+        if same_ts or to is not None:
             raise InvalidArgument("two stores are compared at the moment that the copy has, so give no other")
-        return _compare_stores(cast("ConnectTarget", request.source), request.against, scope.keys, scope.kind, job)
-    folder = Folder(cast("Location", request.source), request.storage_options)
+        return _compare_stores(cast("ConnectTarget", source), against, scope.keys, kind, job)
+    folder = Folder(cast("Location", source), storage_options)
     check = _Check(str(folder), job)
-    needs_contents = any(given is not None for given in (request.identity, request.against, request.to, scope.kind))
+    needs_contents = any(given is not None for given in (identity, against, to, kind))
     if not needs_contents and scope.keys == EVERYTHING:
         sizes = folder.files()
         if isinstance(found := find_manifest(folder, sizes), Outline):
-            return _verify_hashes(folder, sizes, found, check, job)
-    with contextlib.closing(Archive(folder, request.identity, job)) as archive:
-        _verify_contents(request, archive, check, job)
+            return _verify_hashes(folder, sizes, found, check)
+    with contextlib.closing(Archive(folder, identity, job)) as archive:
+        _verify_contents(archive, scope, against, to, check, same_ts=same_ts)
     return check.conclude()
 
 
-def _verify_contents(request: VerifyRequest, archive: Archive, check: _Check, job: Job) -> None:
+def _verify_contents(
+    archive: Archive, scope: Scope, against: ConnectTarget | None, to: LogMoment | None, check: _Check, *, same_ts: bool
+) -> None:
     check.note(archive.manifest.gaps())
     ts = archive.ts
-    if request.to is not None:
-        moment = moment_in(request.to, str(archive.folder), archive.log_facts())
+    if to is not None:
+        moment = moment_in(to, str(archive.folder), archive.log_facts())
         warn(moment.warning)
         ts = moment.ts
-    spans = selected(str(archive.folder), archive.plan, request.scope)
+    spans = selected(str(archive.folder), archive.plan, scope)
     with contextlib.ExitStack() as stack:
         # The barrier comes first, because reading the log may take longer than garbage collection waits.
-        if request.against is not None:
-            store = stack.enter_context(open_store(request.against, must_exist=True))
-            if request.same_ts and store.origin.identity != archive.plan.origin.identity:
+        if against is not None:
+            store = stack.enter_context(open_store(against, must_exist=True))
+            if same_ts and store.origin.identity != archive.plan.origin.identity:
                 raise InvalidArgument(f"the backup's timestamp belongs to {archive.plan.origin.url}, not to {store}")
             held = store.spans_to_write(spans, archive.has_data)
-            reader = stack.enter_context(reading(store, held, "verify", ts if request.same_ts else None, job))
+            reader = stack.enter_context(reading(store, held, "verify", ts if same_ts else None, check.job))
             check.readers = {span.kind: reader for span in held}
             check.note(f"the store holds {marker}" for marker in Markers(store, held).find(reader.ts))
-        _read_log(request, archive, ts, check)
-        job.describe(archive.ts, archive.parts)
-        _examine_parts(archive, spans, check, job)
+        if to is not None:
+            archive.move_to(ts or 0)
+        else:
+            check.examine_log(lambda: archive.log, archive.count_changes)
+            if against is not None:
+                archive.warn_of_unused_log("compares")
+        _examine_parts(archive, spans, check)
 
 
-def _read_log(request: VerifyRequest, archive: Archive, ts: int | None, check: _Check) -> None:
-    if request.to is not None:
-        archive.move_to(ts or 0)
-        return
-    check.examine_log(lambda: archive.log, archive.count_changes)
-    if request.against is not None:
-        archive.warn_of_unused_log("compares")
-
-
-def _examine_parts(archive: Archive, spans: list[Span], check: _Check, job: Job) -> None:
+def _examine_parts(archive: Archive, spans: list[Span], check: _Check) -> None:
+    check.job.describe(archive.ts, archive.parts)
     tasks = [(part, inside) for part in archive.parts for span in spans if (inside := span.overlap(part.span))]
     if archive.overlay is None:
-        job.expect(tasks)
-    job.run(lambda task: check.examine(task[1], archive.read(*task)), tasks)
+        check.job.expect(tasks)
+    check.job.run(lambda task: check.examine(task[1], archive.read(*task)), tasks)
 
 
-def _verify_hashes(folder: Folder, sizes: Mapping[str, int], outline: Outline, check: _Check, job: Job) -> Report:
-    label = outline.label
+def _verify_hashes(folder: Folder, sizes: Mapping[str, int], outline: Outline, check: _Check) -> Report:
+    label, job = outline.label, check.job
     job.describe(label.ts, outline.files)
     job.report.hashes_only = True
     check.examine_log(lambda: Log(folder, sizes, label.id, label.ts or 0) if has_log(sizes) else None, lambda *_: 0)
@@ -165,7 +152,7 @@ class _Check:
         self.readers: dict[Kind, Reader] = {}
         self._subject = subject
         self._sides = sides
-        self._job = job
+        self.job = job
         self._lock = threading.Lock()
         self._problems: list[str] = []
         self._count = 0
@@ -183,9 +170,9 @@ class _Check:
                 return
         except BackupDamaged as error:
             return self.note([str(error)])
-        found = log.read(None, count, self._job)
+        found = log.read(None, count, self.job)
         self.note(found.problems)
-        self._job.report.position, self._job.report.changes = Timestamp(log.head.position), found.changes
+        self.job.report.position, self.job.report.changes = Timestamp(log.head.position), found.changes
 
     def examine_hash(self, folder: Folder, file: File) -> None:
         try:
@@ -193,7 +180,7 @@ class _Check:
                 raise BackupDamaged(f"{folder.path(file.file)} is damaged: its SHA-256 is wrong")
         except BackupDamaged as error:
             self.note([str(error)])
-        self._job.advance("txn" if file.file.startswith("txn") else "raw", file.pairs, file.payload)
+        self.job.advance("txn" if file.file.startswith("txn") else "raw", file.pairs, file.payload)
 
     def examine(self, span: Span, blocks: Iterable[Block]) -> None:
         try:
@@ -204,7 +191,7 @@ class _Check:
                         f"{KIND_NAMES[span.kind]} key {format_key(key)} {how}"
                         for key, how in differences(block, found, *self._sides)
                     )
-                self._job.advance(span.kind, len(block.keys), block.size)
+                self.job.advance(span.kind, len(block.keys), block.size)
         except BackupDamaged as error:
             self.note([str(error)])
 
@@ -213,4 +200,4 @@ class _Check:
             more = f", and {self._count - 1:,} more" if self._count > 1 else ""
             message = f"verifying {self._subject} failed: {self._problems[0]}{more}"
             raise VerifyFailed(message, problems=self._problems, count=self._count)
-        return self._job.finish()
+        return self.job.finish()

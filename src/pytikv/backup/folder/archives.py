@@ -122,26 +122,9 @@ class Archive:
     # --- the manifest -------------------------------------------------------------------------------------------------
 
     def _read_manifest(self, secret: Identity | None) -> Manifest:
-        found = find_manifest(self.folder, self._sizes)
-        if not isinstance(found, Outline):
-            return found
-        return self._unseal(found, secret)
-
-    def _salvage(self, error: BackupError, secret: Identity | None) -> Manifest:
-        if any(name.endswith(".age") for name in self._sizes):
-            if secret is None:
-                raise BackupError(f"{error}, and the parts are encrypted: give the file with the key as --identity")
-            self._decrypt = secret.decrypt
-        try:
-            manifest, self._lost, self.unknown = salvage(self.folder, self._sizes, self._decrypt, self._job)
-        except BackupDamaged as further:
-            raise BackupDamaged(f"{error}, and {further}") from None
-        logger.warning("%s; the list of parts was rebuilt from the parts themselves", error)
-        if self.unknown:
-            self.problems.append(str(error))
-        return manifest
-
-    def _unseal(self, outline: Outline, secret: Identity | None) -> Manifest:
+        outline = find_manifest(self.folder, self._sizes)
+        if not isinstance(outline, Outline):
+            return outline
         recipients, where = outline.label.recipients, self.folder.path(MANIFEST)
         advice = (
             f"the backup in {self.folder} is encrypted to {' and '.join(recipients)}: "
@@ -157,6 +140,20 @@ class Archive:
         manifest = manifests.decode_manifest(plain, where)
         if isinstance(manifest, Outline) or manifests.outline(manifest, recipients) != replace(outline, sealed=b""):
             raise BackupDamaged(f"{where} is damaged: its readable half does not match its encrypted half")
+        return manifest
+
+    def _salvage(self, error: BackupError, secret: Identity | None) -> Manifest:
+        if any(name.endswith(".age") for name in self._sizes):
+            if secret is None:
+                raise BackupError(f"{error}, and the parts are encrypted: give the file with the key as --identity")
+            self._decrypt = secret.decrypt
+        try:
+            manifest, self._lost, self.unknown = salvage(self.folder, self._sizes, self._decrypt, self._job)
+        except BackupDamaged as further:
+            raise BackupDamaged(f"{error}, and {further}") from None
+        logger.warning("%s; the list of parts was rebuilt from the parts themselves", error)
+        if self.unknown:
+            self.problems.append(str(error))
         return manifest
 
     # --- the parts ----------------------------------------------------------------------------------------------------

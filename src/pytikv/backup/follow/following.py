@@ -22,7 +22,6 @@ from pytikv.backup.plan.requests import Scope
 from pytikv.backup.spans import Span, of_kind
 from pytikv.backup.store.clocks import oldest_moment
 from pytikv.backup.store.marking import Markers
-from pytikv.backup.store.occupancy import first_data
 from pytikv.backup.store.stores import Store, patiently
 from pytikv.calls.current import current_deadline
 from pytikv.client.bulk_access import watch_log
@@ -121,7 +120,7 @@ class Follower:
             raise Paused("the follower was paused: the same call with a new Follow continues")
 
     def _refuse_raw_data(self) -> None:
-        if found := first_data(self._source, self._raw):
+        if found := self._source.first_data(self._raw):
             raise InvalidArgument(
                 f"{self._source} has raw keys such as {format_key(found[1])}, whose changes cannot be followed: add "
                 "--kind txn to take only the transactional data"

@@ -8,7 +8,6 @@ from typing import Final, NamedTuple
 from pytikv.backup.errors import BackupError
 from pytikv.backup.format.manifests import Origin
 from pytikv.backup.markers import State, Unfinished, state_of
-from pytikv.backup.plan.requests import CopyRequest
 from pytikv.backup.spans import Kind, Span
 from pytikv.errors import InvalidArgument, format_key
 from pytikv.model.schema.footprint import Footprint
@@ -124,28 +123,23 @@ def data_in_the_way(store: str, wanted: Unfinished, span: Span, key: bytes) -> B
 
 
 def plan_copy(
-    request: CopyRequest, origin: Origin, spans: list[Span], target: TargetFacts, now: float
-) -> tuple[Entry, str]:
-    """Return the entry at the Unix time `now`, and a warning, which may be empty. Raises BackupError."""
-    if (request.replace or request.follow) and target.identity == origin.identity:
+    origin: Origin, spans: list[Span], target: TargetFacts, *, replace: bool, start_over: bool, follows: bool
+) -> Entry:
+    """Plan a copy of `spans` from `origin`. Raises BackupError."""
+    if (replace or follows) and target.identity == origin.identity:
         raise InvalidArgument(f"{target.name} is the source itself, whose data must not be replaced")
-    if request.follow and target.is_promoted and not request.start_over and target.first_data(spans):
+    if follows and target.is_promoted and not start_over and target.first_data(spans):
         raise BackupError(
             f"{target.name} was a standby until a failover, so its data may be newer than the source's. To delete that "
             "data and make it a standby again, run this copy once with --replace --start-over"
         )
-    if request.follow is None:
-        wanted = Unfinished("copy", origin.url, spans, origin.identity)
-    else:
-        # With another identity, no copy without a follower takes the marker for its own.
-        wanted = Unfinished("copy", origin.url, spans, f"{origin.identity} follow", follows=True)
-    entry = plan_entry(wanted, spans if request.replace else [], target, start_over=request.start_over)
-    if entry.continues and request.follow is None:
-        return entry, _judge_age(entry.marker, now, allow_old=request.allow_old)
-    return entry, ""
+    # With another identity, no copy without a follower takes the marker for its own.
+    identity = f"{origin.identity} follow" if follows else origin.identity
+    wanted = Unfinished("copy", origin.url, spans, identity, follows=follows)
+    return plan_entry(wanted, spans if replace else [], target, start_over=start_over)
 
 
-def _judge_age(marker: Unfinished, now: float, *, allow_old: bool) -> str:
+def judge_age(marker: Unfinished, now: float, *, allow_old: bool) -> str:
     """Say how old the copy is that continues. Raises BackupError if it is too old."""
     began = marker.began if marker.ts is None else Timestamp(marker.ts).physical_ms / 1000
     if began is None:

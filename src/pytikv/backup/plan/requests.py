@@ -1,17 +1,16 @@
-"""What a caller asks for. The command line and the public functions build the same requests.
+"""What a caller asks for: the scope of any run, and all arguments of a restore, which its plan depends on.
 
-A request checks itself, so one that exists has no contradicting arguments. The public functions describe the fields.
+Both check themselves, so one that exists has no contradicting arguments. The public functions describe the fields.
 """
 
 from __future__ import annotations
 
 import dataclasses
 import os
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from pytikv.backup.follow_options import Follow
-from pytikv.backup.moments import LogMoment, Moment, check_log_moment, to_timestamp
+from pytikv.backup.moments import LogMoment, check_log_moment
 from pytikv.backup.spans import Kind, check_kind, chosen_range
 from pytikv.client.base import ConnectTarget
 from pytikv.client.watch.options import check_flag
@@ -45,27 +44,8 @@ class Scope:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class BackupRequest:
-    """A call of `backup`. `guesses_kind` stands for the kind "auto"."""
-
-    store: ConnectTarget
-    destination: Location
-    scope: Scope
-    guesses_kind: bool = False
-    start_over: bool = False
-    storage_options: Mapping[str, Any] | None = None
-    at: Moment | None = None
-    encrypt_to: str | Iterable[str] | None = None
-    follow: Follow | None = None
-
-    def __post_init__(self) -> None:
-        if self.at is not None:
-            to_timestamp(self.at)
-
-
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RestoreRequest:
-    """A call of `restore`."""
+    """A call of `restore`. The command line makes it before it asks whether to delete data."""
 
     source: Location
     store: ConnectTarget
@@ -93,41 +73,6 @@ class RestoreRequest:
     def names(self) -> dict[str, str]:
         """The name that each table gets. Empty if a range is restored."""
         return _new_names(self.tables, self.rename)
-
-
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class CopyRequest:
-    """A call of `copy`."""
-
-    source: ConnectTarget
-    target: ConnectTarget
-    scope: Scope
-    start_over: bool = False
-    replace: bool = False
-    allow_old: bool = False
-    follow: Follow | None = None
-
-    def __post_init__(self) -> None:
-        check_flag("replace", self.replace)
-        check_flag("allow_old", self.allow_old)
-
-
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class VerifyRequest:
-    """A call of `verify`."""
-
-    source: Location | ConnectTarget
-    against: ConnectTarget | None
-    scope: Scope
-    same_ts: bool = False
-    storage_options: Mapping[str, Any] | None = None
-    identity: Location | None = None
-    to: LogMoment | None = None
-
-    def __post_init__(self) -> None:
-        if self.same_ts and self.against is None:
-            raise InvalidArgument("a comparison at the same timestamp needs a store to compare against")
-        check_log_moment(self.to)
 
 
 def _new_names(tables: Sequence[str] | None, rename: Mapping[str, str] | None) -> dict[str, str]:

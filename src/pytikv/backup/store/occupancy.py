@@ -56,15 +56,6 @@ def counting(marker: Unfinished, span: Span, written: Block, expired: int) -> Un
     )
 
 
-def first_data(store: Store, spans: Iterable[Span], ignored: Sequence[Span] = ()) -> tuple[Span, bytes] | None:
-    """Return the first of `spans` that has a key outside `ignored`, and that key."""
-    for span in spans:
-        for rest in span.without([*RESERVED, *ignored]):
-            if (key := store.first_key(rest)) is not None:
-                return span, key
-    return None
-
-
 def observe_target(store: Store, spans: Sequence[Span], tables: Sequence[Footprint] = ()) -> TargetFacts:
     """Look at a store for a run that would write `spans`, and in them `tables`."""
     markers = Markers(store, spans)
@@ -76,7 +67,7 @@ def observe_target(store: Store, spans: Sequence[Span], tables: Sequence[Footpri
     ranges = [bounds for table in (*tables, *live) for bounds in (*table.data, *table.notes)]
     concerned = [*spans, *spans_of(ranges), *(span for marker in found for span in marker.spans)]
     other_kind = next(filter(None, map(store.other_kind, spans)), "")
-    firsts = filter(None, (first_data(store, [piece]) for piece in pieces(concerned)))
+    firsts = filter(None, (store.first_data([piece]) for piece in pieces(concerned)))
     return TargetFacts(
         name=str(store),
         identity=store.origin.identity,

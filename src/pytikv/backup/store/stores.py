@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, TypeVar, cast
 
@@ -209,9 +209,17 @@ class Store:
         """Return the first key in `span` now, or None if there is none."""
         return edge_key(self.view(span.kind), span)
 
+    def first_data(self, spans: Iterable[Span], ignored: Sequence[Span] = ()) -> tuple[Span, bytes] | None:
+        """Return the first of `spans` that has a key now, and that key. Reserved and `ignored` keys do not count."""
+        for span in spans:
+            for rest in span.without([*RESERVED, *ignored]):
+                if (key := self.first_key(rest)) is not None:
+                    return span, key
+        return None
+
     def has_data(self, span: Span) -> bool:
         """Return whether `span` has a key now, apart from the reserved ones."""
-        return any(self.first_key(rest) is not None for rest in span.without(RESERVED))
+        return self.first_data([span]) is not None
 
     def scan(self, span: Span) -> Iterator[tuple[bytes, bytes]]:
         """Iterate over the pairs in `span` now. The pages are small, for callers that want only the first pairs."""

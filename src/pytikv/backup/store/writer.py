@@ -178,7 +178,7 @@ class Writer:
     def _claim(self, marker: Unfinished) -> None:
         """Create the marker of a new run."""
         clears = self._entry.clears
-        must_clear = occupancy.first_data(self._store, clears) is not None
+        must_clear = self._store.first_data(clears) is not None
         first = self._markers.change(None, Event.CLEAR if must_clear else Event.CLAIM, marker)
         try:
             self._confirm_facts(marker)
@@ -196,7 +196,7 @@ class Writer:
         others = [other for other in self._markers.find() if other.key != marker.key]
         if others or self._markers.last_restore() != self._last_restore:
             raise TakenOver(f"another restore or copy into this range of {self._store} has begun meanwhile")
-        if (found := occupancy.first_data(self._store, marker.spans, self._entry.clears)) is not None:
+        if (found := self._store.first_data(marker.spans, self._entry.clears)) is not None:
             raise data_in_the_way(str(self._store), marker, *found)
 
     def _split(self, kind: Kind, keys: list[bytes]) -> None:

@@ -63,13 +63,13 @@ class LogFlags(FollowFlags):
 
 
 @contextlib.contextmanager
-def following(flags: FollowFlags) -> Iterator[Follow | None]:
-    """Give the block the request's `follow`. Meanwhile, serve the metrics and turn a signal into `Follow.stop`."""
+def following(flags: FollowFlags) -> Iterator[Follow | bool]:
+    """Give the block the argument `follow`. Meanwhile, serve the metrics and turn a signal into `Follow.stop`."""
     if not flags.follow:
         for name, given in vars(flags).items():
             if given:
                 raise Failure(f"--{name.replace('_', '-')} needs --follow", code=USAGE)
-        yield None
+        yield False
         return
     options = _options(flags)
     with contextlib.nullcontext() if flags.metrics is None else _serve(flags.metrics), _stopping_at_signals(options):

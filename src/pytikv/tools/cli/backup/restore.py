@@ -64,12 +64,12 @@ def restore(
     """
     from pytikv.backup import PartsLost
     from pytikv.backup.commands.restore import run_restore
-    from pytikv.backup.plan.requests import RestoreRequest
+    from pytikv.backup.plan.requests import RestoreRequest, Scope
 
     request = RestoreRequest(
         source=source,
         store=url,
-        scope=scope.parse(),
+        scope=Scope(**scope.arguments()),
         start_over=start_over,
         tables=tables or None,
         rename=_renaming(tables, new_name),
@@ -156,25 +156,23 @@ def copy(
     The stores may differ in kind and API version. The same command continues an interrupted copy, at its timestamp.
     With --follow, it then applies all commits. Ctrl-C or SIGTERM catches up to that moment, and finishes the copy.
     """
-    from pytikv.backup.commands.copy import run_copy
-    from pytikv.backup.plan.requests import CopyRequest
+    from pytikv.backup import copy
 
     if replace:
         _refuse_empty(scope.prefix)
     if replace and not yes:
         confirm_deletion(scope.keys_text(), to_url)
-    with following(follower) as how:
-        request = CopyRequest(
-            source=from_url,
-            target=to_url,
-            scope=scope.parse(),
+    with following(follower) as how, running("copy", as_json=as_json) as on_progress:
+        report = copy(
+            from_url,
+            to_url,
+            **scope.arguments(),
             start_over=start_over,
             replace=replace,
             allow_old=allow_old,
             follow=how,
+            on_progress=on_progress,
         )
-        with running("copy", as_json=as_json) as on_progress:
-            report = run_copy(request, on_progress)
     summarize("copied", report, as_json=as_json)
 
 

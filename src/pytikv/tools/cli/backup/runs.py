@@ -26,7 +26,6 @@ from pytikv.transfer.escape import unescape
 
 if TYPE_CHECKING:
     from pytikv.backup import Report
-    from pytikv.backup.plan.requests import Scope
 
 _LOG_EVERY_S: Final = 10.0
 _LISTED_TIME: Final = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2} [0-9]{2}:[0-9]{2}:[0-9]{2}")
@@ -69,13 +68,11 @@ class SaveScopeFlags:
     def keys_text(self) -> str:
         return keys_text(self.prefix, self.start, self.end)
 
-    def parse(self) -> Scope:
-        from pytikv.backup.plan.requests import Scope
-
+    def arguments(self) -> dict[str, Any]:
+        """Return the options as arguments of the library's functions."""
         rate = None if self.rate is None else _rate(self.rate)
-        kind = None if self.kind == "auto" else self.kind
         prefix, start, end = map(_key, (self.prefix, self.start, self.end))
-        return Scope(prefix=prefix, start=start, end=end, kind=kind, rate=rate, jobs=self.jobs)
+        return {"prefix": prefix, "start": start, "end": end, "kind": self.kind, "rate": rate, "jobs": self.jobs}
 
 
 @dataclasses.dataclass(frozen=True)

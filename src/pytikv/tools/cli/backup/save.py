@@ -50,22 +50,19 @@ def backup(
     The same command continues an interrupted backup. With --follow, it then writes all commits into a log, for
     `restore --to`. Ctrl-C or SIGTERM catches up to that moment, and the same command continues the log.
     """
-    from pytikv.backup.commands.save import run_backup
-    from pytikv.backup.plan.requests import BackupRequest
+    from pytikv.backup import backup
 
-    with following(follower) as how:
-        request = BackupRequest(
-            store=url,
-            destination=destination,
-            scope=scope.parse(),
-            guesses_kind=scope.kind == "auto",
+    with following(follower) as how, running("backup", as_json=as_json) as on_progress:
+        report = backup(
+            url,
+            destination,
+            **scope.arguments(),
             start_over=start_over,
             at=None if at is None else moment("--at", at),
             encrypt_to=encrypt_to,
             follow=how,
+            on_progress=on_progress,
         )
-        with running("backup", as_json=as_json) as on_progress:
-            report = run_backup(request, on_progress)
     summarize("saved", report, as_json=as_json)
 
 
@@ -87,21 +84,12 @@ def verify(
     With the URL of a store in place of the folder, it compares the copy --against with that store, even while the
     copy follows.
     """
-    from pytikv.backup import VerifyFailed
-    from pytikv.backup.commands.verify import run_verify
-    from pytikv.backup.plan.requests import VerifyRequest
+    from pytikv.backup import VerifyFailed, verify
 
-    request = VerifyRequest(
-        source=source,
-        against=against,
-        scope=scope.parse(),
-        same_ts=same_ts,
-        identity=identity,
-        to=log_moment(to),
-    )
+    arguments = scope.arguments() | {"to": log_moment(to)}
     try:
         with running("verify", as_json=as_json) as on_progress:
-            report = run_verify(request, on_progress)
+            report = verify(source, against, same_ts=same_ts, identity=identity, on_progress=on_progress, **arguments)
     except VerifyFailed as error:
         if as_json:
             output.print_json({"problem_count": error.count, "problems": error.problems})
