@@ -205,7 +205,7 @@ def test_an_interrupted_deletion_is_finished_by_the_next_run(source, monkeypatch
 def test_pruning_asks_first(save, tmp_path, monkeypatch, answer, left):
     save("old", "new")
     if answer is not None:
-        monkeypatch.setattr(cli, "_is_interactive", lambda: True)
+        monkeypatch.setattr("pytikv.tools.cli.confirmation._is_interactive", lambda: True)
     code = {"y": 0, "n": 1, None: 2}[answer]
     done = command("backups", tmp_path, "--prune", "--keep", 1, input=answer, code=code)
     assert ("add --yes" if answer is None else "Delete 1 backup?") in done.stderr

@@ -198,7 +198,7 @@ def test_the_prompt_names_the_server_and_the_fate_of_the_data(
     fate: str,
 ) -> None:
     k8s.create_tikv_cluster("orders", operator=generation)
-    monkeypatch.setattr("pytikv.tools.cli.k8s._is_interactive", lambda: True)
+    monkeypatch.setattr("pytikv.tools.cli.confirmation._is_interactive", lambda: True)
     done = CliRunner().invoke(app, ["k8s", "delete", "orders", *options], "n\n", {"KUBECONFIG": str(kubeconfig)})
     assert fate in done.stderr
     assert f"namespace {k8s.namespace}, using context tests at {api.url}?" in done.stderr

@@ -21,9 +21,7 @@ if TYPE_CHECKING:
     from pytikv.cluster.report import Report
 
 
-NameArgument = Annotated[
-    str | None, typer.Argument(help="Name of the cluster. Default: the running one.", show_default=False)
-]
+NameArgument = Annotated[str | None, typer.Argument(help="Name of the cluster. Default: the running one.")]
 ServerArgument = Annotated[
     str, typer.Argument(metavar="STORE|pd", help="Such as store-2, 2, pd, or id:4 for an id in PD.")
 ]
@@ -424,7 +422,7 @@ def split(
 
 def register(app: typer.Typer) -> None:
     """Add the commands of this module."""
-    group = typer.Typer(no_args_is_help=True)
+    group = typer.Typer(no_args_is_help=True, help="Run a cluster on this machine, watch it, and inject faults.")
     first, faults, change = "Start here", "Faults", "Changes"
     add_command(
         group,
@@ -454,9 +452,4 @@ def register(app: typer.Typer) -> None:
     add_command(group, remove_store, "pytikv cluster remove-store 4", panel=change)
     add_command(group, transfer_leader, "pytikv cluster transfer-leader 2 store-3", panel=change)
     add_command(group, split, "pytikv cluster split user_5000", panel=change)
-    app.add_typer(
-        group,
-        name="cluster",
-        help="Run a cluster on this machine, watch it, and inject faults.",
-        rich_help_panel="Start here",
-    )
+    app.add_typer(group, name="cluster", rich_help_panel=first)

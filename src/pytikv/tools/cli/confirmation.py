@@ -12,10 +12,19 @@ from pytikv.tools.cli.failures import USAGE, Failure
 YesOption = Annotated[bool, typer.Option("--yes", "-y", help="Delete without confirmation.")]
 
 
+def _is_interactive() -> bool:
+    return sys.stdin.isatty()
+
+
+def require_terminal(what: str) -> None:
+    """Raise Failure if there is nobody to ask before deleting `what`."""
+    if not _is_interactive():
+        raise Failure(f"deleting {what} needs a confirmation", advice="add --yes", code=USAGE)
+
+
 def confirm_deletion(what: str, url: str, *, briefly: str = "") -> None:
     """Return if the user agrees to delete `what`. Without a terminal, raises Failure with `briefly` or `what`."""
-    if not sys.stdin.isatty():
-        raise Failure(f"deleting {briefly or what} needs a confirmation", advice="add --yes", code=USAGE)
+    require_terminal(briefly or what)
     from pytikv.settings.url import redacted
 
     typer.confirm(f"Delete {what} from {redacted(url)}?", abort=True, err=True)

@@ -32,23 +32,15 @@ _PIPE_CLOSED = 141
 WANTS_JSON = contextvars.ContextVar("pytikv_wants_json", default=False)
 """Whether the running command has `--json`."""
 
-_CODES: tuple[tuple[type[BaseException], int], ...] = (
-    (errors.InvalidArgument, USAGE),
-    (errors.ConfigError, USAGE),
-    (FileNotFoundError, USAGE),
-    (IsADirectoryError, USAGE),
-    (errors.ConnectionFailed, CONNECTION),
-    (errors.DeadlineExceeded, CONNECTION),
-    (errors.Overloaded, CONNECTION),
-    (errors.RegionUnavailable, CONNECTION),
+_START_SERVER = "start a server with `pytikv serve`, or set another address with --url or PYTIKV_URL"
+_KINDS: tuple[tuple[Any, int, str], ...] = (
+    (errors.InvalidArgument | errors.ConfigError | FileNotFoundError | IsADirectoryError, USAGE, ""),
+    (errors.ConnectionFailed, CONNECTION, _START_SERVER),
+    (errors.DeadlineExceeded, CONNECTION, "try again, or allow more time with ?timeout=SECONDS in the URL"),
+    (errors.RegionUnavailable, CONNECTION, "try again; `pytikv stores` shows which stores are up"),
+    (errors.Overloaded, CONNECTION, "try again later, or with fewer jobs"),
 )
-
-_ADVICE: tuple[tuple[type[BaseException], str], ...] = (
-    (errors.ConnectionFailed, "start a server with `pytikv serve`, or set another address with --url or PYTIKV_URL"),
-    (errors.DeadlineExceeded, "try again, or allow more time with ?timeout=SECONDS in the URL"),
-    (errors.RegionUnavailable, "try again; `pytikv stores` shows which stores are up"),
-    (errors.Overloaded, "try again later, or with fewer jobs"),
-)
+"""The exit code and the advice for each kind of error."""
 
 _IN_PYTHON: tuple[tuple[str, str], ...] = (
     (r"pass scan=True", "add --scan"),
@@ -144,7 +136,7 @@ def _advice(error: BaseException) -> str:
     if any(word in str(error) for word in ("certificate", "TLS", "addresses=")):
         # There is a server, and the message says what is wrong.
         return ""
-    return next((advice for kind, advice in _ADVICE if isinstance(error, kind)), "")
+    return next((advice for kind, _, advice in _KINDS if isinstance(error, kind)), "")
 
 
 def exit_code(error: BaseException) -> int:
@@ -153,7 +145,7 @@ def exit_code(error: BaseException) -> int:
         return error.code
     if _is_in_doubt(error):
         return UNDETERMINED
-    return next((code for kind, code in _CODES if isinstance(error, kind)), FAILED)
+    return next((code for kind, code, _ in _KINDS if isinstance(error, kind)), FAILED)
 
 
 @contextlib.contextmanager

@@ -15,7 +15,7 @@ ImportFormat = Literal["csv", "dump", "jsonl", "xlsx", "xls", "ods", "xlsb"]
 LoadFormat = Literal["csv", "dump", "jsonl", "parquet", "xlsx", "xls", "ods", "xlsb"]
 TableExportFormat = Literal["csv", "jsonl", "parquet"]
 
-_FORMAT = typer.Option("--format", help="Format of the file. Default: by its name.", show_default=False)
+_FORMAT = typer.Option("--format", help="Format of the file. Default: by its name.")
 FormatOption = Annotated[Format | None, _FORMAT]
 ImportFormatOption = Annotated[ImportFormat | None, _FORMAT]
 LoadFormatOption = Annotated[LoadFormat | None, _FORMAT]

@@ -23,9 +23,7 @@ def gc(
     life_time: Annotated[
         float, typer.Option(min=0, help="Seconds to keep old versions. Must exceed the longest transaction.")
     ] = 600.0,
-    every: Annotated[
-        float | None, typer.Option(min=1, help="Repeat after this many seconds.", show_default=False)
-    ] = None,
+    every: Annotated[float | None, typer.Option(min=1, help="Repeat after this many seconds.")] = None,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
 ) -> None:

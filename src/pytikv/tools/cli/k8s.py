@@ -14,7 +14,7 @@ import typer
 
 from pytikv.errors import ConnectionFailed, DeadlineExceeded, Outcome
 from pytikv.tools.cli import output
-from pytikv.tools.cli.confirmation import YesOption
+from pytikv.tools.cli.confirmation import YesOption, require_terminal
 from pytikv.tools.cli.failures import CONNECTION, USAGE, Failure
 from pytikv.tools.cli.options import JsonOption, add_command
 
@@ -247,8 +247,7 @@ def delete(
         where = _announce(client, flags.as_json)
         state = client.cluster(name)
         if not yes:
-            if not _is_interactive():
-                raise Failure("deleting a cluster needs a confirmation", advice="add --yes", code=USAGE)
+            require_terminal("a cluster")
             question = f"Delete cluster {name} in namespace {state.namespace}, using {_place(client)}?"
             typer.confirm(f"{_fate_of_data(state, delete_data)} {question}", abort=True, err=True)
         client.delete(name, delete_data=delete_data)
@@ -259,10 +258,6 @@ def delete(
         )
     elif remains:
         output.note(f"the operator is removing {name}; `pytikv k8s status {name}` shows it until then")
-
-
-def _is_interactive() -> bool:
-    return sys.stdin.isatty()
 
 
 def _fate_of_data(state: ClusterState, delete_data: bool) -> str:

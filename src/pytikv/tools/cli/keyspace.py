@@ -41,7 +41,7 @@ def find_keyspaces(url: str) -> list[Keyspace]:
 
 
 def create(
-    name: Annotated[str, typer.Argument(help="Up to 64 letters, digits, - and _.", show_default=False)],
+    name: Annotated[str, typer.Argument(help="Up to 64 letters, digits, - and _.")],
     exist_ok: Annotated[
         bool, typer.Option("--exist-ok", help="Accept a keyspace that exists. Otherwise exit with code 1.")
     ] = False,

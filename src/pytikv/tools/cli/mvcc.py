@@ -9,6 +9,7 @@ import typer
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import FAILED, USAGE, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, RawOption, UrlOption, add_command
+from pytikv.tools.cli.pairs import PairFlags
 from pytikv.tools.cli.session import transaction_client
 from pytikv.transfer.escape import escape, unescape
 
@@ -17,16 +18,10 @@ if TYPE_CHECKING:
 
 
 def mvcc(
-    key: Annotated[
-        str | None, typer.Argument(help=r"Key, escaped: \xNN for a byte, \\ for a backslash.", show_default=False)
-    ] = None,
+    key: Annotated[str | None, typer.Argument(help=r"Key, escaped: \xNN for a byte, \\ for a backslash.")] = None,
     start_ts: Annotated[
         int | None,
-        typer.Option(
-            metavar="TIMESTAMP",
-            help="Show what this transaction wrote or locked, instead of a key.",
-            show_default=False,
-        ),
+        typer.Option(metavar="TIMESTAMP", help="Show what this transaction wrote or locked, instead of a key."),
     ] = None,
     check: Annotated[
         bool, typer.Option("--check", help="Check all records of an embedded store. Exit code 1 if any is damaged.")
@@ -42,7 +37,7 @@ def mvcc(
     """
     if (key is not None) + (start_ts is not None) + check != 1:
         raise Failure("specify exactly one of KEY, --start-ts and --check", code=USAGE)
-    output.Shown(raw=raw).check(as_json=as_json)
+    flags = PairFlags(raw=raw, as_json=as_json)
     with transaction_client(url, reads=True) as client:
         if check:
             _show_check(client.check_consistency(), as_json=as_json)
@@ -50,7 +45,7 @@ def mvcc(
         infos = [client.mvcc(unescape(key))] if key is not None else client.mvcc_by_start_ts(start_ts or 0)
     infos = [info for info in infos if info.lock is not None or info.versions or info.orphans]
     for info in infos:
-        _show(info, raw=raw, as_json=as_json, with_key=key is None)
+        _show(info, flags, with_key=key is None)
     if not infos:
         if not as_json:
             hint = " (raw data has no versions)" if key is not None else ""
@@ -64,18 +59,18 @@ def _show_check(found: Consistency, *, as_json: bool) -> None:
         raise typer.Exit(FAILED)
 
 
-def _show(info: MvccInfo, *, raw: bool, as_json: bool, with_key: bool) -> None:
-    if as_json:
+def _show(info: MvccInfo, flags: PairFlags, *, with_key: bool) -> None:
+    if flags.as_json:
         output.print_json(info)
         return
-    rows = [_lock_row(info.lock, raw)] if info.lock is not None else []
-    rows += [_version_row(version, raw) for version in info.versions]
+    rows = [_lock_row(info.lock, flags)] if info.lock is not None else []
+    rows += [_version_row(version, flags) for version in info.versions]
     rows += [("value without a record", ts, "", output.time_text(ts), "", "") for ts in info.orphans]
     columns = ["what", "start_ts", "commit_ts", "time (UTC)", "value", "more"]
     output.table(columns, rows, title=escape(info.key) if with_key else "")
 
 
-def _lock_row(lock: MvccLock, raw: bool) -> tuple[object, ...]:
+def _lock_row(lock: MvccLock, flags: PairFlags) -> tuple[object, ...]:
     more = [f"primary {escape(lock.primary)}", f"lives {lock.ttl_ms} ms"]
     if lock.for_update_ts:
         more.append(f"for_update_ts {lock.for_update_ts}")
@@ -83,20 +78,20 @@ def _lock_row(lock: MvccLock, raw: bool) -> tuple[object, ...]:
         more.append(f"min_commit_ts {lock.min_commit_ts}")
     if lock.use_async_commit:
         more.append("async commit")
-    when, value = output.time_text(lock.start_ts), _value(lock.value, raw)
+    when, value = output.time_text(lock.start_ts), _value(lock.value, flags)
     return f"LOCKED for {lock.kind}", lock.start_ts, "", when, value, ", ".join(more)
 
 
-def _version_row(version: MvccVersion, raw: bool) -> tuple[object, ...]:
+def _version_row(version: MvccVersion, flags: PairFlags) -> tuple[object, ...]:
     more = ["another transaction was rolled back here"] if version.has_overlapped_rollback else []
     if version.gc_fence is not None:
         more.append(f"gc_fence {version.gc_fence}")
-    when, value = output.time_text(version.commit_ts), _value(version.value, raw)
+    when, value = output.time_text(version.commit_ts), _value(version.value, flags)
     return version.kind, version.start_ts, version.commit_ts, when, value, ", ".join(more)
 
 
-def _value(value: bytes | None, raw: bool) -> str:
-    return "" if value is None else output.Shown(raw=raw).value(value) or "(empty)"
+def _value(value: bytes | None, flags: PairFlags) -> str:
+    return "" if value is None else flags.value(value) or "(empty)"
 
 
 def register(app: typer.Typer) -> None:

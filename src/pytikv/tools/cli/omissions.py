@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 import pytikv
 from pytikv.errors import ConfigError, TikvError, UnsupportedByServer, format_key
 from pytikv.tools.cli import output
-from pytikv.transfer.escape import unescape
+from pytikv.tools.cli.pairs import scan_selected
 
 if TYPE_CHECKING:
     from pytikv.client.pages import Pair
@@ -28,11 +28,7 @@ def has_transactional_data(kv: pytikv.RawClient, prefix: str, start: str, end: s
     with contextlib.suppress(TikvError), pytikv.deadline(_LOOK_S), pytikv.TransactionClient.connect(kv) as db:
         # This isolation level ignores locks, so the look changes nothing.
         snapshot = db.snapshot(isolation="RC", keys_only=True)
-        if prefix:
-            found = snapshot.scan_prefix(unescape(prefix), limit=1)
-        else:
-            found = snapshot.scan(unescape(start), unescape(end), limit=1)
-        return next(found, None) is not None
+        return next(scan_selected(snapshot, prefix, start, end, limit=1), None) is not None
     return False
 
 

@@ -15,9 +15,8 @@ import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
-from pytikv.tools.cli.failures import USAGE, WANTS_JSON, Failure
+from pytikv.tools.cli.failures import WANTS_JSON
 from pytikv.transfer.escape import escape, printable
-from pytikv.transfer.template import encode_bytes
 
 if TYPE_CHECKING:
     from rich.progress import Progress
@@ -87,38 +86,6 @@ def _plain(item: Any) -> Any:
     if isinstance(item, bytes):
         return escape(item)
     return {field.name: getattr(item, field.name) for field in dataclasses.fields(item)}
-
-
-@dataclasses.dataclass(frozen=True, slots=True)
-class Shown:
-    """The format of keys and values. `raw` prints values unchanged."""
-
-    encoding: str = "escaped"
-    raw: bool = False
-
-    def check(self, *, as_json: bool) -> Shown:
-        """Return self. Raises Failure if the options contradict each other."""
-        if self.raw and as_json:
-            raise Failure("--raw and --json cannot be combined", advice="use --json --encoding text", code=USAGE)
-        if self.raw and self.encoding != "escaped":
-            raise Failure("--raw and --encoding cannot be combined", code=USAGE)
-        return self
-
-    def text(self, data: bytes) -> str:
-        """Format a key, or a value that is not raw."""
-        try:
-            return encode_bytes(self.encoding)(data)
-        except UnicodeDecodeError:
-            raise Failure(
-                f"{escape(data)[:80]} is not UTF-8 text", advice="use --encoding escaped, hex or base64"
-            ) from None
-
-    def value(self, data: bytes) -> str:
-        """Format a value for a line of text."""
-        return data.decode("utf-8", "backslashreplace") if self.raw else self.text(data)
-
-    def pair(self, key: bytes, value: bytes | None) -> dict[str, Any]:
-        return {"key": self.text(key), "value": None if value is None else self.text(value)}
 
 
 def amount(number: int, what: str) -> str:

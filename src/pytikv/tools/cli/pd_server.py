@@ -12,24 +12,18 @@ from pytikv.tools.cli.serve import CaOption, CertOption, InsecureOption, KeyOpti
 
 
 def pd_server(
-    name: Annotated[
-        str | None, typer.Option(metavar="NAME", help="Name of this PD. Default: pd.", show_default=False)
-    ] = None,
-    data_dir: Annotated[
-        str | None, typer.Option(metavar="PATH", help="Data directory. Default: default.NAME.", show_default=False)
-    ] = None,
+    name: Annotated[str | None, typer.Option(metavar="NAME", help="Name of this PD. Default: pd.")] = None,
+    data_dir: Annotated[str | None, typer.Option(metavar="PATH", help="Data directory. Default: default.NAME.")] = None,
     client_urls: Annotated[
         str | None,
-        typer.Option(
-            metavar="URLS", help="Addresses to listen on. Default: http://127.0.0.1:2379.", show_default=False
-        ),
+        typer.Option(metavar="URLS", help="Addresses to listen on. Default: http://127.0.0.1:2379."),
     ] = None,
     advertise_client_urls: Annotated[
         str | None,
-        typer.Option(metavar="URLS", help="Addresses for clients. Default: the client URLs.", show_default=False),
+        typer.Option(metavar="URLS", help="Addresses for clients. Default: the client URLs."),
     ] = None,
     peer_urls: Annotated[
-        str | None, typer.Option(metavar="URLS", help="Only displayed, since this PD has no peers.", show_default=False)
+        str | None, typer.Option(metavar="URLS", help="Only displayed, since this PD has no peers.")
     ] = None,
     config: Annotated[
         str | None, typer.Option("--config", metavar="FILE", help="TOML file with options of the real PD.")

@@ -15,14 +15,8 @@ from pytikv.tools.cli import output
 from pytikv.tools.cli.confirmation import confirm_deletion, keys_text
 from pytikv.tools.cli.failures import FAILED, USAGE, Failure
 from pytikv.tools.cli.omissions import has_transactional_data, note_transactional_data
-from pytikv.tools.cli.options import (
-    DEFAULT_URL,
-    EncodingOption,
-    JsonOption,
-    RawOption,
-    UrlOption,
-    add_command,
-)
+from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, add_command
+from pytikv.tools.cli.pairs import PairFlags, scan_selected
 from pytikv.tools.cli.session import raw_client
 from pytikv.transfer.escape import escape, unescape
 
@@ -35,28 +29,28 @@ _DELETE_BATCH = 512
 
 
 def get(
-    keys: Annotated[list[str], typer.Argument(metavar="KEY", help=_KEY_HELP, show_default=False)],
-    raw: RawOption = False,
-    encoding: EncodingOption = "escaped",
-    url: UrlOption = DEFAULT_URL,
-    as_json: JsonOption = False,
+    keys: Annotated[list[str], typer.Argument(metavar="KEY", help=_KEY_HELP)],
+    flags: PairFlags = PairFlags(),
 ) -> None:
     """Print the values of one or more keys. The exit code is 1 if a key does not exist.
 
     With --json, a key that expires has `ttl`, the seconds that are left.
     """
-    shown = output.Shown(encoding, raw).check(as_json=as_json)
     wanted = [unescape(key) for key in keys]
-    with raw_client(url, reads=True) as client:
+    with raw_client(flags.url, reads=True) as client:
         found = client.batch_get(wanted) if len(wanted) > 1 else _single(wanted[0], client.get(wanted[0]))
-        ttls = _ttls(client, found) if as_json else {}
+        ttls = _ttls(client, found) if flags.as_json else {}
     missing = [key for key in wanted if key not in found]
-    for key in wanted if as_json else found:
-        if as_json:
-            output.print_json(shown.pair(key, found.get(key)) | ({"ttl": ttls[key]} if ttls.get(key) else {}))
+    for key in wanted if flags.as_json else found:
+        if flags.as_json:
+            output.print_json(flags.record(key, found.get(key)) | ({"ttl": ttls[key]} if ttls.get(key) else {}))
+        elif len(wanted) > 1:
+            flags.show(key, found[key])
+        elif flags.raw:
+            output.write_raw(found[key])
         else:
-            _show_value(key, found[key], shown, alone=len(wanted) == 1)
-    if missing and not as_json:
+            output.line(flags.text(found[key]))
+    if missing and not flags.as_json:
         output.note("\n".join(f"not found: {escape(key)}" for key in missing))
     if missing:
         raise typer.Exit(FAILED)
@@ -76,24 +70,14 @@ def _ttls(client: RawClient, keys: Iterable[bytes]) -> dict[bytes, int | None]:
         return {}
 
 
-def _show_value(key: bytes, value: bytes, shown: output.Shown, *, alone: bool) -> None:
-    if shown.raw and alone:
-        output.write_raw(value)
-    else:
-        text = shown.value(value)
-        output.line(text if alone else f"{shown.text(key)}\t{text}", raw=shown.raw)
-
-
 def put(
-    key: Annotated[str, typer.Argument(help=_KEY_HELP, show_default=False)],
-    value: Annotated[
-        str | None, typer.Argument(help="Value, escaped. - reads standard input.", show_default=False)
-    ] = None,
+    key: Annotated[str, typer.Argument(help=_KEY_HELP)],
+    value: Annotated[str | None, typer.Argument(help="Value, escaped. - reads standard input.")] = None,
     file: Annotated[Path | None, typer.Option("--file", help="Read the value from a file, unchanged.")] = None,
     raw: Annotated[bool, typer.Option("--raw", help="Take the value unchanged, not escaped.")] = False,
     ttl: Annotated[
         int | None,
-        typer.Option(metavar="SECONDS", help="Seconds until the key expires. Default or 0: never.", show_default=False),
+        typer.Option(metavar="SECONDS", help="Seconds until the key expires. Default or 0: never."),
     ] = None,
     if_absent: Annotated[
         bool, typer.Option("--if-absent", help="Write only if the key does not exist. Otherwise exit with code 1.")
@@ -131,7 +115,7 @@ def _value(value: str | None, file: Path | None, *, raw: bool) -> bytes:
 
 
 def delete(
-    keys: Annotated[list[str] | None, typer.Argument(metavar="KEY", help=_KEY_HELP, show_default=False)] = None,
+    keys: Annotated[list[str] | None, typer.Argument(metavar="KEY", help=_KEY_HELP)] = None,
     prefix: Annotated[
         str | None, typer.Option(metavar="PREFIX", help="Delete all keys with this prefix (escaped).")
     ] = None,
@@ -167,37 +151,24 @@ def scan(
     limit: Annotated[int, typer.Option(min=0, help="Maximum number of pairs. 0: all.")] = _DEFAULT_LIMIT,
     reverse: Annotated[bool, typer.Option("--reverse", help="Print in descending order.")] = False,
     keys_only: Annotated[bool, typer.Option("--keys-only", help="Print only keys.")] = False,
-    raw: RawOption = False,
-    encoding: EncodingOption = "escaped",
-    url: UrlOption = DEFAULT_URL,
-    as_json: JsonOption = False,
+    flags: PairFlags = PairFlags(),
 ) -> None:
     """Print the pairs with a prefix or in a range [start, end), ordered by key."""
-    shown = output.Shown(encoding, raw).check(as_json=as_json)
     if prefix and (start is not None or end is not None):
         raise Failure("use either PREFIX, or --start and --end", code=USAGE)
     # One more pair shows whether the output is complete.
     ask = limit + 1 if limit else None
-    with raw_client(url, reads=True) as client:
-        if prefix:
-            pairs = client.scan_prefix(unescape(prefix), limit=ask, reverse=reverse, keys_only=keys_only)
-        else:
-            bounds = unescape(start or ""), unescape(end or "")
-            pairs = client.scan(*bounds, limit=ask, reverse=reverse, keys_only=keys_only)
+    selected = prefix, start or "", end or ""
+    with raw_client(flags.url, reads=True) as client:
+        pairs = scan_selected(client, *selected, limit=ask, reverse=reverse, keys_only=keys_only)
         for key, value in islice(pairs, limit or None):
-            _show_pair(key, value, shown, keys_only=keys_only, as_json=as_json)
+            if keys_only:
+                output.result({"key": flags.text(key)}, flags.text(key), as_json=flags.as_json)
+            else:
+                flags.show(key, value)
         if limit and next(iter(pairs), None) is not None:
             output.note(f"stopped after {output.amount(limit, 'pair')}; --limit 0 shows all")
-        note_transactional_data(client, prefix, start or "", end or "")
-
-
-def _show_pair(key: bytes, value: bytes, shown: output.Shown, *, keys_only: bool, as_json: bool) -> None:
-    if as_json:
-        output.print_json({"key": shown.text(key)} if keys_only else shown.pair(key, value))
-    elif keys_only:
-        output.line(shown.text(key))
-    else:
-        output.line(f"{shown.text(key)}\t{shown.value(value)}", raw=shown.raw)
+        note_transactional_data(client, *selected)
 
 
 def register(app: typer.Typer) -> None:

@@ -19,7 +19,7 @@ StatusOption = Annotated[
 
 
 def serve(
-    path: Annotated[str | None, typer.Argument(help="Data directory. Default: in memory.", show_default=False)] = None,
+    path: Annotated[str | None, typer.Argument(help="Data directory. Default: in memory.")] = None,
     addr: Annotated[
         str | None, typer.Option(metavar="HOST:PORT", help="Address of the store. Default: 127.0.0.1:20160.")
     ] = None,
@@ -34,8 +34,7 @@ def serve(
         ApiVersion | None,
         typer.Option(
             help="1: plain, 1ttl: raw keys with TTL, 2: keyspaces. Default: that of the data in PATH, or 1; with "
-            "--keyspace 2.",
-            show_default=False,
+            "--keyspace 2."
         ),
     ] = None,
     keyspace: Annotated[

@@ -13,13 +13,7 @@ from pytikv.tools.cli.serve import InsecureOption, StatusOption
 def tikv_server(
     pd_endpoints: Annotated[
         str | None,
-        typer.Option(
-            "--pd-endpoints",
-            "--pd",
-            metavar="HOST:PORT,...",
-            help="Address of PD. Default: 127.0.0.1:2379.",
-            show_default=False,
-        ),
+        typer.Option("--pd-endpoints", "--pd", metavar="HOST:PORT,...", help="Address of PD. Default: 127.0.0.1:2379."),
     ] = None,
     addr: Annotated[
         str | None,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Annotated, Any, TypeVar
 
@@ -16,8 +17,6 @@ from pytikv.types import Peer, Region, Store
 
 if TYPE_CHECKING:
     from pytikv.client.pd.client import PdClient
-    from pytikv.settings.client_config import ClientConfig
-    from pytikv.settings.url import Target
 T = TypeVar("T")
 
 _STATES = {0: "Up", 1: "Offline", 2: "Tombstone"}
@@ -123,31 +122,24 @@ def _find_regions(url: str, start: bytes, limit: int) -> list[Region]:
 
 def _ask(url: str, of_pd: Callable[[PdClient, float], Awaitable[T]], of_embedded: Callable[[str], T]) -> T:
     """Call `of_pd` with a cluster's PD and a deadline, or `of_embedded` with the name of an embedded store."""
-    import asyncio
-
     from pytikv.client.base import gathered_config
+    from pytikv.client.requests.cluster import open_cluster
+    from pytikv.rt.caller import CallerRuntime
+
+    async def ask() -> T:
+        cluster = await open_cluster(rt, target, config)
+        try:
+            return await of_pd(cluster.pd, rt.now() + config.timeout)
+        finally:
+            await cluster.close()
 
     target, (config, _) = gathered_config(url, {})
     if target.scheme == "embedded":
         # Connecting raises an error if the store cannot be opened.
         with raw_client(url):
             return of_embedded(str(target))
-    return asyncio.run(_ask_pd(target, config, of_pd))
-
-
-async def _ask_pd(target: Target, config: ClientConfig, question: Callable[[PdClient, float], Awaitable[T]]) -> T:
-    from pytikv.client.requests.cluster import open_cluster
-    from pytikv.rt.aio import AioRuntime
-
-    rt = AioRuntime()
-    try:
-        cluster = await open_cluster(rt, target, config)
-        try:
-            return await question(cluster.pd, rt.now() + config.timeout)
-        finally:
-            await cluster.close()
-    finally:
-        await rt.close()
+    with contextlib.closing(CallerRuntime()) as rt:
+        return rt.run(ask())
 
 
 def register(app: typer.Typer) -> None:

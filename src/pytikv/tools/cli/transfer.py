@@ -28,13 +28,13 @@ from pytikv.tools.cli.file_options import (
 )
 from pytikv.tools.cli.omissions import note_transactional_data, noting_expiry
 from pytikv.tools.cli.options import DEFAULT_URL, EncodingOption, JsonOption, UrlOption, add_command
+from pytikv.tools.cli.pairs import scan_selected
 from pytikv.tools.cli.session import raw_client
 from pytikv.transfer.checkpoint import Checkpoint
 from pytikv.transfer.csv_writer import BY_NAME, CsvWriter, delimiter_for
 from pytikv.transfer.dump_text import read_dump
 from pytikv.transfer.dumper import dump
 from pytikv.transfer.encodings import check_encoding
-from pytikv.transfer.escape import unescape
 from pytikv.transfer.formats import WORKBOOKS, input_format
 from pytikv.transfer.loader import Loader, LoadOptions, LoadReport
 from pytikv.transfer.readers import BadRow, Row, RowSource, Source, guess_format, open_source, read_rows, sheet_rows
@@ -241,11 +241,7 @@ def export(
     separator = delimiter_for(file, BY_NAME) if delimiter is None else delimiter_of(delimiter)
     csv = CsvWriter(separator, spreadsheet=spreadsheet)
     with raw_client(url, reads=True) as client, output.task(f"export {Path(file).name}") as update:
-        pairs = (
-            client.scan_prefix(unescape(prefix), limit=limit or None)
-            if prefix
-            else client.scan(unescape(start), unescape(end), limit=limit or None)
-        )
+        pairs = scan_selected(client, prefix, start, end, limit=limit or None)
         count = dump(
             noting_expiry(client, pairs),
             file,

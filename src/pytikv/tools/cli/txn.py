@@ -9,10 +9,9 @@ because of a conflict, all operations are repeated. Results are printed only aft
 
 from __future__ import annotations
 
-import dataclasses
 import re
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -23,15 +22,8 @@ from pytikv.errors import Outcome, TikvError
 from pytikv.tools.cli import output
 from pytikv.tools.cli.confirmation import YesOption, confirm_deletion, keys_text
 from pytikv.tools.cli.failures import FAILED, UNDETERMINED, USAGE, Failure
-from pytikv.tools.cli.options import (
-    DEFAULT_URL,
-    EncodingOption,
-    JsonOption,
-    RawOption,
-    UrlOption,
-    add_command,
-    check_at,
-)
+from pytikv.tools.cli.options import add_command, check_at
+from pytikv.tools.cli.pairs import PairFlags
 from pytikv.tools.cli.session import transaction_client
 from pytikv.transfer.escape import escape, unescape
 
@@ -46,53 +38,16 @@ _WORD = re.compile(rf"""#.*|(?P<word>(?:{_QUOTED.pattern}|[^ \t\r\n'"])++)|(?P<o
 Pair = tuple[bytes, bytes | None]
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class _Verb:
-    arguments: tuple[str, ...]
-    run: Callable[..., list[Pair]]
-    writes: bool = False
-
-
-def _get(txn: Transaction | Snapshot, key: bytes) -> list[Pair]:
-    return [(key, txn.get(key))]
-
-
-def _scan(txn: Transaction | Snapshot, prefix: bytes) -> list[Pair]:
-    pairs: list[Pair] = list(islice(txn.scan_prefix(prefix) if prefix else txn.scan(), _SCAN_LIMIT + 1))
-    if len(pairs) > _SCAN_LIMIT:
-        output.note(f"the scan of '{escape(prefix)}' stopped after {_SCAN_LIMIT} pairs; a longer prefix shows others")
-    return pairs[:_SCAN_LIMIT]
-
-
-def _put(txn: Transaction, key: bytes, value: bytes) -> list[Pair]:
-    txn.put(key, value)
-    return []
-
-
-def _insert(txn: Transaction, key: bytes, value: bytes) -> list[Pair]:
-    txn.insert(key, value)
-    return []
-
-
-def _delete(txn: Transaction, key: bytes) -> list[Pair]:
-    txn.delete(key)
-    return []
-
-
-def _lock(txn: Transaction, key: bytes) -> list[Pair]:
-    return [(key, txn.get_for_update(key))]
-
-
 _VERBS = {
-    "get": _Verb(("KEY",), _get),
-    "scan": _Verb(("PREFIX",), _scan),
-    "put": _Verb(("KEY", "VALUE"), _put, writes=True),
-    "insert": _Verb(("KEY", "VALUE"), _insert, writes=True),
-    "delete": _Verb(("KEY",), _delete, writes=True),
-    "lock": _Verb(("KEY",), _lock, writes=True),
+    "get": ("KEY",),
+    "scan": ("PREFIX",),
+    "put": ("KEY", "VALUE"),
+    "insert": ("KEY", "VALUE"),
+    "delete": ("KEY",),
+    "lock": ("KEY",),
 }
 _RANGE_VERBS = {"delete-prefix": ("PREFIX",), "delete-range": ("START", "END")}
-_Operation = tuple[_Verb, list[bytes]]
+_Operation = tuple[str, list[bytes]]
 
 
 def txn(
@@ -102,23 +57,19 @@ def txn(
             metavar="OPERATION",
             help="get KEY, scan PREFIX, put KEY VALUE, insert KEY VALUE, delete KEY, lock KEY. - reads standard input. "
             "Alone: delete-prefix PREFIX, delete-range START END.",
-            show_default=False,
         ),
     ],
     pessimistic: Annotated[bool, typer.Option("--pessimistic", help="Lock keys when they are written.")] = False,
     attempts: Annotated[
         int | None,
-        typer.Option(min=1, help="Maximum number of attempts. Default: until the timeout.", show_default=False),
+        typer.Option(min=1, help="Maximum number of attempts. Default: until the timeout."),
     ] = None,
     at: Annotated[
         int | None,
-        typer.Option(metavar="TIMESTAMP", help="Read at this timestamp, without a transaction.", show_default=False),
+        typer.Option(metavar="TIMESTAMP", help="Read at this timestamp, without a transaction."),
     ] = None,
     yes: YesOption = False,
-    raw: RawOption = False,
-    encoding: EncodingOption = "escaped",
-    url: UrlOption = DEFAULT_URL,
-    as_json: JsonOption = False,
+    flags: PairFlags = PairFlags(),
 ) -> None:
     """Read and write in one transaction: all changes are applied, or none.
 
@@ -128,18 +79,19 @@ def txn(
 
     `delete-prefix` and `delete-range` ask first, and take a transaction for each 1,024 keys. An empty END is no limit.
     """
-    shown = output.Shown(encoding, raw).check(as_json=as_json)
     deletes_range = operations[0] in _RANGE_VERBS
     program = [] if deletes_range else _parse(_words(operations))
+    writes = any(name not in ("get", "scan") for name, _ in program)
     end: dict[str, Any]
-    if at is not None and (deletes_range or any(verb.writes for verb, _ in program)):
+    if at is not None and (deletes_range or writes):
         raise Failure("--at only works with get and scan", code=USAGE)
     check_at(at)
     if deletes_range:
-        deleted = _delete_range(url, *_range(operations, url, yes=yes), attempts=attempts, pessimistic=pessimistic)
-        output.result({"deleted": deleted}, f"deleted {output.amount(deleted, 'key')}", as_json=as_json)
+        start, stop = _range(operations, flags.url, yes=yes)
+        deleted = _delete_range(flags.url, start, stop, attempts=attempts, pessimistic=pessimistic)
+        output.result({"deleted": deleted}, f"deleted {output.amount(deleted, 'key')}", as_json=flags.as_json)
         return
-    with transaction_client(url, reads=not any(verb.writes for verb, _ in program)) as client:
+    with transaction_client(flags.url, reads=not writes) as client:
         if at is not None:
             snapshot = client.snapshot(at)
             pairs, end = _run(snapshot, program), {"ts": at}
@@ -152,7 +104,12 @@ def txn(
 
             pairs = client.run(work, attempts=attempts, pessimistic=pessimistic)
             end = {"start_ts": done[0].start_ts, "commit_ts": done[0].commit_ts}
-    _show(pairs, end, shown, as_json=as_json)
+    for key, value in pairs:
+        flags.show(key, value)
+    if flags.as_json:
+        output.print_json(end)
+    elif end.get("commit_ts") is not None:
+        output.note(f"committed at {end['commit_ts']}")
     if any(value is None for _, value in pairs):
         raise typer.Exit(FAILED)
 
@@ -220,37 +177,40 @@ def _parse(words: Iterable[str]) -> list[_Operation]:
     program: list[_Operation] = []
     waiting = iter(words)
     for name in waiting:
-        verb = _VERBS.get(name)
         if name in _RANGE_VERBS:
             raise Failure(f"{name} must be the only operation, and not come from standard input", code=USAGE)
-        if verb is None:
+        if name not in _VERBS:
             raise Failure(f"unknown operation {name!r}: use one of {', '.join(_VERBS)}", code=USAGE)
-        arguments = list(islice(waiting, len(verb.arguments)))
-        if len(arguments) < len(verb.arguments):
-            raise Failure(f"{name} needs {' and '.join(verb.arguments)}", code=USAGE)
-        program.append((verb, [unescape(argument) for argument in arguments]))
+        arguments = list(islice(waiting, len(_VERBS[name])))
+        if len(arguments) < len(_VERBS[name]):
+            raise Failure(f"{name} needs {' and '.join(_VERBS[name])}", code=USAGE)
+        program.append((name, [unescape(argument) for argument in arguments]))
     if not program:
         raise Failure(f"specify an operation: {', '.join(_VERBS)}", code=USAGE)
     return program
 
 
-def _run(reader: Transaction | Snapshot, program: list[_Operation]) -> list[Pair]:
-    return [pair for verb, arguments in program for pair in verb.run(reader, *arguments)]
-
-
-def _show(pairs: list[Pair], end: dict[str, Any], shown: output.Shown, *, as_json: bool) -> None:
-    if as_json:
-        for key, value in pairs:
-            output.print_json(shown.pair(key, value))
-        output.print_json(end)
-        return
-    for key, value in pairs:
-        if value is None:
-            output.note(f"not found: {shown.text(key)}")
+def _run(txn: Any, program: list[_Operation]) -> list[Pair]:
+    """Run the operations in a transaction, or in a snapshot if all are reads. Return what they have read."""
+    pairs: list[Pair] = []
+    for name, (key, *value) in program:
+        if name == "scan":
+            pairs += _scan(txn, key)
+        elif name == "get":
+            pairs.append((key, txn.get(key)))
+        elif name == "lock":
+            pairs.append((key, txn.get_for_update(key)))
         else:
-            output.line(f"{shown.text(key)}\t{shown.value(value)}", raw=shown.raw)
-    if end.get("commit_ts") is not None:
-        output.note(f"committed at {end['commit_ts']}")
+            # The writes have the names of their methods.
+            getattr(txn, name)(key, *value)
+    return pairs
+
+
+def _scan(txn: Transaction | Snapshot, prefix: bytes) -> list[Pair]:
+    pairs: list[Pair] = list(islice(txn.scan_prefix(prefix) if prefix else txn.scan(), _SCAN_LIMIT + 1))
+    if len(pairs) > _SCAN_LIMIT:
+        output.note(f"the scan of '{escape(prefix)}' stopped after {_SCAN_LIMIT} pairs; a longer prefix shows others")
+    return pairs[:_SCAN_LIMIT]
 
 
 def register(app: typer.Typer) -> None:

@@ -15,14 +15,8 @@ import typer
 from pytikv._signals import handling
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
-from pytikv.tools.cli.options import (
-    DEFAULT_URL,
-    EncodingOption,
-    JsonOption,
-    RawOption,
-    UrlOption,
-    add_command,
-)
+from pytikv.tools.cli.options import add_command
+from pytikv.tools.cli.pairs import PairFlags
 from pytikv.tools.cli.session import transaction_client
 from pytikv.tools.cli.table.modules import TablesOption, readable_table
 from pytikv.transfer.escape import unescape
@@ -46,16 +40,14 @@ def watch(
     ] = "",
     start_ts: Annotated[
         int | None,
-        typer.Option(
-            "--from", metavar="TIMESTAMP", help="Begin after this timestamp. Default: now.", show_default=False
-        ),
+        typer.Option("--from", metavar="TIMESTAMP", help="Begin after this timestamp. Default: now."),
     ] = None,
     table: Annotated[str | None, typer.Option(metavar="NAME", help="Print the rows of this table instead.")] = None,
     tables: TablesOption = None,
     unordered: Annotated[
         bool, typer.Option("--unordered", help="Print each change at once. Only each key is in order.")
     ] = False,
-    limit: Annotated[int | None, typer.Option(min=1, help="End after so many changes.", show_default=False)] = None,
+    limit: Annotated[int | None, typer.Option(min=1, help="End after so many changes.")] = None,
     buffer_bytes: Annotated[
         int, typer.Option(min=4096, help="Memory for changes. In order, a transaction may take 8 times as much.")
     ] = 64 << 20,
@@ -65,10 +57,7 @@ def watch(
     any_version: Annotated[
         bool, typer.Option("--any-version", help="Allow the versions of TiKV that a watch can crash.")
     ] = False,
-    raw: RawOption = False,
-    encoding: EncodingOption = "escaped",
-    url: UrlOption = DEFAULT_URL,
-    as_json: JsonOption = False,
+    flags: PairFlags = PairFlags(),
 ) -> None:
     """Print the changes that transactions commit, until Ctrl-C or SIGTERM.
 
@@ -76,8 +65,7 @@ def watch(
     standard error gets the timestamp for --from that misses no change. The changes of a transaction that was printed in
     part come again from there, and with --unordered those of the last seconds.
     """
-    shown = output.Shown(encoding, raw).check(as_json=as_json)
-    if table is not None and ((prefix and tables) or raw or encoding != "escaped"):
+    if table is not None and ((prefix and tables) or flags.raw or flags.encoding != "escaped"):
         raise Failure("--table cannot be combined with a prefix, --raw or --encoding", code=USAGE)
     options: WatchOptions = {
         "start_ts": start_ts,
@@ -86,16 +74,16 @@ def watch(
         "api_v1": api_v1,
         "any_version": any_version,
     }
-    found = None if table is None else readable_table(tables, table, url, prefix or None)
+    found = None if table is None else readable_table(tables, table, flags.url, prefix or None)
     start = unescape(prefix)
-    with transaction_client(url, reads=True) as db:
+    with transaction_client(flags.url, reads=True) as db:
         if found is None:
-            _follow(db.watch(start or None, **options), partial(_print_pair, shown, as_json), limit, as_json=as_json)
+            _follow(db.watch(start or None, **options), partial(_print_pair, flags), limit, as_json=flags.as_json)
         else:
             from pytikv.model.files.text_rows import TextRows
 
-            show = partial(_print_row, TextRows(found.rows.records, null=""), found.schema.key_fields, as_json)
-            _follow(found.watch(db, **options), show, limit, as_json=as_json)
+            show = partial(_print_row, TextRows(found.rows.records, null=""), found.schema.key_fields, flags.as_json)
+            _follow(found.watch(db, **options), show, limit, as_json=flags.as_json)
 
 
 def _follow(changes: Watch[Any], show: Callable[[Any], None], limit: int | None, *, as_json: bool) -> None:
@@ -115,13 +103,13 @@ def _follow(changes: Watch[Any], show: Callable[[Any], None], limit: int | None,
             output.note(json.dumps({"resume_ts": position}) if as_json else f"continue with --from {position}")
 
 
-def _print_pair(shown: output.Shown, as_json: bool, change: Change) -> None:
-    if as_json:
-        old = None if change.old is None else shown.text(change.old)
-        _print_json(change, shown.pair(change.key, change.value) | {"old": old})
+def _print_pair(flags: PairFlags, change: Change) -> None:
+    if flags.as_json:
+        old = None if change.old is None else flags.text(change.old)
+        _print_json(change, flags.record(change.key, change.value) | {"old": old})
     else:
-        value = None if change.value is None else shown.value(change.value)
-        _print_line(change, shown.text(change.key), value, raw=shown.raw)
+        value = None if change.value is None else flags.value(change.value)
+        _print_line(change, flags.text(change.key), value, raw=flags.raw)
 
 
 def _print_row(texts: TextRows[Any], key_fields: Sequence[str], as_json: bool, change: RecordChange[Any]) -> None:

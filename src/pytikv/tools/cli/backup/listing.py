@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
-import sys
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
@@ -12,7 +11,7 @@ import typer
 from pytikv.settings.units import size_text
 from pytikv.tools.cli import output
 from pytikv.tools.cli.backup.runs import duration
-from pytikv.tools.cli.confirmation import YesOption
+from pytikv.tools.cli.confirmation import YesOption, require_terminal
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import JsonOption, add_command
 
@@ -21,7 +20,7 @@ if TYPE_CHECKING:
 
 
 def backups(
-    root: Annotated[str, typer.Argument(help="Folder that holds the backups: a path or a URL.", show_default=False)],
+    root: Annotated[str, typer.Argument(help="Folder that holds the backups: a path or a URL.")],
     max_age: Annotated[
         str | None,
         typer.Option(metavar="AGE", help="Fail unless a complete backup or its log is younger, such as 26h."),
@@ -30,9 +29,7 @@ def backups(
         bool, typer.Option("--allow-empty", help="For --max-age, also count backups without any data.")
     ] = False,
     prune: Annotated[bool, typer.Option("--prune", help="Delete old backups. Needs --keep.")] = False,
-    keep: Annotated[
-        int | None, typer.Option(min=1, help="Number of complete backups to keep of each origin.", show_default=False)
-    ] = None,
+    keep: Annotated[int | None, typer.Option(min=1, help="Number of complete backups to keep of each origin.")] = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what --prune would delete.")] = False,
     yes: YesOption = False,
     as_json: JsonOption = False,
@@ -59,13 +56,8 @@ def backups(
         _check_age(kept, limit, f"--max-age {max_age}", allow_empty=allow_empty)
 
 
-def _is_interactive() -> bool:
-    return sys.stdin.isatty()
-
-
 def _ask(expired: list[BackupInfo]) -> bool:
-    if not _is_interactive():
-        raise Failure("deleting backups needs a confirmation", advice="add --yes", code=USAGE)
+    require_terminal("backups")
     output.note("\n".join(f"{info.folder} ({_time(info)} UTC, {info.state})" for info in expired))
     return typer.confirm(f"Delete {output.amount(len(expired), 'backup')}?", abort=True, err=True)
 

@@ -139,8 +139,8 @@ def _show_losses(error: PartsLost, *, as_json: bool) -> None:
 
 
 def copy(
-    from_url: Annotated[str, typer.Argument(help="The store to read.", show_default=False)],
-    to_url: Annotated[str, typer.Argument(help="The store to write. Its range must be empty.", show_default=False)],
+    from_url: Annotated[str, typer.Argument(help="The store to read.")],
+    to_url: Annotated[str, typer.Argument(help="The store to write. Its range must be empty.")],
     replace: ReplaceOption = False,
     yes: YesOption = False,
     allow_old: Annotated[

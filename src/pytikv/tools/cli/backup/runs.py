@@ -35,7 +35,7 @@ _ONCE: Final = {
     "identity": "one file may hold several age identities",
 }
 
-SourceArgument = Annotated[str, typer.Argument(help="Folder of the backup: a path or a URL.", show_default=False)]
+SourceArgument = Annotated[str, typer.Argument(help="Folder of the backup: a path or a URL.")]
 PrefixOption = Annotated[str | None, typer.Option(metavar="PREFIX", help="Only the keys with this prefix (escaped).")]
 IdentityOption = Annotated[
     str | None, typer.Option(metavar="FILE", help="File with the age identity that decrypts the backup.")

@@ -26,9 +26,7 @@ from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, add_com
 
 
 def backup(
-    destination: Annotated[
-        str, typer.Argument(help="New or empty folder: a path, or a URL such as s3://BUCKET/NAME.", show_default=False)
-    ],
+    destination: Annotated[str, typer.Argument(help="New or empty folder: a path, or a URL such as s3://BUCKET/NAME.")],
     scope: SaveScopeFlags = SaveScopeFlags(),
     start_over: StartOverOption = False,
     at: Annotated[
@@ -67,9 +65,7 @@ def backup(
 
 
 def verify(
-    source: Annotated[
-        str, typer.Argument(help="Folder of the backup, or the URL of a copy's source.", show_default=False)
-    ],
+    source: Annotated[str, typer.Argument(help="Folder of the backup, or the URL of a copy's source.")],
     against: Annotated[str | None, typer.Option(metavar="URL", help="Compare the contents with this store.")] = None,
     same_ts: Annotated[
         bool, typer.Option("--same-ts", help="Compare with the saved store as of the backup's timestamp, or of --to.")
