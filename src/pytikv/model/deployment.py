@@ -148,9 +148,7 @@ async def _carry_out(
         if step.action == "describe":
             continue
         if step.action == "migrate":
-            await Maintenance(table.rows).migrate(
-                db, keeps_unknown=True, on_progress=report, **dataclasses.asdict(pace)
-            )
+            await Maintenance(db, table.rows, pace, report).migrate(keeps_unknown=True)
         elif step.action == "build":
             await table.build_index(db, step.name, on_progress=report, **dataclasses.asdict(pace))
         else:
@@ -159,7 +157,7 @@ async def _carry_out(
             if report is not None:
                 report(repaired)
     if planned.lacks_mark:
-        await Maintenance(table.rows).migrate(db, keeps_unknown=True, **dataclasses.asdict(pace))
+        await Maintenance(db, table.rows, pace, None).migrate(keeps_unknown=True)
     if planned.recoded:
         await note_repair(backend_of(db), table.description, planned.recoded)
     return steps

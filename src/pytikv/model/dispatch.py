@@ -94,12 +94,12 @@ def in_transaction(txn: object, work: Work[T], *args: object) -> Any:
     return rt.run(work(core, *args))
 
 
-def in_client(db: object, work: Work[T], *args: object, **options: object) -> Any:
+def in_client(db: object, work: Work[T], *args: object) -> Any:
     """Run `work` with a client. Its errors have the outcome of all its transactions together (`calls.outcome`)."""
     if isinstance(db, TransactionClient):
-        return runtime_of(db).run(counted(work, core_of(db), *args, **options))
+        return runtime_of(db).run(counted(work, core_of(db), *args))
     if isinstance(db, AsyncTransactionClient):
-        return counted(work, db, *args, **options)
+        return counted(work, db, *args)
     raise WrongType(f"the first argument must be a transaction client, not {type(db).__name__}")
 
 
@@ -146,11 +146,9 @@ def recorded(
     return record_call(txn, METHOD_PREFIX + operation, {"table": table.name}, work, txn, *args)
 
 
-def on_whole_table(
-    table: TableSchema, operation: str, db: object, work: Work[T], *args: object, **options: object
-) -> Any:
+def on_whole_table(table: TableSchema, operation: str, db: object, work: Work[T], *args: object) -> Any:
     """Like `in_client`, as an operation of a table."""
-    return in_client(db, lambda core: recorded_in_client(table, operation, core, counted(work, core, *args, **options)))
+    return in_client(db, lambda core: recorded_in_client(table, operation, core, counted(work, core, *args)))
 
 
 def recorded_in_client(

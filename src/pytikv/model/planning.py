@@ -138,7 +138,7 @@ async def _is_migration_due(db: AsyncTransactionClient, findings: _Findings, pac
     if findings.row.oldest_version(MAX_TIMESTAMP) < table.version:
         return True
     # Programs that use pytikv 0.1.0 write older rows without a trace in the catalog.
-    return pace is not None and await Maintenance(table.rows).needs_migration(db, pace.jobs, pace.rate)
+    return pace is not None and await Maintenance(db, table.rows, pace, None).needs_migration()
 
 
 @dataclasses.dataclass

@@ -17,7 +17,7 @@ from typing import Any, Final, Self
 
 from pytikv._interrupts import ignore_timeout
 from pytikv.calls.current import forget_ambient
-from pytikv.client.arguments import check_count, check_seconds
+from pytikv.client.arguments import check_seconds
 from pytikv.client.txn.access import backend_of, core_of, runtime_of
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -25,7 +25,7 @@ from pytikv.errors import ClientClosed, InvalidArgument, TikvError, WrongType
 from pytikv.model.deployment import checked_tables
 from pytikv.model.patterns.lease import Lease, LeaseLost
 from pytikv.model.schema.sweep import Sweep, expiry_index
-from pytikv.model.storage.walk import BATCH, Progress
+from pytikv.model.storage.walk import BATCH, Pace, Progress
 from pytikv.model.table import Table
 from pytikv.observe.telemetry import forget_record
 from pytikv.rt.interface import Task
@@ -66,12 +66,11 @@ class Sweeper:
     ) -> None:
         if not isinstance(db, (TransactionClient, AsyncTransactionClient)):
             raise WrongType(f"a Sweeper needs a transaction client, not {type(db).__name__}")
-        check_count("batch", batch, low=1, high=10_240)
+        self._pace = Pace(batch)
         self._given = db
         self._every_s = check_seconds("every_s", every_s, high=_MAX_EVERY_S)
         if not self._every_s:
             raise InvalidArgument("every_s must be more than 0 seconds")
-        self._batch = batch
         self._on_sweep = on_sweep
         self._tasks: list[Task[None]] | None = None
         self._bind(checked_tables(tables))
@@ -163,6 +162,8 @@ class Sweeper:
                 await lease.renew(self._db)
 
         if await lease.acquire(self._db):
-            progress = await Sweep(table.rows, self._batch, None, pause).run(self._db)
+            sweep = Sweep(self._db, table.rows, self._pace, None)
+            sweep.pause = pause
+            progress = await sweep.run()
             if self._on_sweep is not None:
                 self._on_sweep(table, progress)

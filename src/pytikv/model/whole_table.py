@@ -7,7 +7,6 @@ imported by the first call, because most programs make none.
 
 from __future__ import annotations
 
-import functools
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack, overload
 
@@ -27,13 +26,7 @@ if TYPE_CHECKING:
     from pytikv.model.watch.changes import RecordChange, WatchOptions
 
 R = TypeVar("R")
-
-
-def _maintenance(rows: Rows[R]) -> Maintenance[R]:
-    """Return the operations that rewrite or delete many rows of a table."""
-    from pytikv.model.schema.maintenance import Maintenance
-
-    return Maintenance(rows)
+_Task = Callable[["Maintenance"], Coroutine[Any, Any, object]]
 
 
 class TableUpkeep(Generic[R]):
@@ -42,8 +35,13 @@ class TableUpkeep(Generic[R]):
     rows: Rows[R]
     version: int
 
-    def _run_job(self, operation: str, db: object, work: Work[Any], *args: object, **options: object) -> Any:
-        return on_whole_table(self.rows.schema, operation, db, work, *args, **options)
+    def _run_job(self, operation: str, db: object, work: Work[Any]) -> Any:
+        return on_whole_table(self.rows.schema, operation, db, work)
+
+    def _maintain(self, operation: str, db: object, pace: Pace, on_progress: OnProgress | None, work: _Task) -> Any:
+        from pytikv.model.schema.maintenance import Maintenance
+
+        return self._run_job(operation, db, lambda core: work(Maintenance(core, self.rows, pace, on_progress)))
 
     @overload  # generated
     def build_index(
@@ -89,8 +87,9 @@ class TableUpkeep(Generic[R]):
         is then missing again, and the next build starts over. Raises SchemaError if a program that cannot maintain the
         index writes meanwhile.
         """
-        build = _maintenance(self.rows).build_index
-        return self._run_job("build_index", db, build, name, batch=batch, jobs=jobs, rate=rate, on_progress=on_progress)
+        return self._maintain(
+            "build_index", db, Pace(batch, jobs, rate), on_progress, lambda job: job.build_index(name)
+        )
 
     @overload  # generated
     def check(
@@ -139,8 +138,8 @@ class TableUpkeep(Generic[R]):
         """
         from pytikv.model.schema.checks import Check
 
-        check = Check(self.rows, repair, Pace(batch, jobs, rate), on_progress)
-        return self._run_job("check", db, check.run, after)
+        pace = Pace(batch, jobs, rate)
+        return self._run_job("check", db, lambda core: Check(core, self.rows, pace, on_progress, repair).run(after))
 
     @overload  # generated
     def migrate(
@@ -183,8 +182,7 @@ class TableUpkeep(Generic[R]):
 
         `jobs` and `rate` are those of `build_index`. With text keys, `convert` needs one job.
         """
-        migrate = functools.partial(_maintenance(self.rows).migrate, convert=convert)
-        return self._run_job("migrate", db, migrate, batch=batch, jobs=jobs, rate=rate, on_progress=on_progress)
+        return self._maintain("migrate", db, Pace(batch, jobs, rate), on_progress, lambda job: job.migrate(convert))
 
     @overload  # generated
     def truncate(
@@ -199,7 +197,7 @@ class TableUpkeep(Generic[R]):
 
         Rows that are written meanwhile may remain.
         """
-        return self._run_job("truncate", db, _maintenance(self.rows).truncate, batch=batch, on_progress=on_progress)
+        return self._maintain("truncate", db, Pace(batch), on_progress, lambda job: job.truncate())
 
     @overload  # generated
     def sweep(
@@ -225,7 +223,7 @@ class TableUpkeep(Generic[R]):
         """
         from pytikv.model.schema.sweep import Sweep
 
-        return self._run_job("sweep", db, Sweep(self.rows, batch, on_progress).run, full)
+        return self._run_job("sweep", db, lambda core: Sweep(core, self.rows, Pace(batch), on_progress).run(full))
 
     @overload  # generated
     def drop_index(
@@ -241,8 +239,7 @@ class TableUpkeep(Generic[R]):
         On a cluster it first waits about 4 s, until all programs have stopped using the index. Raises InvalidArgument
         if this table still declares the index.
         """
-        drop = _maintenance(self.rows).drop_index
-        return self._run_job("drop_index", db, drop, name, batch=batch, on_progress=on_progress)
+        return self._maintain("drop_index", db, Pace(batch), on_progress, lambda job: job.drop_index(name))
 
     @overload  # generated
     def index_states(self, db: TransactionClient) -> dict[str, str]: ...
@@ -269,7 +266,7 @@ class TableUpkeep(Generic[R]):
     def needs_migration(self, db: AsyncTransactionClient) -> Coroutine[Any, Any, bool]: ...
     def needs_migration(self, db: Any) -> Any:
         """Return whether a row has an older version than the table. Reads until it finds one, and writes nothing."""
-        return self._run_job("needs_migration", db, _maintenance(self.rows).needs_migration)
+        return self._maintain("needs_migration", db, Pace(), None, lambda job: job.needs_migration())
 
     @overload  # generated
     def watch(self, db: TransactionClient, **options: Unpack[WatchOptions]) -> Watch[RecordChange[R]]: ...

@@ -6,7 +6,6 @@ tells them when to read the description.
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
@@ -14,7 +13,6 @@ from typing import Final, TypeVar
 from pytikv.client.txn.access import Reader, run_alone
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.errors import CommitUndetermined
 from pytikv.model.catalog.followed import refuse_followed
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.row import CatalogRow, catalog_key
@@ -22,19 +20,16 @@ from pytikv.model.description.memory import Memory
 from pytikv.model.description.stored_form import Stored, decode, description_key, digest_of, encode
 from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
+from pytikv.model.storage.walk import until_determined
 
 T = TypeVar("T")
 
 _MAX_EARLIER: Final = 64
-_LOST_COMMITS: Final = 20
 
 
 async def run_repeatable(backend: TxnBackend, work: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
     """Like `run_alone`, also after a commit with an unknown outcome."""
-    for _ in range(_LOST_COMMITS):
-        with contextlib.suppress(CommitUndetermined):
-            return await run_alone(backend, work)
-    return await run_alone(backend, work)
+    return await until_determined(lambda: run_alone(backend, work))
 
 
 async def read_stored(reader: Reader, name: str, prefix: bytes, keys: str) -> Stored | None:

@@ -6,14 +6,15 @@ ranges are half-open, not empty and disjoint.
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Iterable, Sequence
 
 from pytikv.model.queries.conditions import AllOf, AnyOf, Condition, Negation
 from pytikv.model.queries.leaves import Between, OneOf, StartsWith
-from pytikv.model.queries.paths import AccessPath
 from pytikv.model.queries.values import equal_numbers, wider_bounds
 from pytikv.model.records.values import ValueType
 from pytikv.model.storage.layout import Layout, Range
+from pytikv.model.storage.table_schema import IndexSchema
 
 
 def _union(ranges: Iterable[Range]) -> list[Range]:
@@ -38,21 +39,17 @@ def _intersection(parts: Sequence[Sequence[Range]]) -> list[Range]:
     return [(start, end) for start, end in zip(starts[len(parts) - 1 :], ends, strict=False) if start < end]
 
 
+@dataclasses.dataclass(slots=True)
 class PartRanges:
-    """The ranges of one part of a path, among the keys that begin with the values `before`.
+    """The ranges of one part of the key or an index, among the keys that begin with the values `_before`.
 
-    `loose` is the field's type if its values may have several classes. The ranges may then hold too many keys.
+    `_loose` is the field's type if its values may have several classes. The ranges may then hold too many keys.
     """
 
-    __slots__ = ("_before", "_index", "_layout", "_loose", "_parts", "_what")
-
-    def __init__(self, layout: Layout, path: AccessPath, before: Sequence[object], loose: ValueType | None) -> None:
-        self._layout = layout
-        self._index = path.index
-        self._parts = path.parts
-        self._what = path.name
-        self._before = before
-        self._loose = loose
+    _layout: Layout
+    _index: IndexSchema | None
+    _before: Sequence[object]
+    _loose: ValueType | None
 
     def of(self, condition: Condition) -> list[Range]:
         """Return the ranges of the keys that meet a condition. Raises RowError for a value that no key can have."""
@@ -62,9 +59,7 @@ class PartRanges:
             case OneOf():
                 return _union(self._equal(key) for value in condition.values for key in self._keys(value))
             case StartsWith():
-                return _union(
-                    [self._layout.beginning(self._index, self._parts, self._before, condition.text, self._what)]
-                )
+                return _union([self._layout.beginning(self._index, self._before, condition.text)])
             case AllOf():
                 return _intersection(list(map(self.of, condition.parts)))
             case AnyOf():
@@ -80,10 +75,10 @@ class PartRanges:
         return (value,) if self._loose is None else equal_numbers(value, self._loose)
 
     def _equal(self, value: object) -> Range:
-        return self._layout.equals(self._index, self._parts, [*self._before, value], self._what)
+        return self._layout.equals(self._index, [*self._before, value])
 
     def _half_open(self, low: object, high: object) -> Range:
-        return self._layout.between(self._index, self._parts, self._before, low, high, self._what)
+        return self._layout.between(self._index, self._before, low, high)
 
     def _between(self, wanted: Between) -> list[Range]:
         if self._loose is None or wanted.constant():
@@ -91,7 +86,7 @@ class PartRanges:
         # Keys are sorted by class first, so an open end must stop at the end of the bound's class.
         found: list[Range] = []
         for sample, low, high in wider_bounds(wanted.low, wanted.high, self._loose):
-            of_class = self._layout.of_class(self._parts, self._before, sample, self._what)
+            of_class = self._layout.of_class(self._index, self._before, sample)
             found += _intersection([[of_class], self._bounded(low, high, includes_low=True, includes_high=True)])
         return _union(found)
 

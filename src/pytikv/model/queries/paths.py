@@ -63,23 +63,13 @@ class AccessPath:
     """Number of leading parts that the order ignores. The ranges of their values must be merged."""
 
     @property
-    def name(self) -> str:
-        """The path's name, for messages."""
-        return "the key" if self.index is None else f"index {self.index.name!r}"
-
-    @property
     def finds_single_keys(self) -> bool:
         """Whether the query has values for all parts of the key or of a unique index."""
         is_unique = self.index is None or self.index.is_unique
         return is_unique and self.served == len(self.parts) and not self.ends_in_range
 
 
-def choose_path(layout: Layout, records: Records[R], shape: Shape, *, prefers_keys: bool) -> AccessPath:
-    """Return the best path for a query. Raises RowError if there is none, and says what would help."""
-    return _Choice(layout, records, shape).best(prefers_keys=prefers_keys)
-
-
-class _Choice(Generic[R]):
+class PathChoice(Generic[R]):
     """The choice of a path for one shape."""
 
     def __init__(self, layout: Layout, records: Records[R], shape: Shape) -> None:
@@ -93,6 +83,7 @@ class _Choice(Generic[R]):
         self._order = [part for part in shape.order if part.field not in self._fixed]
 
     def best(self, *, prefers_keys: bool) -> AccessPath:
+        """Return the best path. Raises RowError if there is none, and says what would help."""
         shape = self._shape
         for part in shape.order:
             if part.field in self._elements:

@@ -21,7 +21,7 @@ from pytikv.model.errors import RowError
 from pytikv.model.queries.columns import FieldTypes
 from pytikv.model.queries.key_ranges import PartRanges
 from pytikv.model.queries.keywords import QueryWarning
-from pytikv.model.queries.paths import AccessPath, Shape, choose_path
+from pytikv.model.queries.paths import AccessPath, PathChoice, Shape
 from pytikv.model.queries.plans import IndexFacts, Plan
 from pytikv.model.queries.query import Query
 from pytikv.model.queries.searches import FILTER, Kind, Search, searches_of
@@ -149,7 +149,7 @@ class Planner(Generic[R]):
     def _choose(self, shape: Shape) -> AccessPath:
         if len(self._paths) >= MAX_SHAPES:
             self._paths.clear()
-        path = choose_path(self._layout, self._records, shape, prefers_keys=self._has_points)
+        path = PathChoice(self._layout, self._records, shape).best(prefers_keys=self._has_points)
         self._paths[shape] = path
         return path
 
@@ -163,7 +163,7 @@ class Planner(Generic[R]):
 
     def _ranges(self, path: AccessPath, served: list[Search]) -> tuple[dict[Range, int], frozenset[bytes]]:
         """Return the ranges of some searches, each with the length of its merged values, and `Plan.points`."""
-        layout, index, parts, what = self._layout, path.index, path.parts, path.name
+        layout, index = self._layout, path.index
         lists = [search.values for search in (served[:-1] if path.ends_in_range else served)]
         has_points = self._has_points and path.finds_single_keys
         if has_points and len(lists) > 1:
@@ -176,14 +176,14 @@ class Planner(Generic[R]):
             if path.ends_in_range:
                 found = self._last_ranges(path, values, served[-1])
             else:
-                found = [layout.equals(index, parts, values, what)]
+                found = [layout.equals(index, values)]
             # Any number of rows may have None in a unique index.
             if has_points and (index is None or None not in values):
                 points.add(found[0][0])
             elif (count >= MAX_RANGES and not has_points) or len(ranges) - len(points) + len(found) > MAX_RANGES:
                 raise self._too_many(path, f"would need more than {MAX_RANGES} ranges for this query")
             merged = values[: path.merged]
-            ignored = len(layout.equals(index, parts, merged, what)[0]) if merged else 0
+            ignored = len(layout.equals(index, merged)[0]) if merged else 0
             for one in found:
                 ranges[one] = ignored
         return ranges, frozenset(points)
@@ -204,7 +204,7 @@ class Planner(Generic[R]):
         if loose is not None and loose.subject.is_untyped and search.kind == "range":
             text = "is a property without a return type: add one, so that the bounds of a range can be checked"
             warnings.warn(str(loose.subject.error(text)), QueryWarning, stacklevel=1)
-        return PartRanges(self._layout, path, before, loose).of(search.within)
+        return PartRanges(self._layout, path.index, before, loose).of(search.within)
 
 
 def _with_fewer_indexes(plan: Plan) -> Iterator[Plan]:

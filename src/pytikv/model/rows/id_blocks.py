@@ -3,20 +3,19 @@
 from __future__ import annotations
 
 import weakref
-from typing import Any, Final
+from typing import Any
 
 from pytikv.calls.current import end_of_call
 from pytikv.client.connections.shared_loads import SharedLoads
 from pytikv.client.txn.access import now_ts, run_alone, shared_service
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.errors import CommitUndetermined, StorageError
+from pytikv.errors import StorageError
 from pytikv.model.storage.tuples import decode, encode
+from pytikv.model.storage.walk import until_determined
 from pytikv.rt.forks import notice_fork
 from pytikv.rt.interface import Runtime
 from pytikv.rt.locks import mutex
-
-_LOST_COMMITS: Final = 20
 
 
 class _Block:
@@ -109,9 +108,5 @@ class IdBlocks:
                 await txn.put(self._key, encode((begin + size,)))
             return begin, begin + size
 
-        for _ in range(_LOST_COMMITS):
-            try:
-                return await run_alone(backend, take, causal=True)
-            except CommitUndetermined:
-                continue  # the block may have been reserved, so it is skipped
-        return await run_alone(backend, take, causal=True)
+        # After a commit with an unknown outcome the block may have been reserved, so it is skipped.
+        return await until_determined(lambda: run_alone(backend, take, causal=True))

@@ -18,20 +18,19 @@ import functools
 from collections.abc import Sequence
 from typing import Any, Final
 
-from pytikv.client.txn.access import backend_of, write_all
+from pytikv.client.txn.access import write_all
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, TikvError, TransactionTooLarge
 from pytikv.model.catalog.row import BUILDING, READY, CatalogRow
-from pytikv.model.catalog.transitions import Transitions
 from pytikv.model.errors import RowError, SchemaError, UniqueViolation
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import time_of
 from pytikv.model.rows.new_rows import MAX_KEY
 from pytikv.model.rows.writes import read_to_write, violation
 from pytikv.model.schema.claims import Claims
-from pytikv.model.schema.job_records import note_position, require, revise
+from pytikv.model.schema.table_job import TableJob, note_position, require, revise
 from pytikv.model.storage.layout import Entry
 from pytikv.model.storage.stored_rows import Read, StoredRow
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Walk
@@ -41,26 +40,21 @@ _FAILURES: Final = (InvalidArgument, UniqueViolation, TransactionTooLarge)
 _MAX_TRIED_VALUES: Final = 1_000_000
 
 
-class Build:
+class Build(TableJob):
     """One build of a declared index."""
 
-    def __init__(self, rows: Rows[Any], name: str, db: AsyncTransactionClient, pace: Pace) -> None:
-        self._rows = rows
+    def __init__(
+        self, db: AsyncTransactionClient, rows: Rows[Any], pace: Pace, on_progress: OnProgress | None, name: str
+    ) -> None:
+        super().__init__(db, rows, pace, on_progress)
         self._name = name
-        self._db = db
-        self._pace = pace
-        self._layout = rows.layout
-        self._stored = rows.stored
-        self._catalog = rows.catalog
-        self._declaration = rows.catalog.declaration
-        self._transitions = Transitions(self._declaration, backend_of(db))
         self._work = f"build {name}"
         self._began = 0
         self._defaults = rows.stored.defaults_in(rows.schema.indexes[name])
 
-    async def run(self, on_progress: OnProgress | None) -> Progress | None:
+    async def run(self) -> Progress | None:
         """Build the index, or return None if it is ready. Raises RowError, UniqueViolation, SchemaError."""
-        row = (await self._catalog.load(backend_of(self._db))).row
+        row = (await self._catalog.load(self._backend)).row
         if row.indexes.get(self._name) == READY and self._declaration.change(row, self._name):
             await self._try_rows()
         began = await self._transitions.begin([self._name])
@@ -68,7 +62,7 @@ class Build:
             return None
         self._began = began[self._name]
         try:
-            progress = await self._walk(on_progress)
+            progress = await self._walk()
         except _FAILURES as error:
             await self._withdraw(error)
             raise
@@ -88,16 +82,16 @@ class Build:
             for row, entries in zip(rows, await self._entries(snapshot.batch_get, rows), strict=True):
                 for entry in () if row.row_key in expired else entries:
                     if entry.is_exclusive and await claims.is_claimed(entry, owners.get(hash(entry.key))):
-                        raise violation(self._rows.schema.name, entry)
+                        raise violation(self._schema.name, entry)
                     if entry.is_exclusive and len(owners) < _MAX_TRIED_VALUES:
                         owners[hash(entry.key)] = row.row_key
 
         await Walk(self._db, self._pace).look(self._layout.ranges(None), look)
 
-    async def _walk(self, on_progress: OnProgress | None) -> Progress:
+    async def _walk(self) -> Progress:
         after = (await self._db.run(self._catalog.read)).work.get(self._work)
         await Walk(self._db, self._pace).run([self._layout.index_range(self._name)], self._delete_stale)
-        walk = Walk(self._db, self._pace, on_progress)
+        walk = Walk(self._db, self._pace, self._on_progress)
         return await walk.run(self._layout.ranges(None), self._step, after, self._step_again)
 
     async def _withdraw(self, cause: Exception) -> None:
@@ -116,7 +110,7 @@ class Build:
         name = self._name
         reason = self._declaration.status(row, name).reason if name in row.outdated else "another program changed it"
         return SchemaError(
-            f"index {name!r} of table {self._rows.schema.name!r} was not built, because {reason}: build it again when "
+            f"index {name!r} of table {self._schema.name!r} was not built, because {reason}: build it again when "
             "all programs that write the table declare it alike"
         )
 
@@ -164,7 +158,7 @@ class Build:
 
     async def _stable(self, txn: AsyncTransaction, found: Sequence[Found]) -> tuple[Sequence[StoredRow], bool]:
         """Store the values that the entries are computed from. Return the rows, and whether some were upgraded."""
-        stored, index = self._stored, self._rows.schema.indexes[self._name]
+        stored, index = self._stored, self._schema.indexes[self._name]
         rows: Sequence[StoredRow] = stored.all_at(dict(found))
         if stored.upgrades is not None or self._rows.can_drift or not stored.is_in_main(index):
             rows = await stored.whole(functools.partial(read_to_write, txn), rows)
@@ -178,7 +172,7 @@ class Build:
             row.row_key: [row.puts[place] for place in stored.places(row.encoded_key)]
             for row in (await self._rows.update_rows(txn, due, {}) if due else ())
         }
-        if due and self._rows.schema.expires is not None:
+        if due and self._schema.expires is not None:
             # The update has deleted the expired rows that were in its way.
             left = await read_to_write(txn, [row.row_key for row in rows])
             rows = [row for row in rows if row.row_key in left]
@@ -227,7 +221,7 @@ class Build:
         """Delete the expired rows that share a unique value, and return them. Raises UniqueViolation for live ones."""
         claims = Claims(self._rows, txn, self._name)
         shared: list[tuple[Entry, set[bytes]]] = []
-        for key, of_rows in wanted.items() if self._rows.schema.indexes[self._name].is_unique else ():
+        for key, of_rows in wanted.items() if self._schema.indexes[self._name].is_unique else ():
             entry, row_keys = next(iter(of_rows.values())), set(of_rows)
             if there.get(key, entry.value) != entry.value and await claims.is_taken(entry, there[key]):
                 row_keys.add(claims.owner(key, there[key]) or b"")
@@ -236,7 +230,7 @@ class Build:
         deleted = await self._rows.delete_expired(txn, {key for _, row_keys in shared for key in row_keys})
         for entry, row_keys in shared:
             if len(row_keys - deleted) > 1:
-                raise violation(self._rows.schema.name, entry)
+                raise violation(self._schema.name, entry)
         return deleted
 
     async def _entries_of_record(self, read: Read, row: StoredRow) -> list[Entry]:

@@ -23,7 +23,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from pytikv._pickles import loads_older_pickles
-from pytikv.client.txn.access import backend_of, write_all
+from pytikv.client.txn.access import write_all
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -35,6 +35,7 @@ from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.rows.expiry import late_notes
 from pytikv.model.rows.writes import read_to_write
 from pytikv.model.schema.claims import Claims
+from pytikv.model.schema.table_job import TableJob
 from pytikv.model.storage.jobs import Spans, behind
 from pytikv.model.storage.layout import Entry, given_key
 from pytikv.model.storage.stored_rows import StoredRow
@@ -109,14 +110,14 @@ class _Balance:
         return [entry for entry in entries if self._sums.get(hash(entry) % _BUCKETS)]
 
 
-class Check:
+class Check(TableJob):
     """One check of a table."""
 
-    def __init__(self, rows: Rows[Any], repair: bool, pace: Pace, on_progress: OnProgress | None) -> None:
-        self._rows = rows
+    def __init__(
+        self, db: AsyncTransactionClient, rows: Rows[Any], pace: Pace, on_progress: OnProgress | None, repair: bool
+    ) -> None:
+        super().__init__(db, rows, pace, on_progress)
         self._repairs = repair
-        self._pace = pace
-        self._on_progress = on_progress
         self._report = CheckReport()
         self._known: set[bytes] = set()  # the keys of the problems so far, so that none is counted twice
         self._balances: defaultdict[str, _Balance] = defaultdict(_Balance)  # by index
@@ -125,58 +126,54 @@ class Check:
         self._position = b""
         self._shared: dict[str, str] = {}  # the indexes that also have entries of another table
 
-    async def run(self, db: AsyncTransactionClient, after: bytes | None = None) -> CheckReport:
+    async def run(self, after: bytes | None) -> CheckReport:
         """Check all rows, then all entries, or only what follows the position `after`."""
-        rows, report = self._rows, self._report
-        indexes = rows.schema.indexes
-        catalog = (await rows.catalog.load(backend_of(db))).row if indexes else None
+        report, indexes = self._report, self._schema.indexes
+        catalog = (await self._catalog.load(self._backend)).row if indexes else None
         if catalog is None:
-            await rows.catalog.learn_upgrades(backend_of(db), await db.run(rows.catalog.read))
-        names = [name for name in indexes if catalog and rows.catalog.declaration.state(catalog, name) == READY]
+            await self._catalog.learn_upgrades(self._backend, await self._db.run(self._catalog.read))
+        names = [name for name in indexes if catalog and self._declaration.state(catalog, name) == READY]
         report.skipped = [name for name in indexes if name not in names]
-        await self._find_shared(db, names)
+        await self._find_shared(names)
         self._position, self._doubts_all = after or b"", bool(after)
         for name, spans in self._passes(after).items():
             if name is None:
-                await self._check_rows(db, names, spans)
+                await self._check_rows(names, spans)
             elif name in names:
-                await self._check_entries(db, name, spans)
+                await self._check_entries(name, spans)
         return report
 
-    async def _find_shared(self, db: AsyncTransactionClient, names: Sequence[str]) -> None:
-        schema = self._rows.schema
-        if schema.is_text:
-            self._shared = await sharers(await db.snapshot(), schema, names)
+    async def _find_shared(self, names: Sequence[str]) -> None:
+        if self._schema.is_text:
+            self._shared = await sharers(await self._db.snapshot(), self._schema, names)
         for index, other in self._shared.items():
             logger.warning(
                 "index %r of table %r shares its text keys with table %r, so queries can be wrong, and a repair only "
                 "adds missing entries: copy one table to another prefix, truncate it, and repair the other",
-                *(index, schema.name, other),
+                *(index, self._schema.name, other),
             )
 
     def _passes(self, after: bytes | None) -> dict[str | None, Spans]:
         """Return the keys to read of the rows (None) and of each index. Raises InvalidArgument for a foreign key."""
         if not isinstance(after, bytes | None):
             raise WrongType(f"after must be bytes, not {type(after).__name__}")
-        passes = [(name, self._rows.layout.ranges(name)) for name in (None, *self._rows.schema.indexes)]
+        passes = [(name, self._layout.ranges(name)) for name in (None, *self._schema.indexes)]
         for at, (name, spans) in enumerate(passes):
             if not after or after == spans[0][0]:
                 return dict(passes[at:])
             if any(low <= after < high for low, high in spans):
                 return {name: behind(spans, after), **dict(passes[at + 1 :])}
-        raise InvalidArgument(f"{shown(after)} is no position of a check of table {self._rows.schema.name!r}")
+        raise InvalidArgument(f"{shown(after)} is no position of a check of table {self._schema.name!r}")
 
-    async def _check_rows(self, db: AsyncTransactionClient, names: Sequence[str], spans: Spans) -> None:
-        stored = self._rows.stored
-
+    async def _check_rows(self, names: Sequence[str], spans: Spans) -> None:
         async def look(snapshot: AsyncSnapshot, found: list[Found]) -> None:
             self._report.rows += len(found)
-            whole = await stored.whole(snapshot.batch_get, stored.all_at(dict(found)))
-            await self._deal_with(db, await self._wrong_rows(snapshot, names, whole))
+            whole = await self._stored.whole(snapshot.batch_get, self._stored.all_at(dict(found)))
+            await self._deal_with(await self._wrong_rows(snapshot, names, whole))
 
-        await Walk(db, self._pace).look(spans, look, self._tell)
+        await Walk(self._db, self._pace).look(spans, look, self._tell)
 
-    async def _check_entries(self, db: AsyncTransactionClient, name: str, spans: Spans) -> None:
+    async def _check_entries(self, name: str, spans: Spans) -> None:
         """Find the entries of an index that belong to no row."""
         balance, is_summed = self._balances[name], not self._doubts_all
 
@@ -188,13 +185,13 @@ class Check:
             self._report.entries += 0 if is_summed else len(found)
             doubted = balance.in_doubt(found) if is_summed else found
             keys = await Claims(self._rows, snapshot, name).dangling(doubted, trusts_unknown=True)
-            await self._deal_with(db, [Problem("dangling", name, key, None) for key in keys if key not in self._known])
+            await self._deal_with([Problem("dangling", name, key, None) for key in keys if key not in self._known])
 
         if is_summed:
             # Counting proves nothing before its end, so the position stays at the start of the index.
-            await Walk(db, self._pace).look(spans, count, lambda _: self._tell(spans[0][0]))
+            await Walk(self._db, self._pace).look(spans, count, lambda _: self._tell(spans[0][0]))
         if not is_summed or not balance.is_even:
-            await Walk(db, self._pace).look(spans, search, self._tell)
+            await Walk(self._db, self._pace).look(spans, search, self._tell)
 
     def _tell(self, position: bytes | None) -> None:
         """Report progress. `position` is a key up to which the present pass is finished, if there is one."""
@@ -206,7 +203,7 @@ class Check:
 
     async def _wrong_rows(self, txn: Reader, names: Sequence[str], rows: Sequence[StoredRow]) -> list[Problem]:
         """Return the rows that cannot be read, and the entries that the other rows should have but do not."""
-        stored, layout = self._rows.stored, self._rows.layout
+        stored, layout = self._stored, self._layout
         problems = []
         wanted: list[Entry] = []
         for row in rows:
@@ -253,7 +250,7 @@ class Check:
             return "duplicate"
         return "wrong"
 
-    async def _deal_with(self, db: AsyncTransactionClient, problems: Sequence[Problem]) -> None:
+    async def _deal_with(self, problems: Sequence[Problem]) -> None:
         report = self._report
         report.found += len(problems)
         report.problems += problems[: _KEPT_PROBLEMS - len(report.problems)]
@@ -261,7 +258,7 @@ class Check:
         for problem in problems:
             if self._repairs and problem.kind != "unreadable":
                 repair = self._repair if problem.index else self._move
-                is_repaired = await repeatable(db, repair, problem, pessimistic=True, attempts=_ATTEMPTS)
+                is_repaired = await repeatable(self._db, repair, problem, pessimistic=True, attempts=_ATTEMPTS)
                 report.repaired += is_repaired  # after the wait, in which other jobs may have counted
 
     async def _move(self, txn: AsyncTransaction, problem: Problem) -> bool:
@@ -274,7 +271,7 @@ class Check:
 
     async def _repair(self, txn: AsyncTransaction, problem: Problem) -> bool:
         """Correct one entry according to the current rows. Return False if two rows claim it, or the index is gone."""
-        catalog, claims = self._rows.catalog, Claims(self._rows, txn, problem.index)
+        claims = Claims(self._rows, txn, problem.index)
         there = (await read_to_write(txn, [problem.key])).get(problem.key)
         if there is not None and problem.index in self._shared:
             return False  # the entry may belong to the other table
@@ -285,20 +282,19 @@ class Check:
             there = (await read_to_write(txn, [problem.key])).get(problem.key)
         held = await claims.of_rows(owners)
         wanted = [one for of_row in held.values() for one in of_row.entries if one.key == problem.key]
-        if len(wanted) > 1 or catalog.declaration.state(await catalog.read(txn), problem.index) != READY:
+        if len(wanted) > 1 or self._declaration.state(await self._catalog.read(txn), problem.index) != READY:
             return False
         if not wanted and there is not None:
             await txn.delete(problem.key)
         elif wanted and wanted[0].value != there:
-            await write_all(txn, {problem.key: wanted[0].value} | late_notes(self._rows.layout, txn.start_ts, wanted))
+            await write_all(txn, {problem.key: wanted[0].value} | late_notes(self._layout, txn.start_ts, wanted))
         return True
 
     async def _end_drift(self, txn: AsyncTransaction, found: Sequence[StoredRow]) -> bool:
         """Write those of some rows again that have drifted. Return False if an index refuses one."""
-        rows = self._rows
-        whole = await rows.stored.whole(functools.partial(read_to_write, txn), found)
+        whole = await self._stored.whole(functools.partial(read_to_write, txn), found)
         try:
-            await rows.update_rows(txn, [row.encoded_key for row in whole if rows.has_drifted(row)], {})
+            await self._rows.update_rows(txn, [row.encoded_key for row in whole if self._rows.has_drifted(row)], {})
         except (UniqueViolation, RowError):
             return False
         return True

@@ -16,17 +16,17 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from pytikv.client.txn.access import backend_of
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.row import CatalogRow, marked_version
 from pytikv.model.catalog.shared_indexes import sharers
-from pytikv.model.catalog.transitions import Transitions, is_empty
+from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.errors import SchemaError
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.schema.footprint import Footprint, Place, footprint
-from pytikv.model.storage.walk import Found, OnProgress, repeatable, walk
+from pytikv.model.schema.table_job import TableJob
+from pytikv.model.storage.walk import Found, OnProgress, Pace, Walk, repeatable
 
 
 async def drop_table(db: AsyncTransactionClient, rows: Rows[Any], on_progress: OnProgress | None = None) -> int | None:
@@ -34,38 +34,34 @@ async def drop_table(db: AsyncTransactionClient, rows: Rows[Any], on_progress: O
 
     Raises SchemaError if a program uses the table meanwhile. The sequence of its ids stays, since others may share it.
     """
-    return await _Drop(db, rows).run(on_progress)
+    return await _Drop(db, rows, Pace(), on_progress).run()
 
 
 def _live_indexes(row: CatalogRow) -> dict[str, str]:
     return {name: "" for name in row.live() if not marked_version(name)}
 
 
-class _Drop:
-    def __init__(self, db: AsyncTransactionClient, rows: Rows[Any]) -> None:
-        schema = rows.schema
-        self._db = db
-        self._schema = schema
-        self._place = Place(schema.name, schema.prefix, schema.is_text)
+class _Drop(TableJob):
+    def __init__(self, db: AsyncTransactionClient, rows: Rows[Any], pace: Pace, on_progress: OnProgress | None) -> None:
+        super().__init__(db, rows, pace, on_progress)
+        self._place = Place(rows.schema.name, rows.schema.prefix, rows.schema.is_text)
         self._catalog_key = self._place.catalog_key
         self._description_key = self._place.description_key
         self._row_ranges = rows.layout.everything()[:1]
-        self._declared = list(schema.indexes)
-        self._transitions = Transitions(rows.catalog.declaration, backend_of(db))
 
-    async def run(self, on_progress: OnProgress | None) -> int | None:
+    async def run(self) -> int | None:
         if await self._is_gone():
             return None
         await self._refuse_shared_entries()
         await self._transitions.retire(_live_indexes)
-        deleted = await walk(self._db, self._row_ranges, self._delete_rows, on_progress=on_progress)
+        deleted = await Walk(self._db, self._pace, self._on_progress).run(self._row_ranges, self._delete_rows)
 
         stored = await self._footprint()
-        await walk(self._db, sorted([*stored.data, *stored.notes]), self._delete_leftovers)
+        await Walk(self._db, self._pace).run(sorted([*stored.data, *stored.notes]), self._delete_leftovers)
         removed: dict[bytes, bytes] = {}
         await repeatable(self._db, self._delete_catalog, removed)
-        leases = Leases.of(backend_of(self._db), self._catalog_key)
-        await leases.outwait(backend_of(self._db))
+        leases = Leases.of(self._backend, self._catalog_key)
+        await leases.outwait(self._backend)
         if not await self._is_gone():
             await repeatable(self._db, self._restore_catalog, removed)
             raise self._in_use()
@@ -84,7 +80,7 @@ class _Drop:
         if not self._place.is_text:
             return
         catalog = (await self._footprint()).catalog
-        own = self._declared if catalog is None else CatalogRow.decode(catalog).indexes
+        own = self._schema.indexes if catalog is None else CatalogRow.decode(catalog).indexes
         for index, other in (await sharers(await self._db.snapshot(), self._schema, own)).items():
             raise SchemaError(
                 f"table {self._place.name!r} was not dropped: text keys cannot distinguish its index {index!r} "

@@ -17,35 +17,31 @@ from __future__ import annotations
 import contextlib
 import functools
 from collections.abc import Callable, Collection, Sequence
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
-from pytikv.client.arguments import check_count
-from pytikv.client.txn.access import backend_of, write_all
-from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.access import write_all
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument
 from pytikv.model.catalog.row import BUILDING, CatalogRow, version_mark
 from pytikv.model.catalog.shared_indexes import sharers
-from pytikv.model.catalog.transitions import Transitions
 from pytikv.model.description.evidence import records_within
 from pytikv.model.description.matching import TOP
 from pytikv.model.description.memory import Names
 from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.records.renames import resolved
-from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.writes import read_to_write
 from pytikv.model.schema.builds import Build
 from pytikv.model.schema.checks import CheckReport, Problem
 from pytikv.model.schema.claims import Claims
-from pytikv.model.schema.job_records import note_position, revise
+from pytikv.model.schema.table_job import TableJob, note_position, revise
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.upgrades import plain_fields
-from pytikv.model.storage.walk import BATCH, Found, OnProgress, Pace, Progress, Walk, repeatable, walk
+from pytikv.model.storage.walk import Found, Pace, Progress, Walk, repeatable
 
 __all__ = ["CheckReport", "Maintenance", "Problem"]
 
-R = TypeVar("R")
+_Convert = Callable[[Any], Any]
 
 _Fields = dict[str, Any]
 _ATTEMPTS: Final = 20
@@ -55,53 +51,27 @@ class _OlderRow(Exception):
     """Ends the search for a row of an older version."""
 
 
-class Maintenance(Generic[R]):
+class Maintenance(TableJob):
     """Maintenance of one table."""
 
-    def __init__(self, rows: Rows[R]) -> None:
-        self._rows = rows
-        self._layout = rows.layout
-        self._stored = rows.stored
-        self._catalog = rows.catalog
-        self._declaration = rows.catalog.declaration
-
-    async def build_index(
-        self,
-        db: AsyncTransactionClient,
-        name: str,
-        *,
-        batch: int = BATCH,
-        jobs: int = 1,
-        rate: float | None = None,
-        on_progress: OnProgress | None = None,
-    ) -> Progress:
+    async def build_index(self, name: str) -> Progress:
         """Build an index, or continue to build it. An index that is ready stays as it is.
 
         Raises InvalidArgument for an unknown index, RowError, UniqueViolation, SchemaError.
         """
-        if name not in self._rows.schema.indexes:
-            raise InvalidArgument(f"table {self._rows.schema.name!r} has no index {name!r}: declare it first")
-        built = await Build(self._rows, name, db, Pace(batch, jobs, rate)).run(on_progress)
+        if name not in self._schema.indexes:
+            raise InvalidArgument(f"table {self._schema.name!r} has no index {name!r}: declare it first")
+        built = await Build(self._db, self._rows, self._pace, self._on_progress, name).run()
         migrated = None
-        if self._declaration.upgrades_to and (await self._catalog.report(backend_of(db)))[name].state == "unmigrated":
-            migrated = await self.migrate(
-                db, keeps_unknown=True, batch=batch, jobs=jobs, rate=rate, on_progress=None if built else on_progress
-            )
+        if self._declaration.upgrades_to and (await self._catalog.report(self._backend))[name].state == "unmigrated":
+            if built:
+                self._on_progress = None  # the build has reported its end
+            migrated = await self.migrate(keeps_unknown=True)
         return built or migrated or Progress(0, 0, None)
 
     # --- migrate ------------------------------------------------------------------------------------------------------
 
-    async def migrate(
-        self,
-        db: AsyncTransactionClient,
-        *,
-        convert: Callable[[R], R] | None = None,
-        keeps_unknown: bool = False,
-        batch: int = BATCH,
-        jobs: int = 1,
-        rate: float | None = None,
-        on_progress: OnProgress | None = None,
-    ) -> Progress:
+    async def migrate(self, convert: _Convert | None = None, *, keeps_unknown: bool = False) -> Progress:
         """Rewrite all rows of older schema versions, converted by `convert` if given.
 
         With `keeps_unknown`, which excludes `convert`, stored fields and groups that the class lacks are not deleted.
@@ -109,21 +79,19 @@ class Maintenance(Generic[R]):
         version, upgrades_to = self._declaration.version, self._declaration.upgrades_to
         if convert is not None and upgrades_to == version != 0:
             raise InvalidArgument(
-                f"table {self._rows.schema.name!r} has an upgrade to version {version}, so convert would miss the rows "
+                f"table {self._schema.name!r} has an upgrade to version {version}, so convert would miss the rows "
                 "that were upgraded already: move the conversion into an upgrade"
             )
-        pace = Pace(batch, jobs, rate)
-        is_text = self._rows.schema.is_text
-        if is_text and convert is not None and jobs > 1:
+        if self._schema.is_text and convert is not None and self._pace.jobs > 1:
             raise InvalidArgument(
-                f"table {self._rows.schema.name!r} has text keys, so its rows store no version, and several jobs would "
+                f"table {self._schema.name!r} has text keys, so its rows store no version, and several jobs would "
                 "convert some of them twice after an interruption: use convert with jobs=1"
             )
-        transitions, marks = Transitions(self._declaration, backend_of(db)), self._declaration.marks
-        view = await self._catalog.load(backend_of(db))
+        marks = self._declaration.marks
+        view = await self._catalog.load(self._backend)
         removed_groups = () if keeps_unknown or not version else self._declaration.duty(view.row).other_groups
-        removed_names = {} if keeps_unknown else await self._removed_names(db, view.row)
-        began = await transitions.begin(marks) if marks else {}
+        removed_names = {} if keeps_unknown else await self._removed_names(view.row)
+        began = await self._transitions.begin(marks) if marks else {}
         mark = version_mark(upgrades_to)
         work = f"build {mark}" if mark in began else f"migrate {version}"
 
@@ -141,21 +109,22 @@ class Maintenance(Generic[R]):
                 await revise(self._catalog, txn, edit)
             return len(old)
 
-        after = (await db.run(self._catalog.read)).work.get(work)
-        progress = await Walk(db, pace, on_progress).run(
-            self._layout.ranges(None), step, after, again=None if is_text else step
+        after = (await self._db.run(self._catalog.read)).work.get(work)
+        again = None if self._schema.is_text else step
+        progress = await Walk(self._db, self._pace, self._on_progress).run(
+            self._layout.ranges(None), step, after, again
         )
         if began:
-            await transitions.finish(began)  # does nothing if an older release has written meanwhile
+            await self._transitions.finish(began)  # does nothing if an older release has written meanwhile
         if mark not in began:
             forget = functools.partial(revise, self._catalog)
-            await repeatable(db, forget, lambda row: row.work.pop(work, None), attempts=_ATTEMPTS)
+            await repeatable(self._db, forget, lambda row: row.work.pop(work, None), attempts=_ATTEMPTS)
         if upgrades_to:
-            await transitions.end_notes()
-            await self._delete_notes(db, batch)
+            await self._transitions.end_notes()
+            await self._delete_notes()
         return progress
 
-    async def _delete_notes(self, db: AsyncTransactionClient, batch: int) -> None:
+    async def _delete_notes(self) -> None:
         """Delete the notes of older releases, unless a reader still relies on them."""
 
         async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
@@ -163,11 +132,11 @@ class Maintenance(Generic[R]):
                 return 0
             return await self._delete(txn, found)
 
-        await walk(db, [self._layout.note_range()], step, batch=batch)
+        await Walk(self._db, Pace(self._pace.batch)).run([self._layout.note_range()], step)
 
     def _is_older(self, row_key: bytes, value: bytes) -> bool:
         """Tell whether `migrate` rewrites a row. Rows of a newer release stay, or it would convert them again."""
-        if self._rows.schema.is_text:
+        if self._schema.is_text:
             return self._declaration.version != 0
         try:
             return self._rows.codec.version_of(value) < self._declaration.version
@@ -175,7 +144,7 @@ class Maintenance(Generic[R]):
             raise self._stored.named(error, row_key) from None
 
     async def _rewrite(
-        self, txn: AsyncTransaction, old: Sequence[StoredRow], convert: Callable[[R], R] | None, keeps_unknown: bool
+        self, txn: AsyncTransaction, old: Sequence[StoredRow], convert: _Convert | None, keeps_unknown: bool
     ) -> set[str]:
         """Write rows again with the present version. Return the indexes whose entries an upgrade changed."""
         changed: set[str] = set()
@@ -186,12 +155,12 @@ class Maintenance(Generic[R]):
         for row in await self._stored.whole(functools.partial(read_to_write, txn), old):
             record = self._stored.record_of(row)
             if self._stored.upgrades is not None:
-                changed |= self._stored.changed_by_upgrade(row, self._rows.schema.indexes.keys() - changed)
+                changed |= self._stored.changed_by_upgrade(row, self._schema.indexes.keys() - changed)
             if convert is not None:
                 record = convert(record)
                 self._rows.records.check(record)
-            if self._rows.encoded_of(record) != row.encoded_key:
-                fields = ", ".join(self._rows.schema.key_fields)
+            if self._layout.encoded_key(self._layout.key_of(record)) != row.encoded_key:
+                fields = ", ".join(self._schema.key_fields)
                 raise self._rows.records.error(f"cannot be migrated: convert changed a key ({fields}): {shown(record)}")
             records.append(record)
         if keeps_unknown:
@@ -200,10 +169,10 @@ class Maintenance(Generic[R]):
             await self._rows.replace(txn, records, are_changed=convert is not None)
         return changed
 
-    async def _removed_names(self, db: AsyncTransactionClient, row: CatalogRow) -> Names:
+    async def _removed_names(self, row: CatalogRow) -> Names:
         """Return the names of the removed fields, if this release has raised the version."""
-        stored = await self._catalog.comparisons.stored(backend_of(db), row)
-        if stored is None or stored.version >= self._declaration.version or self._rows.schema.is_text:
+        stored = await self._catalog.comparisons.stored(self._backend, row)
+        if stored is None or stored.version >= self._declaration.version or self._schema.is_text:
             return {}
         return row.memory.removed_names(stored, self._catalog.comparisons.declared)
 
@@ -214,7 +183,7 @@ class Maintenance(Generic[R]):
             await self._rewrite_current(txn, found, functools.partial(self._has_any, names), keeps_unknown=False)
         await self._delete_groups(txn, found, groups)
         # A release from before a rename leaves the present names stale.
-        if self._declaration.renamed and not self._rows.schema.is_text:
+        if self._declaration.renamed and not self._schema.is_text:
             await self._rewrite_current(txn, found, self._has_stale_name, keeps_unknown=True)
         await self._rename_in_entries(txn, [row_key for row_key, _ in found])
 
@@ -242,7 +211,7 @@ class Maintenance(Generic[R]):
 
     async def _rename_in_entries(self, txn: AsyncTransaction, row_keys: Sequence[bytes]) -> None:
         """Store the present names of covered fields. A write does that only if it changes one of them."""
-        renamed, indexes = set(self._rows.codec.renamed.values()), self._rows.schema.indexes
+        renamed, indexes = set(self._rows.codec.renamed.values()), self._schema.indexes
         names = [name for name, index in indexes.items() if renamed.intersection(index.covering)]
         if not names or not row_keys:
             return
@@ -271,9 +240,9 @@ class Maintenance(Generic[R]):
         if keys:
             await write_all(txn, dict.fromkeys(await read_to_write(txn, keys)))
 
-    async def needs_migration(self, db: AsyncTransactionClient, jobs: int = 1, rate: float | None = None) -> bool:
+    async def needs_migration(self) -> bool:
         """Tell whether a row has an older version than the class. If none has, this reads all rows."""
-        if self._rows.schema.is_text or not self._declaration.version:
+        if self._schema.is_text or not self._declaration.version:
             return False
 
         async def look(snapshot: AsyncSnapshot, found: list[Found]) -> None:
@@ -281,7 +250,7 @@ class Maintenance(Generic[R]):
                 raise _OlderRow
 
         try:
-            await Walk(db, Pace(1024, jobs, rate)).look(self._layout.ranges(None), look)
+            await Walk(self._db, Pace(1024, self._pace.jobs, self._pace.rate)).look(self._layout.ranges(None), look)
         except _OlderRow:
             return True
         return False
@@ -295,30 +264,25 @@ class Maintenance(Generic[R]):
             await txn.lock_keys([self._catalog.key])
         return len(found)
 
-    async def truncate(
-        self, db: AsyncTransactionClient, *, batch: int = BATCH, on_progress: OnProgress | None = None
-    ) -> Progress:
+    async def truncate(self) -> Progress:
         """Delete all rows with their entries."""
 
         async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
             return await self._rows.delete_at(txn, [row_key for row_key, _ in found])
 
-        return await walk(db, self._layout.ranges(None), step, batch=batch, on_progress=on_progress)
+        return await Walk(self._db, self._pace, self._on_progress).run(self._layout.ranges(None), step)
 
-    async def drop_index(
-        self, db: AsyncTransactionClient, name: str, *, batch: int = BATCH, on_progress: OnProgress | None = None
-    ) -> Progress:
+    async def drop_index(self, name: str) -> Progress:
         """Delete the entries of an index that is no longer declared. Raises InvalidArgument if it still is."""
-        table = self._rows.schema.name
-        if name in self._rows.schema.indexes:
+        table = self._schema.name
+        if name in self._schema.indexes:
             raise InvalidArgument(
                 f"table {table!r} still declares index {name!r}: remove it from the declaration in every program, "
                 "then drop it"
             )
-        check_count("batch", batch, low=1, high=10_240)
         entries = self._layout.index_range(name)
         # Text keys of entries do not name their table. A restored copy, for one, has the original's index names.
-        if shared := await sharers(await db.snapshot(), self._rows.schema, [name]):
+        if shared := await sharers(await self._db.snapshot(), self._schema, [name]):
             raise SchemaError(
                 f"index {name!r} of table {table!r} was not dropped: its text keys are those of an index of table "
                 f"{shared[name]!r}, which would lose its entries"
@@ -329,7 +293,7 @@ class Maintenance(Generic[R]):
                 raise SchemaError(f"index {name!r} of table {table!r} was not dropped: another program builds it")
             return await self._delete(txn, found)
 
-        await Transitions(self._declaration, backend_of(db)).remove(name)
+        await self._transitions.remove(name)
         position = self._layout.sweep_key(name)
-        await walk(db, [(position, position + b"\0"), *self._layout.late_ranges(name, 0)], step, batch=batch)
-        return await walk(db, [entries], step, batch=batch, on_progress=on_progress)
+        await Walk(self._db, self._pace).run([(position, position + b"\0"), *self._layout.late_ranges(name, 0)], step)
+        return await Walk(self._db, self._pace, self._on_progress).run([entries], step)

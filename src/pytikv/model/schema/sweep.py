@@ -24,8 +24,7 @@ import json
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, NamedTuple
 
-from pytikv.client.arguments import check_count
-from pytikv.client.txn.access import backend_of, write_all
+from pytikv.client.txn.access import write_all
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument
@@ -34,8 +33,9 @@ from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import LATE_S, late_notes, noted_entries, time_at
 from pytikv.model.rows.writes import read_to_write
 from pytikv.model.schema.claims import Claims
+from pytikv.model.schema.table_job import TableJob
 from pytikv.model.storage.layout import Span
-from pytikv.model.storage.walk import BATCH, OnProgress, Progress, Steps, batches, repeatable
+from pytikv.model.storage.walk import OnProgress, Pace, Progress, Steps, batches, repeatable
 from pytikv.types import Timestamp
 
 _HOUR: Final = Timestamp.compose(3_600_000)
@@ -76,70 +76,63 @@ async def _delete_first(keys: list[bytes], txn: AsyncTransaction, size: int) -> 
     return keys[size:]
 
 
-class Sweep:
-    """One sweep of a table. `pause` is awaited after each transaction."""
+class Sweep(TableJob):
+    """One sweep of a table."""
 
-    def __init__(
-        self,
-        rows: Rows[Any],
-        batch: int = BATCH,
-        on_progress: OnProgress | None = None,
-        pause: Callable[[], Awaitable[None]] | None = None,
-    ) -> None:
-        check_count("batch", batch, low=1, high=10_240)
-        self._rows = rows
-        self._layout = rows.layout
+    pause: Callable[[], Awaitable[None]] | None = None
+    """If set, it is awaited after each transaction."""
+
+    def __init__(self, db: AsyncTransactionClient, rows: Rows[Any], pace: Pace, on_progress: OnProgress | None) -> None:
+        super().__init__(db, rows, pace, on_progress)
         self._name = expiry_index(rows)
-        self._batch = batch
-        self._on_progress = on_progress
-        self._pause = pause
+        self._steps = Steps(db, pace.batch)
         self._seen = self._deleted = 0
 
-    async def run(self, db: AsyncTransactionClient, full: bool = False) -> Progress:
+    async def run(self, full: bool = False) -> Progress:
         """Delete the rows that are expired now. Raises SchemaError if the index is not built."""
-        catalog, key = self._rows.catalog, self._layout.sweep_key(self._name)
-        built = (await catalog.load(backend_of(db))).row.since.get(self._name, 0)
-        now = int(await db.current_timestamp())
-        snapshot = db.snapshot(now)
+        catalog, key = self._catalog, self._layout.sweep_key(self._name)
+        built = (await catalog.load(self._backend)).row.since.get(self._name, 0)
+        now = int(await self._db.current_timestamp())
+        snapshot = self._db.snapshot(now)
         await catalog.require(snapshot, self._name)
         held = json.loads(await snapshot.get(key) or b"{}")
         after, position = Position(held.get("swept", 0), held.get("first", 0)).advanced(now, built)
         after = 0 if full else after
         spans = self._spans(after, now)
         # The notes come first: the scan then sees all entries whose notes were deleted.
-        steps = Steps(db, self._batch)
-        await self._follow_notes(db, steps, after, spans[0])
-        async for _, found in batches(db, [(one.head + one.start, one.head + one.end) for one in spans], self._batch):
-            await self._settle(steps, [entry for entry, _ in found])
-        await repeatable(db, write_all, {key: json.dumps(position._asdict()).encode()}, attempts=_ATTEMPTS)
+        await self._follow_notes(after, spans[0])
+        ranges = [(one.head + one.start, one.head + one.end) for one in spans]
+        async for _, found in batches(self._db, ranges, self._pace.batch):
+            await self._settle([entry for entry, _ in found])
+        await repeatable(self._db, write_all, {key: json.dumps(position._asdict()).encode()}, attempts=_ATTEMPTS)
         return self._report(None)
 
     def _spans(self, after: int, upto: int) -> list[Span]:
         """Return the ranges of the entries whose times are after one timestamp (0: any) and not after another."""
-        index = self._rows.schema.indexes[self._name]
+        index = self._schema.indexes[self._name]
         low, high = time_at(after) + _MICROSECOND if after else None, time_at(upto) + _MICROSECOND
-        return self._layout.spans(self._name, *self._layout.between(index, index.parts, (), low, high, "a sweep"))
+        return self._layout.spans(self._name, *self._layout.between(index, (), low, high))
 
-    async def _follow_notes(self, db: AsyncTransactionClient, steps: Steps, swept: int, ahead: Span) -> None:
+    async def _follow_notes(self, swept: int, ahead: Span) -> None:
         """Settle the noted entries that the scan from `ahead` on will not reach, and delete the notes."""
         ranges = self._layout.late_ranges(self._name, max(0, swept - Timestamp.compose(LATE_S * 1000)))
-        note_steps = Steps(db, _NOTES)
-        async for _, notes in batches(db, ranges, _NOTES):
+        note_steps = Steps(self._db, _NOTES)
+        async for _, notes in batches(self._db, ranges, _NOTES):
             # A scan from the beginning reaches all entries.
             noted = {entry for _, value in notes for entry in noted_entries(value)} if swept else ()
             behind = sorted(entry for entry in noted if entry[len(ahead.head) :] < ahead.start)
-            await self._settle(steps, behind)
+            await self._settle(behind)
             keys = [key for key, _ in notes]
             while keys:
                 keys = await note_steps.run(functools.partial(_delete_first, keys), len(keys))
                 await self._paused()
 
-    async def _settle(self, steps: Steps, entries: Sequence[bytes]) -> None:
+    async def _settle(self, entries: Sequence[bytes]) -> None:
         """Run `_step` until all entries are done."""
         done = 0
         while done < len(entries):
-            some = entries[done : done + self._batch]
-            taken, deleted = await steps.run(functools.partial(self._step, some), len(some))
+            some = entries[done : done + self._pace.batch]
+            taken, deleted = await self._steps.run(functools.partial(self._step, some), len(some))
             done += taken
             self._seen += taken
             self._deleted += deleted
@@ -148,7 +141,7 @@ class Sweep:
 
     async def _step(self, entries: Sequence[bytes], txn: AsyncTransaction, size: int) -> tuple[int, int]:
         """Delete the expired rows of the first `size` entries. Return the number of entries and of deleted rows."""
-        index = self._rows.schema.indexes[self._name]
+        index = self._schema.indexes[self._name]
         owners = {entry: self._layout.row_of_timed_entry(index, entry) for entry in entries[:size]}
         deleted = await self._rows.delete_expired(txn, sorted(set(owners.values())))
         if left := await txn.batch_get(list(owners)):
@@ -168,9 +161,8 @@ class Sweep:
         missing = [entry for entry in right if entry.key not in there]
         writes.update({entry.key: entry.value for entry in missing} | late_notes(self._layout, txn.start_ts, missing))
         # Another release may have dropped the index, or built it in another form, since the sweep began.
-        catalog = self._rows.catalog
-        if writes and catalog.declaration.state(await catalog.read(txn), self._name) == READY:
-            await txn.lock_keys([catalog.key, *sorted(set(known.values()))])
+        if writes and self._declaration.state(await self._catalog.read(txn), self._name) == READY:
+            await txn.lock_keys([self._catalog.key, *sorted(set(known.values()))])
             await write_all(txn, writes)
 
     def _report(self, position: bytes | None) -> Progress:
@@ -180,5 +172,5 @@ class Sweep:
         return progress
 
     async def _paused(self) -> None:
-        if self._pause is not None:
-            await self._pause()
+        if self.pause is not None:
+            await self.pause()

@@ -101,6 +101,9 @@ class Layout:
         self._index_heads = {name: schema.prefix + encode((schema.name, name)) for name in schema.indexes}
         self._indexes = tuple(schema.indexes.values())
         self._index_names = {name: f"index {name!r}" for name in schema.indexes}
+        self._paths: dict[str | None, tuple[tuple[Part, ...], str]] = {None: (schema.key, "the key")}
+        """The parts of the key (None) and of each index, each with its name in messages."""
+        self._paths.update({name: (index.parts, self._index_names[name]) for name, index in schema.indexes.items()})
         self._bare = {name: dataclasses.replace(index, covering=()) for name, index in schema.indexes.items()}
         self._descend = {
             parts
@@ -371,22 +374,22 @@ class Layout:
         """Tell whether values with a common prefix are a range of stored keys."""
         return not part.is_descending
 
-    def equals(self, index: IndexSchema | None, parts: tuple[Part, ...], values: Sequence[Any], what: str) -> Range:
+    def equals(self, index: IndexSchema | None, values: Sequence[Any]) -> Range:
         """Return the range of keys whose first parts have these values."""
+        parts, what = self._paths[index and index.name]
         return prefix_range(self.encode_parts(parts, values, what))
 
-    def between(
-        self, index: IndexSchema | None, parts: tuple[Part, ...], before: Sequence[Any], low: Any, high: Any, what: str
-    ) -> Range:
+    def between(self, index: IndexSchema | None, before: Sequence[Any], low: Any, high: Any) -> Range:
         """Return the range of keys that begin with the values `before`, followed by a value from `low` to below `high`.
 
         None leaves that side open. A stored None sorts first and is in no range that has a bound.
         """
+        parts, what = self._paths[index and index.name]
 
         def encoded(value: Any) -> bytes:
             return self.encode_parts(parts, [*before, value], what)
 
-        everything = self.equals(index, parts, before, what)
+        everything = self.equals(index, before)
         if low is None and high is None:
             return everything
         if not parts[len(before)].is_descending:
@@ -396,18 +399,18 @@ class Layout:
         first = everything[0] if high is None else prefix_range(encoded(high))[1]
         return first, encoded(None) if low is None else prefix_range(encoded(low))[1]
 
-    def of_class(self, parts: tuple[Part, ...], before: Sequence[Any], sample: object, what: str) -> Range:
+    def of_class(self, index: IndexSchema | None, before: Sequence[Any], sample: object) -> Range:
         """Return the range of keys that begin with the values `before`, followed by a value of `sample`'s class."""
+        parts, what = self._paths[index and index.name]
         head = self.encode_parts(parts, before, what)
         # The first byte of a part is the code of its class. Bools and ints have several codes.
         ends = (False, True) if isinstance(sample, bool) else _INT_ENDS if isinstance(sample, int) else (sample,)
         codes = [self.encode_parts(parts, [*before, value], what)[len(head)] for value in ends]
         return head + bytes((min(codes),)), head + bytes((max(codes) + 1,))
 
-    def beginning(
-        self, index: IndexSchema | None, parts: tuple[Part, ...], before: Sequence[Any], text: Any, what: str
-    ) -> Range:
+    def beginning(self, index: IndexSchema | None, before: Sequence[Any], text: Any) -> Range:
         """Return the range of keys that begin with the values `before`, followed by a str or bytes with this prefix."""
+        parts, what = self._paths[index and index.name]
         low = self.encode_parts(parts, [*before, text], what)[:-1]  # without the terminator
         # The next byte is anything but the terminator 00, or 00 ff for a zero byte in the text.
         cut = low.rstrip(b"\xff")

@@ -273,30 +273,29 @@ class TextLayout(Layout):
         # In other indexes, the row's key follows.
         return index.is_unique and part == index.parts[-1]
 
-    def equals(self, index: IndexSchema | None, parts: tuple[Part, ...], values: Sequence[Any], what: str) -> Range:
+    def equals(self, index: IndexSchema | None, values: Sequence[Any]) -> Range:
         """Implements `Layout.equals`."""
         if not values:
             return b"", _END
+        parts, what = self._paths[index and index.name]
         is_end = self._is_last(index, parts[len(values) - 1])
         text = self._joined(parts, values, what, is_end=is_end)
         if is_end:
             return (text, text + b"\0")
         return (text + b"_", text + b"_" + _END)
 
-    def between(
-        self, index: IndexSchema | None, parts: tuple[Part, ...], before: Sequence[Any], low: Any, high: Any, what: str
-    ) -> Range:
+    def between(self, index: IndexSchema | None, before: Sequence[Any], low: Any, high: Any) -> Range:
         """Implements `Layout.between`."""
-        start, end = self.equals(index, parts, before, what)
+        parts, what = self._paths[index and index.name]
+        start, end = self.equals(index, before)
         if low is not None:
             start = self._joined(parts, [*before, low], what, is_end=True)
         if high is not None:
             end = self._joined(parts, [*before, high], what, is_end=True)
         return start, end
 
-    def beginning(
-        self, index: IndexSchema | None, parts: tuple[Part, ...], before: Sequence[Any], text: Any, what: str
-    ) -> Range:
+    def beginning(self, index: IndexSchema | None, before: Sequence[Any], text: Any) -> Range:
         """Implements `Layout.beginning`."""
+        parts, what = self._paths[index and index.name]
         head = self._joined(parts, [*before, text], what, is_end=self._is_last(index, parts[len(before)]))
         return head, head + _END

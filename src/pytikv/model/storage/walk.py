@@ -17,7 +17,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import Any, Final, TypeVar, TypeVarTuple
 
 from pytikv.client.arguments import check_count
-from pytikv.client.txn.access import backend_of
+from pytikv.client.txn.access import Reader, backend_of
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.step_size import STEP_BYTES, StepTooLarge, check_step
@@ -61,17 +61,15 @@ changes."""
 class Steps:
     """Runs the transactions of one job. Each takes up to `batch` rows, and fewer if they are large (`step_size`).
 
-    With `locks`, a step that has conflicts is retried with half as many rows, so that one busy row does not hold up the
-    others. A single row gets a pessimistic transaction, in which the step must lock it and use its newest value. Such a
-    step succeeds however busy the row is. Without `locks`, conflicts are retried as in `db.run`. `causal` is the
-    option of the transactions.
+    A step that has conflicts is retried with half as many rows, so that one busy row does not hold up the others. A
+    single row gets a pessimistic transaction, in which the step must lock it and use its newest value. Such a step
+    succeeds however busy the row is. `causal` is the option of the transactions.
     """
 
-    def __init__(self, db: AsyncTransactionClient, batch: int, *, locks: bool = True, causal: bool = False) -> None:
+    def __init__(self, db: AsyncTransactionClient, batch: int, *, causal: bool = False) -> None:
         self._causal = causal
         self._db = db
         self._batch = check_count("batch", batch, low=1, high=10_240)
-        self._locks = locks
         self._fitting = batch
         """How many rows like the last ones fit into a step."""
 
@@ -79,8 +77,9 @@ class Steps:
         """Commit `work(txn, size)`, which processes up to `size` rows and may be repeated. `most`: the rows left."""
         size = min(self._fitting, self._batch, most or self._batch)
         while True:
+            options = {"attempts": _ATTEMPTS, "pessimistic": True} if size == 1 else {"attempts": 2}
             try:
-                return await repeatable(self._db, self._attempt, work, size, causal=self._causal, **self._options(size))
+                return await repeatable(self._db, self._attempt, work, size, causal=self._causal, **options)
             except StepTooLarge as error:
                 size = self._fitting = self._scaled(size, error.size_bytes)
             except TransactionTooLarge:
@@ -88,14 +87,9 @@ class Steps:
                     raise
                 size = self._fitting = size // 2
             except (WriteConflict, TransactionAborted):
-                if size == 1 or not self._locks:
+                if size == 1:
                     raise
                 size //= 2
-
-    def _options(self, size: int) -> dict[str, Any]:
-        if not self._locks:
-            return {}
-        return {"attempts": _ATTEMPTS, "pessimistic": True} if size == 1 else {"attempts": 2}
 
     async def _attempt(
         self, txn: AsyncTransaction, work: Callable[[AsyncTransaction, int], Awaitable[T]], size: int
@@ -162,12 +156,13 @@ class Walk:
         is_alone, now = self._pace.jobs == 1, backend_of(self._db).rt.now
         save_at = now() + _SAVE_EVERY_S
 
-        async def in_turn(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
+        async def attempt(part: Spans, txn: AsyncTransaction, size: int) -> tuple[Stepped, int]:
+            found, position = await _rows_of_step(txn, part, size)
             await self._turns.take()
-            return await step(txn, found, position)
+            return Stepped(len(found), position), await step(txn, found, position if is_first and is_alone else None)
 
         async def one(part: Spans) -> Stepped:
-            stepped, changed = await self._steps.run(functools.partial(_one, part, in_turn, is_first and is_alone))
+            stepped, changed = await self._steps.run(functools.partial(attempt, part))
             self._rows += stepped.rows if is_first else 0
             self._changed += changed
             return stepped
@@ -200,40 +195,35 @@ class Walk:
         return progress
 
 
-async def walk(
-    db: AsyncTransactionClient, spans: Spans, step: Step, *, batch: int = BATCH, on_progress: OnProgress | None = None
-) -> Progress:
-    """Process all pairs of some ranges in order, with one job. Return the last progress."""
-    return await Walk(db, Pace(batch), on_progress).run(spans, step)
-
-
-async def _one(spans: Spans, step: Step, stores: bool, txn: AsyncTransaction, size: int) -> tuple[Stepped, int]:
-    """Run one step, which `stores` its position or not. Also return the number of changes."""
+async def _rows_of_step(txn: AsyncTransaction, spans: Spans, size: int) -> tuple[list[Found], bytes | None]:
+    """Return the first `size` pairs of some ranges, and the position after them. None: the ranges have no more."""
     found = await read_batch(txn, spans, None, size)
     position = found[-1][0] if len(found) == size else None
     if txn.is_pessimistic and found:  # the scan read the versions of the transaction's start
         newest = await txn.batch_get_for_update([key for key, _ in found])
         found = [(key, newest[key]) for key, _ in found if key in newest]
-    return Stepped(len(found), position), await step(txn, found, position if stores else None)
+    return found, position
 
 
 async def repeatable(
     db: AsyncTransactionClient, work: Callable[[AsyncTransaction, *Ts], Awaitable[T]], *args: *Ts, **options: Any
 ) -> T:
     """Like `db.run`, but also retry if the commit is undetermined. For work that can safely be repeated."""
+    return await until_determined(lambda: db.run(work, *args, **options))
+
+
+async def until_determined(run: Callable[[], Awaitable[T]]) -> T:
+    """Run a transaction again while the outcome of its commit is unknown, up to a limit."""
     for _ in range(_LOST_COMMITS):
-        try:
-            return await db.run(work, *args, **options)
-        except CommitUndetermined:
-            continue
-    return await db.run(work, *args, **options)
+        with contextlib.suppress(CommitUndetermined):
+            return await run()
+    return await run()
 
 
 async def batches(
-    db: AsyncTransactionClient, spans: Sequence[tuple[bytes, bytes]], batch: int
+    db: AsyncTransactionClient, spans: Spans, batch: int
 ) -> AsyncIterator[tuple[AsyncSnapshot, list[Found]]]:
     """Iterate over all pairs of some ranges in batches, each with the snapshot that it was read from."""
-    check_count("batch", batch, low=1, high=10_240)
     after: bytes | None = None
     while True:
         snapshot = await db.snapshot()
@@ -244,9 +234,7 @@ async def batches(
         after = found[-1][0]
 
 
-async def read_batch(
-    txn: AsyncTransaction | AsyncSnapshot, spans: Sequence[tuple[bytes, bytes]], after: bytes | None, limit: int
-) -> list[Found]:
+async def read_batch(txn: Reader, spans: Spans, after: bytes | None, limit: int) -> list[Found]:
     """Return up to `limit` pairs of some ranges, beginning after the key `after`."""
     found: list[Found] = []
     for start, high in behind(spans, after):

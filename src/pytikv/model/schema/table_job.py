@@ -1,4 +1,4 @@
-"""What the steps of a build or a migration check and store in the catalog row.
+"""What all jobs on a whole table have in common, and what their steps check and store in the catalog row.
 
 A step that changes the row conflicts with every other change of it. The steps of several jobs must not conflict with
 each other, so they leave the row as it is. Like a writer's transaction, such a step commits only while a lease shows
@@ -8,14 +8,36 @@ that its work is still wanted.
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Any
 
 from pytikv.client.txn.access import backend_of, conditions_of
 from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TransactionAborted
 from pytikv.model.catalog.leases import LeasedCondition, Leases
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.table_catalog import Catalog
+from pytikv.model.catalog.transitions import Transitions
+from pytikv.model.rows.by_key import Rows
+from pytikv.model.storage.walk import OnProgress, Pace
+
+
+class TableJob:
+    """Base of a build, a check, a sweep and the like. An object serves one call of a table."""
+
+    def __init__(self, db: AsyncTransactionClient, rows: Rows[Any], pace: Pace, on_progress: OnProgress | None) -> None:
+        self._db = db
+        self._rows = rows
+        self._pace = pace
+        self._on_progress = on_progress
+        self._backend = backend_of(db)
+        self._schema = rows.schema
+        self._layout = rows.layout
+        self._stored = rows.stored
+        self._catalog = rows.catalog
+        self._declaration = rows.catalog.declaration
+        self._transitions = Transitions(self._declaration, self._backend)
 
 
 def note_position(row: CatalogRow, work: str, position: bytes | None) -> None:
