@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import itertools
 import logging
 import operator
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Generator, Iterator
 from typing import Any, Final, NamedTuple
 
 from pytikv._pickles import loads_older_pickles
@@ -128,55 +129,42 @@ class Loader:
             self._db, max_items=None, max_bytes=1 << 62, concurrency=self._concurrency, expect_new=True
         )
         self._keys = LoadKeys(self._table.rows, can_repeat=self._state is not None)
-        self._rows: Iterator[Numbered | BadRow] = iter(())
-        """The rows of the open source that are still to be read."""
         self._began_s = backend_of(self._db).rt.now()
 
     def run_blocking(self, db: TransactionClient) -> LoadReport:
         """Like `run`, in the calling thread."""
-        done, borders = self._begin()
-        if borders:
-            runtime_of(db).run(self._db.split(borders, scatter=True))
-        with self._source.open() as opened:
-            self._pass(opened, done)
-            more = self._fill()
-            while runtime_of(db).run(self._wave(opened)) and more is _MORE:
-                more = self._fill()
-        return self._end(more)
+        with contextlib.closing(self._calls()) as calls:
+            for call in calls:
+                runtime_of(db).run(call)
+        return self.report
 
     async def run(self) -> LoadReport:
         """Load all rows, and return the report."""
-        done, borders = self._begin()
-        if borders:
-            await self._db.split(borders, scatter=True)
+        with contextlib.closing(self._calls()) as calls:
+            for call in calls:
+                await call
+        return self.report
+
+    def _calls(self) -> Generator[Coroutine[Any, Any, object], None, None]:
+        """Read the source, and yield the calls to the client. Each must have ended before the next is asked for."""
+        report, more = self.report, _MORE
+        done = 0 if self._state is None else self._state.load()
+        # An earlier run has split the regions before it wrote its first row.
+        if self._split and not done:
+            with self._source.open() as opened:
+                sample = sample_of(opened.rows)
+            self._sampled = bool(sample)
+            yield self._db.split(borders_of(self._table, sample, self._split), scatter=True)
         with self._source.open() as opened:
-            self._pass(opened, done)
-            more = self._fill()
-            while await self._wave(opened) and more is _MORE:
-                more = self._fill()
-        return self._end(more)
+            report.size_bytes = opened.size_bytes
+            rows = self._keys.decided(opened.rows, report.tell)
+            report.skipped = report.acknowledged = self._passed = sum(1 for _ in itertools.islice(rows, done))
+            while more is _MORE and not self._has_failed:
+                more = self._fill(rows)
+                yield recorded_in_client(self._table.schema, "load", self._db, self._write(opened))
+        self._end(more)
 
-    def _begin(self) -> tuple[int, list[bytes]]:
-        """Return the number of rows that an earlier run wrote, and the keys at which to split regions."""
-        done = 0
-        if self._state is not None:
-            done = self._state.load()
-        # The earlier run has split the regions before it wrote its first row.
-        if not self._split or done:
-            return done, []
-        with self._source.open() as opened:
-            sample = sample_of(opened.rows)
-        self._sampled = bool(sample)
-        return done, borders_of(self._table, sample, self._split)
-
-    def _pass(self, opened: OpenedRows, done: int) -> None:
-        report = self.report
-        report.size_bytes = opened.size_bytes
-        self._rows = self._keys.decided(opened.rows, report.tell)
-        self._passed = sum(1 for _ in itertools.islice(self._rows, done))
-        report.skipped = report.acknowledged = self._passed
-
-    def _end(self, more: object) -> LoadReport:
+    def _end(self, more: object) -> None:
         report = self.report
         report.is_complete = more is _ALL and not self._has_failed
         report.error = report.error or self._unreadable
@@ -192,14 +180,13 @@ class Loader:
                 self._state.save(report.acknowledged, now=True)
         if report.errors or not report.is_complete:
             logger.warning("the load into table %r %s", self._table.name, _shortfall(report))
-        return report
 
-    def _fill(self) -> object:
+    def _fill(self, rows: Iterator[Numbered | BadRow]) -> object:
         """Add rows until the wave is full. Return _MORE, or _ALL at the end of the source, or _STOP to end the load."""
         encode, latest, writer = self._table.rows.put_operation, self._latest, self._writer
         keys, held, self._held = self._keys, self._held, []
         try:
-            for row in itertools.chain(held, self._rows):
+            for row in itertools.chain(held, rows):
                 if not isinstance(row, BadRow):
                     try:
                         id = None
@@ -233,18 +220,15 @@ class Loader:
         self.report.errors.append(Refused(line, reason))
         return len(self.report.errors) <= self._max_errors
 
-    def _wave(self, opened: OpenedRows) -> Coroutine[Any, Any, bool]:
-        return recorded_in_client(self._table.schema, "load", self._db, self._write(opened))
-
-    async def _write(self, opened: OpenedRows) -> bool:
-        """Write the wave. Return False if the load must stop."""
+    async def _write(self, opened: OpenedRows) -> None:
+        """Write the wave, and set `_has_failed` if the load must stop."""
         report = self.report
         try:
             await self._keys.before_wave(backend_of(self._db), map(_key_of_item, self._latest))
         except TikvError as failure:
             settle(failure, report.rows)
             report.error, self._has_failed = failure, True
-            return False
+            return
         errors = await self._flush()
         report.rows, report.seconds = self._writer.result.written, backend_of(self._db).rt.now() - self._began_s
         report.done_bytes = opened.position()
@@ -265,13 +249,12 @@ class Loader:
             settle(report.error, report.rows + is_in_doubt)
         if report.error is not None or not goes_on:
             self._has_failed = True
-            return False
+            return
         report.acknowledged = self._passed
         if self._state is not None:
             self._state.save(report.acknowledged, now=True)
         if self._on_progress is not None:
             self._on_progress(report)
-        return True
 
     async def _flush(self) -> dict[int, TikvError]:
         """Write the wave, and return the errors by position. For a refused row, try the one that it displaced."""

@@ -73,8 +73,9 @@ class Trial:
                     wanted.append((row, name, self._wanted(row, record, name, entries)))
         keys = [key for _, _, values in wanted for key in values]
         there = await snapshot.batch_get(keys) if keys else {}
+        claims = {name: Claims(self._rows, snapshot, name) for name in self._rows.schema.indexes}
         for row, name, values in wanted:
-            if any(self._differs(snapshot, row, name, (key, there.get(key)), value) for key, value in values.items()):
+            if any(self._differs(claims[name], row, key, there.get(key), value) for key, value in values.items()):
                 self.wrong_entries.add(name, "have other entries than the table computes", row_text(row))
         return readable
 
@@ -152,20 +153,11 @@ class Trial:
         except (RowError, AttributeError, TypeError):
             return {}  # the condition keeps out the values that the index cannot hold
 
-    def _differs(
-        self,
-        snapshot: AsyncSnapshot,
-        row: StoredRow,
-        name: str,
-        found: tuple[bytes, bytes | None],
-        wanted: bytes | None,
-    ) -> bool:
-        key, value = found
+    def _differs(self, claims: Claims, row: StoredRow, key: bytes, value: bytes | None, wanted: bytes | None) -> bool:
         if value is None or value == wanted:
             return value != wanted
-        claims = Claims(self._rows, snapshot, name)
         is_own = claims.owner(key, value) == row.row_key
-        if wanted is None or not is_own or not self._rows.schema.indexes[name].covering:
+        if wanted is None or not is_own or not claims.index.covering:
             return is_own == (wanted is None)
         return not claims.covers_the_same(key, value, wanted)
 

@@ -60,7 +60,7 @@ class Counter:
         if isinstance(amount, bool) or not isinstance(amount, int):
             raise WrongType(f"amount must be an int, not {type(amount).__name__}")
         if isinstance(txn, (TransactionClient, AsyncTransactionClient)):
-            return in_client(txn, self._add_now, amount)
+            return self.add_now(txn, amount)
         refuse_snapshot("add", txn)
         return in_transaction(txn, self._add, amount)
 
@@ -72,7 +72,7 @@ class Counter:
         """Add `amount` in a transaction of its own. Conflicts are retried."""
         if isinstance(amount, bool) or not isinstance(amount, int):
             raise WrongType(f"amount must be an int, not {type(amount).__name__}")
-        return in_client(db, self._add_now, amount)
+        return in_client(db, lambda core: core.run(self._add, amount))
 
     @overload  # generated
     def value(self, txn: Readable) -> int: ...
@@ -91,9 +91,6 @@ class Counter:
         stored = await txn.get_for_update(key) if txn.is_pessimistic else await txn.get(key)
         before = 0 if stored is None else decode(stored)[0]
         await txn.put(key, encode((before + amount,)))
-
-    async def _add_now(self, db: AsyncTransactionClient, amount: int) -> None:
-        await db.run(self._add, amount)
 
     async def _value(self, txn: Reader) -> int:
         parts = await self._parts(txn)

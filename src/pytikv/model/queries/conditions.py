@@ -11,7 +11,7 @@ import dataclasses
 import functools
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Final, NoReturn, cast
+from typing import ClassVar, Final, NoReturn, cast
 
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.records.values import Subject, comparable
@@ -167,6 +167,9 @@ class Negation(Condition):
 class _Combination(Condition):
     parts: tuple[Condition, ...]
     depth: int = 1
+    _operator: ClassVar[str]
+    _decisive: ClassVar[bool]
+    """The result of one part that makes the others irrelevant."""
 
     def subjects(self) -> Iterator[Subject]:
         for part in self.parts:
@@ -176,20 +179,24 @@ class _Combination(Condition):
     def of_chain(cls, terms: Sequence[Condition], depth: int) -> Condition:
         return cls(tuple(terms), depth)
 
-    def _constant(self, decisive: bool) -> bool | None:
-        """`decisive` is the result of one part that makes the others irrelevant."""
+    def constant(self) -> bool | None:
         results = {part.constant() for part in self.parts}
-        if decisive in results:
-            return decisive
+        if self._decisive in results:
+            return self._decisive
         if None in results:
             return None
-        return not decisive
+        return not self._decisive
+
+    def __repr__(self) -> str:
+        return self._operator.join(f"({part!r})" for part in self.parts)
 
 
 class AllOf(_Combination):
     """All `parts` are met."""
 
     __slots__ = ()
+    _operator = " & "
+    _decisive = False
 
     def matches(self, read: Read) -> bool:
         """See `Condition`."""
@@ -198,29 +205,17 @@ class AllOf(_Combination):
                 return False
         return True
 
-    def constant(self) -> bool | None:
-        """See `Condition`."""
-        return self._constant(decisive=False)
-
-    def __repr__(self) -> str:
-        return " & ".join(f"({part!r})" for part in self.parts)
-
 
 class AnyOf(_Combination):
     """One of `parts` is met."""
 
     __slots__ = ()
+    _operator = " | "
+    _decisive = True
 
     def matches(self, read: Read) -> bool:
         """See `Condition`."""
         return any(part.matches(read) for part in self.parts)
-
-    def constant(self) -> bool | None:
-        """See `Condition`."""
-        return self._constant(decisive=True)
-
-    def __repr__(self) -> str:
-        return " | ".join(f"({part!r})" for part in self.parts)
 
 
 # --- chains -----------------------------------------------------------------------------------------------------------

@@ -8,7 +8,7 @@ from pytikv.client.txn.access import Reader
 from pytikv.model.queries.pages import RowPages
 from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.query import Query
-from pytikv.model.queries.shortcuts import Needs, needs_of
+from pytikv.model.queries.shortcuts import needs_of
 from pytikv.model.rows.by_key import Rows
 
 R = TypeVar("R")
@@ -27,9 +27,21 @@ class Explanation(str):
     """The rows that met all conditions. None if the query did not run."""
 
 
-def explain_plan(rows: Rows[R], plan: Plan, query: Query) -> Explanation:
-    """Describe a plan without running it."""
-    return _explanation(_described(rows, plan, query, needs_of(rows, plan, query)), rows, plan)
+def explain_plan(rows: Rows[R], plan: Plan, query: Query, ran: RowPages[R] | None = None) -> Explanation:
+    """Describe a plan, and what it has read if it `ran`."""
+    text = plan.describe()
+    if query.where is not None:
+        text += ", filtered by a function"
+    if rows.schema.expires is not None:
+        text += ", without expired rows"
+    if plan.index is not None:
+        needs = needs_of(rows, plan, query) if ran is None else ran.needs
+        text += f"; {'entries alone' if needs.from_entries else 'rows'} are read"
+    if ran is not None:
+        text = f"table {rows.schema.name!r}: {text}; rows read: {ran.rows_read}, returned: {ran.rows_returned}"
+    found = Explanation(text)
+    found.table, found.index_name = rows.schema.name, None if plan.index is None else plan.index.name
+    return found
 
 
 async def explain_run(txn: Reader, rows: Rows[R], plan: Plan, query: Query) -> Explanation:
@@ -37,23 +49,6 @@ async def explain_run(txn: Reader, rows: Rows[R], plan: Plan, query: Query) -> E
     pages = RowPages(txn, rows, plan, query)
     while await pages.next_page():
         pass
-    counts = f"rows read: {pages.rows_read}, returned: {pages.rows_returned}"
-    described = _described(rows, pages.plan, query, pages.needs)
-    found = _explanation(f"table {rows.schema.name!r}: {described}; {counts}", rows, pages.plan)
+    found = explain_plan(rows, pages.plan, query, pages)
     found.rows_read, found.rows_returned = pages.rows_read, pages.rows_returned
-    return found
-
-
-def _described(rows: Rows[R], plan: Plan, query: Query, needs: Needs) -> str:
-    text = plan.describe()
-    if query.where is not None:
-        text += ", filtered by a function"
-    if rows.schema.expires is not None:
-        text += ", without expired rows"
-    return text if plan.index is None else f"{text}; {'entries alone' if needs.from_entries else 'rows'} are read"
-
-
-def _explanation(text: str, rows: Rows[R], plan: Plan) -> Explanation:
-    found = Explanation(text)
-    found.table, found.index_name = rows.schema.name, None if plan.index is None else plan.index.name
     return found

@@ -220,6 +220,10 @@ class NewRows(RowReads[R]):
         text = f"is part of the key, which cannot change from {was} to {wish}: delete the row and insert a new one"
         return self.records.error(text, field)
 
+    def encoded_of(self, record: R) -> bytes:
+        """Return the encoded key of a record."""
+        return self.layout.encoded_key(self.layout.key_of(record))
+
 
 def _copied(changes: Mapping[str, Any]) -> dict[str, Any]:
     """Return a deep copy. A value that cannot be copied stays, so that the class converts or refuses it."""

@@ -22,13 +22,13 @@ class Claims:
         self._layout = rows.layout
         self._stored = rows.stored
         self._codec = rows.codec
-        self._name = name
+        self.index = rows.schema.indexes[name]
         self._read: Read = functools.partial(read_to_write, txn) if isinstance(txn, AsyncTransaction) else txn.batch_get
 
     def owner(self, key: bytes, value: bytes) -> bytes | None:
         """Return the stored key of an entry's row, or None if the entry cannot be read."""
         try:
-            row_key, _ = self._layout.read_entry(self._layout.schema.indexes[self._name], key, value)
+            row_key, _ = self._layout.read_entry(self.index, key, value)
             return self._layout.row_key(self._layout.encoded_key(row_key))
         except RowError:
             return None
@@ -38,12 +38,11 @@ class Claims:
 
         Their bytes can differ after a field was renamed or a nested class was changed.
         """
-        index = self._layout.schema.indexes[self._name]
-        if not index.covering or self.owner(key, there) != self.owner(key, wanted):
+        if not self.index.covering or self.owner(key, there) != self.owner(key, wanted):
             return False
         try:
-            covered = [self._layout.read_entry(index, key, one)[1] or b"" for one in (there, wanted)]
-            stored, computed = (self._codec.decode_fields([one], index.covering) for one in covered)
+            covered = [self._layout.read_entry(self.index, key, one)[1] or b"" for one in (there, wanted)]
+            stored, computed = (self._codec.decode_fields([one], self.index.covering) for one in covered)
         except RowError:
             return False
         return stored == computed
@@ -57,7 +56,7 @@ class Claims:
     async def of_rows(self, row_keys: Iterable[bytes | None]) -> dict[bytes, Held]:
         """Like `rows_at`, but return the entries that each row should have."""
         rows = await self.rows_at(row_keys)
-        held = await self._stored.held(self._read, self._layout, rows, [self._name])
+        held = await self._stored.held(self._read, self._layout, rows, [self.index.name])
         return {row.row_key: of_row for row, of_row in zip(rows, held, strict=True)}
 
     async def is_claimed(self, entry: Entry, row_key: bytes | None) -> bool:

@@ -9,33 +9,24 @@ import re
 from typing import Final, NamedTuple
 
 from pytikv.errors import InvalidArgument
-from pytikv.model.catalog.row import CatalogRow, catalog_key, is_catalog, marked_version
+from pytikv.model.catalog.row import CatalogRow, catalog_key, marked_version
+from pytikv.model.catalog.row import is_catalog as is_catalog  # backups may not import the catalog
 from pytikv.model.description import stored_form
 from pytikv.model.errors import SchemaError
-from pytikv.model.schema.discovery import TEXT_CATALOG, TUPLE_KEY
 from pytikv.model.storage.layout import Range, object_key
+from pytikv.model.storage.table_schema import NAME
 from pytikv.model.storage.tuples import decode, encode, prefix_range
-
-__all__ = [
-    "ROWS",
-    "TEXT_CATALOGS",
-    "Footprint",
-    "Place",
-    "footprint",
-    "is_catalog",
-    "later_sequence",
-    "place_of",
-    "renamed",
-    "sequence_key",
-    "sequence_name",
-]
 
 ROWS: Final = encode((0,))
 """Without text keys, this follows the name of a table in the keys of its rows."""
 TEXT_CATALOGS: Final = b"catalog_"
 """After the prefix, the catalog rows of all tables with text keys begin like this."""
 
-_NAME: Final = re.compile(r"[A-Za-z][A-Za-z0-9_.-]{0,63}")
+_NAME: Final = b"(%s)" % NAME.pattern.encode()
+# The name as the first part of a tuple, then 0 for a row, 2 for the catalog, or the name of an index. The entries of
+# indexes sort before the rows. The name of a counter is followed by its shard, which would look the same.
+_TUPLE_KEY: Final = re.compile(rb"\x02(?<!\x02~counter\x00\x02)" + _NAME + rb"\x00(?:\x14|\x15\x02\Z|\x02)")
+_TEXT_CATALOG: Final = re.compile(rb"catalog_" + _NAME + rb"\Z")
 
 
 class Place(NamedTuple):
@@ -65,6 +56,10 @@ class Place(NamedTuple):
         """The key of the description."""
         return stored_form.description_key(self.name, self.prefix, self.keys)
 
+    def index_head(self, index: str) -> bytes:
+        """Return the first bytes of the keys of an index's entries."""
+        return self.prefix + f"idx_{index}_".encode() if self.is_text else self.head + encode((index,))
+
 
 class Footprint(NamedTuple):
     """The keys of a table, besides its catalog row."""
@@ -86,7 +81,7 @@ def footprint(place: Place, catalog: bytes | None) -> Footprint:
     sequences = [prefix_range(prefix + encode(("~sequence",))) for prefix in sorted({place.prefix, b""})]
     if place.is_text:
         indexes = sorted(name for name in CatalogRow.decode(catalog).indexes if not marked_version(name))
-        entries = [prefix_range(place.prefix + f"idx_{name}_".encode()) for name in indexes]
+        entries = [prefix_range(place.index_head(name)) for name in indexes]
         notes = [prefix_range(place.catalog_key + b"_")]
         return Footprint(place, catalog, [prefix_range(head), *entries], notes, sequences)
     # The names of indexes sort before 0 for rows and 1 for groups. Then come 2 for the catalog, and the notes.
@@ -100,7 +95,7 @@ def renamed(table: Footprint, name: str) -> Footprint:
     Only the keys that begin with `place.head` and the description can be copied. The values of notes contain keys.
     So a table with text keys loses its indexes: their keys do not name the table, and belong to the original.
     """
-    if not _NAME.fullmatch(name):
+    if not NAME.fullmatch(name):
         raise InvalidArgument(
             f"{name!r} is not a valid name for a table: use a letter, then letters, digits, _, - or ."
         )
@@ -122,8 +117,8 @@ def renamed(table: Footprint, name: str) -> Footprint:
 
 def place_of(key: bytes) -> Place | None:
     """Return the table that a key seems to belong to. Of text keys, only those of catalog rows show that."""
-    match = TUPLE_KEY.search(key) or TEXT_CATALOG.search(key)
-    return match and Place(match[1].decode(), key[: match.start()], match.re is TEXT_CATALOG)
+    match = _TUPLE_KEY.search(key) or _TEXT_CATALOG.search(key)
+    return match and Place(match[1].decode(), key[: match.start()], match.re is _TEXT_CATALOG)
 
 
 def sequence_name(place: Place, description: bytes) -> str | None:

@@ -159,7 +159,7 @@ class Maintenance(TableJob):
             if convert is not None:
                 record = convert(record)
                 self._rows.records.check(record)
-            if self._layout.encoded_key(self._layout.key_of(record)) != row.encoded_key:
+            if self._rows.encoded_of(record) != row.encoded_key:
                 fields = ", ".join(self._schema.key_fields)
                 raise self._rows.records.error(f"cannot be migrated: convert changed a key ({fields}): {shown(record)}")
             records.append(record)

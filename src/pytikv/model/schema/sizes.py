@@ -46,11 +46,7 @@ async def measure(db: AsyncTransactionClient, place: Place, declared: Iterable[s
     else:
         main, groups = await size_of(place.head + ROWS, None), await size_of(place.head + _GROUPS, None)
         rows = Size(main.pairs, main.size_bytes + groups.size_bytes)
-    return TableSizes(rows, {name: await size_of(_index_head(place, name), name) for name in names})
-
-
-def _index_head(place: Place, name: str) -> bytes:
-    return place.prefix + f"idx_{name}_".encode() if place.is_text else place.head + encode((name,))
+    return TableSizes(rows, {name: await size_of(place.index_head(name), name) for name in names})
 
 
 async def _size(db: AsyncTransactionClient, head: bytes, tell: Callable[[Size], None]) -> Size:

@@ -100,10 +100,9 @@ class Layout:
         self._notes_head = schema.prefix + encode((schema.name, _NOTES))
         self._index_heads = {name: schema.prefix + encode((schema.name, name)) for name in schema.indexes}
         self._indexes = tuple(schema.indexes.values())
-        self._index_names = {name: f"index {name!r}" for name in schema.indexes}
         self._paths: dict[str | None, tuple[tuple[Part, ...], str]] = {None: (schema.key, "the key")}
         """The parts of the key (None) and of each index, each with its name in messages."""
-        self._paths.update({name: (index.parts, self._index_names[name]) for name, index in schema.indexes.items()})
+        self._paths.update({name: (index.parts, f"index {name!r}") for name, index in schema.indexes.items()})
         self._bare = {name: dataclasses.replace(index, covering=()) for name, index in schema.indexes.items()}
         self._descend = {
             parts
@@ -343,7 +342,7 @@ class Layout:
         self, index: IndexSchema, record: Any, values: tuple[Any, ...], encoded_key: bytes, key: tuple[Any, ...]
     ) -> Entry:
         name = index.name
-        head, encoded = self._index_heads[name], self.encode_parts(index.parts, values, self._index_names[name])
+        head, encoded = self._index_heads[name], self.encode_parts(index.parts, values, self._paths[name][1])
         is_exclusive = index.is_unique and None not in values
         if self._shards:
             head += self._shard(encoded if is_exclusive else encoded_key)
@@ -376,7 +375,7 @@ class Layout:
 
     def equals(self, index: IndexSchema | None, values: Sequence[Any]) -> Range:
         """Return the range of keys whose first parts have these values."""
-        parts, what = self._paths[index and index.name]
+        parts, what = self._paths[None if index is None else index.name]
         return prefix_range(self.encode_parts(parts, values, what))
 
     def between(self, index: IndexSchema | None, before: Sequence[Any], low: Any, high: Any) -> Range:
@@ -384,7 +383,7 @@ class Layout:
 
         None leaves that side open. A stored None sorts first and is in no range that has a bound.
         """
-        parts, what = self._paths[index and index.name]
+        parts, what = self._paths[None if index is None else index.name]
 
         def encoded(value: Any) -> bytes:
             return self.encode_parts(parts, [*before, value], what)
@@ -401,7 +400,7 @@ class Layout:
 
     def of_class(self, index: IndexSchema | None, before: Sequence[Any], sample: object) -> Range:
         """Return the range of keys that begin with the values `before`, followed by a value of `sample`'s class."""
-        parts, what = self._paths[index and index.name]
+        parts, what = self._paths[None if index is None else index.name]
         head = self.encode_parts(parts, before, what)
         # The first byte of a part is the code of its class. Bools and ints have several codes.
         ends = (False, True) if isinstance(sample, bool) else _INT_ENDS if isinstance(sample, int) else (sample,)
@@ -410,7 +409,7 @@ class Layout:
 
     def beginning(self, index: IndexSchema | None, before: Sequence[Any], text: Any) -> Range:
         """Return the range of keys that begin with the values `before`, followed by a str or bytes with this prefix."""
-        parts, what = self._paths[index and index.name]
+        parts, what = self._paths[None if index is None else index.name]
         low = self.encode_parts(parts, [*before, text], what)[:-1]  # without the terminator
         # The next byte is anything but the terminator 00, or 00 ff for a zero byte in the text.
         cut = low.rstrip(b"\xff")

@@ -34,7 +34,7 @@ KeySpec = FieldSpec | tuple[FieldSpec, ...]
 """A field, or a tuple of fields. Each can be marked with `Desc`."""
 
 MAX_SHARDS: Final = 4096
-_NAME: Final = re.compile(r"[A-Za-z][A-Za-z0-9_.-]{0,63}")
+NAME: Final = re.compile(r"[A-Za-z][A-Za-z0-9_.-]{0,63}")
 _NAME_RULE: Final = "use a letter, then up to 63 letters, digits, '_', '-' or '.'"
 _UNFIT_FOR_EXPIRY: Final = {
     "FutureDatetime": "because an expired row could not be read or swept",
@@ -217,7 +217,7 @@ def table_schema(
 
 def check_name(name: object) -> None:
     """Raise SchemaError unless a table can have this name."""
-    if not isinstance(name, str) or not _NAME.fullmatch(name):
+    if not isinstance(name, str) or not NAME.fullmatch(name):
         raise SchemaError(f"{name!r} is not a valid name for a table: {_NAME_RULE}")
 
 
@@ -301,7 +301,7 @@ class _Checker:
         fields = [_part(one).field for one in spec.parts]
         name = spec.name or "_".join(map(str, fields))
         what = f"index {name!r}"
-        if not _NAME.fullmatch(name):
+        if not NAME.fullmatch(name):
             raise self.error(f"{name!r} is not a valid name for an index: {_NAME_RULE}")
         if spec.each is not None and spec.each not in fields:
             raise self.error(f"{what}: each={spec.each!r} must be one of its fields")
@@ -349,7 +349,7 @@ class _Checker:
             bound.update(dict.fromkeys((*one.fields, *one.covering), f"index {one.name!r}"))
         owner: dict[str, str] = {}
         for group, fields in groups.items():
-            if not _NAME.fullmatch(group) or isinstance(fields, str) or not fields:
+            if not NAME.fullmatch(group) or isinstance(fields, str) or not fields:
                 raise self.error(f"group {group!r} needs a valid name and a list of fields")
             for field in fields:
                 self.field(field, f"group {group!r}")

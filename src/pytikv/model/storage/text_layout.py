@@ -277,7 +277,7 @@ class TextLayout(Layout):
         """Implements `Layout.equals`."""
         if not values:
             return b"", _END
-        parts, what = self._paths[index and index.name]
+        parts, what = self._paths[None if index is None else index.name]
         is_end = self._is_last(index, parts[len(values) - 1])
         text = self._joined(parts, values, what, is_end=is_end)
         if is_end:
@@ -286,7 +286,7 @@ class TextLayout(Layout):
 
     def between(self, index: IndexSchema | None, before: Sequence[Any], low: Any, high: Any) -> Range:
         """Implements `Layout.between`."""
-        parts, what = self._paths[index and index.name]
+        parts, what = self._paths[None if index is None else index.name]
         start, end = self.equals(index, before)
         if low is not None:
             start = self._joined(parts, [*before, low], what, is_end=True)
@@ -296,6 +296,6 @@ class TextLayout(Layout):
 
     def beginning(self, index: IndexSchema | None, before: Sequence[Any], text: Any) -> Range:
         """Implements `Layout.beginning`."""
-        parts, what = self._paths[index and index.name]
+        parts, what = self._paths[None if index is None else index.name]
         head = self._joined(parts, [*before, text], what, is_end=self._is_last(index, parts[len(before)]))
         return head, head + _END

@@ -118,7 +118,7 @@ async def _places(db: AsyncTransactionClient, hints: Sequence[bytes]) -> tuple[s
     if not is_complete:
         for head in {place.head for place in map(place_of, hints) if place and not place.is_text}:
             found += (await stored_tables(db, head))[0]
-    return {Place(table.name, table.prefix, table.keys == "text") for table in found}, is_complete
+    return {table.place for table in found}, is_complete
 
 
 async def _parts(snapshot: AsyncSnapshot, places: set[Place]) -> list[Part]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import warnings
 from collections.abc import Iterable, Sequence
 from itertools import islice
@@ -126,11 +127,9 @@ def query(
 
 
 def _show_explanation(found: Explanation, *, as_json: bool) -> None:
-    if not as_json:
-        output.line(found)
-        return
     counts = {"rows_read": found.rows_read, "rows_returned": found.rows_returned}
-    output.print_json({"table": found.table, "index": found.index_name, "plan": str(found), **counts})
+    record = {"table": found.table, "index": found.index_name, "plan": str(found), **counts}
+    output.result(record, found, as_json=as_json)
 
 
 def _show_rows(
@@ -159,29 +158,25 @@ def tables_group(ctx: typer.Context) -> None:
 def register(app: typer.Typer) -> None:
     """Add the commands of this module."""
     group: Any = typer.Typer()
-    panel = "Tables"
-    add_command(
-        group, ls, "pytikv table ls --tables shop.tables", "pytikv table ls --sizes --url tikv://pd1:2379", panel=panel
-    )
-    add_command(group, show, "pytikv table show user", "pytikv table show user --tables tables.py", panel=panel)
-    add_command(group, get, "pytikv table get flight UA 15 --json", panel=panel)
-    add_command(group, put, """pytikv table put user '{"id": 7, "email": "ann@example.com"}'""", panel=panel)
-    add_command(group, update, "pytikv table update user 7 --set city=Oslo --set age=37", panel=panel)
-    add_command(group, delete, "pytikv table delete flight UA 15", panel=panel)
-    add_command(group, query, "pytikv table query user 'age>=18' city=Rome city=Oslo --limit 10", panel=panel)
-    add_command(group, truncate, "pytikv table truncate user --tables shop.tables", panel=panel)
-    add_command(group, drop, "pytikv table drop user --tables shop.tables --yes", panel=panel)
-    add_command(group, plan, "pytikv table plan --tables shop.tables", panel=panel)
-    add_command(group, apply, "pytikv table apply --tables shop.tables", panel=panel)
-    add_command(group, check, "pytikv table check user --repair", panel=panel)
-    add_command(group, build_index, "pytikv table build-index user age", panel=panel, name="build-index")
-    add_command(group, drop_index, "pytikv table drop-index user age", panel=panel, name="drop-index")
-    add_command(group, migrate, "pytikv table migrate user", panel=panel)
-    add_command(group, split, "pytikv table split order", panel=panel)
-    add_command(group, sweep, "pytikv table sweep login", "pytikv table sweep login --every 60", panel=panel)
-    add_command(
-        group, load, "pytikv table load flight flights.csv.zip --null NA --max-errors 100 --resume state", panel=panel
-    )
-    add_command(group, export, "pytikv table export flight flights.jsonl.gz", panel=panel)
+    add = functools.partial(add_command, group, panel="Tables")
+    add(ls, "pytikv table ls --tables shop.tables", "pytikv table ls --sizes --url tikv://pd1:2379")
+    add(show, "pytikv table show user", "pytikv table show user --tables tables.py")
+    add(get, "pytikv table get flight UA 15 --json")
+    add(put, """pytikv table put user '{"id": 7, "email": "ann@example.com"}'""")
+    add(update, "pytikv table update user 7 --set city=Oslo --set age=37")
+    add(delete, "pytikv table delete flight UA 15")
+    add(query, "pytikv table query user 'age>=18' city=Rome city=Oslo --limit 10")
+    add(truncate, "pytikv table truncate user --tables shop.tables")
+    add(drop, "pytikv table drop user --tables shop.tables --yes")
+    add(plan, "pytikv table plan --tables shop.tables")
+    add(apply, "pytikv table apply --tables shop.tables")
+    add(check, "pytikv table check user --repair")
+    add(build_index, "pytikv table build-index user age", name="build-index")
+    add(drop_index, "pytikv table drop-index user age", name="drop-index")
+    add(migrate, "pytikv table migrate user")
+    add(split, "pytikv table split order")
+    add(sweep, "pytikv table sweep login", "pytikv table sweep login --every 60")
+    add(load, "pytikv table load flight flights.csv.zip --null NA --max-errors 100 --resume state")
+    add(export, "pytikv table export flight flights.jsonl.gz")
     examples = ["pytikv table ls", "pytikv table query user email^=ann", "pytikv table plan --tables shop.tables"]
     add_group(app, group, tables_group, *examples, panel="Tables", name="table")

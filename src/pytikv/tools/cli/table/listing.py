@@ -65,11 +65,10 @@ def _list_declared(flags: TableFlags, tables: Sequence[Table[Any]], *, sizes: bo
 def _list_stored(flags: TableFlags, prefix: bytes, *, sizes: bool) -> None:
     from pytikv.model.dispatch import in_client
     from pytikv.model.schema.discovery import MAX_OTHER_KEYS, stored_tables
-    from pytikv.model.schema.footprint import Place
 
     with flags.connect() as db:
         found, is_complete = in_client(db, stored_tables, prefix)
-        places = [Place(one.name, one.prefix, one.keys == "text") for one in found]
+        places = [one.place for one in found]
         measured = [_measure(db, place, ()) for place in places if sizes]
         elsewhere = [] if found else _keyspaces_with_tables(db, flags.url, prefix)
     objects = [

@@ -10,7 +10,7 @@ import typer
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import FAILED, Failure, for_commands
 from pytikv.tools.cli.table.modules import TableFlags, find_tables
-from pytikv.tools.cli.table.upkeep import BatchOption, JobsOption, RateOption
+from pytikv.tools.cli.table.upkeep import PaceFlags
 
 if TYPE_CHECKING:
     from pytikv.model import Progress, Step
@@ -65,10 +65,8 @@ def _show(step: Step, *, is_accepted: bool, as_json: bool) -> None:
 
 def apply(
     sample: SampleOption = 10_000,
-    batch: BatchOption = 256,
+    pace: PaceFlags = PaceFlags(),
     flags: TableFlags = TableFlags(),
-    jobs: JobsOption = 1,
-    rate: RateOption = None,
 ) -> None:
     """Store the descriptions, and do the migrations, builds and repairs that `table plan` lists.
 
@@ -90,9 +88,7 @@ def apply(
             output.result(record, text, as_json=flags.as_json)
 
         try:
-            done = model.apply(
-                db, declared, sample=sample or None, batch=batch, on_progress=on_progress, jobs=jobs, rate=rate
-            )
+            done = model.apply(db, declared, sample=sample or None, on_progress=on_progress, **vars(pace))
         except model.SchemaError as error:
             raise Failure(str(error)) from error
     described = [step for step in done if step.action == "describe"]

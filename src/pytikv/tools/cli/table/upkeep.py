@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import sys
 import threading
 import time
@@ -23,16 +24,21 @@ if TYPE_CHECKING:
 _PROBLEMS_SHOWN = 10
 
 BatchOption = Annotated[int, typer.Option(metavar="ROWS", min=1, max=10_240, help="Rows in a transaction.")]
-JobsOption = Annotated[int, typer.Option(metavar="N", min=1, max=64, help="Ranges of rows to work on at once.")]
-RateOption = Annotated[float | None, typer.Option(metavar="ROWS", min=1, help="Limit for rows per second.")]
+
+
+@dataclasses.dataclass(frozen=True)
+class PaceFlags:
+    """The options of the commands that work on many rows in parallel."""
+
+    batch: BatchOption = 256
+    jobs: Annotated[int, typer.Option(metavar="N", min=1, max=64, help="Ranges of rows to work on at once.")] = 1
+    rate: Annotated[float | None, typer.Option(metavar="ROWS", min=1, help="Limit for rows per second.")] = None
 
 
 def check(
     name: Annotated[str | None, typer.Argument(metavar="[TABLE]", help="Name of the table. Default: all.")] = None,
     repair: Annotated[bool, typer.Option("--repair", help="Repair the indexes.")] = False,
-    batch: BatchOption = 256,
-    jobs: JobsOption = 1,
-    rate: RateOption = None,
+    pace: PaceFlags = PaceFlags(),
     after: Annotated[
         str, typer.Option(metavar="POSITION", help="Continue an interrupted check at the position that it printed.")
     ] = "",
@@ -46,9 +52,7 @@ def check(
     with flags.connect() as db:
         for label, table in chosen.items():
             with _check_progress(table.name, after) as tell:
-                reports[label] = table.check(
-                    db, repair=repair, batch=batch, jobs=jobs, rate=rate, after=_position(after), on_progress=tell
-                )
+                reports[label] = table.check(db, repair=repair, after=_position(after), on_progress=tell, **vars(pace))
             _show_report(label, reports[label], is_named=name is None, as_json=flags.as_json)
     if unfit := [table for table, report in reports.items() if _has_unreadable(report)]:
         advice = "replace them with `pytikv table put`, or remove them with `pytikv table delete`"
@@ -119,9 +123,7 @@ def _described(problem: Problem) -> dict[str, str]:
 def build_index(
     name: NameArgument,
     index: Annotated[str, typer.Argument(help="Name of the index.")],
-    batch: BatchOption = 256,
-    jobs: JobsOption = 1,
-    rate: RateOption = None,
+    pace: PaceFlags = PaceFlags(),
     flags: TableFlags = TableFlags(),
 ) -> None:
     """Build an index of a table in use. After an interruption, run the command again to continue."""
@@ -131,14 +133,7 @@ def build_index(
             f"table {name!r} has no index {index!r}; it has {', '.join(table.schema.indexes) or 'none'}", code=USAGE
         )
     with flags.connect() as db, output.task(f"build {name}.{index}") as update:
-        progress = table.build_index(
-            db,
-            index,
-            batch=batch,
-            jobs=jobs,
-            rate=rate,
-            on_progress=lambda at: update(detail=f"{at.rows:,} rows"),
-        )
+        progress = table.build_index(db, index, on_progress=lambda at: update(detail=f"{at.rows:,} rows"), **vars(pace))
     record = {"table": name, "index": index, "rows": progress.rows, "entries": progress.changed}
     text = f"index {index} is ready: {output.amount(progress.rows, 'row')} seen, {progress.changed:,} entries written"
     output.result(record, text, as_json=flags.as_json)
@@ -163,9 +158,7 @@ def drop_index(
 
 def migrate(
     name: NameArgument,
-    batch: BatchOption = 256,
-    jobs: JobsOption = 1,
-    rate: RateOption = None,
+    pace: PaceFlags = PaceFlags(),
     flags: TableFlags = TableFlags(),
 ) -> None:
     """Rewrite the rows of older versions of the class. After an interruption, run the command again to continue.
@@ -174,9 +167,7 @@ def migrate(
     """
     table = find_table(flags.tables, name)
     with flags.connect() as db, output.task(f"migrate {name}") as update:
-        progress = table.migrate(
-            db, batch=batch, jobs=jobs, rate=rate, on_progress=lambda at: update(detail=f"{at.rows:,} rows")
-        )
+        progress = table.migrate(db, on_progress=lambda at: update(detail=f"{at.rows:,} rows"), **vars(pace))
     record = {"table": name, "version": table.version, "rows": progress.rows, "written": progress.changed}
     seen = output.amount(progress.rows, "row")
     text = f"table {name} has version {table.version}: {seen} seen, {progress.changed:,} written"
